@@ -27,9 +27,9 @@ from commit import Handle, Member, wait
 
 from raftmft.cli.dev import free_ports
 from raftmft.core import commands as c
-from raftmft.node.genesis import FirstMember, make_cluster
-from raftmft.node.link import value_of
-from raftmft.node.settings import Settings
+from raftmft.node.errors import value_of
+from raftmft.node.host.settings import Settings
+from raftmft.node.offline.genesis import FirstMember, make_cluster
 
 LAG_EVERY_S = 0.005
 

@@ -36,10 +36,10 @@ from raftmft.cluster.links import PeerLinks
 from raftmft.cluster.listener import PeerListener, open_port
 from raftmft.core import commands as c
 from raftmft.core.manifest import Manifest
-from raftmft.node.datadir import DataDir
-from raftmft.node.genesis import FirstMember, bootstrap_command, make_cluster
-from raftmft.node.link import value_of
-from raftmft.node.settings import Settings
+from raftmft.node.errors import value_of
+from raftmft.node.host.datadir import DataDir
+from raftmft.node.host.settings import Settings
+from raftmft.node.offline.genesis import FirstMember, bootstrap_command, make_cluster
 from raftmft.node.state import open_state
 from raftmft.raft.driver import RaftDriver
 from raftmft.raft.journal import Journal
@@ -72,7 +72,8 @@ class Member:
             on_up=lambda m: self.driver.peer_connected(m),
             on_down=lambda m: self.driver.peer_disconnected(m),
         )
-        self.driver = RaftDriver(replica, lambda member, body: self.links.send(member, "raft", body))
+        self.driver = RaftDriver(replica, lambda member, body: self.links.send(member, "raft", body),
+                                 lambda: self.links.together)
         self.links.on_message("raft", self.driver.receive)
 
         async def nothing(*_: Any) -> None:

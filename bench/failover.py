@@ -25,7 +25,7 @@ import asyncssh
 sys.path.insert(0, str(Path(__file__).parent.parent))
 from tests.e2e.harness import Cluster
 
-MOST_TRIES = 6
+MAX_TRIES = 6
 READY_TRIES = 3
 WATCH_S = 20.0
 """How long a round waits for a write to succeed."""
@@ -79,7 +79,7 @@ async def writers_beside(cluster: Cluster, leader: str) -> list[Writer]:
     wanted = [name for name in cluster.names if name != leader]
     found: dict[str, Writer] = {}
     connections: list[asyncssh.SSHClientConnection] = []
-    for _ in range(MOST_TRIES):
+    for _ in range(MAX_TRIES):
         fresh = await asyncio.gather(*(connect(cluster, name) for name in wanted * 2))
         connections += fresh
         listed = await asyncio.to_thread(cluster.run, "sessions", "list", "-o", "json", node=wanted[0])
@@ -95,7 +95,7 @@ async def writers_beside(cluster: Cluster, leader: str) -> list[Writer]:
         if connection not in taken:
             connection.close()
     if not found:
-        raise SystemExit(f"no session came to live on {wanted} in {MOST_TRIES} tries")
+        raise SystemExit(f"no session came to live on {wanted} in {MAX_TRIES} tries")
     return list(found.values())
 
 

@@ -25,14 +25,14 @@ from raftmft.core import commands as c
 from raftmft.core.manifest import CHUNK_SIZE, IDS_PER_INDEX, INLINE_IDS, Manifest
 from raftmft.node import process
 from raftmft.node.app import WINDOW_CHUNKS, Node
-from raftmft.node.link import value_of
+from raftmft.node.errors import value_of
 from raftmft.raft import compaction, journal
 from raftmft.raft.journal import Batch
 from raftmft.store.writer import Location, SegmentWriter
 
 CHUNK = b"every file of the bench has this one chunk\n" * 95
 FEEL_EVERY_S = 0.002
-MOST_KEPT = 20_000
+MAX_KEPT = 20_000
 """Of what is measured: a long run must not take memory for it."""
 
 
@@ -73,8 +73,8 @@ class OrderedNode(Node):
 
     async def _feel(self) -> None:
         """Keeps how late the loop comes to what is due, and how long the journal's syncs take."""
-        self.late = deque[tuple[float, float]](maxlen=MOST_KEPT)
-        self.syncs = deque[tuple[float, float]](maxlen=MOST_KEPT)
+        self.late = deque[tuple[float, float]](maxlen=MAX_KEPT)
+        self.syncs = deque[tuple[float, float]](maxlen=MAX_KEPT)
         persist = self.replica.persist
 
         def timed(batch: Batch) -> None:
@@ -134,7 +134,7 @@ class OrderedNode(Node):
         credential = self.state.machine.users.get("demo").credential
         login = c.Login(me, epoch, "demo", "127.0.0.1:1", "bench", credential)
         session = value_of(await self.epoch.execute(login))["session"]
-        took = deque[tuple[float, float]](maxlen=MOST_KEPT)
+        took = deque[tuple[float, float]](maxlen=MAX_KEPT)
         self.hushed = trio.Event()
         chunk_id = await self._chunk()
 
@@ -225,7 +225,7 @@ class OrderedNode(Node):
 
     async def do_replicated(self) -> dict[str, Any]:
         """What became of the copies so far."""
-        return {**self.replicator.counts, **self.passing.counts, "repaired": self.repairer.repaired}
+        return {**self.replicator.counts, **self.forwarding.counts, "repaired": self.repairer.repaired}
 
     async def do_hush(self) -> dict[str, Any]:
         """Ends `publish`."""

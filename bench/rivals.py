@@ -28,7 +28,7 @@ from bench.transfer import cpu_of_tree
 from raftmft.cli.dev import free_ports
 from raftmft.core import commands as c
 from raftmft.core.errors import RaftmftError
-from raftmft.node.link import value_of
+from raftmft.node.errors import value_of
 
 VALUE = b"v" * 200
 KEY = b"bench"

@@ -30,7 +30,7 @@ sys.path.insert(0, str(Path(__file__).parent.parent))
 from bench.realnode import CHUNK, Handle, prefer
 from raftmft.cluster.repairer import Marker
 from raftmft.core.audit import chain
-from raftmft.node.datadir import DataDir
+from raftmft.node.host.datadir import DataDir
 from raftmft.raft.configuration import Configuration
 from raftmft.raft.journal import Journal
 from raftmft.raft.snapshots import SnapshotFolder
@@ -42,9 +42,9 @@ Took = list[tuple[float, float]]
 
 
 # --- the cluster -----------------------------------------------------------------------------------------------------
-def make(folder: Path, files: int) -> list[Path]:
-    """The data directories of three members with so many files."""
-    cluster = Cluster(folder / "c")
+def make(folder: Path, files: int, nodes: int, fill: Callable[[Path, int], tuple[int, int]]) -> list[Path]:
+    """The data directories of members whose state `fill` gave so many files."""
+    cluster = Cluster(folder / "c", nodes)
     chunk = folder / "chunk"
     chunk.write_bytes(CHUNK)
     try:
@@ -294,7 +294,7 @@ def main() -> None:
     folder = Path(tempfile.mkdtemp(prefix="raftmft-snapshots-", dir=options.dir))
     bench = None
     try:
-        bench = Bench(make(folder, options.files), options)
+        bench = Bench(make(folder, options.files, 3, fill), options)
         bench.tell("begin", **{name: round(value) for name, value in bench.leader.ask("look").items()
                                if name.endswith("_mb")})
         for _ in range(options.rounds if "making" in options.only else 0):

@@ -37,7 +37,7 @@ from raftmft.store.index import ChunkIndex
 SIZES = (4 << 10, 64 << 10, 1 << 20)
 VARIANTS = 32
 """Different contents, made beforehand; each put changes the first bytes, so that no two chunks are the same."""
-MOST_BYTES = 512 << 20
+MAX_BYTES = 512 << 20
 INDEXED, PER_SEGMENT = 1_000_000, 4000
 
 
@@ -108,7 +108,7 @@ def one_round(folder: Path, size: int, budget_s: float, sync_every: int, seed: i
     ways = {"put": (put, store.sync), "bare_put": (bare_put, lambda: os.fdatasync(fd)),
             "hashed_put": (hashed_put, lambda: os.fdatasync(hashed_fd)),
             "least_put": (least_put, lambda: os.fdatasync(least_fd))}
-    result, written = take_turns(ways, budget_s, MOST_BYTES // size, sync_every, chance)
+    result, written = take_turns(ways, budget_s, MAX_BYTES // size, sync_every, chance)
     picks = [chance.choice(ids) for _ in range(4096)]
 
     def get(n: int) -> None:
@@ -144,7 +144,7 @@ def open_index(folder: Path) -> dict[str, float]:
         entries = b"".join(format.pack_entry(chance.randbytes(32), 80 + n * 65592, 65536) for n in range(PER_SEGMENT))
         fd = os.open(folder / name, os.O_RDWR | os.O_CREAT, 0o600)
         os.write(fd, format.pack_segment_header(salt))
-        files.seal(str(folder), name, fd, format.Hint(entries, PER_SEGMENT * 65592, salt))
+        files.finish(str(folder), name, fd, format.Hint(entries, PER_SEGMENT * 65592, salt))
         os.close(fd)
     resident, began = _resident(), time.perf_counter()
     index = ChunkIndex(folder)

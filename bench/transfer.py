@@ -22,6 +22,7 @@ from pathlib import Path
 from typing import Any
 
 sys.path.insert(0, str(Path(__file__).parent.parent))
+from raftmft.bench.cpu import cpu_s
 from tests.e2e.harness import Cluster, wait_for
 
 TICK = os.sysconf("SC_CLK_TCK")
@@ -29,17 +30,7 @@ TICK = os.sysconf("SC_CLK_TCK")
 
 def cpu_of_tree(pid: int) -> float:
     """CPU seconds of a process, its living descendants, and those that were reaped."""
-    total = 0.0
-    todo = [pid]
-    while todo:
-        current = todo.pop()
-        try:
-            fields = Path(f"/proc/{current}/stat").read_text().rsplit(")", 1)[1].split()
-            todo += [int(p) for p in Path(f"/proc/{current}/task/{current}/children").read_text().split()]
-        except (FileNotFoundError, ProcessLookupError):
-            continue
-        total += sum(int(fields[i]) for i in (11, 12, 13, 14)) / TICK
-    return total
+    return cpu_s([pid])
 
 
 class Sshd:

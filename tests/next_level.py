@@ -1,8 +1,9 @@
 """A version of the program that knows one feature level more than the present one, for tests of upgrades.
 
 Its level brings all kinds of things that a level may bring: a command (directories are made by MarkedMkdir), a table
-and a column, and a rule of `apply` that changes (who is removed leaves a mark). `NextMachine` is its state machine;
-`install` turns a whole process into that version, before all else of raftmft is imported (tests/e2e/test_upgrade.py).
+and a column, and a rule of `apply` that changes (a user that is removed leaves a mark). `NextMachine` is its state
+machine; `install` turns a whole process into that version, before all else of raftmft is imported
+(tests/e2e/test_upgrade.py).
 """
 
 from __future__ import annotations

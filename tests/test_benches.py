@@ -41,6 +41,17 @@ def test_snapshots(tmp_path: Path) -> None:
     assert next(row for row in rows if row["kind"] == "install")["installed"] == 1
 
 
+def test_audit(tmp_path: Path) -> None:
+    unpacked, packed = run("-m", "bench.audit", "--records", "3000", "--unpacked", "1000", "--keep", "512",
+                           "--dir", str(tmp_path))
+    assert json.loads(packed)["packs"] > json.loads(unpacked)["packs"] == 0
+
+
+def test_panel(tmp_path: Path) -> None:
+    (line,) = run("-m", "bench.panel", "--scale", "0.001", "--rounds", "1", "--dir", str(tmp_path))
+    assert json.loads(line)["audit, ms"] > 0
+
+
 def test_catch_up(tmp_path: Path) -> None:
     (line,) = run("bench/catch_up.py", "--stop", "1", "--proposers", "4", "--dir", str(tmp_path))
     rows = json.loads(line)["rows"]
@@ -101,3 +112,37 @@ def test_memory(tmp_path: Path) -> None:
     rows = json.loads(line)["rows"]
     assert [row["way"] for row in rows] == ["put", "get"]
     assert all(row["node_mib"] > 10 and row["worker_mib"] > 10 for row in rows)
+
+
+def test_scrub(tmp_path: Path) -> None:
+    (line,) = run("-m", "bench.scrub", "--mib", "8", "--dir", str(tmp_path))
+    assert all(row["gb_per_s"] > 0 and row["cpu_s_per_gb"] > 0 for row in json.loads(line)["rows"])
+
+
+def test_space(tmp_path: Path) -> None:
+    (line,) = run("-m", "bench.space", "--mib", "64", "--dir", str(tmp_path))
+    assert all(row["ratio"] <= 1.25 for row in json.loads(line)["rows"])
+
+
+def test_imports() -> None:
+    (line,) = run("-m", "bench.imports", "--users", "2", "--rounds", "1", "--nodes", "1")
+    assert [row["kind"] for row in json.loads(line)["rows"]] == ["passwd", "sftpgo", "csv"]
+
+
+def test_sweep() -> None:
+    (line,) = run("-m", "bench.sweep", "--chunks", "10000")
+    told = json.loads(line)
+    assert told["mark_s"] > 0 < told["look_s"] and told["found"] > 0.5
+
+
+def test_peers(tmp_path: Path) -> None:
+    (line,) = run("-m", "bench.peers", "--only", "sshd: large", "sshd: ls", "first", "floor", "--rounds", "1",
+                  "--scale", "0.02", "--dir", str(tmp_path))
+    rows = json.loads(line)["rows"]
+    assert len(rows) == 5 and all(row["ours"]["per_s"] > 0 < row["theirs"]["per_s"] for row in rows)
+
+
+def test_bandwidth(tmp_path: Path) -> None:
+    (line,) = run("-m", "bench.bandwidth", "--seconds", "1", "--rate", "500000", "--only", "group steady download",
+                  "--dir", str(tmp_path))
+    assert [row["limit"] for row in json.loads(line)["rows"]] == ["group"]

@@ -1,7 +1,7 @@
 """Every file on disk begins with what it is and its version; one that another version wrote is refused by name.
 
-Two are made anew instead, since all that they hold can be found again: a segment's hint file (the segment is scanned)
-and repair.mark (losing it costs a walk over what is held).
+Three are made anew instead, since all that they hold can be found again: a segment's hint file (the segment is
+scanned), repair.mark (losing it costs a walk over what is held) and scrub.mark (a round begins anew).
 """
 
 from __future__ import annotations
@@ -25,10 +25,11 @@ from raftmft.cluster import keyexport, keyring
 from raftmft.cluster.certificates import write_file
 from raftmft.cluster.repairer import Marker
 from raftmft.core import schema
-from raftmft.node import datadir, jsonfile
-from raftmft.node.datadir import DataDir
-from raftmft.node.genesis import FirstMember, make_cluster
-from raftmft.node.settings import Settings
+from raftmft.node.chunks.scrubber import Mark, MarkFile
+from raftmft.node.host import datadir, jsonfile, spare
+from raftmft.node.host.datadir import DataDir
+from raftmft.node.host.settings import Settings
+from raftmft.node.offline.genesis import FirstMember, make_cluster
 from raftmft.node.state import close_state, open_state
 from raftmft.raft import segment, snapshots
 from raftmft.raft.configuration import Configuration
@@ -50,8 +51,10 @@ KNOWN = {
     "chunks/*.seg": format.SEGMENT_MAGIC,
     "chunks/*.hint": format.HINT_MAGIC,
     "repair.mark": b"RMFTHELD",
+    "scrub.mark": b"RMFTSCRB",
     "started": datadir.STARTED,
     "keys/cluster.key": keyring.MAGIC,
+    "keys/spare": spare.MAGIC,
 }
 """All files of a data directory, by what they begin with."""
 EXEMPT = {"raftmft.toml", "keys/*.crt", "keys/node.key", "admin.token", "lock", "node.pid", "admin.sock"}
@@ -94,6 +97,7 @@ def template(tmp_path_factory: pytest.TempPathFactory) -> Path:
     writer.sync()
     writer.close()
     Marker(data_dir.repair_mark).move(0, 0)
+    MarkFile(data_dir.scrub_mark).write(Mark())
     return folder
 
 
@@ -139,7 +143,7 @@ def assert_refused(done: subprocess.CompletedProcess[str], path: Path, known: in
     ("raft/journal.*", segment.VERSION, (16, "<I")),
     ("raft/snapshot.*", snapshots.VERSION, (16, "<I")),
     ("state/state.db", schema.FORMAT_VERSION, (60, ">I")),
-    ("state/clean", datadir.CLEAN_FORMAT, (datadir.CLEAN_MAGIC, b"")),
+    ("state/clean", datadir.CLEAN_FORMAT, (datadir.CLEAN_MAGIC + b"0" * (datadir.CLEAN_DIGITS - 1), b"")),
     ("chunks/*.seg", format.VERSION, (8, ">I")),
     ("keys/cluster.key", keyring.VERSION, (8, ">I")),
 ])
@@ -147,6 +151,14 @@ def test_a_node_refuses_a_file_of_another_version_and_changes_nothing(
         member: DataDir, name: str, known: int, place: tuple[int, str] | tuple[bytes, bytes]) -> None:
     (path,) = member.path.glob(name)
     rewrite(path, known, place)
+    if name == "raft/journal.*":  # whole, as that other version would have left it
+        head = path.read_bytes()
+        path.write_bytes(head[:28] + zlib.crc32(head[:28]).to_bytes(4, "little") + head[32:])
+    elif name == "chunks/*.seg":
+        head = path.read_bytes()
+        path.write_bytes(head[:28] + zlib.crc32(head[:28]).to_bytes(4, "big") + head[32:])
+    elif name == "state/state.db":
+        member.leave_clean_mark()
     before = snapshot(member.path)
     for _ in range(2):  # the second start must not take the first one's refusal for a crash
         assert_refused(run("node", "--data-dir", member.path), path, known)

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from raftmft.node import oplog
-from raftmft.wire.loglines import MOST_USER_CHARS, fields
+from raftmft.wire.loglines import MAX_USER_CHARS, fields
 from tests.test_architecture import ROOT, modules
 
 LEVELS = {"debug", "info", "warning", "error", "exception", "critical", "log", "say"}
@@ -98,6 +98,6 @@ def test_what_is_not_known_is_left_out_and_strangers_names_are_bounded() -> None
     assert fields(session=0, user="", member="n1", chunk=bytes(range(32))) == {"fields": {
         "session": 0, "member": "n1", "chunk": "0001020304050607"}}
     (user,) = fields(user="x\n" * 999)["fields"].values()
-    assert len(user) == MOST_USER_CHARS and "\n" not in user
+    assert len(user) == MAX_USER_CHARS and "\n" not in user
     record = logging.LogRecord("raftmft.x", logging.INFO, "f", 1, "x", (), None)
     assert not set(fields(session=1)) & set(record.__dict__), "logging refuses an extra that is its own"

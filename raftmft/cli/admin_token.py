@@ -19,7 +19,8 @@ def admin_token() -> None:
 @admin_token.command(epilog="Example: raftmft admin-token create ops --role operator > ops.token")
 @click.argument("name")
 @click.option("--role", type=click.Choice(ADMIN_ROLES), required=True,
-              help="viewer looks; operator also steers users, sessions and bans; admin does everything.")
+              help="viewer looks; operator also steers users, sessions and bans; admin does everything; "
+                   "manager only looks after the users of the groups that name it as token:NAME.")
 @node_options
 def create(client: Client, output: str, name: str, role: str) -> None:
     """Make a token; it is printed this once, alone on its line, and kept nowhere."""

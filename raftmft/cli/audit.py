@@ -4,18 +4,21 @@ from __future__ import annotations
 
 import sys
 import time
-from typing import IO, Any
+from typing import Any
 
 import click
 
-from raftmft.cli.audit_export import export_to, verify_file
+from raftmft.cli.audit_export import FORMATS, ask, export_to
+from raftmft.cli.audit_proofs import checkpoint, key, prove, verify
+from raftmft.cli.audit_syslog import syslog
 from raftmft.cli.client import Client, node_options
 from raftmft.cli.output import print_json, print_table, progress
+from raftmft.cli.people import WHOLE_DAY, Moment
 from raftmft.core.audit import KINDS, MAX_QUERY_RECORDS
 from raftmft.core.errors import NoQuorum
+from raftmft.core.names import counted
 
 POLL_S = 0.5
-VERIFY_LIMIT_S = 3600.0
 COLUMNS = ("index", "time", "kind", "user", "path", "target", "member", "address", "size", "outcome")
 
 
@@ -34,15 +37,23 @@ def _filters(command: Any) -> Any:
     return command
 
 
+def _times(command: Any) -> Any:
+    until = click.option("--until", type=Moment(WHOLE_DAY, back=True), metavar="TIME",
+                         help="Before this time; 2026-01-31 and yesterday are to the end of that day.")
+    since = click.option("--since", type=Moment(back=True), metavar="TIME",
+                         help="Not before this time (UTC), like 2026-01-31T08:00:00Z, yesterday, or 2h (ago).")
+    return since(until(command))
+
+
 def _rooted(path: str | None) -> str | None:
     return path if path is None or path.startswith("/") else f"/{path}"
 
 
 @audit.command(epilog="Example: raftmft audit query --user acme --since 2026-01-31T08:00:00Z -o json")
 @_filters
-@click.option("--since", help="Not before this time.")
-@click.option("--until", help="Before this time.")
-@click.option("--after", type=click.IntRange(min=0), help="Only records after this index.")
+@_times
+@click.option("--after", type=click.IntRange(min=0), help="The first records after this index; 0 is the beginning.")
+@click.option("--before", type=click.IntRange(min=0), help="Only records before this index.")
 @click.option("--limit", type=click.IntRange(1, MAX_QUERY_RECORDS), default=1000, show_default=True)
 @node_options
 def query(
@@ -54,16 +65,34 @@ def query(
     since: str | None,
     until: str | None,
     after: int | None,
+    before: int | None,
     limit: int,
 ) -> None:
-    """Print audit records, oldest first; as JSON, one record a line."""
-    records = client.get("/api/v1/audit", user=user, kind=kind, path=_rooted(path), since=since, until=until,
-                         after=after, limit=limit)["records"]
+    """Print the newest audit records, oldest first, and say if there are more; as JSON, one record a line."""
+    wanted = {"user": user, "kind": kind, "path": _rooted(path), "since": since, "until": until, "before": before}
+    page = ask(client, "", **wanted, after=after, limit=limit, newest="true" if after is None else None)
+    if after is None and page.get("more"):
+        page = _with_whole_index(client, page, wanted)
+    records = page["records"]
     if output == "json":
         for record in records:
             print_json(record)
-        return
-    print_table(COLUMNS, [[record[column] for column in COLUMNS] for record in records])
+    else:
+        print_table(COLUMNS, [[record[column] for column in COLUMNS] for record in records])
+    if page.get("more"):
+        click.echo(f"there are older records: go on with --before {records[0]['index']}" if after is None else
+                   f"there are more records: go on with --after {records[-1]['index']}", err=True)
+
+
+def _with_whole_index(client: Client, page: dict[str, Any], wanted: dict[str, Any]) -> dict[str, Any]:
+    """The newest records may begin within an index, whose rest --before would pass over."""
+    index = page["records"][0]["index"]
+    records = ask(client, "", **{**wanted, "after": index - 1, "before": index + 1})["records"]
+    records += [record for record in page["records"] if record["index"] > index]
+    if len(records) == len(page["records"]):
+        return page
+    older = ask(client, "", **{**wanted, "before": index}, limit=1, newest="true")["records"]
+    return {"records": records, "more": bool(older)}
 
 
 @audit.command(epilog="Example: raftmft audit tail --follow --kind publish")
@@ -113,37 +142,38 @@ def _print_line(record: dict[str, Any], output: str) -> None:
 @audit.command(epilog="Example: raftmft audit export --file audit.jsonl")
 @click.option("--file", "target", type=click.Path(dir_okay=False), help="Where to; standard output unless given.")
 @click.option("--after", type=click.IntRange(min=0), default=0, show_default=True, help="Only after this index.")
+@_times
+@click.option("--format", "form", type=click.Choice(list(FORMATS)), default="jsonl", show_default=True,
+              help="csv is safe to open in a spreadsheet, cef is for a SIEM; only jsonl can be verified.")
 @node_options
-def export(client: Client, output: str, target: str | None, after: int) -> None:
+def export(client: Client, output: str, target: str | None, after: int, since: str | None, until: str | None,
+           form: str) -> None:
     """Write the audit log as it is hashed, one JSON record a line: times in milliseconds, members by id.
 
     FILE stands only when all is in it. `raftmft audit verify --file FILE` checks it anywhere, without a cluster.
     """
-    done = export_to(client, target, after)
+    done = export_to(client, target, after, form, since=since, until=until)
     if target is None:
         return
     print_json(done) if output == "json" else click.echo(
-        f"{done['records']} records in {target}, through index {done['last_index']}")
+        f"{counted(done['records'], 'record')} in {target}, through index {done['last_index']}")
 
 
-@audit.command(epilog="Example: raftmft audit verify --file audit.jsonl")
-@click.option("--file", "source", type=click.File("rb"), help="An export to check; no node is asked.  [- is a pipe]")
-@node_options(required=False)
-def verify(client: Client | None, output: str, source: IO[bytes] | None) -> int:
-    """Check the chain of hashes: of a node, all records; of an export, that nothing in it was changed or left out."""
-    if source is not None:
-        result = verify_file(source)
-    elif client is None:
-        raise click.UsageError("which node? Give --data-dir or --admin, or a file with --file.")
-    else:
-        with progress("checking the audit log"):
-            result = client.call("GET", "/api/v1/audit/verify", timeout_s=VERIFY_LIMIT_S)
+@audit.command(epilog="Example: raftmft audit access inbox --since 90d")
+@click.argument("folder")
+@_times
+@node_options
+def access(client: Client, output: str, folder: str, since: str | None, until: str | None) -> None:
+    """Show who may read the shared FOLDER now, and who opened files in it to read."""
+    with progress("going through the audit log"):
+        report = ask(client, "/access", folder=folder.strip("/:"), since=since, until=until)
     if output == "json":
-        print_json(result)
-    elif result["ok"]:
-        click.echo(f"{result['count']} records hold together; the last hash is {result['head']}"
-                   + ("" if result.get("from_beginning", True) else "; what came before the first is not here"))
-    else:
-        click.echo(f"the record at index {result['bad_index']} does not fit those before it: compare the members'"
-                   " chains and restore from a good one", err=True)
-    return 0 if result["ok"] else 1
+        print_json(report)
+        return
+    print_table(("user", "account", "may read", "except", "groups", "opens", "in place", "first", "last"), [
+        [one["user"], one["account"], *(", ".join(one[name]) or None for name in ("may_read", "except", "groups")),
+         one["opens"], one["in_place"], one["first"], one["last"]] for one in report["users"]])
+
+
+for _command in (key, checkpoint, prove, verify, syslog):
+    audit.add_command(_command)

@@ -1,37 +1,54 @@
 """Audit exports: written whole or not at all, and checked without a cluster.
 
-An export holds one JSON record a line, as core/audit.py hashes it, and its hash in hex.
+An export that can be checked holds one JSON record a line, as core/audit.py hashes it, and its hash in hex.
 """
 
 from __future__ import annotations
 
+import codecs
+import io
 import json
 import os
 import sys
 from collections.abc import Callable
 from typing import IO, Any
+from urllib.parse import urlencode
 
+from raftmft import __version__
 from raftmft.cli.client import Client
 from raftmft.cli.output import progress
-from raftmft.core.audit import FIELDS, GENESIS, chain
+from raftmft.core.audit import FIELDS, GENESIS, chain, line_of
 from raftmft.core.errors import RaftmftError
+from raftmft.core.evidence.formats import BOM, cef_line, csv_text, iso, json_line
+from raftmft.core.evidence.wanted import Record
 
 PAGE = 5000
-MOST_LINE_BYTES = 1 << 20
+MAX_LINE_BYTES = 1 << 20
+READ_LIMIT_S = 3600.0
+FORMATS: dict[str, Callable[[Record], str]] = {
+    "jsonl": lambda record: json_line(record) + "\n",
+    "csv": lambda record: csv_text([[iso(record[name]) if name == "time" else record[name] for name in FIELDS]]),
+    "cef": lambda record: cef_line(record, __version__) + "\n"}
 
 
-def export_to(client: Client, target: str | None, after: int) -> dict[str, int]:
+def ask(client: Client, route: str, /, **query: Any) -> Any:
+    """As Client.get below /api/v1/audit, with time to go through the whole log."""
+    given = urlencode({name: value for name, value in query.items() if value is not None})
+    return client.call("GET", f"/api/v1/audit{route}?{given}".removesuffix("?"), timeout_s=READ_LIMIT_S)
+
+
+def export_to(client: Client, target: str | None, after: int, form: str, **times: str | None) -> dict[str, int]:
     """All records after an index, as of now, into the file or to standard output; how many, and the last one's index.
 
     The file gets its name only when it is whole and on disk.
     """
     if target is None:
-        return _write(client, sys.stdout.buffer, after, lambda text: None)
+        return _write(client, sys.stdout.buffer, after, form, times, lambda text: None)
     part = f"{target}.part"
     try:
         with (open(part, "wb", opener=lambda path, flags: os.open(path, flags, 0o600)) as stream,
               progress("exporting the audit log") as tell):
-            done = _write(client, stream, after, tell)
+            done = _write(client, stream, after, form, times, tell)
             stream.flush()
             os.fsync(stream.fileno())
         os.replace(part, target)
@@ -42,14 +59,17 @@ def export_to(client: Client, target: str | None, after: int) -> dict[str, int]:
     return done
 
 
-def _write(client: Client, stream: IO[bytes], after: int, tell: Callable[[str], None]) -> dict[str, int]:
+def _write(client: Client, stream: IO[bytes], after: int, form: str, times: dict[str, str | None],
+           tell: Callable[[str], None]) -> dict[str, int]:
     through, count, at = -1, 0, after
     while True:
-        page = client.get("/api/v1/audit/chain", after=at, limit=PAGE)
+        page = client.get("/api/v1/audit/chain", after=at, limit=PAGE, **times)
+        if form == "csv" and through < 0:
+            stream.write((BOM + csv_text([FIELDS])).encode())  # without the mark, Excel takes it for a code page
         through = page["through"] if through < 0 else through
         records = [record for record in page["records"] if record["index"] <= through]
         for record in records:
-            stream.write(json.dumps(record, ensure_ascii=True, separators=(",", ":")).encode() + b"\n")
+            stream.write(FORMATS[form](record).encode())
         count += len(records)
         tell(f"{count} records")
         if len(records) < PAGE:
@@ -58,13 +78,16 @@ def _write(client: Client, stream: IO[bytes], after: int, tell: Callable[[str], 
         at = records[-1]["index"]
 
 
-def verify_file(stream: IO[bytes]) -> dict[str, Any]:
+def verify_file(stream: IO[bytes], each: Callable[[bytes, bytes], None] = lambda *_: None) -> dict[str, Any]:
     """As the API's verify says it, of an export; RaftmftError, naming the line, for what is none.
 
-    An export that does not begin at the beginning is believed its first record.
+    An export that does not begin at the beginning is believed its first record. `each` gets every line and hash.
     """
     previous, count, index, from_beginning = GENESIS, 0, 0, True
-    while line := stream.readline(MOST_LINE_BYTES):
+    lines = _as_utf8(stream)
+    while line := lines.readline(MAX_LINE_BYTES):
+        if not line.strip():
+            continue
         count += 1
         fields, stored = _record(line, count)
         expected = chain(previous, fields)
@@ -74,7 +97,15 @@ def verify_file(stream: IO[bytes]) -> dict[str, Any]:
         if expected != stored:
             return {"ok": False, "bad_index": index, "count": count, "head": stored.hex(),
                     "from_beginning": from_beginning}
+        each(line_of(fields), stored)
     return {"ok": True, "bad_index": None, "count": count, "head": previous.hex(), "from_beginning": from_beginning}
+
+
+def _as_utf8(stream: IO[bytes]) -> IO[bytes]:
+    """The stream; if it begins with the mark of UTF-16, as Windows' editor may have saved it, read by that."""
+    head = stream.peek(2)[:2] if isinstance(stream, io.BufferedReader) else b""
+    utf_16 = head in (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
+    return codecs.EncodedFile(stream, "utf-8", "utf-16", "replace") if utf_16 else stream
 
 
 def _record(line: bytes, number: int) -> tuple[tuple[Any, ...], bytes]:

@@ -15,8 +15,9 @@ import click
 from raftmft.cli.client import Client, node_options, output_option
 from raftmft.cli.output import print_json, progress, size_text
 from raftmft.core.errors import ConfigError, RaftmftError
-from raftmft.node.api_audit import iso
-from raftmft.node.backups import examine
+from raftmft.core.names import counted
+from raftmft.node.admin.audit import iso
+from raftmft.node.offline.backups import examine
 from raftmft.raft.snapshots import Snapshot, SnapshotFolder, SnapshotWriter, digest, read_header
 from raftmft.wire.frames import FrameError
 
@@ -34,18 +35,21 @@ def backup() -> None:
 
 @backup.command(epilog="Example: raftmft backup create --out files.backup")
 @click.option("--out", type=click.Path(), help="The new file, 0600.  [default: CLUSTER-INDEX.backup here]")
+@click.option("--incomplete-audit", is_flag=True, help="Leave out old audit records that no member can give now.")
 @node_options
-def create(client: Client, output: str, out: str | None) -> None:
+def create(client: Client, output: str, out: str | None, incomplete_audit: bool) -> None:
     """Write a backup of the replicated state, as of this moment, from a running node; what exists is not touched."""
     if out is not None:
         _check_new(Path(out))
     with progress("making a backup") as tell:
-        made = client.call("POST", "/api/v1/backups", timeout_s=CREATE_LIMIT_S)
+        made = client.call("POST", "/api/v1/backups" + "?incomplete_audit=true" * incomplete_audit,
+                           timeout_s=CREATE_LIMIT_S)
         target = Path(out if out is not None else f"{made['cluster']}-{made['index']}.backup").absolute()
         _check_new(target)
-        _fetch(client, made, target, tell)
+        fetch(client, made, target, tell)
     told = {"file": str(target), **{name: made[name] for name in ("cluster", "cluster_id", "index", "time", "root")},
-            "bytes": target.stat().st_size}
+            "bytes": target.stat().st_size, "audit_missing": made.get("audit_missing", 0)}
+    _tell_missing(str(target), told["audit_missing"])
     if output == "json":
         print_json(told)
         return
@@ -53,12 +57,18 @@ def create(client: Client, output: str, out: str | None) -> None:
                f"root {made['root']}")
 
 
+def _tell_missing(file: str, records: int) -> None:
+    if records:
+        click.echo(f"{file} lacks {counted(records, 'old audit record')}; keep a backup or export that has them",
+                   err=True)
+
+
 def _check_new(path: Path) -> None:
     if os.path.lexists(path):
         raise ConfigError(f"{path} exists and is not overwritten; give another file by --out")
 
 
-def _fetch(client: Client, made: dict[str, Any], target: Path, tell: Callable[[str], None]) -> None:
+def fetch(client: Client, made: dict[str, Any], target: Path, tell: Callable[[str], None]) -> None:
     """The file gets its name only when it is whole, checked and on disk."""
     wrong = RaftmftError("the node gave another backup than it told of; try again")
     try:
@@ -98,14 +108,16 @@ def verify(file: str, output: str) -> None:
 
     The state is unpacked for it into the folder for temporary files (TMPDIR).
     """
-    with progress("checking the backup"), tempfile.TemporaryDirectory(prefix="raftmft-") as folder:
-        found = examine(Path(file), Path(folder) / "state.db")
+    with open(file, "rb") as source, progress("checking the backup"), \
+            tempfile.TemporaryDirectory(prefix="raftmft-") as folder:
+        found = examine(source, Path(folder) / "state.db")
     told = {"file": str(Path(file).absolute()), "ok": True, **found.told(), "time": iso(found.time_ms)}
     del told["time_ms"]
+    _tell_missing(file, found.audit_missing)
     if output == "json":
         print_json(told)
         return
     click.echo(f"{file} is sound: {found.cluster} (id {found.cluster_id}) as of entry {found.index}, "
-               f"{iso(found.time_ms)}; members {', '.join(found.members)}; {found.users} users, {found.files} files, "
-               f"{size_text(found.file_bytes)}; {found.audit_records} audit records, head {found.audit_head}; root "
-               f"{found.root}")
+               f"{iso(found.time_ms)}; members {', '.join(found.members)}; {counted(found.users, 'user')}, "
+               f"{counted(found.files, 'file')}, {size_text(found.file_bytes)}; "
+               f"{counted(found.audit_records, 'audit record')}, head {found.audit_head}; root {found.root}")

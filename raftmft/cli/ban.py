@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from typing import Any
 from urllib.parse import urlencode
 
@@ -10,28 +9,25 @@ import click
 
 from raftmft.cli.client import Client, node_options
 from raftmft.cli.output import print_json, print_table
-
-_UNITS = {"s": 1, "m": 60, "h": 3600, "d": 86400}
-MOST_TTL_S = 10 * 366 * 86400
-
-
-class Ttl(click.ParamType):
-    """A time like 90s, 30m, 12h or 7d."""
-
-    name = "time"
-
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
-        """Seconds, or a usage error that says what is taken."""
-        match = re.fullmatch(r"([0-9]{1,9})([smhd])", str(value))
-        seconds = int(match[1]) * _UNITS[match[2]] if match else 0
-        if not 1 <= seconds <= MOST_TTL_S:
-            self.fail(f"{value!r} is not a time; write for example 90s, 30m, 12h or 7d, at most 10 years", param, ctx)
-        return seconds
+from raftmft.cli.people import NETWORK, Duration
+from raftmft.core.names import counted
 
 
 @click.group(epilog="Example: raftmft ban add 192.0.2.7 --ttl 12h")
 def ban() -> None:
     """Ban addresses, in the whole cluster at once."""
+
+
+@ban.command(epilog="Example: raftmft ban attempts")
+@node_options
+def attempts(client: Client, output: str) -> None:
+    """List the wrong attempts to log in that count now, the most first."""
+    found = client.get("/api/v1/attempts")["attempts"]
+    if output == "json":
+        print_json(found)
+        return
+    print_table(("network", "user", "attempts", "until"), [
+        (one["network"] or "(banned)", one["user"], one["count"], one["until"]) for one in found])
 
 
 @ban.command("list", epilog="Example: raftmft ban list -o json")
@@ -43,12 +39,12 @@ def list_bans(client: Client, output: str) -> None:
         print_json(bans)
         return
     print_table(("network", "until", "since", "by", "reason"),
-                [(b["network"], b["until"] or "for ever", b["since"], b["by"], b["reason"]) for b in bans])
+                [(b["network"], b["until"] or "forever", b["since"], b["by"], b["reason"]) for b in bans])
 
 
 @ban.command(epilog="Example: raftmft ban add 192.0.2.0/24 --ttl 7d --reason scans")
-@click.argument("network")
-@click.option("--ttl", type=Ttl(), help="When it ends by itself, like 90s, 30m, 12h, 7d.  [default: never]")
+@click.argument("network", type=NETWORK)
+@click.option("--ttl", type=Duration(), help="When it ends by itself, like 90s, 30m, 12h, 7d.  [default: never]")
 @click.option("--reason", default="", help="Why; shown in the list.")
 @click.option("--force", is_flag=True, help="Also if NETWORK covers loopback or every address.")
 @node_options
@@ -59,11 +55,11 @@ def add(client: Client, output: str, network: str, ttl: int | None, reason: str,
         body["ttl_s"] = ttl
     done = client.call("POST", "/api/v1/bans", body)
     print_json(done) if output == "json" else click.echo(
-        f"{done['network']} is banned; {len(done['sessions'])} sessions ended")
+        f"{done['network']} is banned; {counted(len(done['sessions']), 'session')} ended")
 
 
 @ban.command(epilog="Example: raftmft ban remove 192.0.2.0/24")
-@click.argument("network")
+@click.argument("network", type=NETWORK)
 @node_options
 def remove(client: Client, output: str, network: str) -> None:
     """Lift the ban of NETWORK, written as in the list."""

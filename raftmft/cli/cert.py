@@ -42,7 +42,7 @@ def renew(client: Client, output: str) -> None:
 @click.argument("which")
 @node_options
 def revoke(client: Client, output: str, which: str) -> None:
-    """Cut off whoever shows a certificate: WHICH is a fingerprint (16 digits are enough) or a member's name. The
+    """Cut off everybody who shows a certificate. WHICH is a fingerprint (16 digits are enough) or a member's name. The
     cluster key is changed afterwards. The member stays listed: see also raftmft member remove.
     """
     value = client.call("DELETE", f"/api/v1/certs/{quote(which, safe='')}")

@@ -16,14 +16,21 @@ from urllib.parse import SplitResult, urlencode, urlsplit
 import click
 from click.core import ParameterSource
 
+from raftmft.cli.people import read_text
 from raftmft.core.errors import ConfigError, NodeUnreachable, NoQuorum, OutcomeUnknown, RaftmftError
+from raftmft.core.texts import unquoted
 
 TIMEOUT_S = 30.0
-MOST_TOKEN_BYTES = 1024
+MAX_TOKEN_CHARS = 1024
+_TOKEN = re.compile(r"raftmft-[0-9]{1,18}-[A-Za-z0-9_-]{43}")
 
 
 class NotFound(RaftmftError):
     """The thing asked for is not there."""
+
+
+class Conflict(RaftmftError):
+    """It cannot be done as things stand."""
 
 
 class _UnixConnection(http.client.HTTPConnection):
@@ -44,9 +51,10 @@ class Client:
                  ca_file: str | None = None) -> None:
         if data_dir is None and admin is None:
             raise click.UsageError("which node? Give --data-dir or --admin, or set RAFTMFT_DATA_DIR or RAFTMFT_ADMIN.")
-        self._socket = Path(data_dir).absolute() / "admin.sock" if data_dir else None
+        self.data_dir = Path(data_dir).absolute() if data_dir else None
+        self._socket = self.data_dir / "admin.sock" if self.data_dir else None
         self._admin, self._headers = admin, {"content-type": "application/json"}
-        self._url = None if self._socket is not None else _checked_url(admin or "", ca_file)
+        self._url = None if self._socket is not None else _checked_url(admin or "")
         self._ca_file = ca_file
         if self._socket is None and token_file:
             self._headers["authorization"] = f"Bearer {_token(token_file)}"
@@ -80,8 +88,12 @@ class Client:
 
     def _unanswered(self, error: Exception, *, may_have_happened: bool) -> RaftmftError:
         hint = "is raftmft node running there?"
+        if isinstance(error, PermissionError):
+            hint = "run this as root, or as the owner of the data directory"
         if isinstance(error, http.client.HTTPException) and self._url is not None and self._url.scheme == "http":
             hint = "if its admin port speaks TLS, use https:// and --admin-ca FILE"
+        if isinstance(error, ssl.SSLCertVerificationError):
+            hint = "give its authority by --admin-ca FILE (a copy of keys/ca.crt), and a name that its certificate has"
         if may_have_happened:
             return OutcomeUnknown(f"the node at {self.where} gave no answer ({_reason(error)}), outcome unknown: look "
                                   f"whether it was done before you try again; {hint}")
@@ -99,22 +111,21 @@ class Client:
         assert url is not None and url.hostname is not None
         if url.scheme == "https":
             return http.client.HTTPSConnection(url.hostname, url.port, timeout=timeout_s,
-                                               context=_tls(self._ca_file or ""))
+                                               context=_tls(self._ca_file))
         return http.client.HTTPConnection(url.hostname, url.port, timeout=timeout_s)
 
 
 def _token(file: str) -> str:
-    try:
-        with open(file, "rb") as stream:
-            token = stream.read(MOST_TOKEN_BYTES).strip()
-    except OSError as error:
-        raise ConfigError(f"the token file {file} cannot be read: {error.strerror}") from None
-    if not re.fullmatch(rb"[!-~]+", token):
-        raise ConfigError(f"{file} holds no token; make one with raftmft admin-token create")
-    return token.decode()
+    """The one admin token in a file, even if a mail program folded and quoted it. A node's own token has no shape."""
+    text = unquoted(read_text(file, "the token file", other="cp1252"))
+    found = set(_TOKEN.findall("".join(text.split())))
+    token = found.pop() if len(found) == 1 else text.strip().removeprefix("Bearer ").strip("\"'")
+    if found or len(token) > MAX_TOKEN_CHARS or not re.fullmatch(r"[!-~]+", token):
+        raise ConfigError(f"{file} holds no token, or several; make one with raftmft admin-token create")
+    return token
 
 
-def _checked_url(text: str, ca_file: str | None) -> SplitResult:
+def _checked_url(text: str) -> SplitResult:
     try:
         url = urlsplit(text)
         wrong = url.scheme not in ("http", "https") or not url.hostname or url.port == 0
@@ -122,8 +133,6 @@ def _checked_url(text: str, ca_file: str | None) -> SplitResult:
         wrong = True
     if wrong:
         raise click.UsageError(f"--admin must be a URL like http://127.0.0.1:7480 or https://HOST:7480, not {text!r}.")
-    if url.scheme == "https" and not ca_file:
-        raise click.UsageError("for https:// give the cluster's certificate: --admin-ca FILE (a copy of keys/ca.crt).")
     if url.scheme == "http" and not _is_loopback(url.hostname or ""):
         raise click.UsageError(f"{text} would send the token in the clear; use https:// and --admin-ca FILE.")
     return url
@@ -136,17 +145,21 @@ def _is_loopback(host: str) -> bool:
         return False
 
 
-def _tls(ca_file: str) -> ssl.SSLContext:
-    """Only the cluster's own authority is believed, and any member may answer: host names are not checked."""
+def _tls(ca_file: str | None) -> ssl.SSLContext:
+    """Believes these authorities, or the system's. The cluster's own signs for members alone, and any member may
+    answer: only then is the host's name not checked.
+    """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname = False
     context.minimum_version = ssl.TLSVersion.TLSv1_3
+    if not ca_file:
+        context.load_default_certs()
+        return context
     try:
-        context.load_verify_locations(ca_file)
-    except ssl.SSLError:
+        context.load_verify_locations(cadata=read_text(ca_file))
+    except (ssl.SSLError, ValueError):
         raise ConfigError(f"{ca_file} is no certificate (PEM); give a copy of a member's keys/ca.crt") from None
-    except OSError as error:
-        raise ConfigError(f"{ca_file} cannot be read: {error.strerror}") from None
+    subjects: list[Any] = [authority["subject"] for authority in context.get_ca_certs()]
+    context.check_hostname = not all(subject and subject[0][0][1].startswith("raftmft CA ") for subject in subjects)
     return context
 
 
@@ -165,7 +178,7 @@ def _error(status: int, data: bytes) -> RaftmftError:
         return NoQuorum(text)
     if code == "unknown":
         return OutcomeUnknown(text)
-    return NotFound(text) if status == 404 else RaftmftError(text)
+    return {404: NotFound, 409: Conflict}.get(status, RaftmftError)(text)
 
 
 def output_option(command: Any) -> Any:
@@ -182,12 +195,13 @@ def node_options(command: Any = None, *, required: bool = True) -> Any:
     if command is None:
         return functools.partial(node_options, required=required)
 
-    @click.option("--data-dir", envvar="RAFTMFT_DATA_DIR", type=click.Path(), help="Data directory of a running node.")
+    @click.option("--data-dir", envvar="RAFTMFT_DATA_DIR", type=click.Path(readable=False),
+                  help="Data directory of a running node.")
     @click.option("--admin", envvar="RAFTMFT_ADMIN", help="Admin URL of a running node.")
     @click.option("--admin-token-file", envvar="RAFTMFT_ADMIN_TOKEN_FILE", type=click.Path(),
                   help="File with the token for --admin.")
     @click.option("--admin-ca", envvar="RAFTMFT_ADMIN_CA", type=click.Path(),
-                  help="The cluster's certificate (a copy of keys/ca.crt), for --admin https://...")
+                  help="For --admin https://...: a copy of keys/ca.crt, or your site's authority.")
     @output_option
     @functools.wraps(command)
     @click.pass_context

@@ -12,7 +12,7 @@ from raftmft.cli.output import print_json, print_table
 
 @click.group(epilog="Example: raftmft config list")
 def config() -> None:
-    """Show and set cluster-wide options. What is acknowledged holds on every node."""
+    """Show and set cluster-wide options. A change holds on every node at once."""
 
 
 @config.command("list", epilog="Example: raftmft config list -o json")
@@ -24,7 +24,7 @@ def list_options(client: Client, output: str) -> None:
         print_json(options)
         return
     print_table(("key", "value", "default", "what"),
-                [(o["key"], o["value"], o["default"] if o["is_set"] else "(as it is)", o["help"]) for o in options])
+                [(o["key"], o["value"], o["default"] if o["is_set"] else o["value"], o["help"]) for o in options])
 
 
 @config.command(epilog="Example: raftmft config get login.limit_s")

@@ -6,6 +6,7 @@ import json
 import os
 import random
 import secrets
+import shlex
 import signal
 import socket
 import subprocess
@@ -21,12 +22,13 @@ import click
 from raftmft.cli.client import Client, NotFound
 from raftmft.cluster.certificates import write_file
 from raftmft.core.errors import ConfigError, RaftmftError
-from raftmft.core.hostkeys import CURRENT, PREVIOUS
-from raftmft.node import jsonfile
-from raftmft.node.datadir import DataDir
-from raftmft.node.genesis import FirstMember, make_cluster
-from raftmft.node.settings import Settings, load
-from raftmft.node.sshkeys import make_ssh_key
+from raftmft.core.hostkeys import CURRENT, ED25519, PREVIOUS
+from raftmft.core.names import counted
+from raftmft.node.host import jsonfile
+from raftmft.node.host.datadir import DataDir
+from raftmft.node.host.settings import Settings, load
+from raftmft.node.keys.sshkeys import make_ssh_key
+from raftmft.node.offline.genesis import FirstMember, make_cluster
 
 LOOPBACK = "127.0.0.1"
 START_LIMIT_S = 60.0
@@ -35,6 +37,8 @@ DRAIN_UNKNOWN_S = 20
 """How long a node whose settings cannot be read gets to drain."""
 POLL_S = 0.05
 PORTS = (10_000, 32_000)
+PORTS_VARIABLE = "RAFTMFT_DEV_PORTS"
+"""LOW-HIGH in its place, so that clusters made at the same moment do not choose the same ones."""
 PLAN, PLAN_KIND, PLAN_FORMAT = "dev.json", "dev plan", 1
 USER = "demo"
 
@@ -49,7 +53,7 @@ USER = "demo"
     type=click.Path(file_okay=False),
     default="raftmft-dev",
     show_default=True,
-    help="Where it lives; one that exists goes on.",
+    help="The cluster's directory; a cluster that is there goes on.",
 )
 @click.option(
     "--workers", type=click.IntRange(1, 64), default=1, show_default=True, help="Session workers of each node."
@@ -146,17 +150,18 @@ class DevCluster:
             return
         # From the moment that it stands others may stop nodes and change their settings: nothing is read after it.
         keys = [key for key in first.get("/api/v1/hostkeys")["host_keys"] if key["state"] != PREVIOUS]
-        about = self._describe(next(key["line"] for key in keys if key["state"] == CURRENT))
+        current = [key["line"] for key in keys if key["state"] == CURRENT]
+        about = self._describe(next((line for line in current if line.startswith(ED25519)), current[0]))
         write_file(self.folder / "known_hosts", "".join(
             f"[{LOOPBACK}]:{node['sftp'].split(':')[1]} {key['line']}\n" for node in about["nodes"] for key in keys
         ).encode())
+        write_file(self.folder / "ssh_config", _ssh_config(about).encode())
         write_file(self.folder / "cluster.json", json.dumps(about, indent=1).encode())
-        click.echo(f"{len(clients)} nodes serve after {time.monotonic() - started:.1f} s: {self.folder}/cluster.json")
-        address = about["nodes"][0]["sftp"].split(":")
-        click.echo(
-            f"try: sftp -P {address[1]} -i {self.folder}/{USER}.key -o UserKnownHostsFile={self.folder}/known_hosts "
-            f"{USER}@{address[0]}"
-        )
+        click.echo(f"{counted(len(clients), 'node')} ready after {time.monotonic() - started:.1f} s: "
+                   f"{self.folder}/cluster.json")
+        click.echo(f"control panel: {about['nodes'][0]['admin']}; to get in: raftmft admin invite me --role admin "
+                   f"--data-dir {shlex.quote(about['nodes'][0]['data_dir'])}")
+        click.echo(f"try: sftp -F {shlex.quote(str(self.folder / 'ssh_config'))} {about['nodes'][0]['name']}")
 
     def reap(self) -> None:
         """Says once of each node that ended."""
@@ -262,6 +267,15 @@ class DevCluster:
         }
 
 
+def _ssh_config(about: dict[str, Any]) -> str:
+    """What `sftp -F` reads, so that each node can be reached as `demo` by its name."""
+    (user,) = about["users"]
+    lines = [f"Host {node['name']}\n  Port {node['sftp'].split(':')[1]}" for node in about["nodes"]]
+    key, known_hosts = (path.replace("%", "%%") for path in (user["key"], about["known_hosts"]))
+    return "\n".join([*lines, "Host *", f"  HostName {LOOPBACK}", f"  User {user['name']}", f'  IdentityFile "{key}"',
+                      "  IdentitiesOnly yes", f'  UserKnownHostsFile "{known_hosts}"']) + "\n"
+
+
 def _drain_timeout_s(data_dir: Path) -> int:
     """How long a node may take to drain; that its settings cannot be read now must not keep it running."""
     try:
@@ -307,7 +321,8 @@ def free_ports(count: int) -> list[int]:
     node which is started again still finds its own free.
     """
     ports: list[int] = []
-    candidates = list(range(*PORTS))
+    low, high = port_range()
+    candidates = list(range(low, high))
     random.shuffle(candidates)
     for port in candidates:
         if len(ports) == count:
@@ -323,8 +338,19 @@ def free_ports(count: int) -> list[int]:
                 continue
             ports.append(port)
     raise RaftmftError(
-        f"only {len(ports)} of {count} ports between {PORTS[0]} and {PORTS[1]} are free; stop other clusters"
+        f"only {len(ports)} of {count} ports between {low} and {high} are free; stop other clusters"
     )
+
+
+def port_range() -> tuple[int, int]:
+    """The first port that may be chosen, and the one behind the last."""
+    text = os.environ.get(PORTS_VARIABLE, "")
+    if not text:
+        return PORTS
+    low, _, high = text.partition("-")
+    if not (low.isdecimal() and high.isdecimal() and 0 < int(low) < int(high) <= 65536):
+        raise ConfigError(f"{PORTS_VARIABLE} is {text!r}; give two ports, as {PORTS[0]}-{PORTS[1]}")
+    return int(low), int(high)
 
 
 def _ending(code: int) -> str:

@@ -6,13 +6,15 @@ from typing import Any
 
 import click
 
+from raftmft.cli import check
 from raftmft.cli.client import Client, node_options
-from raftmft.cli.output import print_json, print_table, size_text
+from raftmft.cli.output import print_json, print_table, say, size_text
+from raftmft.core.names import counted
 
 
 @click.group(epilog="Example: raftmft file show /acme/reports/may.csv")
 def file() -> None:
-    """Show files and where their chunks are."""
+    """Look at files and their copies; restore versions and trash."""
 
 
 @file.command(epilog="Example: raftmft file show /acme/reports/may.csv --limit 20")
@@ -27,23 +29,103 @@ def show(client: Client, output: str, path: str, first: int, limit: int) -> None
     is \\xNN. Health tells of the whole file: ok, degraded (copies are missing), lost (no member has a chunk), unknown
     (some members did not answer).
     """
-    path = path.encode("utf-8", "surrogateescape").decode("utf-8", "backslashreplace")
-    value = client.get("/api/v1/file", path=path, first=first, limit=limit)
+    value = client.get("/api/v1/file", path=as_text(path), first=first, limit=limit)
     if output == "json":
         print_json(value)
         return
     _tell(value)
 
 
+@file.command("list", epilog="Example: raftmft file list /acme/reports")
+@click.argument("folder", required=False)
+@click.option("--damaged", is_flag=True, help="Those that lack copies, as status counts them. Exit code 1: some do.")
+@click.option("--uploading", is_flag=True, help="Those that are being uploaded now.")
+@node_options
+def list_files(client: Client, output: str, folder: str | None, damaged: bool, uploading: bool) -> int:
+    """Name the files in a FOLDER, which is /USER or /USER/path, or those of all users that an option asks for."""
+    if bool(folder) + damaged + uploading != 1:
+        raise click.UsageError("which files? Give one of a folder like /acme, --damaged and --uploading.")
+    if not damaged:
+        rows = _all(client, "files", "name", path=as_text(folder)) if folder else _all(client, "uploads", "id")
+        keys = ("kind", "size", "mtime", "name") if folder else ("session", "user", "saved_bytes", "path")
+        print_json(rows) if output == "json" else print_table(keys, [[row[key] for key in keys] for row in rows])
+        return 0
+    found = check.survey(client, known=True)
+    if output == "json":
+        print_json(found["lacking"])
+    elif found["lacking"]:
+        check.show(found)
+    else:
+        click.echo("no file lacks copies")
+    return check.FAILED if found["lacking"] else 0
+
+
+@file.command(epilog="Example: raftmft file versions /:inbox/may.csv")
+@click.argument("path")
+@node_options
+def versions(client: Client, output: str, path: str) -> None:
+    """List the former versions of a file, and what the trash has of its path. See raftmft retention set."""
+    _tell_kept(output, _all(client, "versions", "version", path=as_text(path)))
+
+
+@file.command(epilog="Example: raftmft file trash /:inbox")
+@click.argument("path")
+@node_options
+def trash(client: Client, output: str, path: str) -> None:
+    """List the trash of a folder or home, or of a path in it."""
+    _tell_kept(output, _all(client, "trash", "version", path=as_text(path)))
+
+
+@file.command(epilog="Example: raftmft file restore /:inbox/may.csv --version 4711 --overwrite")
+@click.argument("path")
+@click.option("--version", type=click.IntRange(min=1), help="Which one.  [default: the last to be removed or replaced]")
+@click.option("--to", metavar="PATH", default="", help="Restore it under this path.")
+@click.option("--overwrite", is_flag=True, help="Also in place of a file, which is kept as its policy says.")
+@click.option("--all", "every", is_flag=True, help="Every file in the trash below PATH whose path is free.")
+@node_options
+def restore(client: Client, output: str, path: str, version: int | None, to: str, overwrite: bool, every: bool) -> None:
+    """Bring back a former version, or a file from the trash. Missing directories are made."""
+    def bring(where: str) -> Any:
+        return client.call("POST", "/api/v1/file/restore",
+                           {"path": where, "version": version or 0, "to": as_text(to), "overwrite": overwrite})
+
+    if not every:
+        done = bring(as_text(path))
+        say(output, done, f"version {done['version']} is restored as {done['path']}")
+        return
+    if version or to or overwrite:
+        raise click.UsageError("--version, --to and --overwrite are for one file; leave them out, or --all.")
+    free = {row["path"] for row in _all(client, "trash", "version", path=as_text(path)) if not row["replaced"]}
+    say(output, [bring(where) for where in sorted(free)], f"{counted(len(free), 'file')} restored")
+
+
+def _tell_kept(output: str, rows: list[dict[str, Any]]) -> None:
+    keys = ("version", "state", "since", "size", "path")
+    print_json(rows) if output == "json" else print_table(keys, [[row[key] for key in keys] for row in rows])
+
+
+def _all(client: Client, what: str, key: str, **query: str) -> list[dict[str, Any]]:
+    rows: list[dict[str, Any]] = []
+    while page := client.get(f"/api/v1/{what}", **query, after=rows[-1][key] if rows else None)[what]:
+        rows += page
+    return rows
+
+
+def as_text(path: str) -> str:
+    """An argument as the audit log writes a path."""
+    return path.encode("utf-8", "surrogateescape").decode("utf-8", "backslashreplace")
+
+
 def _tell(value: dict[str, Any]) -> None:
-    lacking = f"; {value['lacking']} chunks lack copies" if value["lacking"] else ""
+    lacking = f"; too few copies of {counted(value['lacking'], 'chunk')}" if value["lacking"] else ""
     silent = f"; no answer from {', '.join(value['silent'])}" if value["silent"] else ""
     for name, text in (
         ("file", f"{value['path']} of {value['user']}" + (", an unfinished upload" if value["partial"] else "")),
-        ("size", f"{size_text(value['size'])} ({value['size']} bytes), {value['chunk_count']} chunks, "
+        ("size", f"{size_text(value['size'])} ({value['size']} bytes), {counted(value['chunk_count'], 'chunk')}, "
                  f"manifest depth {value['depth']}"),
         ("digest", value["digest"] or "-"), ("version", value["version"]), ("modified", value["mtime"]),
-        ("mode", value["mode"]), ("health", f"{value['health']}, {value['replicas']} copies wanted{lacking}{silent}"),
+        ("mode", value["mode"]),
+        ("health", f"{value['health']}, {counted(value['replicas'], 'copy', 'copies')} wanted{lacking}{silent}"),
     ):
         click.echo(f"{name + ':':10}{text}")
     print_table(("chunk", "id", "size", "owners", "held by"), [

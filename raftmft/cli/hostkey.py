@@ -2,27 +2,23 @@
 
 from __future__ import annotations
 
-from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode
 
 import click
 
-from raftmft.cli.ban import Ttl
 from raftmft.cli.client import Client, node_options
 from raftmft.cli.output import print_json, print_table
+from raftmft.cli.people import Duration, passphrase, read_text
 from raftmft.core.errors import ConfigError
 
 DEFAULT_OVERLAP = "30d"
 SSH_PORT = 22
-
-
-class Overlap(Ttl):
-    """A time like 12h or 30d, or 0s."""
-
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
-        """Seconds, or a usage error that says what is taken."""
-        return 0 if value == "0s" else super().convert(value, param, ctx)
+OLD_CLIENTS_NEED = {"ecdsa": "ecdsa-", "rsa": "ssh-rsa"}
+"""Types for clients that do not know Ed25519 -> how the names of their keys begin."""
+LEARNING = """\
+OpenSSH's clients learn the new keys when they connect before these are used. With -o UserKnownHostsFile=FILE they do so
+only if -o UpdateHostKeys=yes is given, too. All other clients need the lines of: raftmft hostkey known-hosts"""
 
 
 @click.group(epilog="Example: raftmft hostkey import /etc/ssh/ssh_host_rsa_key")
@@ -34,7 +30,12 @@ def hostkey() -> None:
 @node_options
 def list_keys(client: Client, output: str) -> None:
     """List host keys: current ones identify the servers, next ones are announced, previous ones are out of use."""
-    _show(client.get("/api/v1/hostkeys"), output)
+    value = client.get("/api/v1/hostkeys")
+    _show(value, output)
+    current = [key["type"] for key in value["host_keys"] if key["state"] == "current"]
+    for kind, prefix in OLD_CLIENTS_NEED.items():
+        if output == "table" and not any(name.startswith(prefix) for name in current):
+            click.echo(f"There is no {kind.upper()} key, which old clients may need: raftmft hostkey add {kind}")
 
 
 @hostkey.command("import", epilog="Example: raftmft hostkey import /etc/ssh/ssh_host_rsa_key")
@@ -47,15 +48,15 @@ def import_key(client: Client, output: str, file: str, passphrase_file: str | No
     It takes the place of the current key of the same type, at once: clients that know only that one are warned from
     then on. Import each key that the old server has; those of other types that nobody knows can be removed.
     """
-    from raftmft.cluster.keyexport import read_passphrase
-    from raftmft.node.sshkeys import MOST_BYTES, read_ssh_key
+    from raftmft.node.keys.sshkeys import read_ssh_key
 
-    passphrase = None if passphrase_file is None else read_passphrase(Path(passphrase_file), least=1).encode()
+    secret = None if passphrase_file is None else passphrase(passphrase_file, least=1).encode()
     try:
-        with click.open_file(file, "rb") as source:
-            private, _ = read_ssh_key(source.read(MOST_BYTES + 1), passphrase)
-    except OSError as error:
-        raise click.UsageError(f"{file} cannot be read: {error.strerror}") from None
+        text = read_text(file)
+    except ConfigError as error:
+        raise click.UsageError(str(error)) from None
+    try:
+        private, _ = read_ssh_key(text.encode(), secret)
     except ConfigError as error:
         raise click.UsageError(f"{file}: {error}") from None
     _show(client.call("POST", "/api/v1/hostkeys", {"private_key": private.decode()}), output)
@@ -65,18 +66,20 @@ def import_key(client: Client, output: str, file: str, passphrase_file: str | No
 @click.argument("kind", metavar="TYPE", type=click.Choice(["ed25519", "ecdsa", "rsa"]))
 @node_options
 def add(client: Client, output: str, kind: str) -> None:
-    """Make a host key of a TYPE that is not in use yet, for clients that know no other."""
+    """Make a host key of a TYPE, for clients that know no other. If there is one, it stays."""
     _show(client.call("POST", "/api/v1/hostkeys", {"type": kind}), output)
 
 
 @hostkey.command(epilog="Example: raftmft hostkey rotate --overlap 14d")
-@click.option("--overlap", type=Overlap(), help="How long clients can learn the new keys before they are used, like "
-              f"14d; 0s: they are used at once, and clients are warned.  [default: {DEFAULT_OVERLAP}]")
+@click.option("--overlap", type=Duration(least=0),
+              help="How long clients can learn the new keys before they are used, like 14d; "
+              f"0s: they are used at once, and clients are warned.  [default: {DEFAULT_OVERLAP}]")
 @click.option("--now", is_flag=True, help="End the overlap of the rotation that is under way.")
 @node_options
 def rotate(client: Client, output: str, overlap: int | None, now: bool) -> None:
-    """Replace the host keys. The new ones are announced to clients, of which OpenSSH's learn them by themselves
-    (UpdateHostKeys) each time that they connect; once the overlap is over the new ones are used and the old ones gone.
+    """Replace the host keys. The new ones are announced first: OpenSSH's clients learn them by themselves whenever they
+    connect, with UserKnownHostsFile=FILE only if UpdateHostKeys=yes is given, too. When the overlap is over, the new
+    keys are used and the old ones are not.
     """
     if now and overlap is not None:
         raise click.UsageError("--now ends the rotation that is under way, --overlap begins one: give one of them.")
@@ -85,6 +88,8 @@ def rotate(client: Client, output: str, overlap: int | None, now: bool) -> None:
     else:
         value = client.call("POST", "/api/v1/hostkeys/rotation", {} if overlap is None else {"overlap_s": overlap})
     _show(value, output)
+    if output == "table" and any(key["state"] == "next" for key in value["host_keys"]):
+        click.echo(LEARNING)
 
 
 @hostkey.command(epilog="Example: raftmft hostkey remove SHA256:uNiVztksCsDhcc0u9e8BrSl1wnxDp8a9hxBBnMeF9nM")

@@ -7,13 +7,13 @@ from pathlib import Path
 import click
 
 from raftmft.cli.host_options import host_options
-from raftmft.cli.output import print_json
+from raftmft.cli.output import how_to_run, print_json
 from raftmft.core.errors import ConfigError
-from raftmft.core.names import user_name_problem
-from raftmft.node.datadir import DataDir
-from raftmft.node.genesis import FirstMember, make_cluster
-from raftmft.node.preflight import check_host
-from raftmft.node.settings import Settings
+from raftmft.core.names import NAME_RULE, clipped, user_name_problem
+from raftmft.node.host.datadir import DataDir
+from raftmft.node.host.preflight import check_host
+from raftmft.node.host.settings import Settings
+from raftmft.node.offline.genesis import FirstMember, make_cluster
 
 
 @click.command(epilog="Example: raftmft init --data-dir /var/lib/raftmft --cluster-name files --advertise 10.0.0.1")
@@ -23,13 +23,15 @@ from raftmft.node.settings import Settings
 def init(data_dir: Path, settings: Settings, cluster_name: str, output: str) -> None:
     """Make a new cluster of one on this host. Other hosts are let in by raftmft token create and raftmft join."""
     if user_name_problem(cluster_name):
-        raise ConfigError(f"--cluster-name {ascii(cluster_name[:64])} cannot be: give 1 to 64 printable characters "
-                          "without slash or colon")
+        raise ConfigError(f"--cluster-name {clipped(cluster_name, 64)!r} is not possible: give {NAME_RULE}")
     check_host(settings, DataDir(data_dir))
-    host_key = make_cluster(cluster_name, [FirstMember(data_dir, settings)])
+    host_key, *others = make_cluster(cluster_name, [FirstMember(data_dir, settings)])
     if output == "json":
-        print_json({"cluster": cluster_name, "name": settings.name, "data_dir": str(data_dir), "host_key": host_key})
+        print_json({"cluster": cluster_name, "name": settings.name, "data_dir": str(data_dir), "host_key": host_key,
+                    "host_keys": [host_key, *others]})
         return
     click.echo(f"The cluster {cluster_name} is made, with {settings.name} as its first member.")
     click.echo(f"SSH host key: {host_key}")
-    click.echo(f"Run it: raftmft node --data-dir {data_dir}")
+    for line in others:
+        click.echo(f"SSH host key for clients that do not know Ed25519: {line}")
+    click.echo(how_to_run(data_dir))

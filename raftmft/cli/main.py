@@ -1,6 +1,7 @@
 """The command `raftmft`. Subcommands are imported when they are called, so that --help stays quick.
 
-Exit codes (surface.md): 0 ok, 1 failed, 2 wrong usage, 3 degraded, 4 no quorum, 5 node unreachable.
+Exit codes (docs/surface.md): 0 ok, 1 failed, 2 wrong usage, 3 degraded, 4 no quorum, 5 node unreachable;
+`raftmft node` only: 6 this member was removed from its cluster.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ import sys
 import click
 
 from raftmft import __version__
-from raftmft.core.errors import NodeUnreachable, NoQuorum, RaftmftError
+from raftmft.core.errors import MemberRemoved, NodeUnreachable, NoQuorum, RaftmftError
 
 COMMANDS = {
     "dev": ("raftmft.cli.dev", "dev", "Run a local cluster of real node processes on loopback."),
@@ -20,26 +21,45 @@ COMMANDS = {
     "token": ("raftmft.cli.token", "token", "Make tokens by which hosts join."),
     "join": ("raftmft.cli.join", "join", "Have this host admitted to a cluster."),
     "node": ("raftmft.cli.node", "node", "Run a member in the foreground."),
+    "systemd": ("raftmft.cli.systemd", "systemd", "Install the service that runs this host's member."),
+    "pre-stop": ("raftmft.cli.pre_stop", "pre_stop", "Have a Kubernetes pod leave if it was scaled in."),
     "status": ("raftmft.cli.status", "status", "Show the cluster and what it can lose now."),
+    "doctor": ("raftmft.cli.doctor", "doctor", "Check this host and its ways to the other members."),
     "member": ("raftmft.cli.member", "member", "Look at members and steer them."),
     "cert": ("raftmft.cli.cert", "cert", "Look at the members' certificates, renew them, cut one off."),
     "user": ("raftmft.cli.user", "user", "Manage users and their keys."),
+    "group": ("raftmft.cli.group", "group", "Manage groups of users, and their limits."),
+    "folder": ("raftmft.cli.folder", "folder", "Manage shared folders, and the rights in them."),
+    "apply": ("raftmft.cli.apply", "apply", "Make users, groups and folders as a file says."),
+    "export": ("raftmft.cli.apply", "export", "Print such a file of this cluster."),
+    "rule": ("raftmft.cli.rule", "rule", "Say what happens after an upload, a login, at a time."),
+    "event": ("raftmft.cli.event", "event", "Look after the events of rules."),
     "user-ca": ("raftmft.cli.user_ca", "user_ca", "Let users in by OpenSSH certificates."),
+    "directory": ("raftmft.cli.directory", "directory", "Let users in by LDAP or Active Directory."),
     "sessions": ("raftmft.cli.sessions", "sessions", "List and end sessions."),
+    "inspection": ("raftmft.cli.inspection", "inspection", "See and decide on files that are held back."),
     "ban": ("raftmft.cli.ban", "ban", "Ban addresses, in the whole cluster."),
     "hostkey": ("raftmft.cli.hostkey", "hostkey", "Manage the SSH host keys: import, rotate."),
-    "file": ("raftmft.cli.file", "file", "Show where a file's chunks are."),
+    "file": ("raftmft.cli.file", "file", "Look at files and their copies; restore versions and trash."),
+    "retention": ("raftmft.cli.retention", "retention", "Say how long files stay: expiry, versions, write-once."),
+    "hold": ("raftmft.cli.retention", "hold", "Place and release legal holds."),
+    "check": ("raftmft.cli.check", "check", "Compare what members hold with what they should."),
+    "scrub": ("raftmft.cli.scrub", "scrub", "Check the content on the members' disks."),
+    "bench": ("raftmft.cli.bench", "bench", "Measure a cluster with real SFTP sessions."),
+    "drill": ("raftmft.cli.drill", "drill", "Rehearse a failure under load, and report on it."),
     "config": ("raftmft.cli.config", "config", "Show and set cluster-wide options."),
     "audit": ("raftmft.cli.audit", "audit", "Ask who transferred what."),
     "backup": ("raftmft.cli.backup", "backup", "Back up the replicated state, and check a backup."),
     "restore": ("raftmft.cli.restore", "restore", "Make a new cluster of one out of a backup."),
     "recover": ("raftmft.cli.recover", "recover", "Go on with one member when a majority is lost for good."),
     "key": ("raftmft.cli.key", "key", "Export the cluster key, for disaster recovery."),
+    "admin": ("raftmft.cli.admin", "admin", "Manage who may sign in to the control panel."),
     "admin-token": ("raftmft.cli.admin_token", "admin_token", "Manage tokens for the admin API."),
     "completion": ("raftmft.cli.completion", "completion", "Print a shell's completion script."),
     "version": ("raftmft.cli.version", "version", "Show the version."),
 }
-FAILED, USAGE, NO_QUORUM, UNREACHABLE = 1, 2, 4, 5
+FAILED, USAGE, NO_QUORUM, UNREACHABLE, REMOVED = 1, 2, 4, 5, 6
+_CODES = {NodeUnreachable: UNREACHABLE, NoQuorum: NO_QUORUM, MemberRemoved: REMOVED}
 
 
 class LazyGroup(click.Group):
@@ -89,9 +109,7 @@ def main() -> None:
         sys.exit(error.exit_code)
     except RaftmftError as error:
         click.echo(f"raftmft: {error}", err=True)
-        sys.exit(
-            UNREACHABLE if isinstance(error, NodeUnreachable) else NO_QUORUM if isinstance(error, NoQuorum) else FAILED
-        )
+        sys.exit(next((code for kind, code in _CODES.items() if isinstance(error, kind)), FAILED))
     except UnicodeEncodeError:
         click.echo("raftmft: an argument is not UTF-8 text; write it as UTF-8", err=True)
         sys.exit(USAGE)

@@ -2,23 +2,22 @@
 
 from __future__ import annotations
 
-import time
 from typing import Any
 from urllib.parse import quote
 
 import click
 
 from raftmft.cli.client import Client, node_options
-from raftmft.cli.output import print_json, print_table
+from raftmft.cli.leaving import wait_until_copied, wait_until_spared
+from raftmft.cli.output import print_json, print_table, say
 from raftmft.core.errors import RaftmftError
 
-POLL_S = 0.2
 JOIN_MODES = ("active", "standby", "witness")
 
 
 @click.group(epilog="Example: raftmft member list --data-dir /var/lib/raftmft")
 def member() -> None:
-    """Look at members and steer them. What is acknowledged is true on every node at once."""
+    """Look at members and steer them. A change holds on every node at once."""
 
 
 @member.command("list", epilog="Example: raftmft member list -o json")
@@ -29,22 +28,36 @@ def list_members(client: Client, output: str) -> None:
     if output == "json":
         print_json(members)
         return
+    zoned = any(m.get("zone") for m in members)
     print_table(
-        ("name", "id", "mode", "weight", "host", "sftp", "peer", "gossip", "version", "feature level"),
+        ("name", *(("zone",) if zoned else ()), "id", "mode", "weight", "host", "sftp", "peer", "gossip", "version",
+         "feature level"),
         [
-            (m["name"], m["id"], m["mode"], m["weight"], m["host"], m["sftp_port"], m["peer_port"], m["gossip_port"],
-             m["version"], m["feature_level"])
+            (m["name"], *((m["zone"],) if zoned else ()), m["id"], m["mode"], m["weight"], m["host"], m["sftp_port"],
+             m["peer_port"], m["gossip_port"], m["version"], m["feature_level"])
             for m in members
         ],
     )
 
 
-@member.command(epilog="Example: raftmft member drain n2")
+@member.command(epilog="Example: raftmft member drain n2 --wait && systemctl stop raftmft")
 @click.argument("name")
+@click.option("--wait", is_flag=True, help="Return when it is safe to stop: no client is left, and others serve on.")
+@click.option("--timeout", type=click.FloatRange(min=0), default=600.0, show_default=True,
+              help="Seconds that --wait may take.")
 @node_options
-def drain(client: Client, output: str, name: str) -> None:
+def drain(client: Client, output: str, name: str, wait: bool, timeout: float) -> None:
     """Send new sessions to other members; it keeps its vote and its chunks."""
-    _say(output, _set(client, name, mode="draining"), f"new sessions go to other members than {name}")
+    if not wait:
+        say(output, _set(client, name, mode="draining"), f"new sessions go to members other than {name}")
+        return
+    if needed := client.get(f"{_path(name)}/stopping")["needed"]:
+        raise RaftmftError(f"it is not safe to stop {name}: {needed}. Nothing was changed; see raftmft status")
+    answer = _set(client, name, mode="draining")
+    if left := wait_until_spared(client, name, _path(name), timeout):
+        raise RaftmftError(f"it is not safe to stop {name} after {timeout:g} s: {left}. It stays drained; see raftmft "
+                           f"sessions list, or take it back by raftmft member undrain {name}")
+    say(output, answer, f"it is safe to stop {name}; afterwards run raftmft member undrain {name}")
 
 
 @member.command(epilog="Example: raftmft member undrain n2")
@@ -52,7 +65,7 @@ def drain(client: Client, output: str, name: str) -> None:
 @node_options
 def undrain(client: Client, output: str, name: str) -> None:
     """Let a drained or leaving member take part again as before."""
-    _say(output, _set(client, name, mode="undrain"), f"{name} takes part again")
+    say(output, _set(client, name, mode="undrain"), f"{name} takes part again")
 
 
 @member.command("set-mode", epilog="Example: raftmft member set-mode n3 witness")
@@ -61,7 +74,7 @@ def undrain(client: Client, output: str, name: str) -> None:
 @node_options
 def set_mode(client: Client, output: str, name: str, mode: str) -> None:
     """Make it active, standby (sessions only when no active member can) or witness (votes, stores nothing)."""
-    _say(output, _set(client, name, mode=mode), f"{name} is {mode}")
+    say(output, _set(client, name, mode=mode), f"{name} is {mode}")
 
 
 @member.command("set-weight", epilog="Example: raftmft member set-weight n3 200")
@@ -70,7 +83,16 @@ def set_mode(client: Client, output: str, name: str, mode: str) -> None:
 @node_options
 def set_weight(client: Client, output: str, name: str, weight: int) -> None:
     """Set its share of chunks and sessions; 100 is usual."""
-    _say(output, _set(client, name, weight=weight), f"{name} has weight {weight}")
+    say(output, _set(client, name, weight=weight), f"{name} has weight {weight}")
+
+
+@member.command("set-zone", epilog="Example: raftmft member set-zone n3 rack-2")
+@click.argument("name")
+@click.argument("zone")
+@node_options
+def set_zone(client: Client, output: str, name: str, zone: str) -> None:
+    """Say which rack or site it is in; "" is none. Copies go to members of different zones where there are several."""
+    say(output, _set(client, name, zone=zone), f"{name} is in zone {zone}" if zone else f"{name} is in no zone")
 
 
 @member.command("transfer-leader", epilog="Example: raftmft member transfer-leader n3")
@@ -78,7 +100,7 @@ def set_weight(client: Client, output: str, name: str, weight: int) -> None:
 @node_options
 def transfer_leader(client: Client, output: str, name: str) -> None:
     """Have a member lead."""
-    _say(output, client.call("POST", f"{_path(name)}/lead"), f"{name} leads")
+    say(output, client.call("POST", f"{_path(name)}/lead"), f"{name} leads")
 
 
 @member.command(epilog="Example: raftmft member remove n3    (a stolen or dead host: raftmft member remove n3 --force)")
@@ -96,32 +118,8 @@ def remove(client: Client, output: str, name: str, force: bool, timeout: float, 
     """
     if not force:
         _set(client, name, mode="leaving")
-        _wait_until_copied(client, name, timeout, drain_timeout)
-    _say(output, client.call("DELETE", _path(name)), f"{name} is removed: nothing that it shows is accepted any more")
-
-
-def _wait_until_copied(client: Client, name: str, timeout_s: float, drain_timeout_s: float) -> None:
-    from rich.console import Console
-
-    drained = time.monotonic() + drain_timeout_s
-    deadline = time.monotonic() + timeout_s
-    console = Console(stderr=True)
-    with console.status(f"copying what {name} holds") as shown:
-        while True:
-            leaving = client.get(f"{_path(name)}/leaving")
-            waiting = leaving["waiting_for"]
-            if not waiting and (not leaving["sessions"] or time.monotonic() >= drained):
-                return
-            if not waiting:
-                shown.update(f"{leaving['sessions']} sessions on {name} may end by themselves")
-                time.sleep(POLL_S)
-                continue
-            shown.update(f"copying what {name} holds; waiting for {', '.join(waiting)}")
-            if time.monotonic() >= deadline:
-                raise RaftmftError(
-                    f"after {timeout_s:g} s still waiting for {', '.join(waiting)}; {name} is leaving and still a "
-                    f"member: ask again, take it back (raftmft member undrain {name}), or use --force")
-            time.sleep(POLL_S)
+        wait_until_copied(client, name, _path(name), timeout, drain_timeout)
+    say(output, client.call("DELETE", _path(name)), f"{name} is removed: nothing that it shows is accepted any longer")
 
 
 def _set(client: Client, name: str, **fields: Any) -> Any:
@@ -130,10 +128,3 @@ def _set(client: Client, name: str, **fields: Any) -> Any:
 
 def _path(name: str) -> str:
     return f"/api/v1/members/{quote(name, safe='')}"
-
-
-def _say(output: str, value: Any, text: str) -> None:
-    if output == "json":
-        print_json(value)
-    else:
-        click.echo(text)

@@ -3,28 +3,27 @@
 from __future__ import annotations
 
 import json
-import re
+import os
+import shutil
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from decimal import Decimal
+from pathlib import Path
 from typing import Any
 
 import click
 
-MOST_BYTES = 1 << 62
-_UNITS = {
-    "": 1,
-    "b": 1,
-    "kib": 1 << 10,
-    "mib": 1 << 20,
-    "gib": 1 << 30,
-    "tib": 1 << 40,
-    "kb": 10**3,
-    "mb": 10**6,
-    "gb": 10**9,
-    "tb": 10**12,
-}
+from raftmft.cli.tables import table_lines
+
+
+def how_to_run(data_dir: Path) -> str:
+    """The lines that tell what comes after a member was made: by hand, and, for root, as the service of the docs."""
+    lines = f"Run it: raftmft node --data-dir {data_dir}"
+    if os.geteuid() != 0:
+        return lines
+    if data_dir.stat().st_uid != 0:
+        return "Run it: systemctl enable --now raftmft"
+    return f"{lines}\nOr as a service: chown -R raftmft: {data_dir} && systemctl enable --now raftmft"
 
 
 def print_json(value: Any) -> None:
@@ -32,20 +31,20 @@ def print_json(value: Any) -> None:
     click.echo(json.dumps(value, ensure_ascii=False))
 
 
-def print_table(columns: Sequence[str], rows: Sequence[Sequence[Any]]) -> None:
-    """A table; in a pipe it is as wide as it must be, so that nothing is cut."""
-    from rich.console import Console
-    from rich.table import Table
-    from rich.text import Text
+def say(output: str, value: Any, text: str) -> None:
+    """The value for `-o json`, else the text."""
+    print_json(value) if output == "json" else click.echo(text)
 
-    terminal = sys.stdout.isatty()
-    table = Table(box=None, pad_edge=False, header_style="bold" if terminal else "")
-    for column in columns:
-        right = bool(rows) and all(isinstance(row[len(table.columns)], int) for row in rows)
-        table.add_column(column, justify="right" if right else "left", overflow="fold", no_wrap=not terminal)
-    for row in rows:
-        table.add_row(*[Text("" if cell is None else str(cell)) for cell in row])
-    Console(width=None if terminal else 10_000, highlight=False, soft_wrap=False).print(table)
+
+def terminal_width() -> int | None:
+    """None in a pipe, where each row stays one line."""
+    return shutil.get_terminal_size().columns if sys.stdout.isatty() else None
+
+
+def print_table(columns: Sequence[str], rows: Sequence[Sequence[Any]]) -> None:
+    """A table that fits the terminal."""
+    head, *lines = table_lines(columns, rows, terminal_width())
+    click.echo("\n".join([click.style(head, bold=True), *lines]))
 
 
 @contextmanager
@@ -69,21 +68,3 @@ def size_text(size: int) -> str:
             return f"{value:.0f} {unit}" if unit == "B" else f"{value:.1f} {unit}"
         value /= 1024
     return f"{value:.1f} TiB"
-
-
-class Size(click.ParamType):
-    """A size like 50GiB, 500MB or 1048576."""
-
-    name = "size"
-
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
-        """Bytes, or a usage error that says what is taken."""
-        if isinstance(value, int):
-            return value
-        match = re.fullmatch(r"([0-9]+(?:\.[0-9]+)?)\s*([a-z]*)", str(value).strip().lower())
-        if not match or match[2] not in _UNITS:
-            self.fail(f"{value[:40]!r} is not a size; write for example 50GiB, 500MB or 1048576", param, ctx)
-        size = int(Decimal(match[1]) * _UNITS[match[2]])
-        if size > MOST_BYTES:
-            self.fail(f"{value[:40]!r} is more than the {size_text(MOST_BYTES)} that a size may be", param, ctx)
-        return size

@@ -9,15 +9,18 @@ from typing import Any
 import click
 
 from raftmft.cli.client import output_option
-from raftmft.cli.output import print_json, size_text
+from raftmft.cli.output import how_to_run, print_json, size_text
+from raftmft.cli.people import passphrase
+from raftmft.cluster.keyring import RingKey
 from raftmft.core.errors import ConfigError, RaftmftError
-from raftmft.node.stopped import Stopped, stopped
+from raftmft.core.names import counted
+from raftmft.node.offline.recovery import Stopped, stopped
 
 
 @click.command(epilog="Example: raftmft recover --data-dir /var/lib/raftmft --dry-run")
-@click.option("--data-dir", envvar="RAFTMFT_DATA_DIR", required=True, type=click.Path(),
+@click.option("--data-dir", envvar="RAFTMFT_DATA_DIR", required=True, type=click.Path(readable=False),
               help="The data directory of a survivor whose node does not run.")
-@click.option("--dry-run", is_flag=True, help="Only tell what this survivor knows; compare survivors by it.")
+@click.option("--dry-run", is_flag=True, help="Only show what this survivor knows, to compare survivors.")
 @click.option("--i-accept-data-loss", "accepted", metavar="CLUSTER",
               help="The cluster's name, so that nobody is asked to type it.")
 @click.option("--although-others-answer", is_flag=True,
@@ -34,14 +37,17 @@ def recover(data_dir: str, dry_run: bool, accepted: str | None, although_others_
     none of their directories may ever run again (raftmft join --replace makes such a host a member anew, and keeps its
     chunks). Of several survivors, recover the one with the greatest last term, and of those the greatest last entry.
     """
-    with stopped(Path(data_dir)) as member:
+    # First: it may be root's own, and what follows is done as the directory's owner.
+    exported = () if dry_run else _exported(key_export, passphrase_file)
+    with stopped(Path(data_dir).absolute()) as member:
         if output == "table":
             _tell(member)
         if dry_run:
             if output == "json":
                 print_json(_document(member, None))
             return
-        _check(member, although_others_answer, key_export, passphrase_file)
+        _check(member, although_others_answer)
+        member.check_key(exported)
         _ask(member.survivor.cluster, accepted)
         cluster_id = member.recover()
         if output == "json":
@@ -49,11 +55,22 @@ def recover(data_dir: str, dry_run: bool, accepted: str | None, although_others_
             return
         click.echo(f"Done: {member.survivor.me.name} is the only member of {member.survivor.cluster}, now with the "
                    f"cluster id {cluster_id}.")
-        click.echo(f"Run it: raftmft node --data-dir {data_dir}. Then raftmft token create for each other host, there "
-                   "raftmft join --replace; and make a new raftmft key export, since the cluster key changes.")
+        click.echo(how_to_run(Path(data_dir)))
+        click.echo("Then bring back each other host: raftmft token create here, and raftmft join --replace there. Make "
+                   "a new raftmft key export, since the cluster key changes.")
 
 
-def _check(member: Stopped, although_others_answer: bool, key_export: str | None, passphrase_file: str | None) -> None:
+def _exported(key_export: str | None, passphrase_file: str | None) -> tuple[RingKey, ...]:
+    if key_export is None:
+        return ()
+    if passphrase_file is None:
+        raise click.UsageError("--key-export needs --passphrase-file")
+    from raftmft.cluster.keyexport import read_export
+
+    return read_export(Path(key_export), passphrase(passphrase_file)).keys
+
+
+def _check(member: Stopped, although_others_answer: bool) -> None:
     if not member.survivor.others and member.survivor.standing.configuration.voters == (member.seed.me,):
         raise ConfigError(f"{member.survivor.me.name} is the only member already: there is nothing to recover; run it "
                           "with raftmft node")
@@ -61,14 +78,6 @@ def _check(member: Stopped, although_others_answer: bool, key_export: str | None
         where = ", ".join(f"{row.name} at {row.host}:{row.peer_port}" for row in answering)
         raise ConfigError(f"other members answer ({where}): if a majority runs there is nothing to recover; else stop "
                           "them first, for they are given up, or say --although-others-answer if these are others")
-    if (key_export is None) != (passphrase_file is None) and key_export is not None:
-        raise click.UsageError("--key-export needs --passphrase-file")
-    if key_export is None or passphrase_file is None:
-        member.check_key()
-        return
-    from raftmft.cluster.keyexport import read_export, read_passphrase
-
-    member.check_key(read_export(Path(key_export), read_passphrase(Path(passphrase_file))).keys)
 
 
 def _ask(cluster: str, accepted: str | None) -> None:
@@ -86,7 +95,8 @@ def _document(member: Stopped, cluster_id: str | None) -> dict[str, Any]:
     return {"cluster": survivor.cluster, "cluster_id": cluster_id or survivor.cluster_id, "name": survivor.me.name,
             "recovered": cluster_id is not None, "term": at.term, "last_index": at.last_index,
             "last_term": at.last_term, "commit_index": at.commit_index, "given_up": [m.name for m in survivor.others],
-            "users": survivor.users, "files": survivor.files, "file_bytes": survivor.file_bytes}
+            "users": survivor.users, "files": survivor.files, "file_bytes": survivor.file_bytes,
+            "packed_audit_records": survivor.packed_records}
 
 
 def _tell(member: Stopped) -> None:
@@ -99,7 +109,11 @@ def _tell(member: Stopped) -> None:
                 "are known as committed here"),
         ("lost", f"every acknowledged change after entry {at.last_index}, if there is any; content that only lost "
                  "members hold"),
-        ("kept", f"{survivor.users} users, {survivor.files} files, {size_text(survivor.file_bytes)}, as of that entry"),
+        ("kept", f"{counted(survivor.users, 'user')}, {counted(survivor.files, 'file')}, "
+                 f"{size_text(survivor.file_bytes)}, as of that entry"),
         ("given up", ", ".join(m.name for m in survivor.others) or "nobody"),
     ):
         click.echo(f"{name + ':':10}{text}")
+    if survivor.packed_records:
+        click.echo(f"{'audit:':10}{counted(survivor.packed_records, 'old record')} in packs, which are content and may "
+                   "be lost like it; afterwards raftmft audit verify tells")

@@ -8,11 +8,14 @@ from typing import Any
 import click
 
 from raftmft.cli.client import Client, node_options
-from raftmft.cli.output import print_json, print_table, size_text
+from raftmft.cli.output import print_json, size_text, terminal_width
+from raftmft.cli.tables import table_lines, wrapped
 from raftmft.core.errors import NodeUnreachable, RaftmftError
+from raftmft.core.names import counted
+from raftmft.node.members import losses
 
 EXIT = {"ok": 0, "degraded": 3, "no-quorum": 4}
-POLL_S = 0.2
+POLL_S, WATCH_EVERY_S = 0.2, 1.0
 
 
 @click.command(epilog="Example: raftmft status --wait ready --data-dir /var/lib/raftmft")
@@ -25,22 +28,40 @@ POLL_S = 0.2
 def status(client: Client, output: str, wait: str | None, timeout: float, watch: bool) -> int:
     """Show the cluster and what it can lose now. Exit code 0 ok, 3 degraded, 4 no quorum, 5 unreachable."""
     if wait:
-        _wait_ready(client, timeout)
+        wait_for(client, "/readyz", timeout)
+    if watch and output == "table" and terminal_width():
+        _watch(client)
     while True:
         document = client.get("/api/v1/status")
-        if watch and output == "table":
-            click.clear()
-        _show(document, output)
+        print_json(document) if output == "json" else click.echo("\n".join(_lines(document)))
         if not watch:
             return EXIT[document["verdict"]]
-        time.sleep(1)
+        time.sleep(WATCH_EVERY_S)
 
 
-def _wait_ready(client: Client, timeout_s: float) -> None:
+def _watch(client: Client) -> None:
+    """Until Ctrl-C. The screen is written over, never cleared, and only when something changed."""
+    from rich.live import Live
+    from rich.text import Text
+
+    document, heard, shown = client.get("/api/v1/status"), time.localtime(), ""
+    with Live(auto_refresh=False, screen=True) as screen:
+        while True:
+            try:
+                document, heard, note = client.call("GET", "/api/v1/status", timeout_s=5), time.localtime(), ""
+            except NodeUnreachable:
+                note = f"NO ANSWER since {time.strftime('%H:%M:%S %z', heard)}; this is from then:"
+            if (text := "\n".join([note or "raftmft status, until Ctrl-C", "", *_lines(document)])) != shown:
+                screen.update(Text(shown := text), refresh=True)
+            time.sleep(WATCH_EVERY_S)
+
+
+def wait_for(client: Client, probe: str, timeout_s: float) -> None:
+    """Returns when the node says yes at this path."""
     deadline = time.monotonic() + timeout_s
     while True:
         try:
-            client.call("GET", "/readyz")
+            client.call("GET", probe)
             return
         except (NodeUnreachable, RaftmftError) as trouble:
             if time.monotonic() >= deadline:
@@ -55,38 +76,52 @@ def _level(document: dict[str, Any]) -> str:
     newest = max(known.values())
     if newest <= level:
         return f"feature level {level}"
-    behind = ", ".join(name for name, knows in known.items() if knows < newest)
-    return f"feature level {level}, and {newest} once {behind} runs a version that knows it"
+    behind = [name for name, knows in known.items() if knows < newest]
+    return (f"feature level {level}, and {newest} once {', '.join(behind)} {'runs' if len(behind) == 1 else 'run'} a "
+            "version that knows it")
 
 
-def _show(document: dict[str, Any], output: str) -> None:
-    if output == "json":
-        print_json(document)
-        return
-    lose = document["can_lose"]
-    click.echo(
-        f"cluster {document['cluster']}: {document['verdict']}"
-        + "".join(f"; {reason}" for reason in document["reasons"])
-    )
-    click.echo(
+def _serving(members: list[dict[str, Any]]) -> list[str]:
+    def told(serves: bool) -> str:
+        names: dict[str, list[str]] = {}
+        for member in members:
+            if member.get("serves") is serves:  # version 0.1.0 does not tell
+                names.setdefault(member["why"], []).append(member["name"])
+        return ", ".join(f"{', '.join(who)} ({why})" for why, who in names.items())
+
+    yes, no = told(True), told(False)
+    return [f"new sessions go to {yes or 'nobody'}" + (f"; not to {no}" if no else "")] if yes or no else []
+
+
+def _space(document: dict[str, Any]) -> str:
+    """What is stored, what can still be, and what is on its way."""
+    line = (f"stored {size_text(document['live_bytes'])}, reclaimable {size_text(document['reclaimable_bytes'])}, "
+            f"room for {size_text(document['room_bytes'])} of files")
+    lacks = document["to_copy"]
+    if lacks["chunks"]:
+        line += f"; {counted(lacks['chunks'], 'chunk')} ({size_text(lacks['bytes'])}) to copy"
+        line += "" if lacks["seconds"] is None else f", about {_duration(lacks['seconds'])}"
+    return line
+
+
+def _duration(seconds: int) -> str:
+    """As people say it: 40 -> "1 min", 9000 -> "2.5 h"."""
+    return f"{-(-max(1, seconds) // 60)} min" if seconds < 5400 else f"{seconds / 3600:.1f} h"
+
+
+def _lines(document: dict[str, Any]) -> list[str]:
+    lose, members, width = document["can_lose"], document["members"], terminal_width()
+    prose = [
+        "; ".join([f"cluster {document['cluster']}: {document['verdict']}", *document["reasons"]]),
         f"leader {document['leader'] or '(none)'}, term {document['term']}, commit index {document['commit_index']}; "
-        f"can lose {lose['members']} members, {lose['disks']} disks; "
-        f"{document['under_replicated']} chunks under-replicated; {_level(document)}"
-    )
-    print_table(
-        ("name", "mode", "role", "state", "applied", "sessions", "load", "disk free", "version"),
-        [
-            (
-                m["name"],
-                m["mode"],
-                m["role"],
-                m["state"],
-                m["applied_index"],
-                m["sessions"],
-                m["load"],
-                size_text(m["disk_free_bytes"]),
-                m["version"],
-            )
-            for m in document["members"]
-        ],
-    )
+        f"can lose {counted(lose['members'], 'member')}, {counted(lose['disks'], 'disk')}; "
+        f"{counted(document['under_replicated'], 'copy', 'copies')} missing; {_level(document)}",
+        *_serving(members), *losses.told(document.get("zones", [])),
+        *([_space(document)] if "live_bytes" in document else [])]
+    roles = table_lines(("name", "mode", "role", "state", "applied", "sessions", "load", "disk free", "version"), [
+        (m["name"], m["mode"], m["role"], m["state"], m["applied_index"], m["sessions"], f"{m['load']:.2f}",
+         size_text(m["disk_free_bytes"]), m["version"]) for m in members], width)
+    disks = table_lines(("name", "disk", "size", "room", "live", "reclaimable", "to copy"), [
+        (m["name"], m["disk"], *(size_text(m[f"{key}_bytes"]) for key in ("disk_size", "room", "live", "reclaimable")),
+         m["missing_chunks"]) for m in members if m.get("disk_size_bytes")], width)  # version 0.1.0 does not tell
+    return [*(line for text in prose for line in wrapped(text, width)), *roles, *(["", *disks] if disks[1:] else [])]

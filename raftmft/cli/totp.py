@@ -9,8 +9,7 @@ import click
 
 from raftmft.cli.client import Client, node_options
 from raftmft.cli.output import print_json
-
-MOST_SEED_CHARS = 256
+from raftmft.cli.people import read_text
 
 
 @click.group(epilog="Example: raftmft user totp enable acme")
@@ -21,18 +20,17 @@ def totp() -> None:
 @totp.command(epilog="Example: raftmft user totp enable acme --seed-file acme.seed")
 @click.argument("name")
 @click.option("--seed-file", type=click.Path(exists=True, dir_okay=False),
-              help="File with the seed in base32, as another program made it.")
+              help="File with the seed in base32, or as otpauth:// URI, as another program made it.")
 @node_options
 def enable(client: Client, output: str, name: str, seed_file: str | None) -> None:
     """From now on, ask for codes of a new seed.
 
     The seed is printed this once, as the URI that authenticator apps read (out of a QR code), and in base32 alone on
-    the last line, to be typed. The seed of before is worth nothing from then on.
+    the last line, to be typed. An earlier seed is void from then on.
     """
     body: dict[str, Any] = {}
     if seed_file is not None:
-        with open(seed_file, encoding="ascii", errors="replace") as stream:
-            body["secret"] = stream.read(MOST_SEED_CHARS)
+        body["secret"] = read_text(seed_file, other="cp1252")
     value = client.call("POST", _path(name), body)
     if output == "json":
         print_json(value)
@@ -48,7 +46,7 @@ def enable(client: Client, output: str, name: str, seed_file: str | None) -> Non
 def disable(client: Client, output: str, name: str) -> None:
     """Ask for no codes any more: the password or key is enough again."""
     value = client.call("DELETE", _path(name))
-    print_json(value) if output == "json" else click.echo(f"user {name} needs no one-time codes any more")
+    print_json(value) if output == "json" else click.echo(f"user {name} no longer needs one-time codes")
 
 
 def _path(name: str) -> str:

@@ -2,106 +2,64 @@
 
 from __future__ import annotations
 
-import sys
 from typing import Any
 from urllib.parse import quote
 
 import click
 
 from raftmft.cli.client import Client, node_options
-from raftmft.cli.output import Size, print_json, print_table, size_text
+from raftmft.cli.importing.command import import_users
+from raftmft.cli.output import print_json, print_table, size_text
+from raftmft.cli.people import LAST_SECOND, Moment, Networks, new_password, public_keys
+from raftmft.cli.terms import given, label, print_terms, route, term_options, value_text
 from raftmft.cli.totp import totp
+from raftmft.core.keylimits import parse_key_line
+from raftmft.core.keys import described
+from raftmft.core.state import Refuse
+from raftmft.core.tenants.rights import WORDS
+from raftmft.core.tenants.terms import DEFAULTS, USER
 
 
 @click.group(epilog="Example: raftmft user add acme --key acme.pub --quota 50GiB")
 def user() -> None:
-    """Manage users and their keys. What is acknowledged is true on every node at once."""
+    """Manage users and their keys. A change holds on every node at once."""
 
 
 user.add_command(totp)
+user.add_command(import_users)
 
 
-def _password() -> str:
-    text = sys.stdin.buffer.read(1 << 16)
-    try:
-        text.decode()
-    except UnicodeDecodeError:
-        raise click.UsageError("the password is not UTF-8 text.") from None
-    password = text.decode().removesuffix("\n")
-    if not password:
-        raise click.UsageError("the password from standard input is empty.")
-    return password
-
-
-def key_line(file: str) -> str:
-    """The one public key line in the file; a usage error otherwise."""
-    with open(file, encoding="utf-8", errors="replace") as stream:
-        lines = [line.strip() for line in stream.read(1 << 16).splitlines()]
-    keys = [line for line in lines if line and not line.startswith("#")]
-    if keys and keys[0].startswith("-----"):
-        raise click.UsageError(f"{file} holds no OpenSSH public key line; give the .pub file, never the private key.")
-    if len(keys) != 1:
-        raise click.UsageError(f"{file} must hold one OpenSSH public key (the .pub file), not {len(keys)} lines.")
-    return keys[0]
-
-
-_limits = (
-    click.option("--quota", type=Size(), metavar="SIZE", help="Most bytes in the home, like 50GiB; 0 for no limit."),
-    click.option(
-        "--max-sessions",
-        type=click.IntRange(min=0),
-        metavar="N",
-        help="Most sessions at once in the whole cluster; 0 for no limit.",
-    ),
-)
-
-
-def _with_limits(command: Any) -> Any:
-    for option in _limits:
-        command = option(command)
-    return command
+_must_change = click.option("--must-change-password/--may-keep-password", default=None,
+                            help="Must the next login by password choose another?")
 
 
 @user.command(epilog="Example: echo secret | raftmft user add acme --password-stdin --key acme.pub")
 @click.argument("name")
-@click.option("--password-stdin", is_flag=True, help="Read the password from standard input.")
+@click.option("--password-stdin", is_flag=True, help="Read the password from standard input; a terminal asks for it.")
 @click.option(
     "--key",
     "keys",
     multiple=True,
     type=click.Path(exists=True, dir_okay=False),
-    help="File with an OpenSSH public key; may be repeated.",
+    help="File with a public key, or several; may be repeated.",
 )
 @click.option("--read-only", is_flag=True, help="The user may not change anything.")
-@_with_limits
+@_must_change
+@term_options(USER)
 @node_options
-def add(
-    client: Client,
-    output: str,
-    name: str,
-    password_stdin: bool,
-    keys: tuple[str, ...],
-    read_only: bool,
-    quota: int | None,
-    max_sessions: int | None,
-) -> None:
+def add(client: Client, output: str, name: str, password_stdin: bool, keys: tuple[str, ...], **terms: Any) -> None:
     """Add a user with a home of its own."""
-    body: dict[str, Any] = {
-        "name": name,
-        "keys": [key_line(file) for file in keys],
-        "read_only": read_only,
-        "quota_bytes": quota or 0,
-        "max_sessions": max_sessions or 0,
-    }
+    body = {"name": name, "keys": [line for file in keys for line in public_keys(file)], **given(terms)}
     if password_stdin:
-        body["password"] = _password()
+        body["password"] = new_password()
     value = client.call("POST", "/api/v1/users", body)
     if output == "json":
         print_json(value)
         return
     click.echo(f"user {name} added")
     if not keys and not password_stdin:
-        click.echo(f"it cannot log in yet, but by a certificate: raftmft user key add {name} FILE", err=True)
+        click.echo(f"{name} cannot log in yet, except with a certificate; add a key: raftmft user key add {name} "
+                   "FILE", err=True)
 
 
 @user.command("list", epilog="Example: raftmft user list -o json")
@@ -126,17 +84,22 @@ def _row(u: dict[str, Any]) -> tuple[Any, ...]:
         len(u["keys"]),
         "yes" if u["has_password"] else "no",
         u["files"],
-        f"{size_text(u['used_bytes'])} of {size_text(u['quota_bytes']) if u['quota_bytes'] else 'any'}",
-        f"{u['sessions']} of {u['max_sessions'] or 'any'}",
+        f"{size_text(u['used_bytes'])} of {size_text(u['quota_bytes']) if u['quota_bytes'] else 'unlimited'}",
+        f"{u['sessions']} of {u['max_sessions'] or 'unlimited'}",
         "read only" if u["read_only"] else "read and write",
     )
 
 
-@user.command(epilog="Example: raftmft user show acme")
+@user.command(epilog="Example: raftmft user show acme --effective /inbox/a.csv")
 @click.argument("name")
+@click.argument("path", required=False)
+@click.option("--effective", is_flag=True, help="The rights and limits that hold, groups included; or those at PATH.")
 @node_options
-def show(client: Client, output: str, name: str) -> None:
+def show(client: Client, output: str, name: str, path: str | None, effective: bool) -> None:
     """Show one user."""
+    if effective or path is not None:
+        (print_json if output == "json" else _print_effective)(client.get(f"{route(USER, name)}/effective", path=path))
+        return
     value = client.get(f"/api/v1/users/{quote(name, safe='')}")
     if output == "json":
         print_json(value)
@@ -145,6 +108,23 @@ def show(client: Client, output: str, name: str) -> None:
     click.echo(f"one-time codes {'on' if value['has_totp'] else 'off'}")
     for key in value["keys"]:
         click.echo(f"key {key['fingerprint']} {_limits_text(key)}")
+    print_terms({field: value.get(field) for field in DEFAULTS[USER]},
+                ("enabled", "read_only", "keys", "quota_bytes", "max_sessions"))
+
+
+def _print_effective(value: dict[str, Any]) -> None:
+    def source(rule: dict[str, Any]) -> str:
+        who = f"group {', '.join(rule['groups'])}" if rule["groups"] else "user"
+        return who if rule["rule"] == rule["path"] else f"{who}, at {rule['rule']}"
+
+    print_table(("path", "folder", "rights", "rule of"), [
+        (rule["path"], rule["folder"] or "(home)",
+         "all" if len(rule["rights"]) == len(WORDS) else ",".join(rule["rights"]) or "none", source(rule))
+        for rule in value["rules"]])
+    if value["limits"]:
+        click.echo()
+        print_table(("limit", "value", "of"), [
+            (label(one["limit"]), value_text(one["limit"], one["value"]), one["of"]) for one in value["limits"]])
 
 
 def _limits_text(key: dict[str, Any]) -> str:
@@ -153,26 +133,19 @@ def _limits_text(key: dict[str, Any]) -> str:
 
 @user.command("set", epilog="Example: raftmft user set acme --quota 100GiB --max-sessions 8")
 @click.argument("name")
-@click.option("--password-stdin", is_flag=True, help="Read the new password from standard input.")
+@click.option("--password-stdin", is_flag=True,
+              help="Read the new password from standard input; a terminal asks for it.")
 @click.option("--read-only/--read-write", default=None, help="May the user change anything?")
-@_with_limits
+@_must_change
+@term_options(USER)
 @node_options
-def set_user(
-    client: Client,
-    output: str,
-    name: str,
-    password_stdin: bool,
-    read_only: bool | None,
-    quota: int | None,
-    max_sessions: int | None,
-) -> None:
-    """Change what is given."""
-    given = {"quota_bytes": quota, "max_sessions": max_sessions, "read_only": read_only}
-    body: dict[str, Any] = {key: value for key, value in given.items() if value is not None}
+def set_user(client: Client, output: str, name: str, password_stdin: bool, **terms: Any) -> None:
+    """Change a user; what you do not give stays."""
+    body = given(terms)
     if password_stdin:
-        body["password"] = _password()
+        body["password"] = new_password()
     if not body:
-        raise click.UsageError("nothing to set; see raftmft user set --help.")
+        raise click.UsageError("nothing to set: give at least one option, like --quota 100GiB.")
     _change(client, output, name, body, "changed")
 
 
@@ -217,17 +190,37 @@ def key() -> None:
 @key.command("add", epilog="Example: raftmft user key add acme acme.pub --from 192.0.2.0/24 --expires 2027-03-01")
 @click.argument("name")
 @click.argument("file", type=click.Path(exists=True, dir_okay=False))
-@click.option("--from", "source", metavar="NETWORKS", help="From where it counts, like 192.0.2.0/24,!192.0.2.7.")
-@click.option("--expires", metavar="TIME", help="Until when it counts, like 2027-03-01 or 2027-03-01T18:00:00Z (UTC).")
+@click.option("--from", "source", type=Networks(), metavar="NETWORKS",
+              help="Networks from which the key is accepted, like 192.0.2.0/24,!192.0.2.7.")
+@click.option("--expires", type=Moment(LAST_SECOND), metavar="TIME",
+              help="When the key expires (UTC), like 2027-03-01 (to its end), 2027-03-01T18:00:00Z or 30d.")
 @node_options
 def add_key(client: Client, output: str, name: str, file: str, source: str | None, expires: str | None) -> None:
-    """Add the public key in FILE. Options before the key, as in authorized_keys, can say the same: from="...",
-    expiry-time="...".
+    """Add the public key in FILE, or all in it that the user has not. Options before a key can say the same, as in
+    authorized_keys: from="...", expiry-time="...".
     """
-    body = {"key": key_line(file), "from": source, "expires": expires}
-    value = client.call("POST", f"/api/v1/users/{quote(name, safe='')}/keys",
-                        {field: text for field, text in body.items() if text is not None})
-    print_json(value) if output == "json" else click.echo(f"key {value['fingerprint']} added to {name}")
+    path, limits = f"/api/v1/users/{quote(name, safe='')}/keys", {"from": source, "expires": expires}
+    lines = public_keys(file)
+    if len(lines) > 1:
+        lines = _not_yet(client.get(path)["keys"], lines)
+    for line in lines:
+        value = client.call("POST", path, {"key": line, **given(limits)})
+        print_json(value) if output == "json" else click.echo(f"key {value['fingerprint']} added to {name}")
+
+
+def _not_yet(known: list[dict[str, Any]], lines: list[str]) -> list[str]:
+    """The lines of keys that are not known, once each. All are looked at before any is added."""
+    found = {key["fingerprint"]: "" for key in known}
+    for line in lines:
+        try:
+            fingerprint = parse_key_line(line)[1]
+        except Refuse as refusal:
+            raise click.UsageError(f"{refusal.rejection.text}; no key was added.") from None
+        if fingerprint in found:
+            click.echo(f"key {fingerprint} is there already", err=True)
+        else:
+            found[fingerprint] = line
+    return [line for line in found.values() if line]
 
 
 @key.command("list", epilog="Example: raftmft user key list acme")
@@ -239,8 +232,10 @@ def list_keys(client: Client, output: str, name: str) -> None:
     if output == "json":
         print_json(keys)
         return
-    print_table(("fingerprint", "from", "expires", "key"), [
-        (k["fingerprint"], ",".join(k["from"]) or "anywhere", k["expires"] or "never", k["key"]) for k in keys])
+    rows = [(kind, bits, k["fingerprint"], comment, _limits_text(k) if k["from"] or k["expires"] else "")
+            for k in keys for kind, bits, comment in [described(k["key"])]]
+    count = 5 if any(row[-1] for row in rows) else 4
+    print_table(("type", "bits", "fingerprint", "comment", "limits")[:count], [row[:count] for row in rows])
 
 
 @key.command("remove", epilog="Example: raftmft user key remove acme SHA256:...")

@@ -10,7 +10,7 @@ import click
 
 from raftmft.cli.client import Client, node_options
 from raftmft.cli.output import print_json, print_table
-from raftmft.cli.user import key_line
+from raftmft.cli.people import public_key
 
 PATH = "/api/v1/user-cas"
 
@@ -26,7 +26,7 @@ def user_ca() -> None:
 @node_options
 def add(client: Client, output: str, file: str, name: str | None) -> None:
     """Accept user certificates signed by the authority whose public key is in FILE."""
-    body = {"name": name or Path(file).stem, "key": key_line(file)}
+    body = {"name": name or Path(file).stem, "key": public_key(file)}
     value = client.call("POST", PATH, body)
     print_json(value) if output == "json" else click.echo(f"authority {body['name']} added: {value['fingerprint']}")
 
@@ -47,7 +47,7 @@ def list_cas(client: Client, output: str) -> None:
 @click.argument("name")
 @node_options
 def remove(client: Client, output: str, name: str) -> None:
-    """Accept certificates of the authority NAME no more. Sessions that live go on."""
+    """Stop accepting certificates of the authority NAME. Existing sessions continue."""
     value = client.call("DELETE", f"{PATH}/{quote(name, safe='')}")
     print_json(value) if output == "json" else click.echo(f"authority {name} removed")
 
@@ -61,7 +61,7 @@ def remove(client: Client, output: str, name: str) -> None:
 @node_options
 def revoke(client: Client, output: str, name: str, serial: int | None, key_id: str | None, key: str | None,
            lift: bool) -> None:
-    """Accept some certificates of the authority NAME no more. Sessions that live go on."""
+    """Stop accepting some certificates of the authority NAME. Existing sessions continue."""
     given = {"serial": serial, "key_id": key_id, "key": key}
     body: dict[str, Any] = {field: value for field, value in given.items() if value is not None}
     if len(body) != 1:

@@ -4,10 +4,10 @@ A put may name members that the asked one passes the chunk on to (a chain): each
 it holds the chunk or is known not to. What is unanswered by the first one counts in its budget, no longer than that.
 
 Each peer has up to CONNECTIONS_PER_PEER connections, dialled when needed; many requests are under way on each, matched
-by number. IN_FLIGHT_MAX_BYTES bounds what may be unanswered per peer: over it, callers wait their turn. A request
+by number. MAX_IN_FLIGHT_BYTES bounds what may be unanswered per peer: over it, callers wait their turn. A request
 belongs to its connection, not to its caller: a caller that is cancelled just no longer waits.
 
-A connection is retired after RETIRE_BYTES, long before AES-GCM's limit on records under one key (RFC 8446, 5.5).
+A connection is retired after RETIRE_BYTES: then other keys are due.
 """
 
 from __future__ import annotations
@@ -20,24 +20,25 @@ from dataclasses import replace
 import trio
 
 from raftmft.cluster.hello import PeerRefused, PeerUnreachable
-from raftmft.cluster.tls import TlsStream
+from raftmft.cluster.tls import RETIRE_BYTES, TlsStream
 from raftmft.core.errors import RaftmftError
-from raftmft.core.manifest import CHUNK_SIZE
+from raftmft.core.manifest import MAX_STORED
 from raftmft.wire import peer
 from raftmft.wire.frames import FrameError
 from raftmft.wire.loglines import fields
 
 CONNECTIONS_PER_PEER = 2
-IN_FLIGHT_MAX_BYTES = 32 << 20
+MAX_IN_FLIGHT_BYTES = 32 << 20
 REQUEST_COST_BYTES = 1 << 10
 """What a request counts beside its body, so that tiny chunks are bounded in number too (32,768 a peer)."""
 SECOND_CONNECTION_BYTES = 12 << 20
 """A further connection is dialled when the least busy one has more than this under way: more than one upload's window.
 Two that take turns cost a tenth more CPU than one (bench/links.py: their buffers do not stay in the caches)."""
-RETIRE_BYTES = 128 << 30
 DIAL_PAUSE_S = 0.25
 """After a failed dial, requests fail at once for this long instead of dialling again."""
-WRITE_MAX_BYTES = 1 << 20
+MAX_WRITE_BYTES = 1 << 20
+SMALL_BYTES = 15 << 10
+"""Such a body fits into one TLS record with its head, and leaves at once where nothing waits."""
 PROGRESS_LIMIT_S = 30.0
 """A connection on which something is asked and nothing moves for this long is given up (a peer that is only stopped
 keeps its connections alive; that it is silent, the control link tells much sooner: see `cut_off`)."""
@@ -96,7 +97,7 @@ class BulkPool:
 
         Cancelled, the answer is thrown away when it comes.
         """
-        return await self._ask(member, peer.Get(0, chunk_id), b"", CHUNK_SIZE) or None
+        return await self._ask(member, peer.Get(0, chunk_id), b"", MAX_STORED) or None
 
     def cut_off(self, member: str) -> None:
         """Closes all connections to `member` at once: it is no longer listed, or was found dead."""
@@ -161,7 +162,7 @@ class BulkPool:
 
 class _Peer:
     def __init__(self) -> None:
-        self.budget = ByteBudget(IN_FLIGHT_MAX_BYTES)
+        self.budget = ByteBudget(MAX_IN_FLIGHT_BYTES)
         self.dialling = trio.Lock()
         self.connections: list[_Connection] = []
         self.dial_again_at, self.complaint = float("-inf"), ""
@@ -231,9 +232,11 @@ class _Connection:
         self._requests[seq] = request
         self._unanswered += 1
         self.waiting_bytes += request.size
-        numbered = replace(message, seq=seq)
-        self._queue.append((peer.encode_bulk(numbered, len(body)), body))
-        self._wake.set()
+        head = peer.encode_bulk(replace(message, seq=seq), len(body))
+        if self._queue or len(body) > SMALL_BYTES or not self._stream.try_send(head + body):
+            self._queue.append((head, body))
+        if self._queue or not self._stream.idle:
+            self._wake.set()
         return request
 
     async def run(self) -> None:
@@ -270,13 +273,13 @@ class _Connection:
         while True:
             await self._wake.wait()
             self._wake = trio.Event()
-            while self._queue:
+            while self._queue or not self._stream.idle:
                 batch: list[Buffer] = []
                 size = 0
-                while self._queue and size < WRITE_MAX_BYTES:
+                while self._queue and size < MAX_WRITE_BYTES:
                     head, body = self._queue.popleft()
                     # Small ones share a TLS record; a large body is not copied.
-                    batch += (head, body) if len(body) > 4096 else (b"".join((head, body)),)
+                    batch += (head, body) if len(body) > SMALL_BYTES else (b"".join((head, body)),)
                     size += len(body)
                 await self._stream.send_all(*batch)
 
@@ -318,8 +321,8 @@ class _Connection:
 
 
 class ByteBudget:
-    """At most `limit` bytes are taken at once; who asks for more waits, in order. One single ask may exceed the limit
-    when nothing else is taken.
+    """At most `limit` bytes are taken at once; a caller that asks for more waits, in order. One single ask may exceed
+    the limit when nothing else is taken.
     """
 
     def __init__(self, limit: int) -> None:

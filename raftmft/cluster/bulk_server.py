@@ -2,14 +2,14 @@
 
 A Put is read into one of a few reusable buffers, verified, appended, and acknowledged when its segment was synced after
 that: one sync serves all that arrived meanwhile, and their acknowledgements leave in one write. While a thread hashes
-and appends one large chunk, the next is decrypted. All is bounded: RECEIVE_BUFFERS chunks being stored and GETS_MAX
+and appends one large chunk, the next is decrypted. All is bounded: RECEIVE_BUFFERS chunks being stored and MAX_GETS
 being read per connection; beyond that the connection is not read, and TCP holds the peer back.
 
 What is held already is appended again, unless content may be shared by all users (`shares`): else whoever uploads could
 tell by the time and by the room on the disk what others have. A put of what its own user has is not even sent
-(node/hits.py).
+(node/chunks/hits.py).
 
-A put that names further members is passed on to them at the same time (passing.py).
+A put that names further members is passed on to them at the same time (forwarding.py).
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ from collections.abc import Awaitable, Callable
 
 import trio
 
+from raftmft.cluster.forwarding import Forwarding
 from raftmft.cluster.holdings import INLINE_BYTES, ChunkDamaged, Holdings
-from raftmft.cluster.passing import Passing
 from raftmft.cluster.tls import TlsStream
 from raftmft.core.errors import RaftmftError
 from raftmft.wire import peer
@@ -29,8 +29,8 @@ from raftmft.wire.frames import FrameError
 from raftmft.wire.loglines import fields
 
 RECEIVE_BUFFERS = 3
-GETS_MAX = 4
-UNSYNCED_MAX_BYTES = 64 << 20
+MAX_GETS = 4
+MAX_UNSYNCED_BYTES = 64 << 20
 """How much one connection may have appended without its sync having ended: then it is not read until one has."""
 
 log = logging.getLogger(__name__)
@@ -46,9 +46,9 @@ class BulkServer:
 
     def __init__(self, holdings: Holdings, *, on_damaged: Callable[[bytes], None] = lambda chunk_id: None,
                  other: Callable[[bytes], Awaitable[bytes | None]] | None = None,
-                 shares: Callable[[], bool] = lambda: False, passing: Passing | None = None) -> None:
+                 shares: Callable[[], bool] = lambda: False, forwarding: Forwarding | None = None) -> None:
         self._holdings, self._on_damaged, self._other, self._shares = holdings, on_damaged, other, shares
-        self.passing = passing
+        self.forwarding = forwarding
         self.counts: Counter[str] = Counter()
 
     async def serve(self, member: str, stream: TlsStream) -> None:
@@ -102,7 +102,7 @@ class _Served:
         self._server, self._member, self._stream = server, member, stream
         self._free: deque[bytearray] = deque()
         self._buffers = trio.Semaphore(RECEIVE_BUFFERS)
-        self._gets = trio.Semaphore(GETS_MAX)
+        self._gets = trio.Semaphore(MAX_GETS)
         self._out: list[_Outgoing] = []
         self._wake = trio.Event()
         self._unsynced_bytes = 0
@@ -152,14 +152,14 @@ class _Served:
                 raise FrameError("an answer from a peer that was not asked")
 
     async def _take_put(self, put: peer.Put, size: int, nursery: trio.Nursery) -> None:
-        while self._unsynced_bytes > UNSYNCED_MAX_BYTES:
+        while self._unsynced_bytes > MAX_UNSYNCED_BYTES:
             self._synced = trio.Event()
             await self._synced.wait()
         if self._buffers.value:
             self._buffers.acquire_nowait()  # `acquire` would go round the loop even then
         else:
             await self._buffers.acquire()
-        buffer = self._free.pop() if self._free else bytearray(peer.BULK_BODY_LIMIT)
+        buffer = self._free.pop() if self._free else bytearray(peer.MAX_BULK_BODY)
         body = memoryview(buffer)[:size]
         await self._exactly(body)
         self._unsynced_bytes += size
@@ -173,14 +173,14 @@ class _Served:
             nursery.start_soon(self._keep, put, body, buffer, kept, free)
 
     async def _passes_on(self, put: peer.Put) -> bool:
-        passing = self._server.passing
-        why_not = passing.begin(self._member, put.then) if passing else "this member passes nothing on"
+        forwarding = self._server.forwarding
+        why_not = forwarding.begin(self._member, put.then) if forwarding else "this member passes nothing on"
         if why_not:
             sent = trio.Event()
             for number, member in enumerate(put.then, 1):
                 self._send(peer.encode_bulk(peer.Passed(put.seq, member, why_not)), b"",
                            sent if number == len(put.then) else None)
-            await sent.wait()  # not read meanwhile: who asks and never reads costs no memory
+            await sent.wait()  # not read meanwhile: a peer that never reads costs no memory
         return not why_not
 
     async def _refuse_unknown(self, message: peer.Unknown, size: int) -> None:
@@ -198,8 +198,8 @@ class _Served:
         self._buffers.release()
 
     async def _pass_on(self, put: peer.Put, body: memoryview, buffer: bytearray, kept: trio.Event) -> None:
-        assert self._server.passing is not None
-        await self._server.passing.run(put, body, lambda member, refusal: self._send(
+        assert self._server.forwarding is not None
+        await self._server.forwarding.run(put, body, lambda member, refusal: self._send(
             peer.encode_bulk(peer.Passed(put.seq, member, refusal))))
         await kept.wait()
         if len(self._free) < RECEIVE_BUFFERS:
@@ -207,7 +207,7 @@ class _Served:
 
     async def _answer_get(self, get: peer.Get) -> None:
         data = await self._server.find(get)
-        # Not freed before the answer left: what waits to leave is bounded by GETS_MAX chunks.
+        # Not freed before the answer left: what waits to leave is bounded by MAX_GETS chunks.
         sent = trio.Event()
         self._send(peer.encode_bulk(peer.Found(get.seq), len(data)), data, sent)
         await sent.wait()

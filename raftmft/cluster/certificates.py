@@ -32,6 +32,8 @@ NODE_DAYS = 90
 AUTHORITY_DAYS = 3650
 BACKDATED = timedelta(days=1)
 CLUSTER_KEY_SIZE = 32
+MAX_COMMON_NAME_BYTES = 64
+"""X.509 counts characters, and some programs bytes."""
 _SEAL_VERSION = b"\x01"
 _NONCE_SIZE = 12
 _SEAL_CONTEXT = "raftmft 2026-01 sealed secret v1"
@@ -66,7 +68,7 @@ class CertificateFiles:
 def make_authority(cluster: str, *, now: datetime | None = None) -> Issued:
     """A new, self-signed CA for the cluster of this name."""
     key = ec.generate_private_key(ec.SECP256R1())
-    name = _name(f"raftmft CA {cluster}"[:64])
+    name = _name(f"raftmft CA {cluster}".encode()[:MAX_COMMON_NAME_BYTES].decode(errors="ignore"))
     begin = (now or datetime.now(timezone.utc)) - BACKDATED
     certificate = (
         _builder(name, name, key.public_key(), begin, AUTHORITY_DAYS, key.public_key())
@@ -109,6 +111,21 @@ def sign_member(authority: Issued, member: str, public_key: bytes, *, now: datet
         .add_extension(_usage(signs_certificates=False), critical=True)
         .add_extension(
             x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]), critical=False)
+        .sign(signer, hashes.SHA256())
+    )
+    return _certificate_pem(certificate)
+
+
+def sign_server(authority: Issued, key: bytes, names: list[x509.GeneralName]) -> bytes:
+    """The certificate (PEM) of a web server that has this private key and these names, for NODE_DAYS."""
+    signer, issuer = _load_key(authority.key), x509.load_pem_x509_certificate(authority.certificate)
+    certificate = (
+        _builder(_name("raftmft admin port"), issuer.subject, _load_key(key).public_key(),
+                 datetime.now(timezone.utc) - BACKDATED, NODE_DAYS + BACKDATED.days, signer.public_key())
+        .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
+        .add_extension(_usage(signs_certificates=False), critical=True)
+        .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)
+        .add_extension(x509.SubjectAlternativeName(names), critical=False)
         .sign(signer, hashes.SHA256())
     )
     return _certificate_pem(certificate)
@@ -176,10 +193,13 @@ def load_member(files: CertificateFiles) -> Issued:
     """A member's own certificate and key. CorruptFile if they are unreadable or do not belong together; ConfigError if
     others may read the key.
     """
-    mode = files.key.stat().st_mode
+    try:
+        mode = files.key.stat().st_mode
+        issued = Issued(files.certificate.read_bytes(), files.key.read_bytes())
+    except FileNotFoundError as error:
+        raise CorruptFile(f"{error.filename} is missing: restore it, or join anew by raftmft join --replace") from None
     if mode & 0o077:
         raise ConfigError(f"{files.key} can be read by others (mode {mode & 0o777:o}): chmod 600 it and renew the key")
-    issued = Issued(files.certificate.read_bytes(), files.key.read_bytes())
     try:
         certificate = x509.load_pem_x509_certificate(issued.certificate)
         matches = certificate.public_key() == _load_key(issued.key).public_key()

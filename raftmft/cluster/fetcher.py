@@ -16,11 +16,14 @@ from blake3 import blake3
 from raftmft.cluster.hello import PeerRefused, PeerUnreachable
 from raftmft.cluster.holdings import ChunkDamaged, Holdings, Place
 from raftmft.core.errors import RaftmftError
+from raftmft.store.errors import StoreFull
 from raftmft.wire.loglines import fields
 
 ANSWER_TIMEOUT_S = 5.0
-"""How long one member may take for one chunk before the next is asked."""
-FETCHES_MAX = 16
+"""How long one member may take for one chunk."""
+PATIENCE_S = 1.0
+"""After this time without an answer the next member is asked as well: its disk may hang."""
+MAX_FETCHES = 16
 """How many chunks are fetched at once (each is up to 1 MiB of memory)."""
 
 log = logging.getLogger(__name__)
@@ -36,26 +39,29 @@ class ChunkUnavailable(RaftmftError):
 class Fetcher:
     """`get_from(member, id)` gives unverified bytes or None (BulkPool.get); `alive` is that of the Replicator;
     `ranking` gives all who may have a chunk, in the order in which they are asked; on_damaged(member, id) is told of a
-    member that gave wrong bytes.
+    member that gave wrong bytes. While not `has_room()`, nothing is fetched to be kept here.
     """
 
     def __init__(self, me: str, get_from: GetFrom, holdings: Holdings, alive: Callable[[str], bool],
                  ranking: Callable[[bytes], Sequence[str]], *,
-                 on_damaged: Callable[[str, bytes], None] = lambda member, chunk_id: None) -> None:
+                 on_damaged: Callable[[str, bytes], None] = lambda member, chunk_id: None,
+                 has_room: Callable[[], bool] = lambda: True) -> None:
         self._me, self._get_from, self._holdings = me, get_from, holdings
-        self._alive, self._ranking, self._on_damaged = alive, ranking, on_damaged
-        self._limit = trio.CapacityLimiter(FETCHES_MAX)
+        self._alive, self._ranking, self._on_damaged, self._has_room = alive, ranking, on_damaged, has_room
+        self._limit = trio.CapacityLimiter(MAX_FETCHES)
         self._under_way: dict[bytes, _Transfer] = {}
         self.counts: Counter[str] = Counter()
 
     async def fetch(self, chunk_id: bytes) -> Place:
         """The chunk is held here (not yet durable: see Holdings.durable), fetched if it was not. ChunkUnavailable if
-        nobody has it; OSError or RaftmftError if the disk refuses.
+        nobody has it; StoreFull if there is no room for it here; OSError or RaftmftError if the disk refuses.
 
         Fetches of the same chunk at the same time share one transfer and its failure. Should the one that began it be
         cancelled, another begins anew.
         """
         while (place := self._holdings.find(chunk_id)) is None:
+            if not self._has_room():
+                raise StoreFull("the disk of this member is full")
             transfer = self._under_way.get(chunk_id)
             if transfer is None:
                 return await self._begin(chunk_id)
@@ -65,13 +71,17 @@ class Fetcher:
         return place
 
     async def read(self, chunk_id: bytes) -> bytes | bytearray:
-        """The chunk's verified bytes: from here, or fetched and kept. Errors as of `fetch`."""
+        """The chunk's verified bytes: from here, or fetched, and kept if there is room. Errors as of `fetch`."""
         try:
             data = await self._holdings.read(chunk_id)
         except ChunkDamaged:
             data = None  # Holdings has forgotten the bad copy
         if data is None:
-            await self.fetch(chunk_id)
+            try:
+                await self.fetch(chunk_id)
+            except StoreFull:
+                async with self._limit:
+                    return await self._ask_all(chunk_id)
             data = await self._holdings.read(chunk_id)
         if data is None:
             raise ChunkUnavailable(f"chunk {chunk_id.hex()[:16]} was dropped while it was read: try again")
@@ -90,31 +100,47 @@ class Fetcher:
             transfer.done.set()
 
     async def _ask_all(self, chunk_id: bytes) -> bytearray:
-        asked, complaints = 0, []
-        for member in self._ranking(chunk_id):
-            if member == self._me or not self._alive(member):
-                continue
-            asked += 1
-            data: bytearray | None = None
-            try:
-                with trio.fail_after(ANSWER_TIMEOUT_S):
-                    data = await self._get_from(member, chunk_id)
-            except (PeerUnreachable, PeerRefused) as error:
-                complaints.append(str(error))
-            except trio.TooSlowError:
-                complaints.append(f"{member} did not answer in {ANSWER_TIMEOUT_S:g} s")
-            if data is None:
-                continue
-            if blake3(data).digest() == chunk_id:
-                self.counts["fetched"] += 1
-                return data
-            self.counts["wrong"] += 1
-            log.error("%s gave bytes for chunk %s that do not have its hash", member, chunk_id.hex()[:16],
-                      extra=fields(member=member, chunk=chunk_id))
-            self._on_damaged(member, chunk_id)
+        members = [m for m in self._ranking(chunk_id) if m != self._me and self._alive(m)]
+        complaints: list[str] = []
+        found: list[bytearray] = []
+        async with trio.open_nursery() as nursery:
+
+            async def one(member: str, over: trio.Event) -> None:
+                if (data := await self._ask(member, chunk_id, complaints)) is not None:
+                    found.append(data)
+                    nursery.cancel_scope.cancel()
+                over.set()
+
+            for member in members:
+                over = trio.Event()
+                nursery.start_soon(one, member, over)
+                with trio.move_on_after(PATIENCE_S):
+                    await over.wait()
+        if found:
+            self.counts["fetched"] += 1
+            return found[0]
         self.counts["unavailable"] += 1
         detail = f" ({'; '.join(complaints)})" if complaints else ""
-        raise ChunkUnavailable(f"none of {asked} reachable members has chunk {chunk_id.hex()[:16]} whole{detail}")
+        raise ChunkUnavailable(
+            f"none of {len(members)} reachable members has chunk {chunk_id.hex()[:16]} whole{detail}")
+
+    async def _ask(self, member: str, chunk_id: bytes, complaints: list[str]) -> bytearray | None:
+        """The chunk's right bytes from one member, if it gives them."""
+        data: bytearray | None = None
+        try:
+            with trio.fail_after(ANSWER_TIMEOUT_S):
+                data = await self._get_from(member, chunk_id)
+        except (PeerUnreachable, PeerRefused) as error:
+            complaints.append(str(error))
+        except trio.TooSlowError:
+            complaints.append(f"{member} did not answer in {ANSWER_TIMEOUT_S:g} s")
+        if data is None or blake3(data).digest() == chunk_id:
+            return data
+        self.counts["wrong"] += 1
+        log.error("%s gave bytes for chunk %s that do not have its hash", member, chunk_id.hex()[:16],
+                  extra=fields(member=member, chunk=chunk_id))
+        self._on_damaged(member, chunk_id)
+        return None
 
 
 class _Transfer:

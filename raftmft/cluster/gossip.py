@@ -3,6 +3,9 @@
 Nothing here waits for the network: a datagram that cannot be sent at once is lost, as any datagram may be. Names of
 hosts are resolved in threads, at start, again while they fail, and every RESOLVE_EVERY_S, so that a member whose
 address changed is found again.
+
+A ping to a member that has not answered the last one also goes over the link to it, and is answered the same way. So
+where a firewall stops UDP nobody is held for dead, loads still arrive, and `without_udp` tells of it.
 """
 
 from __future__ import annotations
@@ -18,8 +21,9 @@ from collections.abc import Callable, Mapping
 
 import trio
 
+from raftmft.beat import beat
 from raftmft.core.addresses import address_text
-from raftmft.core.membership import Chance, Event, Load, Membership, MemberView, Outgoing, Timing
+from raftmft.core.membership import Chance, Event, Kind, Load, Membership, MemberView, Outgoing, Timing
 from raftmft.wire.gossip import MAX_DATAGRAM, GossipCodec
 from raftmft.wire.loglines import fields
 
@@ -27,6 +31,8 @@ log = logging.getLogger(__name__)
 
 TICK_S = 0.1
 RESOLVE_EVERY_S, RESOLVE_FAILED_EVERY_S, RESOLVE_TIMEOUT_S = 30.0, 1.0, 5.0
+BLOCKED_AFTER = 10
+"""Answers in a row that came by the link alone."""
 BURST = 64
 """Datagrams taken from the socket before others of this process get their turn."""
 ERROR_PAUSE_S = 0.05
@@ -43,9 +49,13 @@ class Gossip:
     """This member's part in the gossip. All methods but `run` return at once; use them from the trio loop only."""
 
     def __init__(self, me: str, bind: tuple[str, int], key: bytes, directory: Directory, *,
-                 incarnation: int | None = None, timing: Timing | None = None, chance: Chance | None = None) -> None:
+                 incarnation: int | None = None, timing: Timing | None = None, chance: Chance | None = None,
+                 by_link: Callable[[str, bytes], object] = lambda member, datagram: None) -> None:
         """`bind`: host and UDP port to listen on (port 0: any free one, see `port`). `key`: the cluster's secret."""
-        self._me, self._bind, self._directory = me, bind, directory
+        self._me, self._bind, self._directory, self._by_link = me, bind, directory, by_link
+        self.is_cut_off = False  # in a drill
+        self._unanswered: set[str] = set()
+        self._answers_by_link: Counter[str] = Counter()
         self._membership = Membership(
             me, incarnation=time.time_ns() // 1_000_000 if incarnation is None else incarnation,
             chance=chance or random.SystemRandom(), timing=timing)
@@ -55,7 +65,6 @@ class Gossip:
         self._unresolvable: set[str] = set()
         self._watchers: list[Watcher] = []
         self._socket: socket.socket | None = None
-        self._heard = trio.Event()
         self.lost: Counter[str] = Counter()
         """Datagrams that were not sent or received, by the reason (an errno's name, or "unresolved")."""
         self._refresh_members()
@@ -79,6 +88,29 @@ class Gossip:
         self._membership.set_load(load)
         self._publish()
 
+    def announce(self, load: Load) -> None:
+        """The same, and every member is told at once."""
+        self.set_load(load)
+        self._send([(member, self._membership.ping(member)) for member in self._addresses])
+
+    def without_udp(self) -> list[str]:
+        """The members that answer over their link and not by UDP."""
+        return [member for member, answers in self._answers_by_link.items() if answers >= BLOCKED_AFTER]
+
+    async def answers_by_udp(self, member: str, within_s: float) -> bool:
+        """Tries it out."""
+        with trio.move_on_after(within_s):
+            self._unanswered.add(member)
+            while member in self._unanswered:
+                self._send([(member, self._membership.ping(member))])
+                await trio.sleep(TICK_S)
+            return True
+        return False
+
+    def came_by_link(self, _: str, datagram: bytes) -> None:
+        """What another member gave to its `by_link`."""
+        self._take(datagram, by_link=True)
+
     def view(self) -> Mapping[str, MemberView]:
         """What is held of every member: `.state` (alive, suspect, dead), `.load` (None if none came), `.load_age_s`."""
         return self._membership.view()
@@ -86,6 +118,10 @@ class Gossip:
     def state_of(self, member: str) -> str | None:
         """alive, suspect or dead; None of somebody who is not known."""
         return self._membership.state_of(member)
+
+    def load_of(self, member: str) -> Load | None:
+        """The last load of a member; None if none came yet."""
+        return self._membership.load_of(member)
 
     def subscribe(self, watcher: Watcher) -> Callable[[], None]:
         """Calls `watcher` on every change from now on; returns what ends that. A watcher must not raise nor block."""
@@ -96,10 +132,6 @@ class Gossip:
                 self._watchers.remove(watcher)
 
         return end
-
-    async def changed(self) -> None:
-        """Returns after the next change that a subscriber would be told of. Cancelled: nothing is left behind."""
-        await self._heard.wait()
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Gossips until cancelled; the socket is closed then. OSError if the port cannot be bound."""
@@ -127,7 +159,7 @@ class Gossip:
             self._refresh_members()
             self._send(self._membership.tick(trio.current_time()))
             self._publish()
-            await trio.sleep(TICK_S)
+            await beat(TICK_S)
 
     async def _receive(self) -> None:
         raw = self._socket
@@ -145,26 +177,45 @@ class Gossip:
                     self._lose(error)
                     await trio.sleep(ERROR_PAUSE_S)
                     break
-                self._take(datagram)
+                if not self.is_cut_off:
+                    self._take(datagram)
             await trio.lowlevel.checkpoint()
 
-    def _take(self, datagram: bytes) -> None:
-        now = trio.current_time()
+    def _take(self, datagram: bytes, *, by_link: bool = False) -> None:
+        now, send = trio.current_time(), self._by_link if by_link else self._send_datagram
         received = self._codec.decode(datagram, self._addresses, now)
         for to, reply in received.replies:
-            self._send_datagram(to, reply)
-        if received.message is not None:
-            self._send(self._membership.receive(received.sender, received.message, now))
-            self._publish()
+            send(to, reply)
+        if received.message is None:
+            return
+        if received.message.kind is Kind.ACK:
+            self._answered(received.sender, by_link)
+        for to, message in self._membership.receive(received.sender, received.message, now):
+            send(to, self._codec.encode(to, message))
+        self._publish()
+
+    def _answered(self, member: str, by_link: bool) -> None:
+        if not by_link:
+            self._unanswered.discard(member)
+            del self._answers_by_link[member]
+        elif member in self._unanswered:
+            self._answers_by_link[member] += 1
+            if self._answers_by_link[member] == BLOCKED_AFTER:
+                log.warning("gossip: member %s answers by TCP but not by UDP: firewall? See raftmft doctor", member,
+                            extra=fields(member=member))
 
     def _send(self, outgoing: Outgoing) -> None:
         for to, message in outgoing:
             self._send_datagram(to, self._codec.encode(to, message))
+            if message.kind is Kind.PING:
+                if to in self._unanswered:
+                    self._by_link(to, self._codec.encode(to, message))
+                self._unanswered.add(to)
 
     def _send_datagram(self, to: str, datagram: bytes) -> None:
         wanted = self._addresses.get(to)
         address = None if wanted is None else self._resolved.get(wanted)
-        if address is None or self._socket is None:
+        if address is None or self._socket is None or self.is_cut_off:
             self.lost["unresolved"] += 1
             return
         try:
@@ -181,8 +232,6 @@ class Gossip:
         events = self._membership.take_events()
         if not events:
             return
-        self._heard.set()
-        self._heard = trio.Event()
         for event in events:
             self._log(event)
             for watcher in tuple(self._watchers):
@@ -201,6 +250,8 @@ class Gossip:
             return
         for member in self._addresses.keys() - addresses.keys():
             self._codec.forget(member)
+            self._unanswered.discard(member)
+            del self._answers_by_link[member]
         self._addresses = addresses
         for host, port in addresses.values():
             if _is_numeric(host):
@@ -215,8 +266,9 @@ class Gossip:
         while True:
             wanted = {address for address in self._addresses.values() if not _is_numeric(address[0])}
             due = {address: due.get(address, 0.0) for address in wanted}
+            moved = {self._addresses.get(member) for member in self._answers_by_link}  # perhaps
             for address, at in due.items():
-                if trio.current_time() >= at:
+                if trio.current_time() >= at or address in moved:
                     found = await self._resolve(address)
                     due[address] = trio.current_time() + (RESOLVE_EVERY_S if found else RESOLVE_FAILED_EVERY_S)
             await trio.sleep(RESOLVE_FAILED_EVERY_S)

@@ -62,7 +62,7 @@ class PeerUnreachable(RaftmftError):
 @dataclass(frozen=True, slots=True)
 class Self:
     """Who we are on every peer link: our member id, our cluster's id, our two TLS contexts, what vouches for our
-    certificate; and who judges what vouches for others'.
+    certificate; and what judges the chains of others.
     """
 
     member: str
@@ -179,13 +179,13 @@ async def _refuse(me: Self, stream: TlsStream, text: str, *, is_removed: bool = 
 
 
 async def _read_greeting(stream: TlsStream) -> object:
-    """One frame of at most HELLO_LIMIT bytes, and not a byte more: what follows belongs to the channel."""
+    """One frame of at most MAX_HELLO bytes, and not a byte more: what follows belongs to the channel."""
     head = bytearray(4)
     if not await stream.receive_exactly_into(memoryview(head)):
         raise trio.BrokenResourceError("the peer closed before it said who it is")
     length = int.from_bytes(head, "big")
-    if not 0 < length <= peer.HELLO_LIMIT:
-        raise FrameError(f"a greeting of {length} bytes is outside 1..{peer.HELLO_LIMIT}")
+    if not 0 < length <= peer.MAX_HELLO:
+        raise FrameError(f"a greeting of {length} bytes is outside 1..{peer.MAX_HELLO}")
     body = bytearray(length)
     if not await stream.receive_exactly_into(memoryview(body)):
         raise trio.BrokenResourceError("the peer closed in the middle of its greeting")

@@ -6,6 +6,9 @@ began after the append has ended (`_synced` keeps, per segment, the offset up to
 time, in a thread; everything that asks meanwhile shares the next one (group commit).
 
 After a failed sync the page cache can no longer be trusted: `run` raises, and the node stops (fsyncgate).
+
+A chunk that is *condemned* is to be deleted soon (node/chunks/sweep.py). It is held as before; but whoever looks for it
+here saves it, and so does every touch, since both may go on to count on it.
 """
 
 from __future__ import annotations
@@ -21,7 +24,7 @@ from raftmft.store.errors import ChunkCorrupt as ChunkDamaged
 
 INLINE_BYTES = 64 << 10
 """Smaller chunks are hashed and appended on the loop (tens of microseconds); larger ones in a thread."""
-READS_MAX = 8
+MAX_READS = 8
 """How many chunks are read and verified in threads at once, for peers and repair."""
 
 Buffer = bytes | bytearray | memoryview
@@ -68,27 +71,36 @@ class Holdings:
     def __init__(self, storage: Storage) -> None:
         self._storage = storage
         self._appending = trio.Lock()
-        self._reading = trio.CapacityLimiter(READS_MAX)
+        self._reading = trio.CapacityLimiter(MAX_READS)
         self._synced: dict[str, int] = {}
         self._waiting: list[tuple[Place, WhenDurable]] = []
         self._wake = trio.Event()
         self._broken = ""
+        self.condemned: set[bytes] = set()
+        self._sync_began = float("inf")
         self.syncs = 0
         self.damaged = 0
+        self.dropped = 0
+        """How many copies were given up, damaged or not: what was found to be held before may be gone."""
+
+    @property
+    def syncing_s(self) -> float:
+        """For how long a sync has been under way; 0.0 if none is."""
+        return max(0.0, trio.current_time() - self._sync_began)
 
     def find(self, chunk_id: bytes) -> Place | None:
         """Where the chunk lies here, durable or not; None when it is not held."""
+        if self.condemned:
+            self.condemned.discard(chunk_id)
         return self._storage.find(chunk_id)
 
     def touch(self, chunk_id: bytes, callback: WhenDurable) -> bool:
         """A *hit*: somebody counts on the copy that is held here without sending the bytes. False if there is none;
         else `callback` is called as by `when_durable`, after a sync that began later, as if it had just been appended.
 
-        Every hit goes through here, and through nothing else, so that the sweep can rely on it: it must not delete a
-        chunk for which this has said True, and the sync is the place where the touch becomes durable (DESIGN.md,
-        "Deduplication").
+        Every hit goes through here, and through nothing else, so that the sweep can rely on it.
         """
-        place = self._storage.find(chunk_id)
+        place = self.find(chunk_id)
         if place is None:
             return False
         if self._broken:
@@ -107,10 +119,10 @@ class Holdings:
         """
         if again:
             return await self._verified(chunk_id, data)
-        if (held := self._storage.find(chunk_id)) is not None:
+        if (held := self.find(chunk_id)) is not None:
             return held
         async with self._appending:  # the same chunk twice at once is appended once
-            return self._storage.find(chunk_id) or await self._verified(chunk_id, data)
+            return self.find(chunk_id) or await self._verified(chunk_id, data)
 
     def when_durable(self, place: Place, callback: WhenDurable) -> None:
         """`callback` is called once what lies at `place` is durable (at once, if it is), from the loop."""
@@ -147,18 +159,19 @@ class Holdings:
 
     async def read(self, chunk_id: bytes) -> bytes | None:
         """The chunk as it lies here, verified; None if it is not held. ChunkDamaged: the copy was bad, is forgotten."""
-        place = self._storage.find(chunk_id)
-        if place is None:
-            return None
-        try:
-            return await trio.to_thread.run_sync(self._storage.read, place, chunk_id, limiter=self._reading)
-        except ChunkDamaged:
-            self.drop(chunk_id, place)
-            raise
+        while (place := self._storage.find(chunk_id)) is not None:
+            try:
+                return await trio.to_thread.run_sync(self._storage.read, place, chunk_id, limiter=self._reading)
+            except ChunkDamaged:
+                if self._storage.find(chunk_id) == place:  # else it was moved meanwhile
+                    self.drop(chunk_id, place)
+                    raise
+        return None
 
     def drop(self, chunk_id: bytes, place: Place) -> None:
         """The copy at `place` was found to be bad: it is no longer held."""
         self.damaged += 1
+        self.dropped += 1
         self._storage.forget(chunk_id, place)
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
@@ -172,12 +185,13 @@ class Holdings:
                 reached: dict[str, int] = {}
                 for place, _ in batch:
                     reached[place.segment] = max(reached.get(place.segment, 0), place.offset + place.length)
+                self._sync_began = trio.current_time()
                 try:
                     await trio.to_thread.run_sync(self._storage.sync, tuple(reached))
                 except BaseException:
                     self._waiting = batch + self._waiting
                     raise
-                self.syncs += 1
+                self.syncs, self._sync_began = self.syncs + 1, float("inf")
                 for segment, end in reached.items():
                     self._synced[segment] = max(self._synced.get(segment, 0), end)
                 for _, callback in batch:

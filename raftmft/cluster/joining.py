@@ -14,6 +14,7 @@ import ssl
 import time
 from collections.abc import Awaitable, Callable, Mapping
 from datetime import datetime, timezone
+from functools import partial
 from hmac import compare_digest
 from typing import Any
 
@@ -31,8 +32,8 @@ from raftmft.wire.frames import FrameError
 from raftmft.wire.joining import Admitted, Greeting, JoinRequest, Knock, RenewRequest
 from raftmft.wire.token import JoinToken
 
-MOST_ANSWERING = 8
-"""Requests answered at once; their certificates cost CPU, and only who was undecided before gets here."""
+MAX_ANSWERING = 8
+"""Requests answered at once; their certificates cost CPU, and only undecided connections get here."""
 ANSWER_LIMIT_S = 8.0
 CONNECT_LIMIT_S = 3.0
 ANSWER_WAIT_S = ANSWER_LIMIT_S + 2.0
@@ -87,7 +88,7 @@ class JoinDoor:
 
     async def answer(self, stream: TlsStream, request: Request) -> None:
         """Answers within ANSWER_LIMIT_S, or closes without a word."""
-        if self._answering >= MOST_ANSWERING:
+        if self._answering >= MAX_ANSWERING:
             await stream.send_all(joining.encode_answer(joining.NO_QUORUM, "too many hosts ask at once"))
             return
         self._answering += 1
@@ -101,7 +102,7 @@ class JoinDoor:
         kind, table = request
         handler = self._handlers.get(kind)
         if handler is None:
-            return joining.REFUSED, "this member does not know such a request: run the same version on both"
+            return joining.REFUSED, f"{joining.UNKNOWN_KIND}: run the same version on both"
         try:
             return joining.OK, await handler(table)
         except OutcomeUnknown as trouble:
@@ -119,6 +120,14 @@ async def ask_to_join(token: JoinToken, request: Callable[[], JoinRequest | Rene
     NodeUnreachable: nobody answered. NoQuorum: who did has none. RaftmftError: refused. OutcomeUnknown: it may have
     been admitted. The same request (one key) may be made as often as one likes: it is admitted once.
     """
+    def made(address: str, _: bytes, proved: Callable[[bytes], bool]) -> JoinRequest | RenewRequest:
+        asked = request()
+        if isinstance(asked, JoinRequest) and not proved(token.proof_key):
+            raise ConfigError(f"{address} could not prove that it is a member now: the token is forged, or was made "
+                              "before the cluster key was changed, or the host was removed; make another token with "
+                              "raftmft token create")
+        return asked
+
     addresses = list(dict.fromkeys(([first] if first else []) + list(token.addresses)))
     began = trio.current_time()
     unknown, lacking, trouble = "", "", ""
@@ -126,9 +135,9 @@ async def ask_to_join(token: JoinToken, request: Callable[[], JoinRequest | Rene
         reached = False
         for address in addresses:
             try:
-                status, value, authority = await _ask(token, address, request, clock_ms or _now_ms)
-            except (OSError, trio.BrokenResourceError, trio.TooSlowError, _Lost) as error:
-                if isinstance(error, _Lost):
+                status, value, authority = await ask(token, address, partial(made, address), clock_ms or _now_ms)
+            except (OSError, trio.BrokenResourceError, trio.TooSlowError, Lost) as error:
+                if isinstance(error, Lost):
                     unknown, reached = f"{address} was asked and did not answer", True
                 else:
                     trouble = f"{address}: {getattr(error, 'strerror', None) or error or 'no answer in time'}"
@@ -153,12 +162,16 @@ async def ask_to_join(token: JoinToken, request: Callable[[], JoinRequest | Rene
         await trio.sleep(PAUSE_S)
 
 
-class _Lost(Exception):
+class Lost(Exception):
     """The request was sent and no answer came."""
 
 
-async def _ask(token: JoinToken, address: str, request: Callable[[], JoinRequest | RenewRequest],
-               clock_ms: Callable[[], int]) -> tuple[str, Admitted | str, bytes]:
+async def ask(token: JoinToken, address: str, request: Callable[[bytes, Callable[[bytes], bool]], joining.Request],
+              clock_ms: Callable[[], int]) -> tuple[str, Admitted | str, bytes]:
+    """(status, value, the CA's certificate) as one member answers. `request` makes what it is asked, from its
+    certificate (DER) and what tells whether it proved itself by a key (joining.proof_key). Lost: it may have done it.
+    Also RaftmftError, FrameError, OSError, trio.BrokenResourceError, trio.TooSlowError: nothing was asked.
+    """
     with trio.fail_after(CONNECT_LIMIT_S):
         opened = await trio.open_tcp_stream(*address_of(address))
         await opened.send_all(joining.MAGIC)
@@ -174,19 +187,14 @@ async def _ask(token: JoinToken, address: str, request: Callable[[], JoinRequest
             await stream.send_all(joining.encode_knock(Knock(token.hash, nonce)))
             greeting = joining.decode_greeting(await _read_frame(stream))
         check_member(token, greeting, stream.peer_certificate(), address, clock_ms())
-        asked = request()
-        if isinstance(asked, JoinRequest) and not compare_digest(
-                greeting.proof, joining.proof(token.proof_key, nonce, stream.peer_certificate())):
-            raise ConfigError(f"{address} could not prove that it is a member now: the token is forged, or was made "
-                              "before the cluster key was changed, or the host was removed; make another token with "
-                              "raftmft token create")
-        kind = joining.RENEW if isinstance(asked, RenewRequest) else joining.JOIN
+        leaf = stream.peer_certificate()
+        asked = request(leaf, lambda key: compare_digest(greeting.proof, joining.proof(key, nonce, leaf)))
         try:  # from here on it may have been done
             with trio.fail_after(ANSWER_WAIT_S):
-                await stream.send_all(joining.encode_request(kind, asked))
+                await stream.send_all(joining.encode_request(joining.KINDS[type(asked)], asked))
                 status, value = joining.decode_answer(await _read_frame(stream))
         except (trio.BrokenResourceError, trio.TooSlowError, OSError):
-            raise _Lost from None
+            raise Lost from None
         return status, value, greeting.authority
     finally:
         stream.close()
@@ -233,8 +241,8 @@ async def _read_frame(stream: TlsStream) -> Any:
     if not await stream.receive_exactly_into(memoryview(head)):
         raise trio.BrokenResourceError("the other side closed")
     length = int.from_bytes(head, "big")
-    if not 0 < length <= joining.LIMIT:
-        raise FrameError(f"a message of {length} bytes is outside 1..{joining.LIMIT}")
+    if not 0 < length <= joining.MAX_MESSAGE_BYTES:
+        raise FrameError(f"a message of {length} bytes is outside 1..{joining.MAX_MESSAGE_BYTES}")
     body = bytearray(length)
     if not await stream.receive_exactly_into(memoryview(body)):
         raise trio.BrokenResourceError("the other side closed")
@@ -245,4 +253,4 @@ def _now_ms() -> int:
     return time.time_ns() // 1_000_000
 
 
-__all__ = ["JoinDoor", "ask_to_join", "check_clock", "check_member"]
+__all__ = ["JoinDoor", "Lost", "ask", "ask_to_join", "check_clock", "check_member"]

@@ -25,14 +25,16 @@ from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
 
 from raftmft.cluster.keyring import RingKey, check_key
 from raftmft.core.errors import ConfigError, CorruptFile, RaftmftError
+from raftmft.core.prepared import password_forms, password_of
+from raftmft.core.texts import line_of, text_of_bytes
 from raftmft.wire.frames import FrameError, unpack
 
 MAGIC, VERSION = b"RMFTKEXP", 1
 SCRYPT_N, SCRYPT_R, SCRYPT_P = 1 << 17, 8, 1
 """128 MiB and about half a second for each guess."""
 LEAST_PASSPHRASE_CHARS = 12
-MOST_PASSPHRASE_BYTES = 1 << 12
-MOST_FILE_BYTES = 1 << 16
+MAX_PASSPHRASE_BYTES = 1 << 12
+MAX_FILE_BYTES = 1 << 16
 _HEAD = struct.Struct(">8sI")
 _CRC = struct.Struct(">I")
 _SALT_SIZE, _NONCE_SIZE, _TAG_SIZE = 16, 12, 16
@@ -53,26 +55,30 @@ class KeyExport:
 
 
 def read_passphrase(path: Path, least: int = LEAST_PASSPHRASE_CHARS) -> str:
-    """The passphrase in a file, without one trailing newline. ConfigError if it is of no use (also for having less than
-    `least` characters) or others can read it.
-    """
+    """The passphrase in a file, as `checked_passphrase` gives it. ConfigError also if others can read the file."""
     try:
         with open(path, "rb") as file:
             info = os.fstat(file.fileno())
             if stat.S_ISREG(info.st_mode) and info.st_mode & 0o077:
                 raise ConfigError(f"{path} can be read by others (mode {info.st_mode & 0o777:o}): chmod 600 it")
-            data = file.read(MOST_PASSPHRASE_BYTES + 1)
+            data = file.read(MAX_PASSPHRASE_BYTES + 1)
     except OSError as error:
         raise ConfigError(f"the passphrase file {path} cannot be read: {error.strerror}") from None
+    return checked_passphrase(data, str(path), least)
+
+
+def checked_passphrase(data: bytes, where: str, least: int = LEAST_PASSPHRASE_CHARS) -> str:
+    """The passphrase in a text: its one line. ConfigError if it is of no use, also for having less than `least`
+    characters; `where` is the file.
+    """
     try:
-        passphrase = data.decode().removesuffix("\n").removesuffix("\r")
-    except UnicodeDecodeError:
-        raise ConfigError(f"the passphrase in {path} is not UTF-8 text; write it as UTF-8") from None
-    if len(data) > MOST_PASSPHRASE_BYTES or "\n" in passphrase or "\x00" in passphrase:
-        raise ConfigError(f"{path} is no passphrase file: give one line of at most {MOST_PASSPHRASE_BYTES} bytes")
+        passphrase = line_of(text_of_bytes(data))
+    except ValueError as error:
+        raise ConfigError(f"the passphrase in {where}: {error}") from None
+    if len(data) > MAX_PASSPHRASE_BYTES or "\x00" in passphrase:
+        raise ConfigError(f"{where} is no passphrase file: give one line of at most {MAX_PASSPHRASE_BYTES} bytes")
     if len(passphrase) < least:
-        raise ConfigError(f"the passphrase in {path} has {len(passphrase)} characters; take at least "
-                          f"{least}")
+        raise ConfigError(f"the passphrase in {where} has {len(passphrase)} characters; take at least {least}")
     return passphrase
 
 
@@ -104,7 +110,7 @@ def write_export(path: Path, export: KeyExport, passphrase: str) -> None:
 def read_export(path: Path, passphrase: str) -> KeyExport:
     """The export in a file. CorruptFile if it is damaged, none, or of another version; WrongPassphrase; OSError."""
     with open(path, "rb") as file:
-        data = file.read(MOST_FILE_BYTES + 1)
+        data = file.read(MAX_FILE_BYTES + 1)
     return decode_export(str(path), data, passphrase)
 
 
@@ -114,7 +120,7 @@ def encode_export(export: KeyExport, passphrase: str) -> bytes:
                           [[key.name, key.base, key.key] for key in export.keys]])
     head = _HEAD.pack(MAGIC, VERSION)
     salt, nonce = secrets.token_bytes(_SALT_SIZE), secrets.token_bytes(_NONCE_SIZE)
-    rest = salt + nonce + _cipher(passphrase, salt).encrypt(nonce, body, head + salt + nonce)
+    rest = salt + nonce + _cipher(password_of(passphrase), salt).encrypt(nonce, body, head + salt + nonce)
     return head + _CRC.pack(zlib.crc32(rest)) + rest
 
 
@@ -128,14 +134,12 @@ def decode_export(name: str, data: bytes, passphrase: str) -> KeyExport:
         raise CorruptFile(f"{name} has key export format {version}, this program knows {VERSION}: use the version that "
                           "wrote it")
     damaged = CorruptFile(f"{name} is damaged: use another copy, or make a new one with raftmft key export")
-    if len(rest) <= _SALT_SIZE + _NONCE_SIZE + _TAG_SIZE or len(data) > MOST_FILE_BYTES or \
+    if len(rest) <= _SALT_SIZE + _NONCE_SIZE + _TAG_SIZE or len(data) > MAX_FILE_BYTES or \
             data[_HEAD.size:_HEAD.size + _CRC.size] != _CRC.pack(zlib.crc32(rest)):
         raise damaged
-    salt, nonce = rest[:_SALT_SIZE], rest[_SALT_SIZE:_SALT_SIZE + _NONCE_SIZE]
-    try:
-        body = _cipher(passphrase, salt).decrypt(nonce, rest[_SALT_SIZE + _NONCE_SIZE:], head + salt + nonce)
-    except InvalidTag:
-        raise WrongPassphrase(f"{name} does not open with this passphrase; give the one it was made with") from None
+    body = _opened(passphrase, head, rest)
+    if body is None:
+        raise WrongPassphrase(f"{name} does not open with this passphrase; give the one it was made with")
     try:
         cluster, cluster_id, made_ms, rows = unpack(body)
         keys = tuple(RingKey(name, base, key) for name, base, key in rows)
@@ -144,6 +148,19 @@ def decode_export(name: str, data: bytes, passphrase: str) -> KeyExport:
         return KeyExport(str(cluster), str(cluster_id), int(made_ms), keys)
     except (FrameError, ValueError, TypeError):
         raise damaged from None
+
+
+def _opened(passphrase: str, head: bytes, rest: bytes) -> bytes | None:
+    """The body, by any form of the passphrase; None if it is another one. The byte-order mark of a file was a part of
+    passphrases once.
+    """
+    salt, nonce = rest[:_SALT_SIZE], rest[_SALT_SIZE:_SALT_SIZE + _NONCE_SIZE]
+    for form in (*password_forms(passphrase), f"\ufeff{passphrase}"):
+        try:
+            return _cipher(form, salt).decrypt(nonce, rest[_SALT_SIZE + _NONCE_SIZE:], head + salt + nonce)
+        except InvalidTag:
+            continue
+    return None
 
 
 def _cipher(passphrase: str, salt: bytes) -> ChaCha20Poly1305:

@@ -28,11 +28,15 @@ MAGIC, VERSION = b"RMFTKEYS", 1
 FIRST = ""
 """The name of the key that a cluster was made with; further ones are named by `name_of`."""
 NO_BASE = "-"
-MOST_KEYS = 8
+MAX_KEYS = 8
 """The key in force and offers of leaders that died in the middle; the oldest offer goes first."""
 _HEAD = struct.Struct(">8sII")
 _NAME_CONTEXT = "raftmft 2026-01 cluster key name v1"
 _NAME_CHARS = 16
+
+
+class KeysLost(CorruptFile):
+    """The file of cluster keys is damaged."""
 
 
 class KeyMissing(RaftmftError):
@@ -73,8 +77,17 @@ class KeyRing:
         return ring
 
     @classmethod
+    def make_empty(cls, path: Path) -> KeyRing:
+        """Writes a ring without a key: the one in force is to be fetched from the other members."""
+        ring = cls(path, ())
+        ring._replace([])
+        return ring
+
+    @classmethod
     def load(cls, path: Path) -> KeyRing:
-        """Reads the ring. CorruptFile if it is damaged or of another version, ConfigError if others may read it."""
+        """Reads the ring. KeysLost if it is damaged, CorruptFile if it is of another version, ConfigError if others may
+        read it.
+        """
         mode = path.stat().st_mode
         if mode & 0o077:
             raise ConfigError(f"{path} can be read by others (mode {mode & 0o777:o}): chmod 600 it")
@@ -113,7 +126,7 @@ class KeyRing:
         if name in self._keys:
             return
         offers = [held for held in self._keys.values() if held.base in self._keys]
-        dropped = offers[:max(0, len(self._keys) + 1 - MOST_KEYS)]
+        dropped = offers[:max(0, len(self._keys) + 1 - MAX_KEYS)]
         self._replace([*(held for held in self._keys.values() if held not in dropped), RingKey(name, base, key)])
 
     def rotated(self, base: str, name: str) -> None:
@@ -151,15 +164,15 @@ def check_key(name: str, key: bytes) -> None:
 
 def _decode(path: Path, data: bytes) -> list[RingKey]:
     if len(data) < _HEAD.size or data[:len(MAGIC)] != MAGIC:
-        raise CorruptFile(f"{path} is no file of cluster keys: restore a copy, or join anew by raftmft join --replace")
+        raise KeysLost(f"{path} is no file of cluster keys: restore a copy, or join anew by raftmft join --replace")
     _, version, checksum = _HEAD.unpack_from(data)
+    body = data[_HEAD.size:]
+    damaged = KeysLost(f"{path} is damaged: restore a copy, or join anew by raftmft join --replace")
+    if zlib.crc32(body) != checksum:
+        raise damaged
     if version != VERSION:
         raise CorruptFile(f"{path} has key file format {version}, this program knows {VERSION}: run the version that "
                           "wrote it")
-    body = data[_HEAD.size:]
-    damaged = CorruptFile(f"{path} is damaged: restore a copy, or join anew by raftmft join --replace")
-    if zlib.crc32(body) != checksum:
-        raise damaged
     try:
         keys = [RingKey(name, base, key) for name, base, key in unpack(body)]
         for key in keys:

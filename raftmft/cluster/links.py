@@ -1,17 +1,22 @@
 """Control links: one TLS connection per pair of members, for small messages that must not wait.
 
-Of two members the one with the greater id dials; a newer connection replaces an older one (which is then surely dead
-or dying). Who is left alone dials out of turn (turns.py); when two dial each other at once both keep the link that was
-dialled in turn.
+Of two members the one with the greater id dials; a newer connection replaces an older one (which is then surely dead or
+dying). A member that is left alone dials out of turn (dialling.py); when two dial each other at once both keep the link
+that was dialled in turn.
 
-`send` never blocks: a message goes straight to the kernel when the link is idle; messages that follow before
-the link's writer has run are sent together in one TLS write. A link that lags by more than BUFFER_MAX_BYTES is dropped:
-Raft and requests know how to lose messages, memory does not know how to lose bytes.
+`send` never blocks: a message goes straight to the kernel when the link is idle, and those within `with together` in
+one write for each member. What the kernel does not take waits for the link's writer. A link that lags by more than
+MAX_BUFFER_BYTES is dropped: Raft and requests know how to lose messages, memory does not know how to lose bytes.
 
 A peer that says nothing for SILENCE_LIMIT_S is taken for dead; both sides ping. Should this process itself have been
 stopped meanwhile, the peer is given another chance, as its pings lie unread in the socket.
 
-Requests (`request`, `handle`) ride on the same link; each link runs at most REQUESTS_MAX of the peer's at once.
+Requests (`request`, `handle`) ride on the same link; each link runs at most MAX_REQUESTS of the peer's at once.
+
+After RETIRE_BYTES other keys are due: who dialled a link announces a successor over it (SUCCEED), and dials. What is
+sent from then on goes over the new link, which is read once the old one has said its LAST word. That one stays for
+LINGER_S, for answers that are still to come. So nothing is lost or overtaken, and nobody is told of a link that went
+down.
 """
 
 from __future__ import annotations
@@ -24,6 +29,8 @@ from typing import Any
 
 import trio
 
+from raftmft.beat import beat, next_beat
+from raftmft.cluster.dialling import Turns
 from raftmft.cluster.hello import (
     DIAL_TIMEOUT_S,
     Directory,
@@ -33,8 +40,7 @@ from raftmft.cluster.hello import (
     Self,
     dial,
 )
-from raftmft.cluster.tls import TlsStream
-from raftmft.cluster.turns import Turns
+from raftmft.cluster.tls import RETIRE_BYTES, TlsStream
 from raftmft.core.addresses import address_text
 from raftmft.core.errors import RaftmftError
 from raftmft.wire import peer
@@ -45,12 +51,18 @@ PING_PERIOD_S = 0.5
 SILENCE_LIMIT_S = 2.5
 HEARD_WITHIN_S = 3 * PING_PERIOD_S
 """A member from which nothing was heard for this long is not reachable now, though its link may yet be kept."""
-BUFFER_MAX_BYTES = 64 << 20
-WRITE_MAX_BYTES = 1 << 20
+MAX_BUFFER_BYTES = 64 << 20
+MAX_WRITE_BYTES = 1 << 20
 READ_BYTES = 256 << 10
 BACKOFF_MIN_S = 0.05
 MEMBERS_PERIOD_S = 0.5
-REQUESTS_MAX = 64
+MAX_REQUESTS = 64
+LOOK_AT_KEYS_S = 1.0
+WORN_OUT_BYTES = 2 * RETIRE_BYTES
+"""A link that nothing could succeed is given up then."""
+LINGER_S = 30.0
+"""Longer than anybody waits for an answer."""
+SUCCEED = "link.succeed"
 
 log = logging.getLogger(__name__)
 
@@ -60,6 +72,7 @@ Addresses = Callable[[], Mapping[str, tuple[str, int]]]
 """The other members' peer addresses: member id -> (host, port)."""
 
 _PING = peer.encode_control(peer.PING, b"")
+_LAST = peer.encode_control(peer.LAST, b"")
 
 
 class RequestFailed(RaftmftError):
@@ -90,17 +103,18 @@ class PeerLinks:
         self._links: dict[str, _Link] = {}
         self._dialling: dict[str, trio.CancelScope] = {}
         self._callbacks: dict[str, OnMessage] = {}
-        self._handlers: dict[str, Handler] = {}
+        self._handlers: dict[str, Handler] = {SUCCEED: self._expect_successor}
         self._asked: dict[int, tuple[_Link, trio.Event, list[Any]]] = {}
         self._next_seq = 0
         self._turns = Turns(me.member)
         self._changed = trio.Event()
+        self.together = _Together()
         self.counts: Counter[str] = Counter()
 
     # --- what others use ----------------------------------------------------------------------------------------------
     def on_message(self, kind: str, callback: OnMessage) -> None:
         """`callback(member, body)` gets every message of this kind. One callback a kind, set before `run`."""
-        assert kind not in self._callbacks and kind not in (peer.PING, peer.ASK, peer.ANSWER), kind
+        assert kind not in self._callbacks and kind not in (peer.PING, peer.ASK, peer.ANSWER, peer.LAST), kind
         self._callbacks[kind] = callback
 
     def handle(self, op: str, handler: Handler) -> None:
@@ -124,7 +138,12 @@ class PeerLinks:
         promise that it arrives.
         """
         link = self._links.get(member)
-        return link is not None and link.send(peer.encode_control(kind, body))
+        if link is None:
+            return False
+        if self.together.links is None:
+            return link.send(peer.encode_control(kind, body))
+        self.together.links[link] = None
+        return link.add(peer.encode_control(kind, body))
 
     async def request(self, member: str, op: str, args: dict[str, Any] | None = None, *, timeout_s: float = 5.0) -> Any:
         """The value with which `member`'s handler of `op` answered.
@@ -160,9 +179,10 @@ class PeerLinks:
         """To be called when members or addresses changed: links to those no longer listed are closed at once."""
         self._changed.set()
         listed = self._directory()
-        for link in list(self._links.values()):
-            if listed.get(link.fingerprint) != link.member:
-                self._drop(link, "no longer listed")
+        for current in list(self._links.values()):
+            for link in (current.older, current):
+                if link is not None and listed.get(link.fingerprint) != link.member:
+                    self._drop(link, "no longer listed")
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Keeps the links up that are ours to dial, until cancelled; then all of them are closed."""
@@ -179,7 +199,7 @@ class PeerLinks:
                     for member in set(self._dialling) - wanted:
                         if member not in self._links or member not in self._addresses():
                             self._dialling[member].cancel()
-                    with trio.move_on_after(MEMBERS_PERIOD_S):
+                    with trio.move_on_at(next_beat(MEMBERS_PERIOD_S)):
                         await self._changed.wait()
         finally:
             for link in list(self._links.values()):
@@ -194,13 +214,17 @@ class PeerLinks:
         if older := self._links.get(member):
             if older.is_in_turn and not is_in_turn and trio.current_time() - older.opened_at < DIAL_TIMEOUT_S:
                 return  # they crossed: the other side decides likewise
-            self._drop(older, "replaced by a newer connection")
+            if trio.current_time() > older.expects_until:
+                self._drop(older, "replaced by a newer connection")
         link = _Link(member, stream, is_in_turn)
         try:
             async with trio.open_nursery() as nursery:
                 link.scope = nursery.cancel_scope
                 self._links[member] = link
-                self._on_up(member)
+                if older is None or older.down:
+                    self._on_up(member)
+                else:
+                    older.hand_over(link)
                 nursery.start_soon(self._guarded, link, link.write)
                 nursery.start_soon(self._guarded, link, link.watch)
                 await self._guarded(link, lambda: self._read(link, nursery))
@@ -217,7 +241,7 @@ class PeerLinks:
                     if member in self._links:  # it dialled this one: only one that does not find it must be dialled
                         if not is_in_turn:
                             return
-                        await trio.sleep(MEMBERS_PERIOD_S)
+                        await beat(MEMBERS_PERIOD_S)
                         continue
                     try:
                         stream = await dial(self._me, member, address, peer.CONTROL, self._directory)
@@ -233,15 +257,55 @@ class PeerLinks:
                                         self._turns.backoff_max_s(member, is_moved=self._dial_all()))
                         continue
                     backoff_s, complaint = BACKOFF_MIN_S, ""
-                    try:
-                        await self._serve(member, stream, is_in_turn=is_in_turn)
-                    finally:
-                        stream.close()
+                    await self._serve_dialled(member, stream, is_in_turn)
                     if not is_in_turn:
                         return  # `run` starts it again if it is wanted still
                     await trio.sleep(BACKOFF_MIN_S)
             finally:
                 del self._dialling[member]
+
+    async def _serve_dialled(self, member: str, first: TlsStream, is_in_turn: bool) -> None:
+        """Serves a stream, and one after another those that succeed it, until they are down."""
+        async def serve(stream: TlsStream, is_over: trio.Event) -> None:
+            try:
+                await self._serve(member, stream, is_in_turn=is_in_turn)
+            finally:
+                stream.close()
+                is_over.set()
+
+        stream: TlsStream | None = first
+        async with trio.open_nursery() as nursery:
+            while stream is not None:
+                is_over = trio.Event()
+                nursery.start_soon(serve, stream, is_over)
+                stream = await self._successor(member, stream, is_over)
+
+    async def _successor(self, member: str, stream: TlsStream, is_over: trio.Event) -> TlsStream | None:
+        """Another stream to the member when the keys of this one were used enough; None if it ended before."""
+        while not is_over.is_set():
+            with trio.move_on_at(next_beat(LOOK_AT_KEYS_S)):
+                await is_over.wait()
+            link, address = self._links.get(member), self._addresses().get(member)
+            if is_over.is_set() or stream.moved_bytes < RETIRE_BYTES or (
+                    link is None or link.stream is not stream or address is None):
+                continue
+            if stream.moved_bytes > WORN_OUT_BYTES:
+                self._drop(link, "its keys were used enough, and no other link can be had")
+                continue
+            try:
+                await self.request(member, SUCCEED)
+                await self._expect_successor(member, {})
+            except RaftmftError:
+                pass  # a version that knows no successors: the link goes down for a moment
+            try:
+                return await dial(self._me, member, address, peer.CONTROL, self._directory)
+            except (PeerUnreachable, PeerRefused) as error:
+                log.warning("the link to %s is due for other keys: %s", member, error, extra=fields(member=member))
+        return None
+
+    async def _expect_successor(self, member: str, _: dict[str, Any]) -> None:
+        if link := self._links.get(member):
+            link.expects_until = trio.current_time() + 2 * DIAL_TIMEOUT_S
 
     async def _guarded(self, link: _Link, part: Callable[[], Awaitable[None]]) -> None:
         """One part of a link's work: what can go wrong with a peer ends the link, nothing else."""
@@ -263,15 +327,25 @@ class PeerLinks:
         for owner, done, _ in self._asked.values():
             if owner is link:
                 done.set()
+        if link.older is not None:
+            self._drop(link.older, reason)
+        if link.heir is not None:
+            link.heir.older = None
+            if not link.is_read.is_set():
+                self._drop(link.heir, "what was sent before it is lost")
         if self._links.get(link.member) is link:
             del self._links[link.member]
             self._on_down(link.member)
 
     async def _read(self, link: _Link, nursery: trio.Nursery) -> None:
-        reader = FrameReader(peer.CONTROL_LIMIT)
+        reader = FrameReader(peer.MAX_CONTROL)
         buffer = memoryview(bytearray(READ_BYTES))
+        if link.older is not None:
+            await link.older.is_read.wait()
         while count := await link.stream.receive_into(buffer):
             link.heard_at = trio.current_time()
+            if link.heir is not None:
+                link.heir.heard_at = link.heard_at
             for value in reader.feed(buffer[:count]):
                 kind, body = peer.decode_control(value)
                 callback = self._callbacks.get(kind)
@@ -281,6 +355,8 @@ class PeerLinks:
                     self._take_request(link, body, nursery)
                 elif kind == peer.ANSWER:
                     self._take_answer(link, body)
+                elif kind == peer.LAST:
+                    link.is_read.set()
                 elif kind != peer.PING:
                     self.counts["unknown_kind"] += 1
                 if link.down:
@@ -299,7 +375,7 @@ class PeerLinks:
         handler = self._handlers.get(op)
         if handler is None:
             self._answer(link, seq, peer.FAILED, f"this member knows no request {op!r}")
-        elif link.requests >= REQUESTS_MAX:
+        elif link.requests >= MAX_REQUESTS:
             self.counts["busy"] += 1
             self._answer(link, seq, peer.BUSY, "too many requests at once, ask again")
         else:
@@ -314,13 +390,28 @@ class PeerLinks:
             if not isinstance(error, RaftmftError | ValueError):  # what a handler meets in arguments of a wrong shape
                 text = f"wrong arguments ({type(error).__name__}: {error})"
                 log.warning("a request by %s failed", link.member, exc_info=True, extra=fields(member=link.member))
-            self._answer(link, seq, peer.FAILED, text[: peer.TEXT_LIMIT])
+            self._answer(link, seq, peer.FAILED, text[: peer.MAX_TEXT])
         finally:
             link.requests -= 1
 
     @staticmethod
     def _answer(link: _Link, seq: int, status: str, value: Any) -> None:
         link.send(peer.encode_control(peer.ANSWER, peer.encode_answer(seq, status, value)))
+
+
+class _Together:
+    """Within it, messages wait for its end. Nothing may be awaited meanwhile."""
+
+    links: dict[_Link, None] | None = None
+
+    def __enter__(self) -> None:
+        assert self.links is None, "not within another one"
+        self.links = {}
+
+    def __exit__(self, *_: object) -> None:
+        links, self.links = self.links or {}, None
+        for link in links:
+            link.flush()
 
 
 class _Link:
@@ -333,36 +424,49 @@ class _Link:
         self.opened_at = self.heard_at = trio.current_time()
         self.down = self._failing = False
         self.requests = 0
+        self.expects_until = float("-inf")  # a connection that comes before then succeeds this link
+        self.older: _Link | None = None
+        self.heir: _Link | None = None
+        self.retire_at = float("inf")
+        self.is_read = trio.Event()  # all that the peer sent before it went over to the successor
         self._queue: deque[bytes] = deque()
         self._queued_bytes = 0
-        self._resting = True
         self._wake = trio.Event()
 
+    def hand_over(self, heir: _Link) -> None:
+        """All but answers goes over the other link from now on."""
+        self.heir, heir.older = heir, self
+        self.retire_at = trio.current_time() + LINGER_S
+        self.send(_LAST)
+
     def send(self, frame: bytes) -> bool:
+        return self.add(frame) and self.flush()
+
+    def flush(self) -> bool:
+        """What was added leaves now, or is left to the writer."""
+        try:
+            if self.stream.idle and not self._wake.is_set():
+                for data in self._batch():
+                    self.stream.send_now(data)
+        except (trio.BrokenResourceError, trio.ClosedResourceError):
+            return self._fail()
+        if self._queue or not self.stream.idle:
+            self._wake.set()
+        return True
+
+    def add(self, frame: bytes) -> bool:
         if self.down or self._failing:
             return False
-        if self._resting and self.stream.idle:
-            # The first message of a burst leaves at once, without waiting for a task to be scheduled; the writer, woken
-            # here, takes all that follow until then in one write.
-            self._resting = False
-            self._wake.set()
-            try:
-                self.stream.send_now(frame)
-            except (trio.BrokenResourceError, trio.ClosedResourceError):
-                return self._fail()
-            return True
         self._queued_bytes += len(frame)
         self._queue.append(frame)
-        self._resting = False
-        self._wake.set()
-        if self._queued_bytes > BUFFER_MAX_BYTES:
-            log.warning("the link to %s lags by more than %d MiB and is dropped", self.member, BUFFER_MAX_BYTES >> 20,
+        if self._queued_bytes > MAX_BUFFER_BYTES:
+            log.warning("the link to %s lags by more than %d MiB and is dropped", self.member, MAX_BUFFER_BYTES >> 20,
                         extra=fields(member=self.member))
             return self._fail()
         return True
 
     def _fail(self) -> bool:
-        """The link ends, but not within the sender's call: on_down must not surprise somebody who is sending."""
+        """The link ends, but not within the sender's call: on_down must not surprise a task that is sending."""
         self._failing = True
         self.scope.cancel()
         return False
@@ -373,12 +477,11 @@ class _Link:
             while self._queue or not self.stream.idle:
                 await self.stream.send_all(*self._batch())
             self._wake = trio.Event()
-            self._resting = True
 
     def _batch(self) -> Iterable[bytes]:
         batch: list[bytes] = []
         size = 0
-        while self._queue and (not batch or size + len(self._queue[0]) <= WRITE_MAX_BYTES):
+        while self._queue and (not batch or size + len(self._queue[0]) <= MAX_WRITE_BYTES):
             batch.append(self._queue.popleft())
             size += len(batch[-1])
         self._queued_bytes -= size
@@ -388,12 +491,14 @@ class _Link:
         """Pings, and breaks the link when nothing was heard for SILENCE_LIMIT_S."""
         while True:
             slept_at = trio.current_time()
-            await trio.sleep(PING_PERIOD_S)
+            await beat(PING_PERIOD_S)
             now = trio.current_time()
             if now - slept_at > 2 * PING_PERIOD_S:
                 self.heard_at = now
             if now - self.heard_at > SILENCE_LIMIT_S:
                 raise trio.BrokenResourceError(f"nothing heard for {SILENCE_LIMIT_S:g} s")
+            if now > self.retire_at:
+                raise trio.BrokenResourceError("another one with other keys succeeded it")
             self.send(_PING)
 
 

@@ -1,13 +1,12 @@
 """The door on the peer port: it tells members, relayed clients and strangers apart, and lets no stranger cost much.
 
 The first byte decides, looked at without taking it: a TLS ClientHello goes on to mutual TLS and Hello, a relay preface
-to `on_relay` with the raw socket, anything else is closed, counted, and now and then logged. At most HANDSHAKES_MAX
+to `on_relay` with the raw socket, anything else is closed, counted, and now and then logged. At most MAX_HANDSHAKES
 connections may be undecided; over that the oldest is closed: members decide in milliseconds, only strangers linger.
 """
 
 from __future__ import annotations
 
-import errno
 import logging
 import socket
 from collections import Counter
@@ -16,26 +15,24 @@ from contextlib import contextmanager
 
 import trio
 
-from raftmft.cluster import hello
+from raftmft.cluster import hello, secret_door
+from raftmft.cluster.accepting import accept, keep_alive
 from raftmft.cluster.hello import HANDSHAKE_TIMEOUT_S, Directory, PeerRefused, Self
 from raftmft.cluster.joining import JoinDoor, Request
+from raftmft.cluster.limited_log import LimitedLog
 from raftmft.cluster.tls import TlsStream
 from raftmft.store import descriptors
 from raftmft.wire import joining, peer, preface
 from raftmft.wire.frames import FrameError
 from raftmft.wire.loglines import fields
 
-HANDSHAKES_MAX = 128
+MAX_HANDSHAKES = 128
 HANDSHAKES_LEAST = 8
 """The same while this process has hardly any open files left."""
 CONNECTIONS_PER_MEMBER = 32
 BACKLOG = 256
 LOG_PERIOD_S = 10.0
-ACCEPT_PAUSE_S = 0.1
 _TLS_RECORD = b"\x16"
-# accept(2): these say something about one connection or about now, not about the listening socket.
-_PASSING = {errno.ECONNABORTED, errno.EPROTO, errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM, errno.EPERM,
-            errno.ENETDOWN, errno.ENETUNREACH, errno.EHOSTDOWN, errno.EHOSTUNREACH, errno.ENOPROTOOPT, errno.EOPNOTSUPP}
 
 log = logging.getLogger(__name__)
 
@@ -54,6 +51,7 @@ def open_port(host: str, port: int, kind: socket.SocketKind = socket.SOCK_STREAM
             opened.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
         if kind == socket.SOCK_STREAM:
             opened.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            keep_alive(opened)
         opened.bind(address)
         if kind == socket.SOCK_STREAM:
             opened.listen(BACKLOG)
@@ -68,30 +66,31 @@ class PeerListener:
     """Serves the peer port. `on_control` and `on_bulk` get (member, stream) and run as long as the connection does;
     `on_relay` gets a raw socket that it owns, with the preface unread, and must be done with it (passed on or closed)
     within HANDSHAKE_TIMEOUT_S. `directory` is asked anew for each connection. `join_door` answers hosts that are no
-    members yet.
+    members yet, `on_secret` those that come with a join secret.
     """
 
     def __init__(self, me: Self, directory: Directory, *, on_control: Serve, on_bulk: Serve,
-                 on_relay: TakeRelay, join_door: JoinDoor | None = None) -> None:
-        self._join_door = join_door
+                 on_relay: TakeRelay, join_door: JoinDoor | None = None, on_secret: TakeRelay | None = None) -> None:
+        self._join_door, self._on_secret = join_door, on_secret
         self._me, self._directory = me, directory
         self._on_control, self._on_bulk, self._on_relay = on_control, on_bulk, on_relay
         self._undecided: dict[int, trio.CancelScope] = {}
         self._members: dict[str, dict[trio.CancelScope, str]] = {}
         self._next = 0
         self._logged_at, self._unlogged = float("-inf"), 0
+        self._unaccepted = LimitedLog(log)
         self.counts: Counter[str] = Counter()
 
     async def serve(self, listening: socket.socket, *,
                     task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Accepts until cancelled; then every connection and the listening socket are closed."""
+        taking = trio.socket.from_stdlib_socket(listening)
         try:
             async with trio.open_nursery() as nursery:
                 task_status.started()
                 while True:
-                    accepted = await self._accept(listening)
-                    if accepted is not None:
-                        nursery.start_soon(self._handle, *accepted)
+                    sock, address = await accept(taking, self._unaccepted, "the peer port")
+                    nursery.start_soon(self._handle, sock, address[0])
         finally:
             listening.close()
 
@@ -110,32 +109,20 @@ class PeerListener:
                 if listed.get(fingerprint) != member:
                     scope.cancel()
 
-    async def _accept(self, listening: socket.socket) -> tuple[socket.socket, str] | None:
-        await trio.lowlevel.wait_readable(listening)
-        try:
-            sock, address = listening.accept()
-        except BlockingIOError:
-            return None
-        except OSError as error:
-            if error.errno not in _PASSING:
-                raise
-            self._refused("accept", "the system", f"cannot accept a connection: {error.strerror}")
-            await trio.sleep(ACCEPT_PAUSE_S)
-            return None
-        return sock, address[0]
-
     async def _handle(self, sock: socket.socket, address: str) -> None:
         stream: TlsStream | None = None
         request: Request | None = None
         ours = True
         try:
             with self._deciding(sock) as scope:
-                sock.setblocking(False)
                 first = await _first_byte(sock)
                 if first == preface.MAGIC[:1]:
                     self.counts["relay"] += 1
                     ours = False
                     await self._on_relay(sock)
+                    return
+                if first == secret_door.MAGIC[:1] and self._on_secret is not None:
+                    await self._on_secret(sock)
                     return
                 if first == joining.MAGIC[:1] and self._join_door is not None:
                     self.counts["join"] += 1
@@ -164,7 +151,7 @@ class PeerListener:
     @contextmanager
     def _deciding(self, sock: socket.socket) -> Iterator[trio.CancelScope]:
         """Counts a connection as undecided, within its time limit; makes room for it at the cost of the oldest."""
-        most = HANDSHAKES_LEAST if descriptors.are_few(sock.fileno()) else HANDSHAKES_MAX
+        most = HANDSHAKES_LEAST if descriptors.are_few(sock.fileno()) else MAX_HANDSHAKES
         while len(self._undecided) >= most:
             oldest = next(iter(self._undecided))
             self._undecided.pop(oldest).cancel()
@@ -198,7 +185,7 @@ class PeerListener:
             return
         more = f" ({self._unlogged} more refused since the last such line)" if self._unlogged else ""
         log.warning("peer port: %s %s%s", address, reason, more,
-                    extra=fields(address=address if count != "accept" else "", reason=reason))
+                    extra=fields(address=address, reason=reason))
         self._logged_at, self._unlogged = now, 0
 
 

@@ -22,7 +22,8 @@ from typing import Any
 
 import trio
 
-from raftmft.cluster.sparse import SparseLog
+from raftmft.cluster.accepting import keep_alive
+from raftmft.cluster.limited_log import LimitedLog
 from raftmft.core.addresses import address_text
 from raftmft.store import descriptors
 from raftmft.wire import preface as wire
@@ -33,7 +34,7 @@ from raftmft.wire.preface import LIMIT_MOST_MS, NONCE_SIZE, Preface
 CONNECT_TIMEOUT_S = 3.0
 FRESH_S = 30.0
 """How old a preface may be, and how far the two members' clocks may differ."""
-NONCES_MAX = 65_536
+MAX_NONCES = 65_536
 """Prefaces remembered against replay. Should more arrive within FRESH_S, the further ones are refused."""
 PIPE_BYTES = 256 << 10
 COPY_BYTES = 64 << 10
@@ -41,8 +42,8 @@ HALF_CLOSED_S = 60.0
 """How long the server's direction may go on after the client's has ended."""
 SERVER_CLOSED_S = 2.0
 """How long the client's direction may go on after the server's has ended: an SSH server closes both at once."""
-FIRST_WORD_S = 30.0
-"""Within this the target must have said something (its SSH banner), or it is taken for hung."""
+FIRST_WORD_S = 3.0
+"""Within this the target must have said something (its SSH banner), or another member is tried."""
 
 log = logging.getLogger(__name__)
 
@@ -77,10 +78,10 @@ class PrefaceGuard:
             raise FrameError("a stale relay preface: check the members' clocks")
         if preface.nonce in self._seen:
             raise FrameError("a replayed relay preface")
-        if len(self._seen) >= NONCES_MAX:
+        if len(self._seen) >= MAX_NONCES:
             # A preface is refused as stale from stamp + FRESH_S on, so that its nonce need not be known any longer.
             self._seen = {nonce: stamp for nonce, stamp in self._seen.items() if now - stamp <= FRESH_S * 1000}
-            if len(self._seen) >= NONCES_MAX:
+            if len(self._seen) >= MAX_NONCES:
                 raise FrameError("too many relayed connections within half a minute")
         self._seen[preface.nonce] = preface.stamp_ms
         return preface
@@ -93,7 +94,7 @@ class RelayDoor:
 
     def __init__(self, guard: PrefaceGuard, on_client: Callable[[socket.socket, Preface], Awaitable[None]]) -> None:
         self._guard, self._on_client = guard, on_client
-        self._refusals = SparseLog(log)
+        self._refusals = LimitedLog(log)
         self.counts: Counter[str] = Counter()
 
     async def take(self, sock: socket.socket) -> None:
@@ -118,21 +119,20 @@ class RelayDoor:
 async def relay(client: socket.socket, host: str, port: int, make_preface: Callable[[], bytes],
                 about: Mapping[str, Any] | None = None) -> None:
     """Relays `client` (owned by this call) to the member at host:port, until both directions have ended, either broke,
-    one has lasted too long without the other, or the target said nothing within FIRST_WORD_S. Both sockets are closed
-    then, also on cancellation. `make_preface` is called once, when the member has taken the connection: what it says of
-    time counts from there. `about` is the `extra` of log lines: whose connection it is, and which member's now.
+    or one has lasted too long without the other. Both sockets are closed then, also on cancellation. `make_preface` is
+    called once, when the member has taken the connection: what it says of time counts from there. `about` is the
+    `extra` of log lines: whose connection it is, and which member's now.
 
-    OSError if the member could not be reached: then `client` is open, unread, and the caller's again.
+    OSError if the member could not be reached or said nothing: then `client` is open, unread, and the caller's again.
     """
     try:
-        target = await _connect(host, port)
+        target = await _greeted(await _connect(host, port), make_preface())
     except trio.Cancelled:
         client.close()
         raise
     try:
         client.setblocking(False)
-        await _send_all(target, memoryview(make_preface()))
-        await _both_ways(client, target, about)
+        await _both_ways(client, target)
     except OSError as error:
         log.info("a relayed connection broke: %s", error, extra=about)
     finally:
@@ -152,25 +152,34 @@ async def _connect(host: str, port: int) -> socket.socket:
         raise OSError(errno.EMFILE, "this process has hardly any open files left")
     sock.setblocking(False)
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    keep_alive(sock)
     return sock
 
 
-async def _both_ways(client: socket.socket, target: socket.socket, about: Mapping[str, Any] | None) -> None:
+async def _greeted(target: socket.socket, preface: bytes) -> socket.socket:
+    """The same socket once the member has said its first word; it is closed if this raises."""
+    try:
+        with trio.move_on_after(FIRST_WORD_S):
+            await _send_all(target, memoryview(preface))
+            await trio.lowlevel.wait_readable(target)
+            if not target.recv(1, socket.MSG_PEEK):
+                raise ConnectionError("it closed without a word")
+            return target
+        raise TimeoutError(f"it said nothing for {FIRST_WORD_S:g} s")
+    except BaseException:
+        target.close()
+        raise
+
+
+async def _both_ways(client: socket.socket, target: socket.socket) -> None:
     async with trio.open_nursery() as nursery:
         ended = 0
 
         async def one_way(source: socket.socket, sink: socket.socket, other_may_last_s: float) -> None:
             nonlocal ended
             try:
-                if source is target:
-                    with trio.fail_after(FIRST_WORD_S):
-                        await trio.lowlevel.wait_readable(target)
                 await _move(source, sink)
                 sink.shutdown(socket.SHUT_WR)
-            except trio.TooSlowError:
-                log.warning("the member of a relayed connection said nothing for %.0f s; it is closed", FIRST_WORD_S,
-                            extra=about)
-                nursery.cancel_scope.cancel()
             except OSError:
                 # Reset, or gone: no byte can be passed on truthfully in either direction.
                 nursery.cancel_scope.cancel()

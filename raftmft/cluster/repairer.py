@@ -2,11 +2,16 @@
 
 It walks the published manifests in the order of their publish index. The *marker*, a small file, says through which
 index everything is durably held, under which placement; a member that was away goes on from there, and starts over when
-the placement changed. A pass looks only at what had been applied SETTLE_S before: copies that are still on their way
-from the node that took the upload need no fetching.
+the placement changed, or the store found that copies were lost. Then what has a single copy left is fetched first
+(rescue.py). A pass looks only at what had been applied SETTLE_S before: copies that are still on their way from the
+node that took the upload need no fetching.
 
-A chunk that nobody has now does not hold up the rest: its manifest is kept in `_owed` and tried again, at most OWED_MAX
+A chunk that nobody has now does not hold up the rest: its manifest is kept in `_owed` and tried again, at most MAX_OWED
 of them (then the walk waits). The marker stays below the first manifest that is owed.
+
+Copies that were found to be bad are fetched first. What nobody gives then, no file may name any more: so all is walked
+once more from the start, and owed is what a manifest names. Once in each round of the scrub all is walked anyway, since
+nothing else would notice a copy that is simply gone.
 
 A huge file that grows, or is changed in part, keeps nearly all its index chunks. Those that were found to name nothing
 that is missing are remembered while the placement stands and nothing is dropped, and not looked through again.
@@ -16,6 +21,7 @@ from __future__ import annotations
 
 import logging
 import struct
+import threading
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from zlib import crc32
@@ -25,8 +31,12 @@ import trio
 from raftmft.cluster.certificates import write_file
 from raftmft.cluster.fetcher import Fetcher
 from raftmft.cluster.holdings import Holdings, Place
+from raftmft.cluster.rescue import Copies, Rescue
+from raftmft.cluster.shortfall import Shortfall
+from raftmft.cluster.slices import LOOK_SLICE, Slices
 from raftmft.core.errors import RaftmftError
 from raftmft.core.manifest import Manifest, distinct_ids
+from raftmft.core.names import counted
 from raftmft.wire.loglines import fields
 
 PERIOD_S = 30.0
@@ -35,12 +45,19 @@ RETRY_S = 5.0
 """The pause before what is owed is tried again."""
 PAGE = 64
 """Manifests per look at the namespace."""
-FETCHES_MAX = 4
+MAX_FETCHES = 4
 """Chunks fetched at once for repair: less than Fetcher's bound, so that readers come through."""
-LOOK_SLICE = 256
-"""Chunk ids looked up before other tasks get their turn."""
-OWED_MAX = 10_000
-MOST_WHOLE = 4096
+BUSY_REST, LONGEST_REST_S = 5.0, 0.5
+"""While clients are busy each fetch is followed by a rest of so many times its length: they keep three quarters of
+their speed where all share two cores (bench/heal.py).
+"""
+MAX_OWED = 10_000
+MAX_DAMAGED = 10_000
+"""Bad copies that are remembered one by one; beyond that the walk finds what is missing."""
+POLL_S = 0.05
+MAX_UNSYNCED = 4096
+"""Chunks for which one sync is waited for: one for each file would take longer than all the rest."""
+MAX_WHOLE = 4096
 """Index chunks that are known to name nothing that is missing here."""
 
 log = logging.getLogger(__name__)
@@ -54,18 +71,33 @@ ManifestsSince = Callable[[int, int], Sequence[Published]]
 class Marker:
     """Through which Raft index, under which placement epoch, this member durably holds all it should.
 
-    A small file: magic, version, index, placement, CRC-32; big-endian.
+    A small file: magic, version, index, placement, CRC-32; big-endian. May be used from any thread.
     """
 
     _LAYOUT = struct.Struct(">8sHQQ")
     _MAGIC, _VERSION = b"RMFTHELD", 1
 
     def __init__(self, path: Path) -> None:
-        self._path = path
+        self._path, self._lock = path, threading.Lock()
         self.index, self.placement = self._load()
+        self.losses = 0
+        """How often `reset` was called."""
 
-    def move(self, index: int, placement: int) -> None:
-        """Both are on disk when this returns (blocking: tmp, fsync, rename, fsync)."""
+    def move(self, index: int, placement: int, losses: int = 0) -> None:
+        """Both are on disk when this returns (blocking: tmp, fsync, rename, fsync). Nothing is changed if copies were
+        lost since there were `losses`: the walk that came here may have passed them before.
+        """
+        with self._lock:
+            if losses == self.losses:
+                self._write(index, placement)
+
+    def reset(self) -> None:
+        """Copies were lost here, and nobody knows which: nothing is held for certain. On disk when this returns."""
+        with self._lock:
+            self.losses += 1
+            self._write(0, 0)
+
+    def _write(self, index: int, placement: int) -> None:
         body = self._LAYOUT.pack(self._MAGIC, self._VERSION, index, placement)
         write_file(self._path, body + struct.pack(">I", crc32(body)))
         self.index, self.placement = index, placement
@@ -89,27 +121,40 @@ class Marker:
 class Repairer:
     """`run` must be running. `owned(id)` says whether this member is an owner of a data chunk now; `applied()` gives
     the Raft index that the local state has reached; `placement()` a number that changes whenever `owned` may answer
-    otherwise (the placement epoch; constant while membership is). `stores()`: whether this member holds chunks at all.
+    otherwise (the placement epoch; constant while membership is). `stores()`: whether this member holds chunks at all;
+    `copies` as in Rescue, which is left out without it; `is_busy()`: whether clients need the disks and the network.
     """
 
     def __init__(self, manifests_since: ManifestsSince, owned: Callable[[bytes], bool], applied: Callable[[], int],
-                 holdings: Holdings, fetcher: Fetcher, marker: Path, *, placement: Callable[[], int] = lambda: 0,
-                 stores: Callable[[], bool] = lambda: True, period_s: float = PERIOD_S, settle_s: float = SETTLE_S,
+                 holdings: Holdings, fetcher: Fetcher, marker: Marker, *, placement: Callable[[], int] = lambda: 0,
+                 stores: Callable[[], bool] = lambda: True, copies: Copies | None = None,
+                 is_busy: Callable[[], bool] = lambda: False, period_s: float = PERIOD_S, settle_s: float = SETTLE_S,
                  retry_s: float = RETRY_S) -> None:
         self._manifests_since, self._owned = manifests_since, owned
         self._applied, self._placement = applied, placement
-        self._holdings, self._fetcher, self._marker = holdings, fetcher, Marker(marker)
-        self._stores = stores
+        self._holdings, self._fetcher, self._marker = holdings, fetcher, marker
+        self._stores, self._is_busy = stores, is_busy
         self._period_s, self._settle_s, self._retry_s = period_s, settle_s, retry_s
         self._position, self._walked = self._marker.index, self._marker.placement
         self._owed: dict[int, int] = {}
         self._damaged: dict[bytes, None] = {}
+        self._nowhere: dict[bytes, None] = {}
+        self._is_from_start = self._is_looking = False
+        self._unsynced: list[Place] = []
+        self._asked: list[trio.Event] = []
         self._whole: dict[bytes, None] = {}
-        self._dropped = 0
-        self._limit = trio.CapacityLimiter(FETCHES_MAX)
+        self._dropped, self._losses = 0, marker.losses
+        self._limit = trio.CapacityLimiter(MAX_FETCHES)
         self._wake = trio.Event()
         self._stayed = self._coming = 0
+        self._slices = Slices()
         self.repaired = 0
+        self.shortfall = Shortfall(manifests_since, owned, stores,
+                                   lambda chunk_id: holdings.find(chunk_id) is not None, fetcher.read)
+        """How much a walk has still to fetch. Its own `run` must be running for that."""
+        self._rescue = None if copies is None else Rescue(
+            manifests_since, lambda chunk_id: owned(chunk_id) and holdings.find(chunk_id) is None, fetcher.read, copies,
+            self._hold)
         self.caught_up = False
         """Whether a pass since the start has come through to what was applied when it began."""
 
@@ -130,8 +175,10 @@ class Repairer:
 
     @property
     def lacking(self) -> int:
-        """How many chunks this member knows that it should hold and does not: `missing`, and those being fetched."""
-        return self.missing + self._coming
+        """How many chunks this member knows that it should hold and does not: `missing` and `shortfall`, or
+        those being fetched, among which are the missing ones whenever they are tried again.
+        """
+        return max(self.missing + self.shortfall.chunks, self._coming)
 
     @property
     def given_up(self) -> int:
@@ -144,28 +191,35 @@ class Repairer:
 
     def damaged(self, chunk_id: bytes) -> None:
         """The copy here turned out to be bad (and was dropped from the index): it is to be repaired soon."""
-        self._damaged[chunk_id] = None
+        if len(self._damaged) < MAX_DAMAGED:
+            self._damaged[chunk_id] = None
+        else:
+            self._is_from_start = True
         self._whole.clear()
         self.kick()
 
-    async def repair(self, chunk_id: bytes) -> bool:
-        """Fetches a chunk whose copy here was bad. False: nobody has it now; it is tried again until somebody does."""
-        self._damaged[chunk_id] = None
-        self._whole.clear()
-        repaired = await self._repair(chunk_id)
-        if not repaired:
+    def lacks(self, chunk_id: bytes) -> None:
+        """Another member finds that this one should hold the chunk, and it does not."""
+        if chunk_id in self._nowhere:
             self.kick()
-        return repaired
+        else:
+            self.damaged(chunk_id)
 
-    async def _repair(self, chunk_id: bytes) -> bool:
-        try:
-            await self._holdings.durable(await self._fetcher.fetch(chunk_id))
-        except (RaftmftError, OSError) as error:
-            log.error("chunk %s is not repaired yet: %s", chunk_id.hex()[:16], error, extra=fields(chunk=chunk_id))
-            return False
-        self._damaged.pop(chunk_id, None)
-        self.repaired += 1
-        return True
+    async def owed(self) -> list[int]:
+        """The Raft indexes of what was published, or checkpointed, and lacks chunks here that nobody had when they were
+        looked for. Waits for the end of a pass, and until it is known to which files belongs what was found to be bad.
+        """
+        while self._damaged or self._is_looking or not self.caught_up:
+            await trio.sleep(POLL_S)
+        return sorted(self._owed)
+
+    async def check_all(self) -> None:
+        """Returns when a pass that began later has looked at all that was published, whatever was known to be held."""
+        over = trio.Event()
+        self._asked.append(over)
+        self._is_from_start = True
+        self.kick()
+        await over.wait()
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Looks after each kick, and each period without one, until cancelled."""
@@ -184,35 +238,85 @@ class Repairer:
 
         Cancelled, the marker stays where it was.
         """
-        placement, before = self._placement(), self.missing
-        if placement != self._walked:
-            self._position, self._walked = 0, placement
+        self._is_looking = True
+        try:
+            await self._look(horizon)
+        except RaftmftError as error:
+            log.error("chunks were not made durable: %s", error)
+            self._position = self._marker.index
+        finally:
+            self._is_looking = False
+
+    async def _look(self, horizon: int) -> None:
+        placement, losses, before = self._placement(), self._marker.losses, self.missing
+        asked, self._asked = self._asked, []
+        if placement != self._walked or losses != self._losses:
+            self._position, self._walked, self._losses = 0, placement, losses
             self._owed.clear()
             self._whole.clear()
-        if self._dropped != self._holdings.damaged:  # a reader found a bad copy
-            self._dropped = self._holdings.damaged
+        if self._dropped != self._holdings.dropped:  # a bad copy, or one that was deleted
+            self._dropped = self._holdings.dropped
             self._whole.clear()
-        for chunk_id in list(self._damaged):
-            await self._repair(chunk_id)
+        nowhere = await self._replace_damaged()
+        if nowhere or self._is_from_start:
+            self._is_from_start = False
+            self._position = 0
+            self._whole.clear()
         for index in sorted(self._owed):
             # The file may have been removed or replaced since: then nothing is owed for that index any more.
             await self._settle(index, [found for found in self._manifests_since(index - 1, 1) if found[0] == index])
-        while self._position < horizon and len(self._owed) < OWED_MAX:
+        if not self._position or not self.caught_up:
+            self.shortfall.begin(self._position, horizon)
+        if not self._position and self._rescue is not None and self._stores():
+            await self._rescue.run(horizon)
+        while self._position < horizon and len(self._owed) < MAX_OWED:
             page = [found for found in self._manifests_since(self._position, PAGE) if found[0] <= horizon]
             for found in page:
+                self.shortfall.reach(found[0])
                 await self._settle(found[0], [found])
                 self._position = found[0]
             if len(page) < PAGE:
                 self._position = horizon
+        self.shortfall.reach(self._position + 1)
+        if self._position >= horizon:
+            for chunk_id in nowhere:
+                self._damaged.pop(chunk_id, None)  # if any file needs it, it is owed now
+        if not self._owed:
+            self._nowhere.clear()
+        await self._sync()
         through = min(self._owed) - 1 if self._owed else self._position
         # Should the placement have changed during the pass, its early part is not worth a marker.
         if self._placement() == placement and (through, placement) != (self._marker.index, self._marker.placement):
-            await trio.to_thread.run_sync(self._marker.move, through, placement)
+            try:
+                await trio.to_thread.run_sync(self._marker.move, through, placement, losses)
+            except OSError as error:  # a full disk, most likely: the next pass tries again
+                log.warning("how much is held cannot be noted: %s", error)
         self._stayed = min(before, self.missing)
         self.caught_up = self.caught_up or self._position >= horizon
+        for over in asked:
+            over.set()
+
+    async def _replace_damaged(self) -> list[bytes]:
+        """Fetches anew what was found to be bad; returns what nobody gives now."""
+        nowhere: list[bytes] = []
+        damaged = list(self._damaged)
+        for at in range(0, len(damaged), LOOK_SLICE):
+            some = damaged[at : at + LOOK_SLICE]
+            await self._hold(some)
+            for chunk_id in some:
+                if self._holdings.find(chunk_id) is None:
+                    nowhere.append(chunk_id)
+                else:
+                    del self._damaged[chunk_id]
+        new = [chunk_id for chunk_id in nowhere if chunk_id not in self._nowhere]
+        if new:
+            self._nowhere.update(dict.fromkeys(new[: MAX_DAMAGED - len(self._nowhere)]))
+            log.error("%s missing here, and cannot be had from any member now; see raftmft file list --damaged",
+                      counted(len(new), "chunk is", "chunks are"), extra=fields(count=len(new)))
+        return nowhere
 
     async def _settle(self, index: int, published: list[Published]) -> None:
-        """Everything of these files that belongs here is durably held here, or their publish index is owed."""
+        """Everything of these files that belongs here is held here, or their publish index is owed."""
         lacking = 0
         for _, _, manifest in published:
             lacking += await self._hold_all(manifest)
@@ -222,7 +326,7 @@ class Repairer:
             self._owed.pop(index, None)
 
     async def _hold_all(self, manifest: Manifest) -> int:
-        """How many of the manifest's chunks should be held here and are not. What is held is durable."""
+        """How many of the manifest's chunks should be held here and are not."""
         if not self._stores():
             return 0  # a witness holds no index chunks either
         lacking = await self._hold([i for i in manifest.data_ids() if self._owned(i)])
@@ -243,12 +347,12 @@ class Repairer:
                 lacking += await self._hold([i for i in some if self._owned(i)])
             if lacking == lacking_before:
                 self._whole[index_id] = None
-                if len(self._whole) > MOST_WHOLE:
+                if len(self._whole) > MAX_WHOLE:
                     del self._whole[next(iter(self._whole))]
         return lacking
 
     async def _hold(self, ids: list[bytes]) -> int:
-        """How many of `ids` could not be had. The others are held and durable when this returns."""
+        """How many of `ids` could not be had. The others are held, and durable after the next `_sync`."""
         places: list[Place] = []
         wanted: list[bytes] = []
         for chunk_id in dict.fromkeys(ids):
@@ -257,17 +361,31 @@ class Repairer:
                 wanted.append(chunk_id)
             else:
                 places.append(place)
+        lacking = await self._fetch(wanted, places) if wanted else 0
+        self._unsynced += places
+        if len(self._unsynced) >= MAX_UNSYNCED:
+            await self._sync()
+        if self._slices.is_over_after(len(ids)):
+            await trio.lowlevel.checkpoint()
+        return lacking
+
+    async def _fetch(self, wanted: list[bytes], places: list[Place]) -> int:
+        """Adds where they lie now to `places`; how many could not be had."""
         lacking = 0
 
         async def one(chunk_id: bytes) -> None:
             nonlocal lacking
             async with self._limit:
+                began = trio.current_time()
                 try:
                     places.append(await self._fetcher.fetch(chunk_id))
                     self.repaired += 1
+                    self.shortfall.fetched()
                 except (RaftmftError, OSError) as error:
                     lacking += 1
                     log.debug("chunk %s is missing: %s", chunk_id.hex()[:16], error, extra=fields(chunk=chunk_id))
+                if self._is_busy():
+                    await trio.sleep(min(LONGEST_REST_S, BUSY_REST * (trio.current_time() - began)))
             self._coming -= 1
 
         self._coming = len(wanted)
@@ -277,10 +395,9 @@ class Repairer:
                     nursery.start_soon(one, chunk_id)
         finally:
             self._coming = 0
-        try:
-            await self._holdings.durable(*places)
-        except RaftmftError as error:
-            log.error("chunks were not made durable: %s", error)
-            return lacking + len(places)
-        await trio.lowlevel.checkpoint()
         return lacking
+
+    async def _sync(self) -> None:
+        """All that was found to be held, or fetched, is durable. RaftmftError: it will not be, and the node stops."""
+        places, self._unsynced = self._unsynced, []
+        await self._holdings.durable(*places)

@@ -1,8 +1,8 @@
 """Puts each chunk where it belongs: to its other owners, and to stand-ins for those that do not answer.
 
 `put` returns as soon as `need` other members hold the chunk durably; the remaining owner's copy goes on in the
-background. What the background may hold in memory is bounded per member (BACKGROUND_MAX_BYTES). A member that is slow
-but gets on holds up who puts when that is full: so a slow replica slows the client. One that does not, or not for
+background. What the background may hold in memory is bounded per member (MAX_BACKGROUND_BYTES). When that is full, a
+member that is slow but gets on holds up the put: so a slow replica slows the client. One that does not, or not for
 ROOM_WAIT_S, is left to itself: the copy is abandoned, and that owner's repairer fetches the chunk later, as it does for
 all that was published while it was away. A stand-in's copy counts like an owner's; what is then owed to the owner, its
 repairer fetches in the same way.
@@ -11,9 +11,12 @@ Two questions are kept apart. Whether a member is *worth trying* now, gossip say
 bulk connection may not come up in its time because a machine is busy. Whether it is *reachable* its control link says:
 it talks, or it does not. Only if too few members are reachable is there no quorum; slowness is waited for.
 
+An owner that says that its disk is full is sent nothing. That may last for days, so the next in rank stands in for it
+from the beginning, and there are as many copies as ever. Where too few members have room, the put fails.
+
 Ways out. A full chunk for two owners or more goes along a *chain*: it leaves this member once, and each owner passes it
 on to the next while it stores it. Everything smaller fans out: there latency counts, and the bytes are few. Each member
-of a chain is answered for by itself, so that one behind a slow one costs no more than with fan-out; who cannot be
+of a chain is answered for by itself, so that one behind a slow one costs no more than with fan-out; one that cannot be
 reached through the chain, for whatever reason, is sent its copy from here, and a chain whose first member is silent for
 CHAIN_PATIENCE_S is no longer waited for. What is decided here is the same for both ways.
 """
@@ -22,6 +25,7 @@ from __future__ import annotations
 
 from collections import Counter, deque
 from collections.abc import Awaitable, Callable, Sequence
+from itertools import islice
 
 import trio
 
@@ -29,20 +33,22 @@ from raftmft.cluster.bulk import Told
 from raftmft.cluster.hello import PeerRefused, PeerUnreachable
 from raftmft.core.errors import RaftmftError
 from raftmft.core.manifest import CHUNK_SIZE
-from raftmft.wire.peer import MOST_PASSED_ON
+from raftmft.wire.peer import MAX_PASSED_ON
 
 RETRY_S = 0.25
 """How often a waiting put looks for members that came back, and the pause before one that failed is tried again."""
 UNREACHABLE_DEADLINE_S = 2.5
 """How long fewer than `need` members may be reachable before `put` gives up. That a member is gone, its silent link
-tells 1.5 s after the fact (links.HEARD_WITHIN_S), and the contract grants 5 s in all."""
-LOOK_MAX_S = 2 * RETRY_S
+tells 1.5 s after the fact (links.HEARD_WITHIN_S), and docs/contract.md grants 5 s in all."""
+MAX_LOOK_S = 2 * RETRY_S
 """As much as one look at who is reachable may add to that: a pause of this process is not the silence of others."""
 PUT_DEADLINE_S = 60.0
 """How long a put may take although enough members are reachable: they are slow then, or their disks are full."""
 STALL_S = 2.0
 """An owner that has not answered for this long gets a stand-in beside it."""
-BACKGROUND_MAX_BYTES = 16 << 20
+NO_ROOM_S = 1.0
+"""For how long too few members must have had room before `put` gives up for that: what they say may be out of date."""
+MAX_BACKGROUND_BYTES = 16 << 20
 BEHIND_BYTES = 4 << 20
 """A member that is behind by so much more than another comes after it in chains."""
 ROOM_WAIT_S = 2.0
@@ -50,7 +56,7 @@ ROOM_WAIT_S = 2.0
 CHAIN_PATIENCE_S = 1.0
 SLOW_FIRST_S = 5.0
 """For how long nothing is chained through a member that cost others CHAIN_PATIENCE_S."""
-TOLD_S, MOST_TOLD = 10.0, 10_000
+TOLD_S, MAX_TOLD = 10.0, 10_000
 """For how long, and how many, copies left to others' repairers count as `owed`. Then those count them by themselves."""
 
 Buffer = bytes | bytearray | memoryview
@@ -63,26 +69,33 @@ class NotEnoughHolders(RaftmftError):
     retry_is_safe = True
 
 
+class NoSpaceLeft(RaftmftError):
+    """Too few members have room for the chunk."""
+
+    retry_is_safe = True
+
+
 class Replicator:
     """Copies of chunks on other members. `run` must be running.
 
     `chain(members, id, data, told)` puts a chunk to one member or along several (BulkPool.chain); `alive(member)` says
     whether it is worth trying, `reachable(member)` whether anything was heard from it just now (PeerLinks.hears);
-    `ranking(id)` gives all members that store, in rendezvous order (the owners first). Nothing is chained unless
-    `chains`.
+    `ranking(id)` gives all members that store, in rendezvous order (the owners first); `has_room(member)` whether it
+    takes new content. Nothing is chained unless `chains`.
     """
 
     def __init__(self, me: str, chain: Chain, alive: Callable[[str], bool],
-                 reachable: Callable[[str], bool], ranking: Callable[[bytes], Sequence[str]]) -> None:
+                 reachable: Callable[[str], bool], ranking: Callable[[bytes], Sequence[str]],
+                 has_room: Callable[[str], bool] = lambda member: True) -> None:
         self._me, self._chain, self._ranking = me, chain, ranking
-        self._alive, self._reachable = alive, reachable
+        self._alive, self._reachable, self._has_room = alive, reachable, has_room
         self._nursery: trio.Nursery | None = None
         self._background: Counter[str] = Counter()
         self._shrank = trio.Event()
         self._moved_at: dict[str, float] = {}  # a copy was answered well, or the first one fell behind
         self._slow_until: dict[str, float] = {}
         self.chains = True
-        self._left_at: deque[float] = deque(maxlen=MOST_TOLD)
+        self._left_at: deque[float] = deque(maxlen=MAX_TOLD)
         self.counts: Counter[str] = Counter()
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
@@ -108,7 +121,8 @@ class Replicator:
         """At least `need` members other than this one hold the chunk durably; gives which did by then.
 
         `owners` are the chunk's owners (this member among them or not): all others of them are sent a copy. `load` is
-        called once and reads the chunk (from the page cache: it was appended just now). NotEnoughHolders otherwise. If
+        called once and reads the chunk (from the page cache: it was appended just now). NotEnoughHolders or NoSpaceLeft
+        otherwise. If
         `need` is a function, it is asked again and again: fewer may do once others are known to be away. Cancelled,
         copies already under way may arrive.
         """
@@ -130,8 +144,8 @@ class Replicator:
     async def _gather(self, job: _Job, owners: list[str], wanted: Callable[[], int]) -> None:
         """Starts copies, and stand-ins as needed, until enough are held. All decisions of a put are taken here."""
         started = trio.current_time()
-        alone = Alone(started)
-        self._start_all(job, [owner for owner in owners if self._alive(owner)])
+        alone, full = Alone(started), Alone(started)
+        self._start_all(job, [owner for owner in self._with_room(job.chunk_id, owners) if self._alive(owner)])
         if len(job.copies) == len(owners) >= job.need:  # all of them are sent it: nothing to decide until they answer
             await job.change()
             job.need = wanted()
@@ -140,6 +154,8 @@ class Replicator:
             candidates = [m for m in self._ranking(job.chunk_id) if m != self._me]
             reachable = {m for m in candidates if self._reachable(m)}
             alone_s = alone.look(now, len(reachable | job.held_by.keys()) < job.need)
+            roomy = {m for m in reachable if self._has_room(m)}
+            full_s = full.look(now, len(reachable | job.held_by.keys()) >= job.need > len(roomy | job.held_by.keys()))
             self._look_at_chains(job, now)
             # An owner that is dead, failed or has stalled gets the next in rank to stand in for it.
             hopeful = sum(1 for m, copy in job.copies.items()
@@ -147,7 +163,7 @@ class Replicator:
             for member in candidates:
                 if hopeful >= max(job.need, len(owners)):
                     break
-                if self._alive(member) and job.may_start(member, now):
+                if self._alive(member) and self._has_room(member) and job.may_start(member, now):
                     if member not in owners:
                         self.counts["stood_in"] += 1
                     self._start(job, (member,))
@@ -155,6 +171,9 @@ class Replicator:
             if alone_s > UNREACHABLE_DEADLINE_S:
                 raise NotEnoughHolders(f"no quorum: {len(job.held_by)} of {job.need} other members keep the chunk; "
                                        f"check `raftmft status`{job.complaints()}")
+            if full_s > NO_ROOM_S:
+                raise NoSpaceLeft(f"No space left: {len(job.held_by)} of {job.need} other members could keep a chunk, "
+                                  "and the disks of the rest are full")
             if now - started > PUT_DEADLINE_S:
                 raise NotEnoughHolders(f"{len(job.held_by)} of {job.need} other members kept the chunk in "
                                        f"{PUT_DEADLINE_S:g} s; check their disks{job.complaints()}")
@@ -163,20 +182,30 @@ class Replicator:
             await job.change()
             job.need = wanted()
 
+    def _with_room(self, chunk_id: bytes, owners: list[str]) -> list[str]:
+        """The owners, and for those whose disks are full the next members in rank that have room."""
+        roomy = [owner for owner in owners if self._has_room(owner)]
+        if len(roomy) < len(owners):
+            next_ones = (m for m in self._ranking(chunk_id)
+                         if m != self._me and m not in owners and self._alive(m) and self._has_room(m))
+            roomy += islice(next_ones, len(owners) - len(roomy))
+            self.counts["stood_in_for_full"] += 1
+        return roomy
+
     def _start_all(self, job: _Job, owners: Sequence[str]) -> None:
         """The first copies: along a chain, or to each of the owners."""
-        # Who is behind goes last: nobody is to wait for it.
+        # A member that is behind goes last: nobody is to wait for it.
         owners = sorted(owners, key=lambda owner: self._background[owner] // BEHIND_BYTES)
-        if self.chains and job.size == CHUNK_SIZE and len(owners) > 1 and (
+        if self.chains and job.size >= CHUNK_SIZE and len(owners) > 1 and (
                 self._slow_until.get(owners[0], 0.0) <= trio.current_time()):
-            chained, owners = owners[: 1 + MOST_PASSED_ON], owners[1 + MOST_PASSED_ON :]
+            chained, owners = owners[: 1 + MAX_PASSED_ON], owners[1 + MAX_PASSED_ON :]
             self.counts["chained"] += 1
             self._start(job, tuple(chained))
         for owner in owners:
             self._start(job, (owner,))
 
     def _look_at_chains(self, job: _Job, now: float) -> None:
-        """Who waits behind a silent first member is sent its copy from here."""
+        """A member behind a silent first one is sent its copy from here."""
         for route in {copy.route for copy in job.copies.values() if copy.running}:
             first, *then = route.members
             if then and first in route.left and now - route.started_at >= CHAIN_PATIENCE_S:
@@ -257,7 +286,7 @@ class Replicator:
         """Returns when the copies still under way fit into the background, or when that is not to be waited for."""
         give_up = trio.current_time() + ROOM_WAIT_S
         while (now := trio.current_time()) < give_up and any(
-                copy.running and self._background[member] + job.size > BACKGROUND_MAX_BYTES
+                copy.running and self._background[member] + job.size > MAX_BACKGROUND_BYTES
                 and now - self._moved_at.get(member, 0.0) < STALL_S
                 for member, copy in job.copies.items()):
             self.counts["held_up"] += 1
@@ -277,7 +306,7 @@ class Replicator:
         if not self._background[member]:
             self._moved_at[member] = trio.current_time()
         self._background[member] += job.size
-        if self._background[member] > BACKGROUND_MAX_BYTES:
+        if self._background[member] > MAX_BACKGROUND_BYTES:
             route = copy.route
             self._leave(job, member)
             self._leave_to_repair()
@@ -292,8 +321,8 @@ class Alone:
         self._looked_at, self._alone_s = now, 0.0
 
     def look(self, now: float, is_alone: bool) -> float:
-        """Seconds of it until `now`, at most LOOK_MAX_S of them since the last look; 0.0 as soon as enough are."""
-        step = min(now - self._looked_at, LOOK_MAX_S)
+        """Seconds of it until `now`, at most MAX_LOOK_S of them since the last look; 0.0 as soon as enough are."""
+        step = min(now - self._looked_at, MAX_LOOK_S)
         self._looked_at = now
         self._alone_s = self._alone_s + step if is_alone else 0.0
         return self._alone_s

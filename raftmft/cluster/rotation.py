@@ -1,10 +1,11 @@
 """Changing the cluster key after somebody who knew it was cut off: what the leader does, as a plan.
 
 A new key is given, over links that only listed members have, to all that can be reached; each stores it durably before
-it answers. Once a majority of the members has it, so that no quorum can be without it, the rotation is committed; who
-was away fetches the key later. If the leader dies in the middle the next one begins anew with a key of its own, and
-what was offered before is erased by the commit. A key is only ever committed for the cut-offs that it was made after:
-a member that is removed while a rotation is under way may have been given the new key, and so makes another one owed.
+it answers. Once a majority of the members has it, so that no quorum can be without it, the rotation is committed; a
+member that was away fetches the key later. If the leader dies in the middle the next one begins anew with a key of its
+own, and what was offered before is erased by the commit. A key is only ever committed for the cut-offs that it was made
+after: a member that is removed while a rotation is under way may have been given the new key, and so makes another one
+owed.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ class Rotation:
         return (self.base, self.owed) == (base, owed)
 
     def to_ask(self, members: Collection[str], reachable: Collection[str]) -> list[str]:
-        """Who can be given the key now and does not have it."""
+        """The members that can be given the key now and do not have it."""
         return sorted(set(members) & set(reachable) - self.holders)
 
     def may_commit(self, members: Collection[str]) -> bool:

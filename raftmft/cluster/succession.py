@@ -1,18 +1,18 @@
-"""A member vouches for its next certificate with the key of its last one, so that who was away knows it again.
+"""A member vouches for its next certificate with the key of its last one, so that members that were away know it again.
 
 Who may link stands in the replicated list, by certificate. A member that is away while the others renew comes back with
 a list that knows none of their certificates, and only they could bring it up to date. So each certificate that a member
-makes is signed with the key of the one before, and carries the last few such *endorsements*: its *chain*, shown to who
-does not list it. Each is a predecessor's certificate and its signature on its successor's fingerprint.
+makes is signed with the key of the one before, and carries the last few such *endorsements*: its *chain*, shown to
+members that do not list it. Each is a predecessor's certificate and its signature on its successor's fingerprint.
 
 `objection` follows a chain backwards, and the first certificate that is known decides: if it lets the member link, so
-does its successor. That gives nobody more than he had:
+does its successor. That gives nobody more than they had:
 
 - A chain ends at a listed certificate that has not expired, whose key made the endorsement. Whoever can make one could
   have shown that certificate itself, to the same member, until the same day.
-- Who knows of a revocation, retirement or removal lets nobody in by what is revoked, retired or gone: the newest known
-  certificate decides, not the oldest. Who does not know of it yet believes the stolen host as it would have if that had
-  not renewed; it hears of it by the log, as of any revocation.
+- A member that knows of a revocation, retirement or removal lets nobody in by what is revoked, retired or gone: the
+  newest known certificate decides, not the oldest. One that does not know of it yet believes the stolen host as it
+  would have if that host had not renewed; it hears of it by the log, as of any revocation.
 - The authority's signature counts for nothing here: every member can make one, a stolen one too.
 - An identity never changes on the way: the signature says of which member of which cluster it is, and the one that is
   believed is that of the listed certificate.
@@ -37,7 +37,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 from raftmft.cluster.certificates import Issued, der_of_pem, fingerprint, fingerprint_of_pem, sign
 from raftmft.wire.frames import FrameError, unpack
-from raftmft.wire.peer import CERTIFICATE_LIMIT, MOST_ENDORSEMENTS, SIGNATURE_LIMIT, Chain
+from raftmft.wire.peer import MAX_CERTIFICATE, MAX_ENDORSEMENTS, MAX_SIGNATURE, Chain
 
 LONG_AWAY = ("one that it followed has expired, so this member was away for too long: remove it and let this host join "
              "again, into a new data directory")
@@ -56,14 +56,14 @@ retired or another member's); None, it was never heard of.
 
 def succeed(old: Issued, certificate: bytes, cluster_id: str, member: str, now: datetime) -> bytes:
     """`certificate` (PEM) with its chain behind it: `old` vouches for it, and what vouched for `old` follows, as far as
-    that has not expired; MOST_ENDORSEMENTS at most.
+    that has not expired; MAX_ENDORSEMENTS at most.
     """
     old_der = der_of_pem(old.certificate)
     signature = sign(old.key, _statement(cluster_id, member, fingerprint(old_der), fingerprint_of_pem(certificate)))
     chain = [*chain_of(old.certificate), (old_der, signature)]
     while chain and x509.load_der_x509_certificate(chain[0][0]).not_valid_after_utc < now:
         del chain[0]
-    return certificate + b"".join(_block(*link) for link in chain[-MOST_ENDORSEMENTS:])
+    return certificate + b"".join(_block(*link) for link in chain[-MAX_ENDORSEMENTS:])
 
 
 def chain_of(certificate: bytes) -> Chain:
@@ -75,16 +75,16 @@ def chain_of(certificate: bytes) -> Chain:
             x509.load_der_x509_certificate(der)
         except (FrameError, binascii.Error, ValueError, TypeError):
             return ()
-        if type(signature) is not bytes or len(der) > CERTIFICATE_LIMIT or len(signature) > SIGNATURE_LIMIT:
+        if type(signature) is not bytes or len(der) > MAX_CERTIFICATE or len(signature) > MAX_SIGNATURE:
             return ()
         links.append((der, signature))
-    return tuple(links) if len(links) <= MOST_ENDORSEMENTS else ()
+    return tuple(links) if len(links) <= MAX_ENDORSEMENTS else ()
 
 
 def objection(cluster_id: str, member: str, certificate: bytes, chain: Chain, standing: Standing, now: datetime) -> str:
     """"" if `certificate` (DER) is to be believed as that of `member`, else one line that says why not."""
-    if len(chain) > MOST_ENDORSEMENTS:
-        return f"it comes with more than {MOST_ENDORSEMENTS} endorsements"
+    if len(chain) > MAX_ENDORSEMENTS:
+        return f"it comes with more than {MAX_ENDORSEMENTS} endorsements"
     successor, seen = fingerprint(certificate), set[str]()
     known = standing(successor)
     for der, signature in reversed(chain):

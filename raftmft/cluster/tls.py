@@ -13,8 +13,7 @@ from __future__ import annotations
 
 import socket
 import ssl
-from collections.abc import Callable
-from typing import TypeVar
+from contextlib import suppress
 
 import trio
 
@@ -24,8 +23,11 @@ PIECE_BYTES = 1 << 20
 """How much plaintext is encrypted before it is handed to the socket."""
 HANDSHAKE_BUFFER_BYTES = 16 << 10
 """The receive buffer until `tune`: strangers shall cost little memory."""
+RETIRE_BYTES = 128 << 30
+"""After so much a connection makes room for another, with other keys: a third of what may be encrypted by AES-GCM under
+one key (RFC 8446, 5.5).
+"""
 
-T = TypeVar("T")
 Buffer = bytes | bytearray | memoryview
 
 
@@ -41,6 +43,7 @@ class TlsStream:
         self._ciphertext = memoryview(bytearray(HANDSHAKE_BUFFER_BYTES))
         self._unsent = memoryview(b"")
         self._sending = self._receiving = self._broken = self._closed = False
+        self._is_drained = False  # the last read took all that there was: another one would be in vain
         self.moved_bytes = 0
 
     async def handshake(self, timeout_s: float) -> None:
@@ -129,6 +132,14 @@ class TlsStream:
             offset += self._encrypt(memoryview(data)[offset:])
         self._flush_now()
 
+    def try_send(self, data: Buffer) -> bool:
+        """As `send_now`; False, with nothing sent, unless `idle`. Trouble shows at the next `send_all`."""
+        if self._closed or not self.idle:
+            return False
+        with suppress(trio.BrokenResourceError):
+            self.send_now(data)
+        return True
+
     async def receive_into(self, view: memoryview) -> int:
         """Fills as much of `view` as has arrived, at least one byte; 0 when the peer closed.
 
@@ -182,7 +193,11 @@ class TlsStream:
             raise trio.BrokenResourceError("this stream broke before")
 
     def _encrypt(self, piece: memoryview) -> int:
-        count = self._call(lambda: self._tls.write(piece))
+        try:
+            count = self._tls.write(piece)
+        except ssl.SSLError as error:
+            self._broken = True
+            raise trio.BrokenResourceError(f"TLS failed: {_reason(error)}") from None
         self.moved_bytes += count
         return count
 
@@ -191,6 +206,9 @@ class TlsStream:
         tls_read, offset, length = self._tls.read, 0, len(view)
         try:
             while offset < length:
+                if not self._incoming.pending and not self._tls.pending():  # the error below takes ten times as long
+                    self.moved_bytes += offset
+                    return offset or None
                 count = tls_read(length - offset, view[offset:])
                 if not count:
                     break
@@ -204,23 +222,17 @@ class TlsStream:
         self.moved_bytes += offset
         return offset
 
-    def _call(self, function: Callable[[], T]) -> T:
-        try:
-            return function()
-        except ssl.SSLError as error:
-            self._broken = True
-            raise trio.BrokenResourceError(f"TLS failed: {_reason(error)}") from None
-
     async def _receive_ciphertext(self) -> int:
-        waited = False
         while True:
+            if waited := self._is_drained:
+                await trio.lowlevel.wait_readable(self._sock)
+                self._check_usable()
             try:
                 count = self._sock.recv_into(self._ciphertext)
+                self._is_drained = count < len(self._ciphertext)
                 break
             except BlockingIOError:
-                await trio.lowlevel.wait_readable(self._sock)
-                waited = True
-                self._check_usable()
+                self._is_drained = True
             except OSError as error:
                 raise self._failed(error) from None
         self._incoming.write(self._ciphertext[:count])

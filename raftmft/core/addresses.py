@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ipaddress
 import re
+from urllib.parse import urlsplit
 
 from raftmft.core.errors import ConfigError
 
@@ -42,9 +43,51 @@ def address_of(text: str) -> tuple[str, int]:
     return host_of(host), int(port)
 
 
+def hosts_of(text: str) -> tuple[str, ...]:
+    """Each `host` or `host:port` of a list with commas, in one form. ValueError."""
+    def one(part: str) -> str:
+        has_port = ":" in part.rpartition("]")[2] and not is_ipv6(part)
+        host, port = address_of(part) if has_port else (host_of(part), 0)
+        if "%" in host or host.startswith("::ffff:"):  # which Pythons write differently
+            raise ValueError(part)
+        return address_text(host.rstrip("."), port) if port else host.rstrip(".")
+
+    try:
+        return tuple(dict.fromkeys(one(part.strip()).lower() for part in text.split(",") if part.strip()))
+    except ConfigError as error:
+        raise ValueError(str(error)) from None
+
+
+def network_text(text: str) -> str:
+    """An address or network without what people copy along: brackets, quotes, the port of a client in a log. Whether it
+    is one is for `parse_network` to say.
+    """
+    text = re.sub(r"\s*/\s*", "/", text.strip().strip("\"'").strip())
+    match = re.fullmatch(r"\[([0-9A-Fa-f:.]+)(/[0-9]+)?\](:[0-9]{1,5})?(/[0-9]+)?|([0-9.]+):[0-9]{1,5}", text)
+    return text if match is None else match[5] or "".join(part or "" for part in (match[1], match[2], match[4]))
+
+
+def networks_text(text: str) -> str:
+    """A list of them, in one form: with commas between, whatever stood there. A "!" stays before what it denies. "" if
+    there is nothing.
+    """
+    parts = re.split(r"[,;\s]+", re.sub(r"\s*/\s*|(?<=!)\s+", lambda match: match[0].strip(), text))
+    return ",".join("!" * part.startswith("!") + network_text(part.removeprefix("!")) for part in parts if part)
+
+
 def address_text(host: str, port: int) -> str:
     """`host:port`, which `address_of` reads back."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
+def is_web_address(text: str, *, has_path: bool = True) -> bool:
+    """Whether it is an http or https URL without credentials, query or fragment."""
+    try:
+        url = urlsplit(text)
+        return (url.scheme in ("http", "https") and bool(url.hostname) and url.port != 0
+                and not re.search(r"[\x00-\x20@?#\\]", text) and (has_path or url.path in ("", "/")))
+    except ValueError:
+        return False
 
 
 def _shown(text: str) -> str:

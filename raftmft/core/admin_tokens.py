@@ -9,12 +9,15 @@ from dataclasses import dataclass
 from typing import Any
 
 from raftmft.core.audit import AuditWriter
+from raftmft.core.command_base import FOURTH
 from raftmft.core.commands import AdminTokenAdd, AdminTokenRemove
 from raftmft.core.names import clipped, user_name_problem
 from raftmft.core.outcome import Code
+from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
 
-ADMIN_ROLES = ("viewer", "operator", "admin")
+MANAGER = "manager"
+ADMIN_ROLES = (MANAGER, "viewer", "operator", "admin")
 MAX_ADMIN_TOKENS = 1000
 _HEX = frozenset("0123456789abcdef")
 
@@ -32,11 +35,18 @@ class AdminTokenRow:
 Rows = list[AdminTokenRow]
 
 
+def check_role(role: str, level: int) -> None:
+    """Raises Refuse unless there is such a role at the feature level."""
+    known = ADMIN_ROLES if level >= FOURTH else ADMIN_ROLES[1:]
+    if role not in known:
+        raise Refuse(Code.INVALID, f"a role is one of {', '.join(known)}")
+
+
 class AdminTokens:
     """All admin tokens but those that stand in data directories."""
 
-    def __init__(self, state: State, audit: AuditWriter) -> None:
-        self._state, self._audit = state, audit
+    def __init__(self, state: State, settings: Settings, audit: AuditWriter) -> None:
+        self._state, self._settings, self._audit = state, settings, audit
 
     def list(self) -> Rows:
         """All tokens by name."""
@@ -55,8 +65,7 @@ class AdminTokens:
         name, db = command.name, self._state.db
         if user_name_problem(name) is not None:
             raise Refuse(Code.BAD_NAME, "an admin token's name follows the rules of user names")
-        if command.role not in ADMIN_ROLES:
-            raise Refuse(Code.INVALID, f"a role is one of {', '.join(ADMIN_ROLES)}")
+        check_role(command.role, self._settings.level)
         if len(command.token_hash) != 64 or not _HEX.issuperset(command.token_hash):
             raise Refuse(Code.INVALID, "a token's hash has 64 hex digits")
         if db.execute("SELECT 1 FROM admin_tokens WHERE name = ? OR token_hash = ?",

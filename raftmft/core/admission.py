@@ -1,4 +1,4 @@
-"""Letting new hosts in: join tokens, and the admission of who shows one.
+"""Letting new hosts in: join tokens, and the admission of hosts that show one.
 
 Of a token only the hash of its secret stands here. A token admits one host once and expires in the state's time. The
 same host that asks again with the same key (its first answer was lost) is given the same admission.
@@ -46,6 +46,11 @@ class Admission:
         self._audit.admin(f"token create {command.token[:8]} for a {command.mode} member", actor=command.actor)
         return {"expires_ms": expires_ms}
 
+    def is_unused(self, token: str) -> bool:
+        """Whether the token with this hash would admit a host."""
+        return self._state.db.execute("SELECT 1 FROM tokens WHERE token = ? AND member = '' AND expires_ms > ?",
+                                      (token, self._state.now_ms)).fetchone() is not None
+
     def admit(self, command: MemberAdmit) -> dict[str, Any]:
         """A new member, as a learner that stores nothing yet."""
         state, spec = self._state, command.member
@@ -74,6 +79,8 @@ class Admission:
         weight = spec.weight if old is None else old.weight
         self._members.add(replace(spec, mode=mode, weight=weight), command.not_after_ms, command.version,
                           command.supports)
+        if old is not None:
+            self._members.inherit_zone(old, spec.id)
         state.db.execute("UPDATE tokens SET member = ?, key = ? WHERE token = ?",
                          (spec.id, clipped(command.key, 128), command.token))
         self._audit.admin(f"member join {clipped(spec.name, 64)} ({spec.host}) as {mode}", member=spec.id)

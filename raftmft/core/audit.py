@@ -4,6 +4,7 @@ The hash of a record is SHA-256 over the previous record's hash (32 zero bytes b
 JSON array of FIELDS in order, without spaces, non-ASCII escaped. So anyone can check an export line by line with no
 more than a JSON library. Paths are text as names.text_of gives it. Times are milliseconds since the epoch.
 Records are written in `apply` only, so that all members hold the same chain.
+That array is the record's *line*. Old records leave the state for packs (evidence/packs.py).
 """
 
 from __future__ import annotations
@@ -11,26 +12,49 @@ from __future__ import annotations
 import hashlib
 import json
 import sqlite3
+from bisect import bisect_left
+from collections.abc import Callable, Container, Iterator, Sequence
 from typing import Any
 
+from raftmft.core.errors import RaftmftError
+from raftmft.core.evidence.merkle import root_of
+from raftmft.core.evidence.packs import Pack, PackUnreadable, ReadChunk, listed, may_hold, unpack
+from raftmft.core.evidence.wanted import END, Record, Wanted
 from raftmft.core.names import clipped
 from raftmft.core.state import State
 
 FIELDS = ("index", "time", "kind", "user", "path", "target", "member", "address", "session", "size", "digest",
           "outcome")
 KINDS = ("login", "login_refused", "logout", "open", "read_end", "publish", "partial", "rename", "remove", "mkdir",
-         "rmdir", "setstat", "symlink", "link", "copy", "session_expired", "session_killed", "admin")
+         "rmdir", "setstat", "symlink", "link", "copy", "session_expired", "session_killed", "inspect", "retention",
+         "admin")
 GENESIS = bytes(32)
 MAX_QUERY_RECORDS = 10_000
+SEARCH_ENTRIES = 200_000
+"""Raft entries whose records one step of a search looks at."""
 _COLUMNS = "idx, time, kind, user, path, target, member, address, session, size, digest, outcome"
 _canonical = json.JSONEncoder(ensure_ascii=True, separators=(",", ":"), check_circular=False).encode
 
 
-class AuditLog:
-    """The log's read side, over any connection to the state; long reads belong in a thread, over `open_reader`."""
+class ChainBroken(RaftmftError):
+    """The record at `index` is not the one that was written."""
 
-    def __init__(self, db: sqlite3.Connection) -> None:
-        self._db = db
+    def __init__(self, index: int) -> None:
+        super().__init__(f"the audit record at index {index} does not fit those before it; see raftmft audit verify")
+        self.index = index
+
+
+def _no_chunks(_: bytes) -> bytes:
+    raise RaftmftError("they are packed")
+
+
+class AuditLog:
+    """The log's read side, over any connection to the state. Long reads, and all that may need packs, belong in a
+    thread and in one transaction (node/evidence/reading.py). They raise PackUnreadable.
+    """
+
+    def __init__(self, db: sqlite3.Connection, read: ReadChunk = _no_chunks) -> None:
+        self._db, self._read = db, read
 
     @property
     def head(self) -> str:
@@ -44,6 +68,59 @@ class AuditLog:
         (count,) = self._db.execute("SELECT audit_count FROM clock").fetchone()
         return int(count)
 
+    @property
+    def last_index(self) -> int:
+        """That of the last record; 0 when there is none."""
+        (last,) = self._db.execute("SELECT max(idx) FROM audit").fetchone()
+        return int(last or max((pack.last for pack in self.packs()), default=0))
+
+    def packs(self, where: str = "1", *values: int, limit: int = -1) -> list[Pack]:
+        """Those that fit a condition in SQL, oldest first."""
+        return listed(self._db, where, *values, limit=limit)
+
+    def packed(self) -> tuple[int, bytes]:
+        """How many records are in packs, and the hash of the last of them."""
+        newest = listed(self._db, limit=1, backward=True)
+        return (newest[0].start + newest[0].records, newest[0].head) if newest else (0, GENESIS)
+
+    def lines_of(self, pack: Pack) -> list[tuple[bytes, bytes]]:
+        """(line, hash) of its records."""
+        return unpack(pack, self._read)
+
+    def unpacked_lines(self, after_index: int = 0) -> Iterator[tuple[bytes, bytes]]:
+        """(line, hash) of the records that are still in the state, each checked. ChainBroken."""
+        row = self._db.execute(
+            "SELECT hash FROM audit WHERE idx <= ? ORDER BY idx DESC, n DESC LIMIT 1", (after_index,)).fetchone()
+        packed, previous = self.packed() if row is None else (0, row[0])
+        last, expected = after_index, 0
+        for *record, stored, n in self._db.execute(
+                f"SELECT {_COLUMNS}, hash, n FROM audit WHERE idx > ? ORDER BY idx, n", (after_index,)):
+            if record[0] != last:
+                expected = n if packed and last == after_index else 0  # a pack may end within an index
+            line = line_of(record)
+            previous = hashlib.sha256(previous + line).digest()
+            if stored != previous or n != expected:
+                raise ChainBroken(record[0])
+            yield line, previous
+            last, expected = record[0], expected + 1
+        if previous.hex() != self.head:
+            raise ChainBroken(last + 1)
+
+    def records(self, wanted: Wanted, *, backward: bool = False) -> Iterator[Record]:
+        """All that fit, oldest first unless `backward`: FIELDS and "hash" (hex). A pack is read when it is reached."""
+        if not backward:
+            yield from self._from_packs(wanted, backward)
+        (where, values), order = wanted.sql(), "idx DESC, n DESC" if backward else "idx, n"
+        for row in self._db.execute(f"SELECT {_COLUMNS}, hash FROM audit WHERE {where} ORDER BY {order}", values):
+            yield _record(row, row[-1])
+        if backward:
+            yield from self._from_packs(wanted, backward)
+
+    def page(self, wanted: Wanted, limit: int, *, newest: bool = False) -> tuple[list[Record], bool]:
+        """As `query`; and whether more records fit, or may."""
+        found, more = self._take(wanted, min(limit, MAX_QUERY_RECORDS), backward=newest, whole=not newest)
+        return found[::-1] if newest else found, more
+
     def query(self, *, user: str | None = None, kind: str | None = None, path: str | None = None,
               after_index: int = 0, since_ms: int | None = None, until_ms: int | None = None,
               limit: int = 1000, newest: bool = False) -> list[dict[str, Any]]:
@@ -53,48 +130,79 @@ class AuditLog:
         `limit` records, and then the rest of the last one's index, so that `after_index` = the last index continues
         without loss. With `newest` they are the last `limit` that fit, still oldest first.
         """
-        where = ["idx > ?"]
-        values: list[Any] = [after_index]
-        filters: list[tuple[str, Any]] = [("user = ?", user), ("kind = ?", kind), ("time >= ?", since_ms),
-                                          ("time < ?", until_ms)]
-        for clause, value in filters:
-            if value is not None:
-                where.append(clause)
-                values.append(value)
-        if path is not None:
-            where.append("(path = ? OR target = ?)")
-            values += ["/" + path.strip("/")] * 2
-        select = f"SELECT {_COLUMNS}, hash, n FROM audit WHERE {' AND '.join(where)}"
-        values_and_limit = (*values, max(0, min(limit, MAX_QUERY_RECORDS)))
-        if newest:
-            rows = self._db.execute(f"{select} ORDER BY idx DESC, n DESC LIMIT ?", values_and_limit).fetchall()[::-1]
-        else:
-            rows = self._db.execute(f"{select} ORDER BY idx, n LIMIT ?", values_and_limit).fetchall()
-        if rows and not newest:
-            last, n = rows[-1][0], rows[-1][-1]
-            rows += self._db.execute(f"{select} AND idx = ? AND n > ? ORDER BY idx, n", (*values, last, n)).fetchall()
-        return [{**dict(zip(FIELDS, row, strict=False)), "hash": row[-2].hex()} for row in rows]
+        wanted = Wanted(user, kind, rooted(path), after=after_index, since=since_ms or 0,
+                        until=END if until_ms is None else until_ms)
+        return self.page(wanted, limit, newest=newest)[0]
 
-    def verify(self, after_index: int = 0) -> int | None:
+    def search(self, *, user: str | None = None, kind: str | None = None, contains: str | None = None,
+               since: int = 0, until: int = END, before: int = END,
+               limit: int = 100) -> tuple[list[dict[str, Any]], int | None]:
+        """One step of bounded cost, from the index `before` back in time: the records that fit, newest first, and the
+        `before` of the next step, None after the last. As in `query`, no index is split between two answers.
+        """
+        low, high = self._first_at(since)[0], min(before, self._first_at(until)[1])
+        start = max(low, high - SEARCH_ENTRIES)
+        wanted = Wanted(user, kind, contains=contains, after=start - 1, before=high, since=since, until=until)
+        found, more = self._take(wanted, limit, backward=True, whole=True)
+        return found, found[-1]["index"] if more else start if start > low else None
+
+    def verify(self, after_index: int = 0, absent: Container[Pack] = ()) -> int | None:
         """None if the chain holds from the first record after `after_index` to the head, else the index of the first
         record that does not fit (one past the last record if records are missing at the end).
 
-        The record at `after_index` itself is believed. About 5 us a record.
+        The record at `after_index` itself is believed, and so are the packs that are `absent`. About 5 us a record.
         """
-        row = self._db.execute(
-            "SELECT hash FROM audit WHERE idx <= ? ORDER BY idx DESC, n DESC LIMIT 1", (after_index,)).fetchone()
-        previous = GENESIS if row is None else row[0]
-        last, expected = after_index, 0
-        for row in self._db.execute(
-                f"SELECT {_COLUMNS}, hash, n FROM audit WHERE idx > ? ORDER BY idx, n", (after_index,)):
-            record, stored, n = row[:-2], row[-2], row[-1]
-            expected = 0 if record[0] != last else expected
-            previous = chain(previous, record)
-            if stored != previous or n != expected:
-                return int(record[0])
-            last, expected = record[0], expected + 1
-        (head,) = self._db.execute("SELECT audit_head FROM clock").fetchone()
-        return None if head == previous else int(last) + 1
+        start, previous = 0, GENESIS
+        for pack in self.packs():
+            if (pack.start, pack.previous) != (start, previous):
+                return pack.first
+            if pack.last > after_index and pack not in absent and root_of(self.lines_of(pack)) != pack.root:
+                return pack.first
+            start, previous = start + pack.records, pack.head
+        try:
+            for _ in self.unpacked_lines(after_index):
+                pass
+        except ChainBroken as broken:
+            return broken.index
+        return None
+
+    def _take(self, wanted: Wanted, limit: int, *, backward: bool, whole: bool) -> tuple[list[Record], bool]:
+        """`limit` records, and if `whole` the rest of the last one's index; whether more follow."""
+        found: list[Record] = []
+
+        def is_beyond(index: int) -> bool:
+            return len(found) >= limit and not (whole and found and found[-1]["index"] == index)
+
+        try:
+            for record in self.records(wanted, backward=backward):
+                if is_beyond(record["index"]):
+                    return found, True
+                found.append(record)
+        except PackUnreadable as lost:
+            if not is_beyond(lost.pack.last if backward else lost.pack.first):
+                raise
+            return found, True
+        return found, False
+
+    def _from_packs(self, wanted: Wanted, backward: bool) -> Iterator[Record]:
+        for pack in listed(self._db, "last > ? AND first < ? AND last_ms >= ? AND first_ms < ?", wanted.after,
+                           wanted.before, wanted.since, wanted.until, backward=backward):
+            if may_hold(self._db, pack, wanted.keys()):
+                lines = wanted.sift(self.lines_of(pack))
+                yield from filter(wanted.fits, (_record(json.loads(line.decode()), chained)
+                                                for line, chained in (reversed(lines) if backward else lines)))
+
+    def _first_at(self, time_ms: int) -> tuple[int, int]:
+        """Bounds for the least index from which on no record is older. Times never fall along the log."""
+        def time_from(index: int) -> int:
+            row = self._db.execute("SELECT time FROM audit WHERE idx >= ? ORDER BY idx LIMIT 1", (index,)).fetchone()
+            return -1 if row is None else int(row[0])
+
+        if within := self.packs("last_ms >= ?", time_ms, limit=1):
+            return within[0].first, within[0].last
+        behind = max((pack.last + 1 for pack in listed(self._db, limit=1, backward=True)), default=0)
+        first = bisect_left(range(self.last_index + 1), time_ms, behind, key=time_from)
+        return first, first
 
 
 class AuditWriter:
@@ -102,6 +210,7 @@ class AuditWriter:
 
     def __init__(self, state: State) -> None:
         self._state = state
+        self.listener: Callable[[tuple[Any, ...]], None] = lambda fields: None
 
     def record(self, kind: str, *, user: str | None = None, path: str | None = None, target: str | None = None,
                member: str | None = None, address: str | None = None, session: int | None = None,
@@ -115,12 +224,27 @@ class AuditWriter:
         digest_now = state.audit_head = chain(state.audit_head, fields)
         state.audit_count += 1
         rows.append((state.index, n, *fields[1:], digest_now))
+        self.listener(fields)
 
     def admin(self, what: str, *, actor: str = "", member: str | None = None) -> None:
         """An administrator's change (or the cluster's own, without an actor)."""
         self.record("admin", user=clipped(actor) or None, target=what, member=member)
 
 
+def _record(fields: Sequence[Any], chained: bytes) -> Record:
+    return dict(zip(FIELDS, fields, strict=False), hash=chained.hex())
+
+
+def rooted(path: str | None) -> str | None:
+    """A path that somebody asks for, as records have it."""
+    return None if path is None else "/" + path.strip("/")
+
+
+def line_of(record: Sequence[Any]) -> bytes:
+    """What is hashed of a record (FIELDS in order)."""
+    return _canonical(record).encode()
+
+
 def chain(previous: bytes, record: tuple[Any, ...]) -> bytes:
     """The hash of `record` (FIELDS in order) after a record whose hash is `previous`."""
-    return hashlib.sha256(previous + _canonical(list(record)).encode()).digest()
+    return hashlib.sha256(previous + line_of(record)).digest()

@@ -19,8 +19,8 @@ from raftmft.core.state import Refuse, State
 
 LISTED, RETIRED, REVOKED = "listed", "retired", "revoked"
 FINGERPRINT_CHARS = 64
-MOST_LISTED = 4
-MOST_KEPT = 1000
+MAX_LISTED = 4
+MAX_KEPT = 1000
 """Retired and revoked certificates that are remembered; the oldest go first, retired ones before revoked ones."""
 MAX_TIME_MS = 1 << 53
 
@@ -94,7 +94,7 @@ class Certificates:
         return {}
 
     def revoke(self, command: CertRevoke) -> dict[str, Any]:
-        """Cuts off who shows this certificate."""
+        """Cuts off every host that shows this certificate."""
         known = self.get(command.fingerprint)
         if known is None:
             raise Refuse(Code.NOT_FOUND, f"there is no certificate {clipped(command.fingerprint, 64)}; "
@@ -139,8 +139,8 @@ class Certificates:
         (count,) = self._state.db.execute(
             "SELECT count(*) FROM certificates WHERE member = ? AND state = ? AND fingerprint <> ?",
             (member, LISTED, fingerprint)).fetchone()
-        if count >= MOST_LISTED:
-            raise Refuse(Code.LIMIT, f"a member has at most {MOST_LISTED} certificates at once; retire one first")
+        if count >= MAX_LISTED:
+            raise Refuse(Code.LIMIT, f"a member has at most {MAX_LISTED} certificates at once; retire one first")
         self._state.db.execute("INSERT OR REPLACE INTO certificates VALUES (?,?,?,?,?,?)",
                                (fingerprint, member, name, not_after_ms, self._state.now_ms, LISTED))
 
@@ -158,4 +158,4 @@ class Certificates:
     def _forget_oldest(self) -> None:
         self._state.db.execute(
             "DELETE FROM certificates WHERE fingerprint IN (SELECT fingerprint FROM certificates WHERE state <> ? "
-            "ORDER BY state = ? DESC, added_ms DESC, fingerprint LIMIT -1 OFFSET ?)", (LISTED, REVOKED, MOST_KEPT))
+            "ORDER BY state = ? DESC, added_ms DESC, fingerprint LIMIT -1 OFFSET ?)", (LISTED, REVOKED, MAX_KEPT))

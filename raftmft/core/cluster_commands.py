@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from raftmft.core.command_base import Command, MemberSpec
-from raftmft.core.features import FIRST
+from raftmft.core.command_base import FIRST, Command, MemberSpec
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,6 +96,21 @@ class MemberAdmit(Command):
 
 
 @dataclass(frozen=True, slots=True)
+class MemberReturn(Command):
+    """`member`, which shows its listed `certificate` (fingerprint), lost its log: it goes, and `spec` takes its place
+    and name as a learner. Of `spec` only id, certificate, host and ports count. Asked twice it is done once. `version`
+    and `supports` as in MemberBoot. Value: {"member": id, "mode": str}.
+    """
+
+    member: str
+    certificate: str
+    spec: MemberSpec
+    not_after_ms: int
+    version: str
+    supports: int
+
+
+@dataclass(frozen=True, slots=True)
 class MemberReady(Command):
     """The leader made `member` a voter: it counts in the placement from here on. Value: {}."""
 
@@ -114,6 +128,18 @@ class MemberSet(Command):
     sftp_port: int | None = None
     mode: str | None = None
     weight: int | None = None
+    actor: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class MemberZone(Command):
+    """`member` stands in `zone`; "": in none. With `is_first` only if that was never said of it: the host's own word
+    counts until somebody says otherwise. Value: {"zone": str}, as it is now. From feature level 2 on.
+    """
+
+    member: str
+    zone: str
+    is_first: bool = False
     actor: str = ""
 
 
@@ -188,7 +214,7 @@ class CertRetire(Command):
 
 @dataclass(frozen=True, slots=True)
 class CertRevoke(Command):
-    """A certificate is listed no more; a rotation of keys is owed. Value: {"member": id}."""
+    """A certificate is no longer listed; a rotation of keys is owed. Value: {"member": id}."""
 
     fingerprint: str
     actor: str = ""
@@ -242,7 +268,7 @@ class UserCaRemove(Command):
 
 @dataclass(frozen=True, slots=True)
 class UserCaRevoke(Command):
-    """Certificates of one authority count no more; with `lift` they count again. `what` is "serial N", "id TEXT" (the
+    """Certificates of one authority no longer count; with `lift` they count again. `what` is "serial N", "id TEXT" (the
     key id, as names.text_of has it) or "key SHA256:...". Value: {}.
     """
 

@@ -5,11 +5,13 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 Path = tuple[bytes, ...]
+FIRST, SECOND, THIRD, FOURTH, FIFTH = 1, 2, 3, 4, 5
+"""Feature levels: see features.py."""
 
 
 @dataclass(frozen=True, slots=True)
 class CommandId:
-    """(member, boot epoch, sequence): a command proposed twice under one id is applied once (contract, 4)."""
+    """(member, boot epoch, sequence): a command proposed twice under one id is applied once (docs/contract.md, 4)."""
 
     member: str
     epoch: int

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
+from raftmft.core.admin_commands import ADMIN_COMMANDS
 from raftmft.core.cluster_commands import (
     AdminTokenAdd,
     AdminTokenRemove,
@@ -28,7 +29,9 @@ from raftmft.core.cluster_commands import (
     MemberBoot,
     MemberReady,
     MemberRemove,
+    MemberReturn,
     MemberSet,
+    MemberZone,
     NoOp,
     Refound,
     TokenCreate,
@@ -42,7 +45,12 @@ from raftmft.core.command_base import CommandId as CommandId
 from raftmft.core.command_base import Envelope as Envelope
 from raftmft.core.command_base import MemberSpec as MemberSpec
 from raftmft.core.command_base import Path as Path
+from raftmft.core.evidence_commands import EVIDENCE_COMMANDS
 from raftmft.core.manifest import Manifest
+from raftmft.core.retention_commands import RETENTION_COMMANDS
+from raftmft.core.rule_commands import RULE_COMMANDS
+from raftmft.core.screening_commands import SCREENING_COMMANDS
+from raftmft.core.tenant_commands import TENANT_COMMANDS
 from raftmft.core.totp_commands import TotpTry as TotpTry
 from raftmft.core.totp_commands import UserTotp as UserTotp
 from raftmft.core.totp_commands import VaultMake as VaultMake
@@ -178,10 +186,10 @@ class ReadEnd(Command):
 
 @dataclass(frozen=True, slots=True)
 class BeginUpload(Command):
-    """Opens a name to write (contract, "What each session sees of a name"). Value: {"upload": int, "file": int (0 if
-    new), "version": int (base, 0 if none), "size", "depth", "ids" (the content to continue from: base version or
-    partial; empty after truncate), "partial": bool, "digest": str, "placement": int, "mode": int}, and
-    "revoked": the live upload that a partial was taken over from, if there was one.
+    """Opens a name to write (docs/contract.md, "What each session sees of a name"). Value: {"upload": int, "file": int
+    (0 if new), "version": int (base, 0 if none), "size", "depth", "ids" (the content to continue from: base version or
+    partial; empty after truncate), "partial": bool, "digest": str, "placement": int, "mode": int}, and "revoked": the
+    live upload that a partial was taken over from, if there was one; "most": its largest size, if it has one.
     """
 
     session: int
@@ -324,6 +332,8 @@ COMMANDS: dict[int, type[Command]] = {
     13: UserKeyAdd,
     14: UserKeyRemove,
     15: FeatureRaise,
+    16: MemberZone,
+    17: MemberReturn,
     20: Login,
     21: LoginRefused,
     22: Logout,
@@ -360,5 +370,11 @@ COMMANDS: dict[int, type[Command]] = {
     85: UserCaAdd,
     86: UserCaRemove,
     87: UserCaRevoke,
+    **ADMIN_COMMANDS,
+    **TENANT_COMMANDS,
+    **RETENTION_COMMANDS,
+    **EVIDENCE_COMMANDS,
+    **RULE_COMMANDS,
+    **SCREENING_COMMANDS,
 }
 """Numbers on the wire and on disk: never reused, never changed. A command with other fields is another command."""

@@ -6,13 +6,13 @@ from typing import Any
 
 from raftmft.core.audit import AuditWriter
 from raftmft.core.commands import CopyData
-from raftmft.core.names import text_of
 from raftmft.core.namespace import Namespace
 from raftmft.core.outcome import Code
 from raftmft.core.partials import Partials
+from raftmft.core.permissions import writer
 from raftmft.core.state import Refuse, State
+from raftmft.core.tenants.rights import OVERWRITE, WRITE, need
 from raftmft.core.uploads import Upload, Uploads
-from raftmft.core.who import writer
 
 
 class Copies:
@@ -35,12 +35,15 @@ class Copies:
         if problem is not None or not 0 <= command.size <= command.content.size:
             raise Refuse(Code.INVALID, problem or "more bytes copied than there are")
         # A client may not look at how CLOSE ends (OpenSSH's cp does not): what cannot be published is refused here.
-        who.check_room(command.size - self._replaced(upload))
+        place = self._namespace.place(who.user, upload.parent, upload.name)
+        if not place.rights & OVERWRITE:
+            need(place.rights, WRITE)
+        self._namespace.profiles.of(who.user).check_size(command.size)
+        self._namespace.room(who, place.tree).check(command.size - self._replaced(upload))
         inode, version, path, digest = row
         self._uploads.add_source(upload.id, inode, version, command.content)
         self._audit.record(
-            "copy", user=who.user, path=path,
-            target=self._namespace.path_prefix(who.home, upload.parent) + text_of(upload.name), member=who.member,
+            "copy", user=who.user, path=path, target=place.text, member=who.member,
             address=who.address, session=who.session, size=command.size, digest=digest)
         return {"version": version}
 

@@ -1,4 +1,5 @@
-"""Exactly once: the outcomes of commands that a member may still ask about (contract, "Identity, time, epochs").
+"""Exactly once: the outcomes of commands that a member may still ask about (docs/contract.md, "Identity, time,
+epochs").
 
 Each member numbers its commands within its boot epoch and says below which number it has heard all outcomes. Outcomes
 are kept from that mark on; a number met again gives the stored outcome, byte for byte. The mark also follows the
@@ -95,7 +96,7 @@ class Dedup:
         self._db.execute("UPDATE members SET acked_below = 0 WHERE id = ?", (name,))
 
     def forget_all(self) -> None:
-        """Every member of before is gone or has a new epoch, and the entry that did it removed all kept outcomes."""
+        """Every former member is gone or has a new epoch, and the entry that did it removed all kept outcomes."""
         self._members.clear()
         self._touched.clear()
 

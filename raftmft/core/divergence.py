@@ -1,4 +1,4 @@
-"""Do all members hold the same state? What each claims is compared; who differs from a majority must stop.
+"""Do all members hold the same state? What each claims is compared; a member that differs from a majority must stop.
 
 At every *point* (the first command at or beyond a multiple of POINT_EVERY entries of the log) each member knows a value
 that must be the same on all: the *chain*, a rolling digest over every command's encoded outcome, time, counters and the
@@ -21,10 +21,10 @@ from dataclasses import dataclass
 POINT_EVERY = 10_000
 KEPT_POINTS = 8
 """Of each member. A claim that comes later than this is compared with nothing."""
-MOST_MEMBERS = 256
+MAX_MEMBERS = 256
 DUTY = 50
 """A digest of everything may take one part in DUTY of the time."""
-MOST_STRIDE = 1 << 20
+MAX_STRIDE = 1 << 20
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +57,7 @@ class Jury:
 
     def add(self, member: str, claim: Claim) -> None:
         """Takes a claim; the newest KEPT_POINTS of a member are kept. A later claim of a point replaces the earlier."""
-        if member not in self._claims and len(self._claims) >= MOST_MEMBERS:
+        if member not in self._claims and len(self._claims) >= MAX_MEMBERS:
             return
         claims = self._claims.setdefault(member, {})
         claims[claim.point] = claim
@@ -121,7 +121,7 @@ class Pace:
             return False
         rested, wanted = now_s - self._began_s, DUTY * self._took_s
         if rested < wanted:
-            self.stride = min(2 * self.stride, MOST_STRIDE)
+            self.stride = min(2 * self.stride, MAX_STRIDE)
             return False
         if rested > 4 * wanted:
             self.stride = max(1, self.stride // 2)

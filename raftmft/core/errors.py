@@ -1,5 +1,5 @@
-"""The three kinds of trouble (style.md): a Rejection is a value that `apply` gives; a RaftmftError is operating trouble
-and says whether a retry is safe; an AssertionError is our own bug and stops the node.
+"""The three kinds of trouble: a Rejection is a value that `apply` gives; a RaftmftError is operating trouble and says
+whether a retry is safe; an AssertionError is our own bug and stops the node.
 """
 
 
@@ -31,8 +31,23 @@ class CorruptFile(RaftmftError):
     """A file on disk fails its checks. The text names the file; nothing was changed."""
 
 
+class PromisesLost(CorruptFile):
+    """What this member promised the others (votes, acknowledgements) is lost or damaged on its disk: it must never run
+    again as who it was. `what`: which file, and why, without what to do about it.
+    """
+
+    def __init__(self, what: str) -> None:
+        super().__init__(f"{what}; nothing was changed; have this member made anew from the others: "
+                         "raftmft join --replace")
+        self.what = what
+
+
 class ProgramTooOld(RaftmftError):
     """The state is at a feature level that this program does not know: it must stop. Another version must be run."""
+
+
+class MemberRemoved(RaftmftError):
+    """This host's member was removed from its cluster, for good: to start it again is of no use."""
 
 
 class NodeUnreachable(RaftmftError):

@@ -19,9 +19,16 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
+from raftmft.core import evidence_commands, retention_commands, rule_commands, screening_commands
+from raftmft.core.admin_commands import ADMIN_COMMANDS
+from raftmft.core.cluster_commands import MemberReturn, MemberZone
+from raftmft.core.command_base import FIFTH as FIFTH
+from raftmft.core.command_base import FIRST as FIRST
+from raftmft.core.command_base import FOURTH as FOURTH
+from raftmft.core.command_base import SECOND as SECOND
+from raftmft.core.command_base import THIRD as THIRD
 from raftmft.core.command_base import Command
-
-FIRST = 1
+from raftmft.core.tenant_commands import LAYOUT, TABLES, TENANT_COMMANDS
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,18 +75,58 @@ class Features:
 
 LEVELS: tuple[Level, ...] = (
     Level(FIRST, "all that the first release has"),
+    Level(SECOND, "the option session.keepalive_s; exclusive create holds the name; zones; damaged members come back; "
+                  "content is encrypted on disks",
+          (MemberZone, MemberReturn), (
+              "CREATE INDEX uploads_by_name ON uploads (parent, name) WHERE file = 0",
+              "ALTER TABLE members ADD COLUMN zone TEXT",  # NULL: nobody said anything of it yet
+              "INSERT INTO settings SELECT 'default.content.encryption', 'on' "
+              "WHERE NOT EXISTS (SELECT 1 FROM inodes WHERE version > 0)",
+          )),
+    Level(THIRD, "administrators sign in to the control panel", tuple(ADMIN_COMMANDS.values()), (
+        """CREATE TABLE admins (
+            name TEXT PRIMARY KEY, role TEXT NOT NULL, credential INTEGER NOT NULL, subject TEXT NOT NULL,
+            enabled INTEGER NOT NULL DEFAULT 1, password_hash TEXT NOT NULL DEFAULT '',
+            sealed BLOB NOT NULL DEFAULT x'', step INTEGER NOT NULL DEFAULT 0, busy_ms INTEGER NOT NULL DEFAULT 0,
+            invitation TEXT, invited_until_ms INTEGER NOT NULL DEFAULT 0, seen_ms INTEGER NOT NULL DEFAULT 0)
+            WITHOUT ROWID""",
+        """CREATE TABLE sign_ins (
+            ticket TEXT PRIMARY KEY, name TEXT NOT NULL, since_ms INTEGER NOT NULL, used_ms INTEGER NOT NULL,
+            until_ms INTEGER NOT NULL) WITHOUT ROWID""",
+        """CREATE TABLE provider (
+            since INTEGER PRIMARY KEY, issuer TEXT NOT NULL, client_id TEXT NOT NULL, sealed_secret BLOB NOT NULL,
+            scope TEXT NOT NULL, claim TEXT NOT NULL, grants TEXT NOT NULL)""",
+    ), {"admins": "name", "sign_ins": "ticket", "provider": "since"}),
+    Level(FOURTH, "groups, shared folders, directories, limits, bans for guessing", tuple(TENANT_COMMANDS.values()),
+          LAYOUT, TABLES),
+    Level(FIFTH, "rules and events, inspection of uploads, retention, evidence", (
+        *retention_commands.RETENTION_COMMANDS.values(),
+        *evidence_commands.EVIDENCE_COMMANDS.values(),
+        *rule_commands.RULE_COMMANDS.values(),
+        *screening_commands.SCREENING_COMMANDS.values(),
+    ), (
+        *retention_commands.LAYOUT,
+        *evidence_commands.LAYOUT,
+        *rule_commands.LAYOUT,
+        *screening_commands.LAYOUT,
+    ), {
+        **retention_commands.TABLES,
+        **evidence_commands.TABLES,
+        **rule_commands.TABLES,
+        **screening_commands.TABLES,
+    }),
 )
 CURRENT = Features(LEVELS)
 """What this program knows."""
 
 
 def not_yet(level: int, present: int) -> str:
-    """The line for who asks for what the level in force does not have."""
+    """The line for a request that the level in force does not have."""
     return (f"this needs feature level {level} and the cluster is at level {present}: upgrade the members that do not "
             "know it first, see raftmft member list")
 
 
 def too_old(level: int, known: int) -> str:
-    """The line for who knows less than the level in force."""
+    """The line for a program that knows less than the level in force."""
     return (f"the cluster is at feature level {level} and this program knows level {known} only: run a version that "
             f"knows level {level}, as the other members do (a cluster cannot go back)")

@@ -2,10 +2,11 @@
 
 A key is *current* (it identifies every node; one of each type), *next* (clients are told of it and learn it, while the
 current one still proves who speaks), or *previous* (it was current; only its public line is left). The private keys
-stand together in one sealed value of the settings, and each change brings it anew. Who made that value knew the keys as
-they were at `base` and the cluster key in force: if either has changed meanwhile, the change is refused and made again.
+stand together in one sealed value of the settings, and each change brings it anew. The node that made that value knew
+the keys as they were at `base` and the cluster key in force: if either has changed meanwhile, the change is refused and
+made again.
 
-`after` decides, and is also asked by who seals: it must know which keys are left.
+`after` decides, and the node that seals asks it too: it must know which keys are left.
 """
 
 from __future__ import annotations
@@ -25,16 +26,16 @@ from raftmft.core.state import Refuse, State
 
 NEXT, PREVIOUS = "next", "previous"
 ADD, ROTATE, LEAD, REMOVE = "add", "rotate", "lead", "remove"
-MOST_PREVIOUS = 8
+MAX_PREVIOUS = 8
 """Lines of previous keys that are kept for people; the oldest goes first."""
 MAX_OVERLAP_MS = 366 * 86_400_000
 
-ED25519, RSA = "ssh-ed25519", "ssh-rsa"
-TYPES = (ED25519, "ecdsa-sha2-nistp256", "ecdsa-sha2-nistp384", "ecdsa-sha2-nistp521", RSA)
+ED25519, ECDSA, RSA = "ssh-ed25519", "ecdsa-sha2-nistp256", "ssh-rsa"
+TYPES = (ED25519, ECDSA, "ecdsa-sha2-nistp384", "ecdsa-sha2-nistp521", RSA)
 ALGORITHMS_KEY, MODERN, FIPS, COMPAT = "ssh.algorithms", "modern", "fips", "compat"
 SERVED: dict[str, tuple[str, ...]] = {
     MODERN: TYPES, FIPS: tuple(kind for kind in TYPES if kind != ED25519), COMPAT: TYPES}
-"""What `ssh.algorithms` may be -> the types of host keys that are used then (sftp/sshoptions.py has the algorithms)."""
+"""What `ssh.algorithms` may be -> the types of host keys used then. sftp/ssh/options.py has the algorithms."""
 _NAMED_USERS = 3
 
 
@@ -96,7 +97,7 @@ def _led_by(keys: Sequence[HostKey], lines: Sequence[str], now_ms: int) -> tuple
 
 def _kept(keys: Sequence[HostKey]) -> tuple[HostKey, ...]:
     gone = sorted((key for key in keys if key.state == PREVIOUS), key=lambda key: (key.since_ms, key.line))
-    return tuple(key for key in keys if key not in gone[:-MOST_PREVIOUS])
+    return tuple(key for key in keys if key not in gone[:-MAX_PREVIOUS])
 
 
 def check_algorithms(keys: Sequence[HostKey], algorithms: str) -> None:

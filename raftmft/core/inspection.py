@@ -1,14 +1,26 @@
-"""What an operator may know of one file, whoever it belongs to. Reads only."""
+"""What an operator may know of files, whoever they belong to. Reads only.
+
+A tree is called "/USER" or "/:FOLDER", and is seen by itself, without mounts.
+"""
 
 from __future__ import annotations
 
+import stat
 from dataclasses import dataclass
+from typing import Any
 
+from raftmft.core.command_base import Path
+from raftmft.core.evidence import packs
 from raftmft.core.manifest import Manifest
 from raftmft.core.names import bytes_of, path_text
-from raftmft.core.namespace import Namespace
+from raftmft.core.namespace import Entries, Namespace
 from raftmft.core.outcome import Code, Rejection
-from raftmft.core.state import State
+from raftmft.core.state import Refuse, State
+from raftmft.core.tenants.catalog import missing
+from raftmft.core.tenants.terms import FOLDER
+from raftmft.core.tenants.views import View
+
+_STRAY_BACKSLASH = Rejection(Code.INVALID, r"a backslash in a path is written \\, a byte that is no text \xNN")
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,8 +52,10 @@ class Inspection:
         try:
             names = tuple(bytes_of(name) for name in text.split("/") if name)
         except ValueError:
-            return Rejection(Code.INVALID, r"a backslash in a path is written \\, a byte that is no text \xNN")
-        looked = self._namespace.look(user, names)
+            return _STRAY_BACKSLASH
+        if isinstance(view := self._view(user), Rejection):
+            return view
+        looked = self._namespace.look(view, names)
         if isinstance(looked, Rejection):
             return looked
         path, entry = tuple(looked["path"]), looked["entry"]
@@ -50,7 +64,7 @@ class Inspection:
         if entry["kind"] != "file":
             return Rejection(Code.IS_A_DIRECTORY, f"{path_text(names)} is a directory; give a file")
         if entry.get("partial"):
-            size, depth, ids = self._partial(user, path)
+            size, depth, ids = self._partial(view, path)
             digest = ""
         else:
             size, depth, ids, digest = self._state.db.execute(
@@ -58,10 +72,84 @@ class Inspection:
         return FileRow(user, path_text(path), entry["id"], entry["version"], entry["mtime"], entry["mode"], digest,
                        Manifest(size, depth, ids), bool(entry.get("partial")))
 
-    def _partial(self, user: str, path: tuple[bytes, ...]) -> tuple[int, int, bytes]:
-        uid, home = self._state.db.execute("SELECT uid, home FROM users WHERE name = ?", (user,)).fetchone()
-        parent = self._namespace.find(home, path).parent
+    def folder(self, where: str, after: str, limit: int) -> Entries | Rejection:
+        """What is published in the directory "/USER/path", after the name `after`; both are written as for `file`."""
+        user, _, text = where.removeprefix("/").partition("/")
+        if not user:
+            return Rejection(Code.INVALID, "a folder is /USER or /USER/path; see raftmft user list")
+        try:
+            names, last = tuple(bytes_of(name) for name in text.split("/") if name), bytes_of(after)
+        except ValueError:
+            return _STRAY_BACKSLASH
+        view = self._view(user)
+        return view if isinstance(view, Rejection) else self._namespace.list(view, names, last, limit)
+
+    def locate(self, where: str) -> tuple[str, View, Path]:
+        """The tree of a path as it is called ("/:inbox") and seen, and the names in it. Raises Refuse."""
+        tree, _, text = where.removeprefix("/").partition("/")
+        if isinstance(view := self._view(tree), Rejection):
+            raise Refuse(view.code, f"{view.text}; a path begins with /USER or /:FOLDER")
+        try:
+            return f"/{tree}", view, tuple(bytes_of(name) for name in text.split("/") if name)
+        except ValueError:
+            raise Refuse(Code.INVALID, _STRAY_BACKSLASH.text) from None
+
+    def uploads(self, after: int, limit: int) -> list[dict[str, Any]]:
+        """Those under way, oldest first. "saved_bytes" is the checkpoint; only an upload to a new name has any."""
+        rows = self._state.db.execute(
+            "SELECT u.id, users.name, u.parent, u.name, u.file, u.session, "
+            "(SELECT size FROM partials WHERE upload = u.id AND upload > 0) "
+            "FROM uploads u JOIN users USING (uid) WHERE u.id > ? ORDER BY u.id LIMIT ?", (after, limit)).fetchall()
+        found = []
+        for number, user, parent, name, file, session, size in rows:
+            parent, name = self._namespace.where(file, parent, name) or (parent, name)  # it may have been renamed
+            found.append({"id": number, "user": user, "path": self._namespace.place(user, parent, name).text,
+                          "session": session, "saved_bytes": size})
+        return found
+
+    def published(self, version: int) -> FileRow | None:
+        """The file, or partial, whose present content was published, or checkpointed, at this Raft index. A file with
+        several names is given by one of them; a kept version by the path that it had; a pack by its indexes.
+        """
+        row = self._state.db.execute(
+            "SELECT id, mtime, mode, digest, size, depth, ids FROM inodes WHERE version = ? AND version > 0",
+            (version,)).fetchone()
+        if row is not None and (where := self._namespace.where(row[0], 0, b"")) is not None:
+            inode, mtime, mode, digest, *content = row
+            return FileRow(*self._named(*where), inode, version, mtime, stat.S_IFREG | mode, digest, Manifest(*content),
+                           False)
+        for tree, path, mtime, mode, digest, *content in self._namespace.keeping.policies.rows(
+                "SELECT p.path, k.path, mtime, mode, digest, size, depth, ids FROM kept k JOIN policies p USING (tree) "
+                "WHERE version = ?", version):
+            return FileRow(tree[1:], f"{path} (kept version {version})", 0, version, mtime, stat.S_IFREG | mode, digest,
+                           Manifest(*content), False)
+        for pack in packs.listed(self._state.db, "version = ?", version):
+            return FileRow(".audit", f"/{pack.first}-{pack.last}", 0, version, pack.last_ms // 1000, stat.S_IFREG, "",
+                           pack.manifest, False)
+        row = self._state.db.execute("SELECT parent, name, touched_ms, mode, size, depth, ids FROM partials "
+                                     "WHERE version = ?", (version,)).fetchone()
+        if row is None:
+            return None
+        parent, name, touched_ms, mode, *content = row
+        return FileRow(*self._named(parent, name), 0, version, touched_ms // 1000, stat.S_IFREG | mode, "",
+                       Manifest(*content), True)
+
+    def _view(self, tree: str) -> View | Rejection:
+        if tree.startswith(":"):
+            rows = self._namespace.profiles.catalog.rows("SELECT id, id FROM folders WHERE name = ?", tree[1:])
+            return View(*rows[0]) if rows else Rejection(Code.NOT_FOUND, missing(FOLDER, tree[1:]))
+        row = self._state.db.execute("SELECT uid, home FROM users WHERE name = ?", (tree,)).fetchone()
+        return View(*row) if row else Rejection(Code.NO_USER, "there is no such user")
+
+    def _named(self, parent: int, name: bytes) -> tuple[str, str]:
+        """The tree, and the path in it."""
+        tree = self._namespace.tree_of(parent)
+        called, root = self._state.db.execute("SELECT name, home FROM users WHERE uid = ?" if tree > 0 else
+                                              "SELECT ':' || name, id FROM folders WHERE id = ?", (tree,)).fetchone()
+        return called, self._namespace.place(View(tree, root), parent, name).text
+
+    def _partial(self, view: View, path: tuple[bytes, ...]) -> tuple[int, int, bytes]:
         row: tuple[int, int, bytes] = self._state.db.execute(
             "SELECT size, depth, ids FROM partials WHERE uid = ? AND parent = ? AND name = ?",
-            (uid, parent, path[-1])).fetchone()
+            (view.uid, self._namespace.find(view, path).parent, path[-1])).fetchone()
         return row

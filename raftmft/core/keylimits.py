@@ -96,12 +96,12 @@ def admits(sources: tuple[str, ...], address: Address | None) -> bool:
     return not sources or bool(fitting) and not any(pattern.startswith("!") for pattern in fitting)
 
 
-def with_limits(line: str, sources: str, expires_ms: int | None) -> str:
-    """The key line with these limits, "" and None for none, before its own options. What is wrong with them is said
-    when it is parsed.
+def with_limits(line: str, sources: str | None, expires_ms: int | None) -> str:
+    """The key line with these limits, None for none, before its own options. What is wrong with them, empty `sources`
+    too, is said when it is parsed.
     """
     given = []
-    if sources:
+    if sources is not None:
         given.append('from="' + sources.replace('"', '\\"') + '"')
     if expires_ms is not None:
         moment = datetime.fromtimestamp(min(max(expires_ms, 0), MAX_UNTIL_MS) // 1000, UTC)

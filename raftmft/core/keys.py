@@ -51,6 +51,16 @@ def parse_key(line: str) -> tuple[str, str]:
     return f"{kind} {text} {comment}".rstrip(" "), fingerprint_of(blob)
 
 
+def described(line: str) -> tuple[str, int, str]:
+    """(type, bits, comment) of a line that `parse_key` gave, as `ssh-keygen -l` has them."""
+    kind, text, *comment = line.split(" ", 2)
+    if kind == "ssh-rsa":
+        modulus = (fields_of(base64.b64decode(text)) or [b""])[-1]
+        return "RSA", int.from_bytes(modulus, "big").bit_length(), "".join(comment)
+    name, bits = ("ED25519", 256) if "ed25519" in kind else ("ECDSA", int(kind.partition("nistp")[2][:3]))
+    return name + "-SK" * kind.startswith("sk-"), bits, "".join(comment)
+
+
 def fingerprint_of(blob: bytes) -> str:
     """What `ssh-keygen -l` calls the key with this blob: "SHA256:..."."""
     return f"SHA256:{base64.b64encode(hashlib.sha256(blob).digest()).rstrip(b'=').decode()}"
@@ -58,7 +68,7 @@ def fingerprint_of(blob: bytes) -> str:
 
 def blob_problem(kind: str, blob: bytes) -> str | None:
     """Why this is no usable public key of that type, or None."""
-    fields = _split(blob)
+    fields = fields_of(blob)
     if fields is None or not fields:
         return "the key's blob is damaged; copy the whole line"
     if fields[0] != kind.encode():
@@ -79,7 +89,8 @@ def blob_problem(kind: str, blob: bytes) -> str | None:
     return None
 
 
-def _split(blob: bytes) -> list[bytes] | None:
+def fields_of(blob: bytes) -> list[bytes] | None:
+    """The strings that a key's blob is made of; None if it is cut off, or has too many."""
     fields: list[bytes] = []
     offset = 0
     while offset < len(blob):

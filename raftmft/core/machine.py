@@ -17,18 +17,25 @@ from typing import Any
 
 from raftmft.core import commands as c
 from raftmft.core import features, schema
+from raftmft.core import rule_commands as r
 from raftmft.core.admin_tokens import AdminTokens
+from raftmft.core.admins import Admins
 from raftmft.core.admission import Admission
+from raftmft.core.arranging import Arranging
 from raftmft.core.audit import AuditLog, AuditWriter
 from raftmft.core.bans import Bans
 from raftmft.core.certificates import Certificates
 from raftmft.core.copies import Copies
+from raftmft.core.custody import Custody
 from raftmft.core.dedup import Dedup
 from raftmft.core.divergence import POINT_EVERY
 from raftmft.core.errors import ProgramTooOld, RaftmftError
+from raftmft.core.evidence_commands import AuditPack
 from raftmft.core.features import Features
 from raftmft.core.hostkeys import ALGORITHMS_KEY, HostKeys
 from raftmft.core.inspection import Inspection
+from raftmft.core.keeping.gate import Keeping, Protected
+from raftmft.core.keeping.policies import Policies
 from raftmft.core.members import Members
 from raftmft.core.namespace import Namespace
 from raftmft.core.opens import Opens
@@ -38,22 +45,39 @@ from raftmft.core.partials import Partials
 from raftmft.core.publish import Publisher
 from raftmft.core.references import References
 from raftmft.core.refounding import Refounding
+from raftmft.core.retention.orders import Retention
+from raftmft.core.returning import Returning
+from raftmft.core.rules.book import Book
+from raftmft.core.rules.events import Events
+from raftmft.core.rules.files import FileActions
+from raftmft.core.rules.triggers import Triggers
 from raftmft.core.schema import discard, open_reader
+from raftmft.core.screening.guards import Guards
+from raftmft.core.screening.verdicts import Screening
+from raftmft.core.screening_commands import MemberWrites
 from raftmft.core.sessions import Sessions
 from raftmft.core.settings import Settings
+from raftmft.core.signins import SignIns
 from raftmft.core.state import Mark, Refuse, State
+from raftmft.core.tenant_commands import Arrange, Guessed, PasswordChange, Stage
+from raftmft.core.tenants.catalog import Catalog
+from raftmft.core.tenants.guessing import Guessing
+from raftmft.core.tenants.managers import Managers
+from raftmft.core.tenants.profiles import Profiles
+from raftmft.core.tenants.staging import Staging
 from raftmft.core.totp import Totp
 from raftmft.core.tree import Tree
 from raftmft.core.upgrading import Upgrading
 from raftmft.core.uploads import Uploads
 from raftmft.core.user_cas import UserCas
 from raftmft.core.users import Users
+from raftmft.core.writers import Writers
 
 log = logging.getLogger(__name__)
 
 MAX_TIME_MS = 1 << 53
 """A stamp beyond this (the year 287,000) is cut: it would not fit the database."""
-_ENDS_EPOCH = (c.MemberBoot, c.ExpireMember, c.MemberRemove)
+_ENDS_EPOCH = (c.MemberBoot, c.ExpireMember, c.MemberRemove, c.MemberReturn)
 SWEEP_EVERY_MS = 60_000
 """How often, in state time, partials and unreported reads are looked through for what is due."""
 
@@ -87,24 +111,41 @@ class Machine:
         audit = AuditWriter(state)
         self.audit = AuditLog(self._db)
         self.settings = Settings(state)
-        self.admin_tokens = AdminTokens(state, audit)
+        self.admin_tokens = AdminTokens(state, self.settings, audit)
         self.options = Options(state, self.settings, audit)
+        self.admins = Admins(state, self.settings, audit)
+        self.sign_ins = SignIns(state, self.settings, self.options, self.admins, audit)
         self.host_keys = HostKeys(state, self.settings, lambda: self.options.get(ALGORITHMS_KEY), audit)
-        self.namespace = Namespace(state)
+        self.catalog = Catalog(state, self.settings)
+        self.profiles = Profiles(state, self.catalog, self.options)
+        self.managers = Managers(state, self.catalog)
+        self.namespace = Namespace(state, self.profiles, Keeping(state, Policies(state, self.settings), audit))
         self.inspection = Inspection(state, self.namespace)
         self.references = References(self._db)
         self.partials = Partials(state, self.namespace, audit)
         self.uploads = Uploads(state, self.settings, self.namespace, self.partials, audit)
         self.opens = Opens(state, self.options, self.namespace, audit)
+        self.retention = Retention(state, self.namespace, self.inspection, self.partials, audit)
         self.bans = Bans(state, audit)
+        self.guessing = Guessing(state, self.catalog, self.options, self.bans)
         self.totp = Totp(state, self.settings, audit)
-        self.sessions = Sessions(state, self.uploads, self.opens, self.bans, self.totp, audit)
+        self.sessions = Sessions(state, self.uploads, self.opens, self.bans, self.totp, self.profiles, self.options,
+                                 self.guessing, audit)
         self.certificates = Certificates(state, self.settings, audit)
         self.members = Members(state, self.settings, self.sessions, self.certificates, audit)
+        self.writers = Writers(state, self.settings)
         self.admission = Admission(state, self.members, self.certificates, audit)
-        self.users = Users(state, self.namespace, self.sessions, audit)
+        self.users = Users(state, self.namespace, self.partials, self.sessions, audit)
+        self._staging = Staging(state)
+        arranging = Arranging(state, self.namespace, self.users, self.managers, self._staging, self.guessing.set_option,
+                              audit)
         self.user_cas = UserCas(state, audit)
-        upgrading = Upgrading(state, self.settings, self.members, self._known, audit)
+        self.custody = Custody(state, self.settings, self.uploads, audit)
+        self.rules = Book(state, self.settings, self.profiles, audit)
+        self.events = Events(state, self.settings, self.options, self.members, self.rules, audit)
+        self.triggers = Triggers(state, self.namespace, self.rules, self.events)
+        audit.listener = self.triggers.recorded
+        upgrading = Upgrading(state, self.settings, self.members, self._known, self.options, audit)
         publisher = Publisher(state, self.namespace, self.partials, self.uploads, audit)
         tree = Tree(state, self.namespace, self.partials, self.uploads, audit)
         copies = Copies(state, self.namespace, self.partials, self.uploads, audit)
@@ -114,9 +155,12 @@ class Machine:
             c.Refound: Refounding(state, self.settings, self.members, audit).refound,
             c.MemberBoot: self.members.boot,
             c.ExpireMember: self.members.expire,
+            MemberWrites: self.writers.add,
             c.MemberAdmit: self.admission.admit,
+            c.MemberReturn: Returning(state, self.settings, self.members, self.certificates, audit).take_back,
             c.MemberReady: self.members.ready,
             c.MemberSet: self.members.set,
+            c.MemberZone: self.members.set_zone,
             c.MemberRemove: self.members.remove,
             c.KeyRotate: self.certificates.rotate,
             c.HostKeyChange: self.host_keys.change,
@@ -134,6 +178,7 @@ class Machine:
             c.UserCaRemove: self.user_cas.remove,
             c.UserCaRevoke: self.user_cas.revoke,
             **self.totp.handlers,
+            **self.retention.handlers,
             c.TotpTry: self.sessions.attempt,
             c.Login: self.sessions.login,
             c.LoginRefused: self.sessions.login_refused,
@@ -144,8 +189,8 @@ class Machine:
             c.RecordOpens: self.opens.record,
             c.BeginUpload: self.uploads.begin,
             c.Checkpoint: self.uploads.checkpoint,
-            c.Publish: publisher.publish,
-            c.EndUpload: self.uploads.end,
+            c.Publish: self.triggers.publishing(publisher.publish),
+            c.EndUpload: self.triggers.ending(self.uploads.end),
             c.Mkdir: tree.mkdir,
             c.Rmdir: tree.rmdir,
             c.Remove: tree.remove,
@@ -154,12 +199,32 @@ class Machine:
             c.Symlink: tree.symlink,
             c.Link: tree.link,
             c.CopyData: copies.copy,
-            c.ConfigSet: self.options.set,
+            c.ConfigSet: self.guessing.set_option,
             c.BanAdd: self.sessions.ban,
             c.BanRemove: self.bans.remove,
             c.AdminTokenAdd: self.admin_tokens.add,
             c.AdminTokenRemove: self.admin_tokens.remove,
+            **self.admins.handlers,
+            **self.custody.handlers,
+            **self.sign_ins.handlers,
+            r.RuleSet: self.rules.set,
+            r.Happened: self.triggers.happened,
+            r.EventStep: self.events.step,
+            r.EventsTake: self.events.take,
+            r.EventRetry: self.events.retry,
+            r.EventFile: FileActions(state, self.namespace, self.partials, self.uploads, self.rules, self.events,
+                                     self.triggers, audit).apply,
+            Arrange: arranging.arrange,
+            Stage: self._staging.stage,
+            PasswordChange: arranging.change_password,
+            Guessed: self.guessing.guessed,
         }
+        for kind in (c.UserAdd, c.UserSet, c.UserRemove, c.UserKeyAdd, c.UserKeyRemove, c.UserTotp, c.SessionKill):
+            self._handlers[kind] = self.managers.guarded(self._handlers[kind])
+        self.screening = Screening(state, self.settings, self.namespace, self.partials, self.uploads, publisher,
+                                   self._handlers[c.Publish], self.rules, audit)
+        self.guards = Guards(state, self.namespace, self.uploads, self.screening, self._handlers)
+        self._handlers |= self.screening.handlers | self.guards.handlers
 
     # --- read side -----------------------------------------------------------------------------------------------
     @property
@@ -210,6 +275,8 @@ class Machine:
         self._state.reopen(self._db)
         self._dedup = Dedup(self._db)
         self.audit = AuditLog(self._db)
+        self.profiles.forget()
+        self.rules.forget()
         self._forget()
 
     def close(self) -> None:
@@ -255,9 +322,12 @@ class Machine:
             self._dedup.save()
             state.save()
             db.execute("COMMIT")
-        except BaseException:
+        except BaseException as error:
             self._failed = True
             self._roll_back()
+            if isinstance(error, sqlite3.OperationalError):
+                raise RaftmftError(f"{self.path} cannot be written ({error}): look after the disk and its free space; "
+                                   "the node goes on when it is started again") from error
             raise
         state.applied = state.index
         return outcomes
@@ -269,6 +339,8 @@ class Machine:
             # A member of an older version cannot even decode it, so that it must not leave a trace: no index, no time.
             return Outcome(entry.index, {}, Rejection(
                 Code.CONFLICT, features.not_yet(level, self.settings.level)))
+        if type(entry.envelope.command) is AuditPack:
+            state.save_audit()  # on a member that catches up, what is packed may be of this very batch
         state.index, state.stamp_ms = entry.index, min(entry.stamp_ms, MAX_TIME_MS)
         if entry.stamp_ms > state.now_ms:
             state.now_ms = min(entry.stamp_ms, MAX_TIME_MS)
@@ -309,6 +381,8 @@ class Machine:
         except Refuse as refusal:
             outcome = Outcome(index, {}, refusal.rejection)
             self._undo(mark)
+            if isinstance(refusal, Protected):
+                self.namespace.keeping.record_refusal(command, refusal)
             encoded = self._encode(outcome)
         except Exception as error:
             if _is_of_this_host(error):
@@ -337,6 +411,8 @@ class Machine:
         self._db.execute("SAVEPOINT entry")
         try:
             more = [self.partials.expire(), self.opens.sweep(), self.admission.sweep(), self.bans.sweep()]
+            if self.settings.level >= features.FOURTH:
+                more += [self.guessing.sweep(), self._staging.sweep(), self.events.sweep()]
         except Exception as error:
             if _is_of_this_host(error):
                 raise
@@ -356,7 +432,7 @@ class Machine:
         self._forget()
 
     def _forget(self) -> None:
-        """Drops what rooms hold of the database in memory."""
+        """Drops what its parts hold of the database in memory."""
         self.settings.forget()
         self.options.forget()
         self.bans.forget()

@@ -1,9 +1,9 @@
 """A file's content as chunk ids: O(1) bytes in Raft whatever the file's size.
 
-A *chunk* is CHUNK_SIZE bytes of a file (the last one may be shorter), named by its BLAKE3 digest. A manifest holds
-either the ids of the data chunks (depth 0) or the ids of *index chunks* (depth 1), each of which is the plain
-concatenation of up to IDS_PER_INDEX data-chunk ids and is itself stored as a chunk. With INLINE_IDS = 64 a manifest
-never exceeds 2 KiB of ids and reaches 64 x 32768 x 1 MiB = 2 TiB.
+A *chunk* is CHUNK_SIZE bytes of a file (the last one may be shorter), named by the BLAKE3 digest of what is stored. A
+manifest holds either the ids of the data chunks (depth 0) or the ids of *index chunks* (depth 1), each of which is the
+plain concatenation of up to IDS_PER_INDEX data-chunk ids and is itself stored as a chunk. With INLINE_IDS = 64 a
+manifest never exceeds 2 KiB of ids and reaches 64 x 32768 x 1 MiB = 2 TiB.
 
 A *checkpoint* of a file that grows has index chunks only for a multiple of TAIL_IDS data chunks, and holds the ids of
 the 1 to TAIL_IDS data chunks behind them itself (depth 2). So its last index chunk is written again once in TAIL_IDS
@@ -16,6 +16,10 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 CHUNK_SIZE = 1 << 20
+ENCRYPTION_BYTES = 36
+"""How much longer an encrypted chunk is than what it holds (store/contentkeys.py)."""
+MAX_STORED = CHUNK_SIZE + ENCRYPTION_BYTES
+"""The most bytes that stores and links know a chunk to have."""
 ID_SIZE = 32
 INLINE_IDS = 64
 TAIL_IDS = 64
@@ -92,8 +96,9 @@ def split_ids(ids: bytes) -> list[bytes]:
 
 
 def distinct_ids(ids: bytes, most: int) -> Iterator[list[bytes]]:
-    """The ids of a concatenation, each once, in lists of 1 to `most`: each list takes time by `most` alone, so that who
-    goes through 32,768 of them may let others have their turn. Zeros have one id however many of them a file has.
+    """The ids of a concatenation, each once, in lists of 1 to `most`: each list takes time by `most` alone, so that a
+    task that goes through 32,768 of them may let others have their turn. Zeros have one id however many of them a file
+    has.
     """
     seen: set[bytes] = set()
     for start in range(0, len(ids), most * ID_SIZE):

@@ -19,9 +19,10 @@ from raftmft.core.commands import (
     MemberRemove,
     MemberSet,
     MemberSpec,
+    MemberZone,
 )
-from raftmft.core.features import too_old
-from raftmft.core.names import clipped, user_name_problem
+from raftmft.core.features import SECOND, too_old
+from raftmft.core.names import NAME_RULE, clipped, user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.core.sessions import Sessions
 from raftmft.core.settings import Settings
@@ -37,19 +38,21 @@ MAX_MEMBERS = 64
 MAX_MEMBER_ID_BYTES = 64
 MAX_NONCE_BYTES = 64
 _COLUMNS = "id, name, host, peer_port, gossip_port, sftp_port, fingerprint, mode, weight"
-_ROW = f"SELECT {_COLUMNS}, epoch, version, joined, supports FROM members"
 
 
 @dataclass(frozen=True, slots=True)
 class MemberRow(MemberSpec):
     """A member as Raft lists it, with its present epoch (0: never booted), the version it last ran, and the feature
-    level that this version knows (0: not said yet). `joined` is 0 while it is a learner.
+    level that this version knows (0: not said yet). `joined` is 0 while it is a learner. `zone`: what it shares its
+    fate with, like a rack or a site; "" is none, and `has_said_zone` whether somebody said so.
     """
 
     epoch: int = 0
     version: str = ""
     joined: int = 1
     supports: int = 0
+    zone: str = ""
+    has_said_zone: int = 0
 
     @property
     def stores(self) -> bool:
@@ -70,12 +73,12 @@ class Members:
 
     def list(self) -> MemberRows:
         """All members by id."""
-        rows = self._state.db.execute(f"{_ROW} ORDER BY id")
+        rows = self._state.db.execute(f"{self._select()} ORDER BY id")
         return [MemberRow(*row) for row in rows]
 
     def get(self, member: str) -> MemberRow | None:
         """One member by id."""
-        row = self._state.db.execute(f"{_ROW} WHERE id = ?", (member,)).fetchone()
+        row = self._state.db.execute(f"{self._select()} WHERE id = ?", (member,)).fetchone()
         return None if row is None else MemberRow(*row)
 
     def epoch(self, member: str) -> int:
@@ -162,6 +165,20 @@ class Members:
         self._audit.admin(f"member set {member.name}: {words}", actor=command.actor, member=member.id)
         return {}
 
+    def set_zone(self, command: MemberZone) -> dict[str, Any]:
+        """Says which members had better not hold all copies of a chunk among them."""
+        member, zone = self._known(command.member), command.zone
+        if zone and user_name_problem(zone):
+            raise Refuse(Code.INVALID, f"a zone's name has {NAME_RULE}")
+        (said,) = self._state.db.execute("SELECT zone FROM members WHERE id = ?", (member.id,)).fetchone()
+        if zone == said or (command.is_first and said is not None):
+            return {"zone": member.zone}
+        self._state.db.execute("UPDATE members SET zone = ? WHERE id = ?", (zone, member.id))
+        if member.stores and zone != member.zone:
+            self._settings.move_placement()
+        self._audit.admin(f"member set {member.name}: zone={zone}", actor=command.actor, member=member.id)
+        return {"zone": zone}
+
     def remove(self, command: MemberRemove) -> dict[str, Any]:
         """Takes a member off the list: what it shows and signs is refused from here on."""
         member = self._known(command.member)
@@ -198,6 +215,11 @@ class Members:
             "UPDATE members SET host = ?, peer_port = ?, gossip_port = ?, sftp_port = ?, fingerprint = ? WHERE id = ?",
             (spec.host, spec.peer_port, spec.gossip_port, spec.sftp_port, spec.fingerprint, member))
 
+    def inherit_zone(self, old: MemberRow, heir: str) -> None:
+        """The member `heir` took the place of `old`."""
+        if old.has_said_zone:
+            self._state.db.execute("UPDATE members SET zone = ? WHERE id = ?", (old.zone, heir))
+
     def give_up_all_but(self, kept: str, why: str) -> MemberRows:
         """Every member but `kept` is gone with its sessions and certificates; those that went. See refounding.py."""
         gone = [row for row in self.list() if row.id != kept]
@@ -220,6 +242,11 @@ class Members:
             (present.epoch + 1, mode, mode, spec.id))
 
     # --- leaves --------------------------------------------------------------------------------------------------
+    def _select(self) -> str:
+        """The columns of a MemberRow; at the first level the state has no zones."""
+        zone = "ifnull(zone, ''), zone IS NOT NULL" if self._settings.level >= SECOND else "'', 0"
+        return f"SELECT {_COLUMNS}, epoch, version, joined, supports, {zone} FROM members"
+
     def _known(self, member: str) -> MemberRow:
         row = self.get(member)
         if row is None:

@@ -1,16 +1,21 @@
 """Who is alive, and how loaded: SWIM, without sockets, clocks or randomness of its own.
 
 Every probe_interval_s a member pings the next other one, in a random order that comes round to each. Without an answer
-it asks `helpers` others to ping for it; without any answer by the end of the interval the target is *suspect*, and
+it pings again and asks `helpers` others to; without any answer by the end of the interval the target is *suspect*, and
 *dead* if it does not refute that within suspicion_s. What changes travels as rumours on pings and answers. A member's
 word about itself carries its *incarnation*, which only itself raises, to refute what is said of it: alive beats suspect
 and dead only at a higher incarnation; suspect beats alive, and dead beats both, at the same. (Das, Gupta, Motivala
 2002.)
 
-Where this departs from the paper: members come from Raft, never from gossip; every message carries its sender's own
-record with its Load; a ping tells its target what is held of it, and suspects are pinged every interval, so that a
-refutation takes one round trip; the dead are still probed, so that a healed partition shows; and a pause of our own is
-not counted as the silence of others (the local clock advances at most MAX_STEP_S a tick).
+Where this departs from the paper:
+- Members come from Raft, never from gossip. Every message carries its sender's own record with its Load.
+- A suspicion is not passed on: where datagrams get lost, suspicions grow with the cluster and would crowd out all else.
+  Who suspects pings at every tick, and the ping tells its target so: a refutation takes one round trip. Only
+  if none comes is a helper told, one each interval.
+- In a large cluster every third probe is of the next member by id: by chance alone nobody might look for seconds.
+- Who finds a member dead tells all others at once. As rumours, deaths and returns go before loads.
+- The dead are still probed, so that a healed partition shows.
+- A pause of our own is not counted as the silence of others (the local clock advances at most MAX_STEP_S a tick).
 
 A driver calls `tick` at least every MAX_STEP_S and `receive` for each message that is authentic, fresh and addressed to
 this member, sends what they return, and then looks at `take_events`.
@@ -18,9 +23,10 @@ this member, sends what they return, and then looks at `take_events`.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
+from itertools import islice
 from typing import Protocol
 
 MAX_STEP_S = 0.25
@@ -28,7 +34,8 @@ MAX_RUMOURS = 5
 """Records in one message, the sender's own included: as many as surely fit a datagram (wire/gossip.py)."""
 RUMOUR_FACTOR = 3
 """A rumour is sent RUMOUR_FACTOR * ceil(log2(members + 1)) times by each member."""
-RELAYS_MAX = 256
+NEIGHBOUR_EVERY, SMALL_CLUSTER = 3, 5
+MAX_RELAYS = 256
 """Pings made for others that wait for an answer; the oldest goes first."""
 STARTING_GRACE_S = 3.0
 """How long a member of which nothing was heard since our start is suspect before it is held for dead."""
@@ -51,11 +58,32 @@ class Kind(IntEnum):
     ACK = 2
 
 
+class Disk(IntEnum):
+    """How the disk below a member's data is; greater is worse for whoever uploads there. FULL: it takes no new content,
+    and others do that for it. STALLED: it does not answer. STUCK: not even the journal has room.
+    """
+
+    FINE = 0
+    FILLING = 1
+    FULL = 2
+    STALLED = 3
+    STUCK = 4
+
+    @property
+    def has_room(self) -> bool:
+        """Whether the member takes new content."""
+        return self not in (Disk.FULL, Disk.STUCK)
+
+
 @dataclass(frozen=True, slots=True)
 class Load:
     """What a member says of itself. cpu: 0..1 of all it may use; disk_free in bytes; mode as in MemberSpec, or what it
     is about to be ("draining"); missing_chunks: copies that it
     knows to lack, or of which it knows that others do; has_quorum: it can serve sessions.
+
+    Members of version 0.1.0 say nothing of what follows. In MiB: the size of the disk, what content may still take of
+    it, the chunks that are held here, and what of their segments can be given back. copied_per_min: chunks that came
+    here lately to make up for missing copies.
     """
 
     sessions: int = 0
@@ -67,6 +95,12 @@ class Load:
     missing_chunks: int = 0
     version: str = ""
     has_quorum: bool = False
+    disk: Disk = Disk.FINE
+    disk_mib: int = 0
+    room_mib: int = 0
+    live_mib: int = 0
+    reclaimable_mib: int = 0
+    copied_per_min: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,8 +164,8 @@ class Chance(Protocol):
 
 @dataclass(slots=True)
 class _Peer:
-    """The mutable record of another member. `sent`: how often its present rumour was passed on. `behind`: it spoke of
-    itself at a lower incarnation than the known, so it was restarted with its clock set back, and has to be told.
+    """The mutable record of another member. `behind`: it spoke of itself at a lower incarnation than the known, so
+    it was restarted with its clock set back, and has to be told.
     """
 
     state: State
@@ -140,7 +174,6 @@ class _Peer:
     load: Load | None = None
     load_version: tuple[int, int] = (0, -1)
     load_at: float = 0.0
-    sent: int = 1 << 30
     behind: bool = False
 
 
@@ -173,11 +206,16 @@ class Membership:
         self._load: Load | None = None
         self._load_seq = 0
         self._peers: dict[str, _Peer] = {}
+        self._urgent: dict[str, int] = {}
+        self._reports: dict[str, int] = {}
+        """Whose state and whose load is still to be passed on, and how often that was done; the next one first."""
+        self._suspects: dict[str, _Peer] = {}
         self._round: list[str] = []
         self._clock = 0.0
         self._last_now: float | None = None
         self._next_probe = 0.0
-        self._number = 0
+        self._number = self._probes = 0
+        self._neighbour: str | None = None
         self._probe: _Probe | None = None
         self._relays: dict[int, tuple[str, int, str]] = {}
         self._events: list[Event] = []
@@ -187,9 +225,11 @@ class Membership:
         """The members as Raft lists them. New ones are suspect until heard of; others than these are ignored."""
         for member in members:
             if member != self.me and member not in self._peers:
-                self._peers[member] = _Peer(State.SUSPECT, self._clock + STARTING_GRACE_S)
+                self._peers[member] = self._suspects[member] = _Peer(State.SUSPECT, self._clock + STARTING_GRACE_S)
         for member in set(self._peers) - set(members):
-            del self._peers[member]
+            for table in (self._peers, self._suspects, self._urgent, self._reports):
+                table.pop(member, None)
+        self._neighbour = min(self._peers, key=lambda member: (member < self.me, member), default=None)
 
     def set_load(self, load: Load) -> None:
         """What this member says of itself from now on."""
@@ -211,6 +251,13 @@ class Membership:
         peer = self._peers.get(member)
         return None if peer is None else peer.state.name.lower()
 
+    def load_of(self, member: str) -> Load | None:
+        """The member's last load, this one's own included; None if none came yet."""
+        if member == self.me:
+            return self._load
+        peer = self._peers.get(member)
+        return None if peer is None else peer.load
+
     def take_events(self) -> list[Event]:
         """What happened since the last call, in order."""
         events, self._events = self._events, []
@@ -220,10 +267,17 @@ class Membership:
         """What is due by `now` (any steady clock, in s)."""
         self._advance(now)
         out: Outgoing = []
-        for member, peer in self._peers.items():
-            if peer.state is State.SUSPECT and self._clock >= peer.deadline:
-                self._become(member, peer, State.DEAD, peer.incarnation)
+        died = {member: peer for member, peer in self._suspects.items() if self._clock >= peer.deadline}
+        for member, peer in died.items():
+            self._become(member, peer, State.DEAD, peer.incarnation)
+        if died:
+            news = [self._rumour(member, peer) for member, peer in died.items()]
+            out += [(member, self.ping(member, news)) for member in self._peers]
+        if self._clock >= self._next_probe:
+            out += [(helper, self._say(helper, Kind.PING_REQUEST, 0, member, [self._rumour(member, peer)]))
+                    for member, peer in self._suspects.items() for helper in self._helpers(member)[:1]]
         self._follow_probe(out)
+        out += [(member, self.ping(member)) for member in self._suspects]
         if self._clock >= self._next_probe:
             self._next_probe = self._clock + self._timing.probe_interval_s
             self._begin_probe(out)
@@ -246,6 +300,11 @@ class Membership:
             case Kind.ACK:
                 return self._answered(sender, message)
 
+    def ping(self, target: str, news: Sequence[Rumour] = ()) -> Message:
+        """A ping out of turn: nothing follows from its staying unanswered."""
+        self._number += 1
+        return self._say(target, Kind.PING, self._number, target, news)
+
     # --- probing ----------------------------------------------------------------------------------
     def _advance(self, now: float) -> None:
         step = 0.0 if self._last_now is None else now - self._last_now
@@ -257,11 +316,9 @@ class Membership:
         if target is None:
             self._probe = None
             return
-        message = self._ping(target)
+        message = self.ping(target)
         self._probe = _Probe(target, message.number, self._clock + self._timing.ack_timeout_s, self._next_probe)
         out.append((target, message))
-        out += [(member, self._ping(member)) for member, peer in self._peers.items()
-                if peer.state is State.SUSPECT and member != target]
 
     def _follow_probe(self, out: Outgoing) -> None:
         probe = self._probe
@@ -272,15 +329,21 @@ class Membership:
             peer = self._peers[probe.target]
             if peer.state is State.ALIVE:
                 self._become(probe.target, peer, State.SUSPECT, peer.incarnation)
-                out.append((probe.target, self._ping(probe.target)))
         elif self._clock >= probe.help_at and not probe.helped:
             probe.helped = True
-            helpers = [m for m, p in self._peers.items() if m != probe.target and p.state is not State.DEAD]
-            self._chance.shuffle(helpers)
+            out.append((probe.target, self._say(probe.target, Kind.PING, probe.number, probe.target)))
             out += [(helper, self._say(helper, Kind.PING_REQUEST, probe.number, probe.target))
-                    for helper in helpers[:self._timing.helpers]]
+                    for helper in self._helpers(probe.target)]
+
+    def _helpers(self, target: str) -> list[str]:
+        helpers = [member for member, peer in self._peers.items() if member != target and peer.state is State.ALIVE]
+        self._chance.shuffle(helpers)
+        return helpers[:self._timing.helpers]
 
     def _next_target(self) -> str | None:
+        self._probes += 1
+        if len(self._peers) >= SMALL_CLUSTER and self._probes % NEIGHBOUR_EVERY == 0:
+            return self._neighbour
         while self._round:
             target = self._round.pop()
             if target in self._peers:
@@ -292,8 +355,8 @@ class Membership:
     def _help(self, sender: str, message: Message) -> Outgoing:
         if message.subject not in self._peers:
             return []
-        ping = self._ping(message.subject)
-        while len(self._relays) >= RELAYS_MAX:
+        ping = self.ping(message.subject)
+        while len(self._relays) >= MAX_RELAYS:
             del self._relays[next(iter(self._relays))]
         self._relays[ping.number] = (sender, message.number, message.subject)
         return [(message.subject, ping)]
@@ -307,7 +370,8 @@ class Membership:
             return []
         del self._relays[message.number]
         origin, number, target = relay
-        return [(origin, self._say(origin, Kind.ACK, number, target))] if origin in self._peers else []
+        news = [self._rumour(target, self._peers[target])]
+        return [(origin, self._say(origin, Kind.ACK, number, target, news))] if origin in self._peers else []
 
     # --- rumours ----------------------------------------------------------------------------------
     def _hear(self, rumour: Rumour) -> None:
@@ -327,22 +391,23 @@ class Membership:
             self._become(rumour.member, peer, rumour.state, rumour.incarnation)
         version = (rumour.incarnation, rumour.load_seq)
         if rumour.load is not None and version > peer.load_version:
-            peer.load, peer.load_version, peer.load_at, peer.sent = rumour.load, version, self._clock, 0
+            peer.load, peer.load_version, peer.load_at = rumour.load, version, self._clock
+            self._reports[rumour.member] = 0
             self._events.append(Event(rumour.member, "load"))
 
     def _become(self, member: str, peer: _Peer, state: State, incarnation: int) -> None:
         changed = state is not peer.state
-        peer.state, peer.incarnation, peer.sent = state, incarnation, 0
+        if State.DEAD in (state, peer.state):
+            self._urgent[member] = 0
+        peer.state, peer.incarnation = state, incarnation
+        self._suspects.pop(member, None)
         if state is State.SUSPECT:
+            self._suspects[member] = peer
             peer.deadline = self._clock + self._timing.suspicion_s
         if changed:
             self._events.append(Event(member, state.name.lower()))
 
-    def _ping(self, target: str) -> Message:
-        self._number += 1
-        return self._say(target, Kind.PING, self._number, target)
-
-    def _say(self, to: str, kind: Kind, number: int, subject: str) -> Message:
+    def _say(self, to: str, kind: Kind, number: int, subject: str, news: Sequence[Rumour] = ()) -> Message:
         """A message with this member's own record, what is held of the addressee if that is bad, and the newest
         rumours.
         """
@@ -351,11 +416,13 @@ class Membership:
         if addressee is not None and (addressee.state is not State.ALIVE or addressee.behind):
             rumours.append(self._rumour(to, addressee))
         limit = RUMOUR_FACTOR * len(self._peers).bit_length()
-        fresh = sorted((m for m, p in self._peers.items() if p.sent < limit and m != to),
-                       key=lambda m: (self._peers[m].sent, m))
-        for member in fresh[:MAX_RUMOURS - len(rumours)]:
-            self._peers[member].sent += 1
-            rumours.append(self._rumour(member, self._peers[member]))
+        rumours += news[:MAX_RUMOURS - len(rumours)]
+        for queue in (self._urgent, self._reports):
+            said = {to, *self._suspects, *(rumour.member for rumour in rumours)}
+            for member in list(islice((m for m in queue if m not in said), MAX_RUMOURS - len(rumours))):
+                if (sent := queue.pop(member) + 1) < limit:
+                    queue[member] = sent
+                rumours.append(self._rumour(member, self._peers[member]))
         return Message(kind, number, subject, tuple(rumours))
 
     @staticmethod

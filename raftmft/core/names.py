@@ -11,8 +11,9 @@ from raftmft.core.state import Refuse
 MAX_NAME_BYTES = 255
 MAX_PATH_BYTES = 4096
 MAX_USER_NAME_BYTES = 64
-USER_NAME_RULE = ("a user name has 1 to 64 bytes of printable characters, without slash, backslash or colon, "
-                  "not beginning with '.' or '-' nor with a space at either end")
+NAME_RULE = ("1 to 64 bytes of printable characters, without slash, backslash or colon, not beginning with '.' or '-' "
+             "nor with a space at either end")
+USER_NAME_RULE = f"a user name has {NAME_RULE}"
 _NAMES_NO_ENTRY = (b".", b"..")
 # Ranges of what is not printable or deceives the eye. Spelled out because str.isprintable() and friends depend on the
 # Unicode tables of the Python at hand, and all members must decide alike.
@@ -86,6 +87,11 @@ def user_name_problem(name: str) -> str | None:
         if character in "/\\:" or any(first <= code <= last for first, last in _UNPRINTABLE):
             return USER_NAME_RULE
     return None
+
+
+def counted(count: int, noun: str, plural: str = "") -> str:
+    """How many there are: "1 member", "3 members"."""
+    return f"{count} {noun if count == 1 else plural or noun + 's'}"
 
 
 def clipped(text: str, most: int = 256) -> str:

@@ -4,8 +4,8 @@ By default an open is one entry (OpenRead): resolved, pinned and recorded before
 index of that entry. With audit.opens relaxed the member answers from its own state, behind a read barrier, and has
 opens recorded in batches within a second (RecordOpens); then an open's id is minus the member's number of it.
 
-What may be deleted (contract, "Copies and deletion") depends on the oldest state that anybody still reads. An open that
-is recorded says in `at` which state it reads. For those that are not recorded yet every member has a mark,
+What may be deleted (docs/contract.md, "Copies and deletion") depends on the oldest state that anybody still reads. An
+open that is recorded says in `at` which state it reads. For those that are not recorded yet every member has a mark,
 `reads_from`: none of its open reads that no entry tells of, now or later, is of an older state. It is set by the entry
 that makes opens relaxed (a member that answers one has applied that entry), by a member's boot while they are, and is
 moved on by the member with each batch. It goes (0) once it would pass the entry that made opens strict again: from
@@ -21,12 +21,13 @@ from typing import Any
 
 from raftmft.core.audit import AuditWriter
 from raftmft.core.commands import OpenRead, Path, ReadEnd, RecordOpens
-from raftmft.core.names import clipped, path_text, text_of
+from raftmft.core.names import bytes_of, clipped, path_text, text_of
 from raftmft.core.namespace import FILE, Namespace, entry_of, not_found
 from raftmft.core.options import Options
 from raftmft.core.outcome import Code, Rejection
+from raftmft.core.permissions import Who, reader
 from raftmft.core.state import Refuse, State
-from raftmft.core.who import Who, reader
+from raftmft.core.tenants.rights import READ, need
 
 MAX_OPENS_PER_SESSION = 2048
 MAX_READ_ENDS = 10_000
@@ -86,7 +87,7 @@ class Opens:
                          (who.session, state.index, who.member, who.user, who.address, value["file"], value["version"],
                           path, digest, state.index))
         self._audit.record("open", user=who.user, path=path, member=who.member, address=who.address,
-                           session=who.session, size=value["size"], digest=digest)
+                           session=who.session, size=value["size"], digest=digest, target=self._label(who.user, path))
         return {"open": state.index, **value}
 
     def record(self, command: RecordOpens) -> dict[str, Any]:
@@ -109,7 +110,8 @@ class Opens:
                              (session, -number, member, user, address, inode, version, path, digest, at,
                               0 if lives else max(1, state.now_ms)))
             self._audit.record("open", user=user, path=path, member=member, address=address, session=session,
-                               size=size, digest=digest, outcome=f"ok, as of index {at}")
+                               size=size, digest=digest, outcome=f"ok, as of index {at}",
+                               target=self._label(user, path))
         is_over = not self._options.opens_are_relaxed and command.reads_from >= self._options.opens_since
         state.db.execute("UPDATE members SET opens_recorded = ?, reads_from = ? WHERE id = ?",
                          (recorded, 0 if is_over else max(reads_from, command.reads_from), member))
@@ -164,7 +166,8 @@ class Opens:
         who = reader(self._state, session)
         if not path:
             raise Refuse(Code.IS_A_DIRECTORY, "the home is a directory")
-        spot = self._namespace.find(who.home, path)
+        spot = self._namespace.find(who.user, path)
+        need(spot.rights, READ)
         if spot.kind is None:
             raise not_found(path)
         if spot.kind != FILE:
@@ -173,9 +176,15 @@ class Opens:
             "SELECT id, kind, mode, uid, gid, atime, mtime, size, nlink, version, depth, ids, digest "
             "FROM inodes WHERE id = ?", (spot.inode,)).fetchone()
         depth, ids, digest = row[10:]
-        attrs = entry_of(row)
+        attrs = entry_of(row, who.uid)
         return {"file": spot.inode, "version": attrs["version"], "size": attrs["size"], "depth": depth, "ids": ids,
                 "digest": digest, "attrs": attrs}, who, path_text(spot.path)
+
+    def _label(self, user: str, path: str) -> str | None:
+        profile = self._namespace.profiles.get(user)
+        if profile is None or not (profile.view.depth or profile.view.mounts[()].folder):
+            return None
+        return profile.view.label(tuple(bytes_of(path).split(b"/")[1:]))
 
     def _end(self, row: tuple[Any, ...], *, size: int | None, outcome: str) -> None:
         number, session, member, user, address, inode, path, digest = row

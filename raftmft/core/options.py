@@ -12,8 +12,11 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
+from raftmft.core.addresses import hosts_of
+from raftmft.core.amounts import size_of
 from raftmft.core.audit import AuditWriter
 from raftmft.core.commands import ConfigSet
+from raftmft.core.features import FIFTH, FIRST, FOURTH, SECOND, THIRD
 from raftmft.core.hostkeys import ALGORITHMS_KEY, MODERN, SERVED, check_algorithms, check_users, listed
 from raftmft.core.names import clipped
 from raftmft.core.outcome import Code
@@ -41,7 +44,9 @@ class Startups:
 
 @dataclass(frozen=True, slots=True)
 class Option:
-    """A known key. `parse` gives the typed value or raises ValueError; `allowed` completes "<key> must be ..."."""
+    """A known key. `parse` gives the typed value or raises ValueError; `allowed` completes "<key> must be ...". It may
+    be set from the feature `level` on.
+    """
 
     key: str
     kind: str
@@ -50,6 +55,7 @@ class Option:
     help: str
     parse: Callable[[str], Any]
     render: Callable[[Any], str] = str
+    level: int = FIRST
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,6 +77,12 @@ def _whole(low: int, high: int) -> Callable[[str], int]:
             raise ValueError(text)
         return int(text)
     return parse
+
+
+def _rate(text: str) -> int:
+    if not text.isascii():
+        raise ValueError(text)
+    return _whole(0, 1 << 50)(str(size_of(text.removesuffix("/s"))))
 
 
 def _networks(text: str) -> tuple[Network, ...]:
@@ -95,6 +107,15 @@ def _one_of(*words: str) -> Callable[[str], str]:
     return parse
 
 
+KEEPALIVE_KEY, SCRUB_KEY, REPAIR_KEY = "session.keepalive_s", "scrub.days", "repair.after_s"
+LENGTH_KEY, KINDS_KEY = "password.min_length", "password.kinds"
+QUEUE_KEY = "rules.max_queue"
+IDLE_KEY = "panel.idle_s"
+KEEP_RECORDS_KEY = "audit.keep_records"
+HOSTS_KEY = "rules.allowed_hosts"
+SESSIONS_KEY, UPLOAD_KEY, DOWNLOAD_KEY = "limit.sessions", "limit.upload_rate", "limit.download_rate"
+BAN_AFTER_KEY, WINDOW_KEY, BAN_KEY, ALWAYS_KEY = "guess.ban_after", "guess.window_s", "guess.ban_s", "guess.always"
+ENCRYPTION_KEY, ON, OFF = "content.encryption", "on", "off"
 OPENS_KEY, RELAXED, OPENS_SINCE = "audit.opens", "relaxed", "opens_since"
 
 OPTIONS: dict[str, Option] = {option.key: option for option in (
@@ -112,16 +133,60 @@ OPTIONS: dict[str, Option] = {option.key: option for option in (
            "how many new connections a second one address may make to a node", _whole(1, MAX_RATE)),
     Option("login.limit_s", "int", "30", "a whole number, 1 to 3600",
            "seconds in which a client must have logged in", _whole(1, 3600)),
+    Option(KEEPALIVE_KEY, "int", "0", "a whole number, 0 to 86400",
+           "seconds of silence after which a client is asked whether it is there; one that does not answer three times "
+           "is cut; 0: nobody is asked", _whole(0, 86_400), level=SECOND),
     Option("dedup.scope", "word", "home", "home or cluster",
            "within what equal content is stored once: a home, or the whole cluster, where whoever uploads can tell by "
            "the time it takes that somebody has the same bytes", _one_of("home", "cluster")),
+    Option(ENCRYPTION_KEY, "word", OFF, "on or off",
+           "whether the content of files is encrypted on disks from now on; default: on, but off for clusters that had "
+           "files before there was this option", _one_of(ON, OFF), level=SECOND),
     Option(OPENS_KEY, "word", "strict", "strict or relaxed",
            "strict: an open to read is in the audit log before it is answered; relaxed: within 1 s, in batches, so "
            "that opens of a node's last second may be missing there if it dies, although the files were read",
            _one_of("strict", RELAXED)),
+    Option(KEEP_RECORDS_KEY, "int", "20000", "a whole number, 0 to 100000000",
+           "how many of the newest audit records stay in the replicated state; older ones are packed into chunks, and "
+           "none is deleted; 0: nothing is packed", _whole(0, 100_000_000), level=FIFTH),
+    Option(SCRUB_KEY, "int", "14", "a whole number, 0 to 3650",
+           "days in which each member reads and checks every copy that it holds once; 0: it does not, unless "
+           "raftmft scrub --now asks for it", _whole(0, 3650), level=SECOND),
+    Option(REPAIR_KEY, "int", "600", "a whole number, 0 to 31536000",
+           "seconds after which the copies that a dead member had are made on others; 0: only once it is removed",
+           _whole(0, 31_536_000), level=SECOND),
     Option(ALGORITHMS_KEY, "word", MODERN, "modern, fips or compat",
            "what new SSH connections may use; fips: only what FIPS 140-3 allows; compat: also SHA-1, for old clients",
            _one_of(*SERVED)),
+    Option(IDLE_KEY, "int", "1800", "a whole number, 60 to 43200",
+           "seconds after which somebody who does nothing in the control panel is signed out", _whole(60, 43_200),
+           level=THIRD),
+    Option(SESSIONS_KEY, "int", "0", "a whole number, 0 to 1000000",
+           "most sessions at once in the whole cluster; 0: no limit", _whole(0, 1_000_000), level=FOURTH),
+    *(Option(key, "size", "0", "bytes a second, like 100MB", f"bandwidth of all {what} together; 0: no limit", _rate,
+             level=FOURTH) for key, what in ((UPLOAD_KEY, "uploads"), (DOWNLOAD_KEY, "downloads"))),
+    Option(BAN_AFTER_KEY, "int", "20", "a whole number, 0 to 1000",
+           "wrong attempts to log in after which an address is banned; 0: no bans and no delays; default: 20, but 0 "
+           "for clusters that had users before there was this option", _whole(0, 1000), level=FOURTH),
+    Option(WINDOW_KEY, "int", "600", "a whole number, 1 to 86400", "seconds for which wrong attempts are counted",
+           _whole(1, 86_400), level=FOURTH),
+    Option(BAN_KEY, "int", "600", "a whole number, 1 to 86400",
+           "seconds of an address's first ban for guessing; each further one is twice as long, up to a day",
+           _whole(1, 86_400), level=FOURTH),
+    Option(ALWAYS_KEY, "networks", "127.0.0.0/8,::1/128", f"networks like 10.0.0.0/8 (at most {MAX_NETWORKS}), or none",
+           "who is never slowed or banned for guessing", lambda text: _networks("" if text == "none" else text),
+           lambda networks: ",".join(map(str, networks)) or "none", FOURTH),
+    Option(LENGTH_KEY, "int", "1", "a whole number, 1 to 128", "least characters of a user's new password",
+           _whole(1, 128), level=FOURTH),
+    Option(KINDS_KEY, "int", "1", "a whole number, 1 to 4",
+           "how many of small letters, capitals, digits and other characters a user's new password has", _whole(1, 4),
+           level=FOURTH),
+    Option(HOSTS_KEY, "hosts", "", "HOST or HOST:PORT with commas between, or nothing",
+           "what rules may connect to although it is loopback, link-local or a member's own port", hosts_of, ",".join,
+           FIFTH),
+    Option(QUEUE_KEY, "int", "100000", "a whole number, 1 to 1000000",
+           "events of one rule that may wait or have failed; further ones are missed, and that is told",
+           _whole(1, 1_000_000), level=FIFTH),
 )}
 
 
@@ -173,9 +238,11 @@ class Options:
         key, text = command.key, command.value
         if not self._settings.is_bootstrapped:
             raise Refuse(Code.INVALID, "the cluster is not made yet; try again in a moment")
-        option = OPTIONS.get(key)
+        # Below its level an option is refused in the words of programs that do not know it: outcomes are compared.
+        known = {option.key: option for option in OPTIONS.values() if option.level <= self._settings.level}
+        option = known.get(key)
         if option is None:
-            raise Refuse(Code.NOT_FOUND, f"there is no option '{clipped(key, 64)}'; known are {', '.join(OPTIONS)}")
+            raise Refuse(Code.NOT_FOUND, f"there is no option '{clipped(key, 64)}'; known are {', '.join(known)}")
         before = self.get("replicas")
         if text:
             try:
@@ -210,7 +277,9 @@ class Options:
         return self._settings.get(_row_key(key), "") or None
 
     def _default(self, key: str) -> str:
-        return str(self._settings.first_replicas) if key == "replicas" else OPTIONS[key].default
+        if key == "replicas":
+            return str(self._settings.first_replicas)
+        return self._settings.get(f"default.{key}", "") or OPTIONS[key].default  # as features.py says for this cluster
 
 
 def _row_key(key: str) -> str:

@@ -32,6 +32,8 @@ class Code(StrEnum):
     STALE_UPLOAD = "stale_upload"
     STALE_PLACEMENT = "stale_placement"
     CONFLICT = "conflict"
+    UNINSPECTED = "uninspected"
+    REFUSED = "refused"
     INVALID = "invalid"
     INTERNAL = "internal"
 

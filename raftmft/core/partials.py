@@ -1,6 +1,6 @@
-"""Partials: the durable prefixes of uploads to names that have no published file (contract, promise 3).
+"""Partials: the durable prefixes of uploads to names that have no published file (docs/contract.md, promise 3).
 
-There is at most one for each user, directory and name, always with size > 0, counted in the user's quota, and never
+There is at most one for each user, directory and name, always with size > 0, counted in its tree's quota, and never
 beside a published name. While its upload lives the partial is that upload's last checkpoint; afterwards it waits for
 whoever of the same user takes it over, and expires EXPIRE_AFTER_MS after it was last touched.
 """
@@ -11,10 +11,9 @@ from typing import NamedTuple
 
 from raftmft.core.audit import AuditWriter
 from raftmft.core.manifest import Manifest
-from raftmft.core.names import text_of
 from raftmft.core.namespace import Namespace
+from raftmft.core.permissions import charge
 from raftmft.core.state import State
-from raftmft.core.who import charge
 
 EXPIRE_AFTER_MS = 24 * 3600 * 1000
 EXPIRE_AT_ONCE = 256
@@ -36,6 +35,8 @@ class Partials:
 
     def __init__(self, state: State, namespace: Namespace, audit: AuditWriter) -> None:
         self._state, self._namespace, self._audit = state, namespace, audit
+        self.expired = 0
+        """How many were removed because they waited too long, since this process runs."""
 
     def manifests_since(self, index: int, limit: int) -> list[tuple[int, Manifest]]:
         """(checkpoint's Raft index, manifest) of partials checkpointed after `index`, oldest first."""
@@ -57,7 +58,7 @@ class Partials:
         state.db.execute("INSERT OR REPLACE INTO partials VALUES (?,?,?,?,?,?,?,?,?,?,?)",
                          (uid, parent, name, upload, upload, manifest.size, manifest.depth, manifest.ids, mode,
                           state.index, state.now_ms))
-        charge(state, uid, partial_bytes=manifest.size - (before.size if before else 0))
+        charge(state, self._namespace.tree_of(parent), partial_bytes=manifest.size - (before.size if before else 0))
 
     def take_over(self, uid: int, parent: int, name: bytes, upload: int) -> None:
         """Gives the partial to a new upload."""
@@ -70,14 +71,15 @@ class Partials:
         before = self.get(uid, parent, name)
         if before is not None:
             self._state.db.execute("DELETE FROM partials WHERE uid=? AND parent=? AND name=?", (uid, parent, name))
-            charge(self._state, uid, partial_bytes=-before.size)
+            charge(self._state, self._namespace.tree_of(parent), partial_bytes=-before.size)
         return before
 
-    def drop_all_in(self, uid: int, directory: int) -> None:
-        """Removes the partials of a directory that is about to go."""
-        names = self._state.db.execute("SELECT name FROM partials WHERE parent=?", (directory,)).fetchall()
-        for (name,) in names:
-            self.drop(uid, directory, name)
+    def drop_all(self, **where: int | bytes) -> None:
+        """Removes the partials of all users that have these values of uid, parent and name."""
+        for row in self._state.db.execute(
+                f"SELECT uid, parent, name FROM partials WHERE {' AND '.join([f'{key}=:{key}' for key in where])}",
+                where).fetchall():
+            self.drop(*row)
 
     def move(self, uid: int, parent: int, name: bytes, new_parent: int, new_name: bytes) -> None:
         """Renames a partial, in place of one that stands there."""
@@ -97,11 +99,12 @@ class Partials:
     def expire(self) -> bool:
         """Removes partials that waited too long, at most EXPIRE_AT_ONCE; True if there may be more."""
         rows = self._state.db.execute(
-            "SELECT p.uid, p.parent, p.name, p.size, u.name, u.home FROM partials p JOIN users u ON u.uid = p.uid "
+            "SELECT p.uid, p.parent, p.name, p.size, u.name FROM partials p JOIN users u ON u.uid = p.uid "
             "WHERE p.upload = 0 AND p.touched_ms <= ? ORDER BY p.touched_ms, p.uid, p.parent, p.name LIMIT ?",
             (self._state.now_ms - EXPIRE_AFTER_MS, EXPIRE_AT_ONCE)).fetchall()
-        for uid, parent, name, size, user, home in rows:
+        for uid, parent, name, size, user in rows:
             self.drop(uid, parent, name)
-            self._audit.record("partial", user=user, path=self._namespace.path_prefix(home, parent) + text_of(name),
+            self.expired += 1
+            self._audit.record("partial", user=user, path=self._namespace.place(user, parent, name).text,
                                size=size, outcome="expired")
         return len(rows) == EXPIRE_AT_ONCE

@@ -1,4 +1,4 @@
-"""Publish: an upload becomes the file, whole and at once (contract, promises 1, 2 and 4)."""
+"""Publish: an upload becomes the file, whole and at once (docs/contract.md, promises 1, 2 and 4)."""
 
 from __future__ import annotations
 
@@ -8,12 +8,13 @@ from raftmft.core.attributes import check_attrs, columns_of
 from raftmft.core.audit import AuditWriter
 from raftmft.core.commands import Publish
 from raftmft.core.names import text_of
-from raftmft.core.namespace import DIRECTORY, FILE, Namespace
+from raftmft.core.namespace import DIRECTORY, FILE, Namespace, Place
 from raftmft.core.outcome import Code
 from raftmft.core.partials import Partials
+from raftmft.core.permissions import Who, charge, writer
 from raftmft.core.state import Refuse, State
+from raftmft.core.tenants.rights import ATTRIBUTES, OVERWRITE, WRITE, need
 from raftmft.core.uploads import Upload, Uploads
-from raftmft.core.who import Who, charge, writer
 
 MAX_DIGEST_CHARS = 256
 
@@ -30,7 +31,11 @@ class Publisher:
         """By what the upload is bound to: a file id, or a directory and a name where there may be a file by now."""
         who = writer(self._state, command.session)
         upload = self._uploads.live(command.upload, who.session)
-        self._check(command, who)
+        self.check(command, who)
+        return self.finish(command, who, upload)
+
+    def write(self, command: Publish, who: Who, upload: Upload) -> tuple[int, int, Place]:
+        """The content is the file's, or Refuse. Gives its id, mtime and place."""
         if command.base not in (0, upload.base) and not (upload.append and upload.file):
             raise Refuse(Code.INVALID, "only what is appended may go to another version than the one that was opened")
         if upload.file:
@@ -38,14 +43,22 @@ class Publisher:
             file: int | None = upload.file
         else:
             parent, name = upload.parent, upload.name
-            file = self._file_in_the_way(upload)
+            file = self._file_in_the_way(who, upload)
+        self._uploads.check_settled(parent, name)
+        place = self._namespace.place(who.user, parent, name)
+        self._namespace.profiles.of(who.user).check_size(command.manifest.size)
         if file is None:
-            file, mtime = self._write_new(command, who, upload)
+            file, mtime = self._write_new(command, who, upload, place)
         else:
-            mtime = self._write_over(command, who, upload, file)
+            mtime = self._write_over(command, who, upload, file, place)
+        return file, mtime, place
+
+    def finish(self, command: Publish, who: Who, upload: Upload) -> dict[str, Any]:
+        """Writes and records what has passed `check`: now, or before it was held back."""
+        file, mtime, place = self.write(command, who, upload)
         self._uploads.forget(upload.id)
         self._audit.record(
-            "publish", user=who.user, path=self._namespace.path_prefix(who.home, parent) + text_of(name),
+            "publish", user=who.user, path=place.text, target=place.label,
             member=who.member, address=who.address, session=who.session, size=command.manifest.size,
             digest=command.digest)
         value = {"file": file, "version": self._state.index, "mtime": mtime}
@@ -54,7 +67,8 @@ class Publisher:
             value["mode"] = self._state.db.execute("SELECT mode FROM inodes WHERE id = ?", (file,)).fetchone()[0]
         return value
 
-    def _check(self, command: Publish, who: Who) -> None:
+    def check(self, command: Publish, who: Who) -> None:
+        """Raises Refuse if the command is malformed, or of another placement."""
         self._uploads.check_content(command.manifest, command.placement)
         if command.manifest.depth > 1:
             raise Refuse(Code.INVALID, "a manifest of depth 2 is for checkpoints only")
@@ -70,7 +84,7 @@ class Publisher:
             raise Refuse(Code.NOT_FOUND, "the file was removed while it was being written")
         return where
 
-    def _file_in_the_way(self, upload: Upload) -> int | None:
+    def _file_in_the_way(self, who: Who, upload: Upload) -> int | None:
         found = self._uploads.find(upload.parent, upload.name)
         if found is None:
             return None
@@ -82,41 +96,48 @@ class Publisher:
         if kind == FILE:
             return file
         # A link that was made meanwhile gives way, as to a rename: the last CLOSE wins, and nothing written is lost.
-        self._namespace.unlink(upload.uid, upload.parent, upload.name, file)
+        need(self._namespace.place(who.user, upload.parent, upload.name).rights, OVERWRITE)
+        self._namespace.unlink(upload.parent, upload.name, file)
         return None
 
-    def _write_new(self, command: Publish, who: Who, upload: Upload) -> tuple[int, int]:
+    def _write_new(self, command: Publish, who: Who, upload: Upload, place: Place) -> tuple[int, int]:
         manifest, state = command.manifest, self._state
-        partial = self._partials.get(who.uid, upload.parent, upload.name) if who.partial_bytes else None
-        partial_bytes = partial.size if partial else 0
-        who.check_room(manifest.size - partial_bytes)
-        if partial is not None:
-            self._partials.drop(who.uid, upload.parent, upload.name)
+        partial = self._partials.get(who.uid, upload.parent, upload.name)
+        need(place.rights, WRITE)
+        self._namespace.room(who, place.tree).check(manifest.size - (partial.size if partial else 0), 1)
+        if partial is not None or place.label:
+            self._partials.drop_all(parent=upload.parent, name=upload.name)
         now, file = state.now_s, state.index
         columns = columns_of(command.attrs)
         mtime = columns.get("mtime", now)
         state.db.execute(
             "INSERT INTO inodes VALUES (?,?,?,?,?,?,?,?,?,?,?,?,?,1,x'')",
-            (file, FILE, columns.get("mode", upload.mode), who.uid, who.uid, columns.get("atime", now), mtime, now,
+            (file, FILE, columns.get("mode", upload.mode), place.tree, who.uid, columns.get("atime", now), mtime, now,
              manifest.size, manifest.depth, manifest.ids, command.digest, state.index))
         self._namespace.add_name(upload.parent, upload.name, file, FILE)
         self._namespace.changed(upload.parent)
-        charge(state, who.uid, files=1, file_bytes=manifest.size)
+        charge(state, place.tree, files=1, file_bytes=manifest.size)
         return file, mtime
 
-    def _write_over(self, command: Publish, who: Who, upload: Upload, file: int) -> int:
+    def _write_over(self, command: Publish, who: Who, upload: Upload, file: int, place: Place) -> int:
         manifest, state = command.manifest, self._state
-        old_size, old_version, mode, atime = state.db.execute(
-            "SELECT size, version, mode, atime FROM inodes WHERE id = ?", (file,)).fetchone()
+        old_size, old_version, mode, atime, maker = state.db.execute(
+            "SELECT size, version, mode, atime, gid FROM inodes WHERE id = ?", (file,)).fetchone()
+        # After an fsync, an upload goes on with the new file that it has made.
+        is_new = upload.file > upload.id and old_version == upload.base and maker == who.uid
+        need(place.rights, WRITE if is_new else OVERWRITE)
         if upload.file and not upload.truncate and old_version != (command.base or upload.base):
             raise Refuse(Code.CONFLICT, f"{text_of(upload.name)} was changed by another session meanwhile")
-        who.check_room(manifest.size - old_size)
+        self._namespace.room(who, place.tree).check(manifest.size - old_size)
+        self._namespace.keeping.replacing(file, goes_on=upload.id < upload.base == old_version)
         columns = columns_of(command.attrs)
+        if not is_new and not place.rights & ATTRIBUTES:
+            columns.pop("mode", None)
         mtime = columns.get("mtime", state.now_s)
         state.db.execute(
             "UPDATE inodes SET mode=?, atime=?, mtime=?, ctime=?, size=?, depth=?, ids=?, digest=?, version=? "
             "WHERE id=?",
             (columns.get("mode", mode), columns.get("atime", atime), mtime, state.now_s, manifest.size,
              manifest.depth, manifest.ids, command.digest, state.index, file))
-        charge(state, who.uid, file_bytes=manifest.size - old_size)
+        charge(state, place.tree, file_bytes=manifest.size - old_size)
         return mtime

@@ -1,4 +1,5 @@
-"""Which published files of a home refer to which content. Reads only, for deduplication within a home (node/homes.py).
+"""Which published files of a home refer to which content. Reads only, for deduplication within a home
+(node/chunks/homes.py).
 
 A *home* is what belongs to one user: every file in it has the user's uid.
 """

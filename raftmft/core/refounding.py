@@ -1,9 +1,9 @@
 """One member goes on alone, under another cluster id: after a majority was lost for good, or out of a backup.
 
-All that was only true of the processes and hosts of before ends here: members, their certificates, sessions, uploads,
-join tokens, kept outcomes. What the users have stays: names, content, partials, bans, options, the audit log, which
-records it. The old cluster's members are not listed any more, speak of another cluster id, and know a cluster key that
-is replaced here: nothing that they say is believed.
+All that was only true of the former processes and hosts ends here: members, their certificates, sessions, uploads, join
+tokens, kept outcomes. What the users have stays: names, content, partials, bans, options, the audit log, which records
+it. The old cluster's members are no longer listed, speak of another cluster id, and know a cluster key that is replaced
+here: nothing that they say is believed.
 """
 
 from __future__ import annotations

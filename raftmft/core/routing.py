@@ -12,16 +12,20 @@ from collections import deque
 from collections.abc import Mapping, Sequence
 from typing import Protocol
 
-from raftmft.core.membership import Load
+from raftmft.core.membership import Disk, Load
 
+SERVING = ("active", "standby")
 LOCAL_SLACK_SESSIONS = 0.5
 """The local member is taken unless another is less loaded by more than this: a relay costs CPU on two hosts."""
+LIKE_MINDED_SHARE = 1 / 3
+"""Other doors see the same reports: this share of them is taken to have routed as this one did (bench/chooser.py)."""
 BUSY_SESSIONS, BUSY_SHARE = 2.0, 0.25
 CPU_IDLE = 0.5
 """CPU use up to here says nothing: there is enough left."""
 FULL_RATE_BYTES_PER_S = 500e6
 LOW_DISK_BYTES = 64 << 20
-"""A member with less free space can take no uploads to speak of: only if all are so short."""
+"""A member with less free space, or whose disk is full or stalled, can take no uploads to speak of: only if all are so.
+"""
 STANDARD_WEIGHT = 100
 SETTLE_S = 1.5
 """How long a routed session may take to show in the reports: the relay, the report's period, and the gossip."""
@@ -42,31 +46,51 @@ def choose(members: Sequence[Candidate], loads: Mapping[str, Load], routed_since
            self_id: str) -> str | None:
     """The member id for a new session; None if no member can serve one.
 
-    `loads`: the last load of each member that is alive, this one's own included; who is not in it is no candidate, nor
-    who has no quorum. An active member is taken before any standby; witnesses and draining members never.
+    `loads`: the last load of each member that is alive, this one's own included; a member that is not in it is no
+    candidate, nor is one without a quorum. An active member whose disk answers is taken before any standby; witnesses
+    and draining members never.
     """
     order = sorted(member.id for member in members)
     after_self = {member: (at - order.index(self_id)) % len(order) if self_id in order else at
                   for at, member in enumerate(order)}
-    best: tuple[bool, bool, float, int, str] | None = None
+    doors = max(1.0, len(members) * LIKE_MINDED_SHARE)
+    best: tuple[tuple[bool, bool, Disk], float, int, str] | None = None
     for member in members:
         load = loads.get(member.id)
-        if load is None or not load.has_quorum:
+        if load is None or hindrance(member, load):
             continue
-        modes = {member.mode, load.mode}
-        if not modes <= {"active", "standby"}:
-            continue
-        value = score(load, routed_since_report.get(member.id, 0), member.weight)
+        value = score(load, doors * routed_since_report.get(member.id, 0), member.weight)
         if member.id == self_id:
             value -= LOCAL_SLACK_SESSIONS * STANDARD_WEIGHT / max(1, member.weight)
         # Of equals each front door begins with its own next neighbour, so that many doors do not pick the same one.
-        key = ("standby" in modes, load.disk_free < LOW_DISK_BYTES, value, after_self[member.id], member.id)
+        key = (rank(member, load), value, after_self[member.id], member.id)
         if best is None or key < best:
             best = key
     return best[-1] if best else None
 
 
-def score(load: Load, routed: int, weight: int) -> float:
+def hindrance(member: Candidate, load: Load) -> str:
+    """Why a living member can take no session at all; "" if it can."""
+    if member.mode not in SERVING:
+        return "drained" if member.mode == "draining" else member.mode or "unknown mode"
+    if load.mode not in SERVING:
+        return "stopping"
+    return "" if load.has_quorum else "starting, or without a quorum"
+
+
+def rank(member: Candidate, load: Load) -> tuple[bool, bool, Disk]:
+    """Of the members that can take sessions, those of the lowest rank get them all."""
+    return load.disk >= Disk.STALLED, "standby" in (member.mode, load.mode), _disk_trouble(load)
+
+
+def _disk_trouble(load: Load) -> Disk:
+    """Greater is worse; a disk that is only filling up is none."""
+    if load.disk < Disk.FULL:
+        return Disk.FULL if load.disk_free < LOW_DISK_BYTES else Disk.FINE
+    return load.disk
+
+
+def score(load: Load, routed: float, weight: int) -> float:
     """How loaded a member is, in sessions of a member of standard weight. Lower is better."""
     sessions = load.sessions + routed
     short_of_cpu = max(0.0, min(1.0, load.cpu) - CPU_IDLE) / (1 - CPU_IDLE)

@@ -6,7 +6,8 @@ journal_mode is WAL and not memory: a process killed in the middle of a commit l
 connection can pin a snapshot (for copies, digests and long queries in a thread) while batches go on being applied.
 
 Ids of inodes, sessions, opens and uploads are the Raft indexes of the entries that made them, so they are never used
-twice. Names are BLOBs: they need be no text. A partial stands only where no published name does.
+twice. Roots of trees that Arrange makes have negative ids.
+Names are BLOBs: they need be no text. A partial stands only where no published name does.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from __future__ import annotations
 import hashlib
 import os
 import sqlite3
+from contextlib import closing
 
 from raftmft.core import features
 from raftmft.core.errors import CorruptFile, ProgramTooOld
@@ -21,6 +23,8 @@ from raftmft.core.features import FIRST, Features
 
 APPLICATION_ID = 0x724D4654  # "rMFT" in the SQLite header
 FORMAT_VERSION = 7
+MAX_FREE_PAGES = 1024
+"""With more, and most of the file unused, a copy leaves them out."""
 LEVEL = "feature_level"
 """The key in `settings` of the feature level in force: the tables are those of _DDL and of the levels up to it."""
 
@@ -184,10 +188,13 @@ def copy(path: str, target: str) -> int:
     """Copies the state at `path` as of one moment into a new file at `target`; the Raft index that it is of.
 
     For a thread: the moment is pinned by a read transaction, and the writing connection goes on meanwhile. `target` is
-    not synced. Raises as `open_reader` does.
+    not synced. Raises as `open_reader` does, and OSError: `target` cannot be written.
     """
     reader = open_reader(path)
     try:
+        free, pages = (reader.execute(f"PRAGMA {name}").fetchone()[0] for name in ("freelist_count", "page_count"))
+        if free > max(MAX_FREE_PAGES, pages // 2):
+            return _copy_used(reader, target)
         reader.execute("BEGIN")
         (applied,) = reader.execute("SELECT applied FROM clock").fetchone()
         discard(target)
@@ -196,11 +203,24 @@ def copy(path: str, target: str) -> int:
             made.execute("PRAGMA journal_mode=OFF")
             made.execute("PRAGMA synchronous=OFF")
             reader.backup(made)
+        except sqlite3.OperationalError as error:
+            raise OSError(f"the state cannot be copied to {target}: {error}") from error
         finally:
             made.close()
     finally:
         reader.close()
     return int(applied)
+
+
+def _copy_used(reader: sqlite3.Connection, target: str) -> int:
+    """Row by row: slower for each, but without the room that a long audit log left when it was packed."""
+    discard(target)
+    try:
+        reader.execute("VACUUM INTO ?", (os.path.abspath(target),))
+        with closing(open_reader(target)) as made:
+            return int(made.execute("SELECT applied FROM clock").fetchone()[0])
+    except sqlite3.OperationalError as error:
+        raise OSError(f"the state cannot be copied to {target}: {error}") from error
 
 
 def check_format(path: str, known: Features | None = None) -> None:

@@ -14,16 +14,20 @@ from raftmft.core.bans import Bans, covers, parse_host
 from raftmft.core.commands import BanAdd, Login, LoginRefused, Logout, SessionKill, TotpTry
 from raftmft.core.names import clipped
 from raftmft.core.opens import Opens
+from raftmft.core.options import SESSIONS_KEY, Options
 from raftmft.core.outcome import Code
+from raftmft.core.permissions import Who, session_of
 from raftmft.core.proofs import Proofs
 from raftmft.core.state import Refuse, State
+from raftmft.core.tenants.guessing import Guessing
+from raftmft.core.tenants.profiles import Profiles
 from raftmft.core.totp import Totp
 from raftmft.core.uploads import Uploads
-from raftmft.core.who import Who, session_of
 
 MAX_REFUSALS = 1000
 _ROW = """SELECT s.id, s.member, s.epoch, u.name, s.address, s.method, s.started_ms
     FROM sessions s JOIN users u ON u.uid = s.uid"""
+_OF_GROUP = "CROSS JOIN users USING (uid) CROSS JOIN memberships ON user = name WHERE of_group = ?"
 Ids = list[int]
 
 
@@ -44,7 +48,8 @@ class Sessions:
     """Who is logged in, anywhere."""
 
     def __init__(self, state: State, uploads: Uploads, opens: Opens, bans: Bans, totp: Totp,
-                 audit: AuditWriter) -> None:
+                 profiles: Profiles, options: Options, guessing: Guessing, audit: AuditWriter) -> None:
+        self._profiles, self._options, self._guessing = profiles, options, guessing
         self._state, self._uploads, self._opens, self._bans, self._audit = state, uploads, opens, bans, audit
         self._totp, self.proofs = totp, Proofs(state)
 
@@ -52,6 +57,13 @@ class Sessions:
         """A live session, or None."""
         row = self._state.db.execute(f"{_ROW} WHERE s.id = ?", (session,)).fetchone()
         return None if row is None else SessionRow(*row)
+
+    def page(self, *, user: str | None = None, contains: str = "", after: int = 0, limit: int = -1) -> list[SessionRow]:
+        """Live sessions after the id `after`, whose user, address or member's name contains a text."""
+        return [SessionRow(*row) for row in self._state.db.execute(
+            f"{_ROW} LEFT JOIN members m ON m.id = s.member WHERE s.id > ? AND u.name = coalesce(?, u.name) AND "
+            "instr(lower(u.name || ' ' || s.address || ' ' || coalesce(m.name, '')), lower(?)) ORDER BY s.id LIMIT ?",
+            (after, user, contains, limit))]
 
     def list(self, member: str | None = None) -> list[SessionRow]:
         """Live sessions, oldest first, of one member if given."""
@@ -67,6 +79,24 @@ class Sessions:
         """How many sessions of a user live, anywhere."""
         return int(self._state.db.execute("SELECT count(*) FROM sessions WHERE uid = ?", (uid,)).fetchone()[0])
 
+    def crowd(self, user: str) -> tuple[str, set[str]]:
+        """Which limit leaves the user no further session, or ""; and the members whose sessions count in it."""
+        profile, db = self._profiles.get(user), self._state.db
+        if profile is None:
+            return "", set()
+        uid = profile.view.uid
+        (own,) = db.execute("SELECT max_sessions FROM users WHERE uid = ?", (uid,)).fetchone()
+        limits = [("the user", own, "WHERE uid = ?", uid),
+                  *((f"the group {name}", terms.get("max_sessions"), _OF_GROUP, name)
+                    for name, terms in profile.groups.items()),
+                  ("the cluster", self._options.get(SESSIONS_KEY), "WHERE id > ?", 0)]
+        for whose, most, which, value in limits:
+            if most:
+                counts = dict(db.execute(f"SELECT member, count(*) FROM sessions {which} GROUP BY member", (value,)))
+                if sum(counts.values()) >= most:
+                    return f"{whose} has its {most} sessions already; end one first", set(counts)
+        return "", set()
+
     # --- apply ---------------------------------------------------------------------------------------------------
     def login(self, command: Login) -> dict[str, Any]:
         """Begins a session of a user who proved who it is, within the cluster-wide limit."""
@@ -80,6 +110,7 @@ class Sessions:
                 raise Refuse(Code.PERMISSION, verdict.problem)
             told = clipped(f"{method} {verdict.told}")
         self._totp.use(uid, command.step)
+        self._guessing.forgive(command.address, command.user)
         state.db.execute("INSERT INTO sessions VALUES (?,?,?,?,?,?,?)",
                          (state.index, command.member, command.epoch, uid, address, method, state.now_ms))
         self._audit.record("login", user=command.user, member=command.member, address=address, session=state.index,
@@ -98,19 +129,19 @@ class Sessions:
             raise Refuse(Code.STALE_EPOCH, "the node was taken for dead or restarted meanwhile; connect again")
         if self._bans.match(parse_host(command.address), state.now_ms) is not None:
             raise Refuse(Code.PERMISSION, "address banned")
-        user = state.db.execute("SELECT uid, enabled, credential, max_sessions, read_only FROM users WHERE name = ?",
+        user = state.db.execute("SELECT uid, enabled, credential, read_only FROM users WHERE name = ?",
                                 (command.user,)).fetchone()
         if user is None:
             raise Refuse(Code.NO_USER, "there is no such user")
-        uid, enabled, credential, max_sessions, read_only = user
+        uid, enabled, credential, read_only = user
         if not enabled:
             raise Refuse(Code.DISABLED, "the user is disabled")
         if credential != command.credential:
             raise Refuse(Code.STALE_CREDENTIAL, "the user's password or keys changed meanwhile; log in again")
-        if max_sessions:
-            (count,) = state.db.execute("SELECT count(*) FROM sessions WHERE uid = ?", (uid,)).fetchone()
-            if count >= max_sessions:
-                raise Refuse(Code.LIMIT, f"the user has its {max_sessions} sessions already; end one first")
+        if why := self._profiles.of(command.user).shut_out(command.address, state.now_ms):
+            raise Refuse(Code.PERMISSION, why)
+        if why := self.crowd(command.user)[0]:
+            raise Refuse(Code.LIMIT, why)
         return uid, bool(read_only)
 
     def login_refused(self, command: LoginRefused) -> dict[str, Any]:

@@ -115,7 +115,7 @@ class Settings:
         self._state.db.execute("INSERT OR REPLACE INTO settings VALUES (?, ?)", (key, value))
 
     def move_placement(self) -> None:
-        """The set of members that store, or their weights, changed with this entry."""
+        """The set of members that store, or their weights or zones, changed with this entry."""
         self._placement = self._state.index
         self.put("placement", self._placement)
 

@@ -1,4 +1,4 @@
-"""What all rooms of the state machine share while an entry is applied: the open database and the replicated clock.
+"""What all parts of the state machine share while an entry is applied: the open database and the replicated clock.
 
 The clock (Raft index and time of the entry, head of the audit chain, counters) lives in memory during a batch and is
 written once, by `save`, in the batch's transaction. Nothing here reads a real clock: time comes with the entries.
@@ -66,11 +66,15 @@ class State:
         counts = _COUNTS.pack(self.index, self.now_ms, self.next_uid, self.audit_count)
         self.chain = hashlib.sha256(b"".join((self.chain, counts, self.audit_head, encoded))).digest()
 
-    def save(self) -> None:
-        """Writes the clock and the batch's audit records. Called once, last in the batch's transaction."""
+    def save_audit(self) -> None:
+        """Writes the batch's audit records so far. Only between two entries: a rollback would lose them."""
         if self.audit_rows:
             self.db.executemany("INSERT INTO audit VALUES (?,?,?,?,?,?,?,?,?,?,?,?,?,?)", self.audit_rows)
             self.audit_rows.clear()
+
+    def save(self) -> None:
+        """Writes the clock and the batch's audit records. Called once, last in the batch's transaction."""
+        self.save_audit()
         self.db.execute(
             "UPDATE clock SET applied=?, time_ms=?, next_sweep_ms=?, next_uid=?, audit_count=?, audit_head=?, chain=?",
             (self.index, self.now_ms, self.next_sweep_ms, self.next_uid, self.audit_count, self.audit_head, self.chain))

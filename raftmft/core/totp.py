@@ -10,10 +10,10 @@ and what must hold for the cluster is decided here:
   stands still for as long as most clocks once were ahead, for years perhaps. A step from the future is refused here as
   well, or a single mad member could use up all codes that a user will ever have.
 - *Few tries.* A code is one of a million, and three are good at a time. Each try is committed before the code is looked
-  at, so that no number of connections and members gives more of them: MOST_TRIES at once, then one in TRY_EVERY_MS; a
-  right code gives its try back. Who tries all the time has so found one in a year with a chance of under 3 %. Only who
-  has the first factor right has a try, so that strangers cannot use up a user's. Who stole a password can; but another
-  password or key begins anew.
+  at, so that no number of connections and members gives more of them: MAX_TRIES at once, then one in TRY_EVERY_MS; a
+  right code gives its try back. So somebody who tries all the time finds one within a year with a chance of under 3 %.
+  A try needs the right first factor, so that strangers cannot use up a user's. Somebody who stole a password can; but
+  another password or key begins anew.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from raftmft.core.totp_commands import UserTotp, VaultMake
 STEP_MS = 30_000
 EARLY_LATE_STEPS = 1
 """How many steps a code may be ahead or behind."""
-MOST_TRIES = 10
+MAX_TRIES = 10
 TRY_EVERY_MS = 3_600_000
 MAX_SEALED_BYTES = 512
 MAX_VAULT_BYTES = 64 << 10
@@ -82,7 +82,7 @@ class Totp:
         return {}
 
     def make_vault(self, command: VaultMake) -> dict[str, Any]:
-        """The first key of the vault (node/vault.py); KeyRotate and Refound bring further ones."""
+        """The first key of the vault (node/keys/vault.py); KeyRotate and Refound bring further ones."""
         if command.base != self._settings.key:
             raise Refuse(Code.CONFLICT, "the cluster key was changed meanwhile; try again")
         if not 0 < len(command.sealed) <= MAX_VAULT_BYTES:
@@ -100,11 +100,8 @@ class Totp:
         if row is None:
             raise Refuse(Code.INVALID, "the user needs no one-time codes")
         step, busy_ms, proven = row
-        most = now + MOST_TRIES * TRY_EVERY_MS
-        if proven != credential or busy_ms > most + TRY_EVERY_MS:  # the latter is of clocks that were wrong then
-            busy_ms = 0
-        busy_ms = max(busy_ms, now) + TRY_EVERY_MS
-        if busy_ms > most:
+        busy_ms = busy_after_try(busy_ms if proven == credential else 0, now)
+        if busy_ms is None:
             raise Refuse(Code.LIMIT, "too many wrong one-time codes; wait an hour, or change the user's password")
         self._state.db.execute("UPDATE totp SET busy_ms = ?, credential = ? WHERE uid = ?", (busy_ms, credential, uid))
         return {"time_ms": now, "step": step}
@@ -116,10 +113,24 @@ class Totp:
             return
         if row is None or not step:
             raise Refuse(Code.INVALID, "one-time codes were turned on or off meanwhile; log in again")
-        # One more than a member takes: the median may have gone back a little since it asked for the time.
-        if step > self._state.stamp_ms // STEP_MS + EARLY_LATE_STEPS + 1:
-            raise Refuse(Code.INVALID, "the one-time code is from the future; compare the members' clocks")
-        if step <= row[0]:
-            raise Refuse(Code.CONFLICT, "the one-time code was used already; wait for the next one")
+        check_step(step, row[0], self._state.stamp_ms)
         self._state.db.execute("UPDATE totp SET step = ?, busy_ms = busy_ms - ? WHERE uid = ?",
                                (step, TRY_EVERY_MS, uid))
+
+
+def busy_after_try(busy_ms: int, now_ms: int) -> int | None:
+    """When all tries will be back once another is taken; None if none is left."""
+    most = now_ms + MAX_TRIES * TRY_EVERY_MS
+    if busy_ms > most + TRY_EVERY_MS:  # of clocks that were wrong then
+        busy_ms = 0
+    busy_ms = max(busy_ms, now_ms) + TRY_EVERY_MS
+    return None if busy_ms > most else busy_ms
+
+
+def check_step(step: int, last: int, now_ms: int) -> None:
+    """Raises Refuse unless a code of this step may be used, after one of the step `last`."""
+    # One more than a member takes: the median may have gone back a little since it asked for the time.
+    if step > now_ms // STEP_MS + EARLY_LATE_STEPS + 1:
+        raise Refuse(Code.INVALID, "the one-time code is from the future; compare the members' clocks")
+    if step <= last:
+        raise Refuse(Code.CONFLICT, "the one-time code was used already; wait for the next one")

@@ -10,6 +10,7 @@ from raftmft.core.commands import FeatureRaise
 from raftmft.core.errors import ProgramTooOld
 from raftmft.core.features import Features
 from raftmft.core.members import Members
+from raftmft.core.options import Options
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
@@ -18,9 +19,10 @@ from raftmft.core.state import Refuse, State
 class Upgrading:
     """Applies FeatureRaise."""
 
-    def __init__(self, state: State, settings: Settings, members: Members, known: Features, audit: AuditWriter) -> None:
+    def __init__(self, state: State, settings: Settings, members: Members, known: Features, options: Options,
+                 audit: AuditWriter) -> None:
         self._state, self._settings, self._members = state, settings, members
-        self._known, self._audit = known, audit
+        self._known, self._options, self._audit = known, options, audit
 
     def raise_level(self, command: FeatureRaise) -> dict[str, Any]:
         """The level is `command.level` from here on, and the state has that level's layout. Raises ProgramTooOld, and
@@ -40,5 +42,6 @@ class Upgrading:
             for statement in level.changes:
                 self._state.db.execute(statement)
         self._settings.raise_level(wanted)
+        self._options.forget()  # a level may bring other defaults
         self._audit.admin(f"feature level {wanted}")
         return {"level": wanted}

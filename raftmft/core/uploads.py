@@ -1,24 +1,34 @@
-"""Uploads from OPEN to write until CLOSE (contract, "What each session sees of a name").
+"""Uploads from OPEN to write until CLOSE (docs/contract.md, "What each session sees of a name").
 
 An upload is bound to a file id when it overwrites (`file` > 0: it follows the file through renames), else to a parent
 directory's id and a name. It ends by Publish (publish.py), by EndUpload, or with its session. Only uploads to names
 without a published file leave partials: an interrupted overwrite leaves the old file and nothing else.
+
+Exclusive create (CREAT with EXCL) is a lock to programs. Of several sessions one may get the name, and at OPEN, since
+hardly any program looks at what CLOSE says. So it is refused while any session writes a new file there. From then on
+the name counts as taken for mkdir, symlink, link, and rename without `replace`, too. The live upload holds it, so it is
+free again when that ends: with its session or its member at the latest. Whoever does not ask for EXCL is not held off,
+as on one machine; if he publishes first, the holder's CLOSE fails. Below the second feature level an exclusive create
+is refused only if something is published there, at OPEN or at CLOSE.
 """
 
 from __future__ import annotations
 
+from collections.abc import Container
 from typing import Any, NamedTuple
 
 from raftmft.core.audit import AuditWriter
 from raftmft.core.commands import BeginUpload, Checkpoint, EndUpload, Path
+from raftmft.core.features import FIFTH, SECOND
 from raftmft.core.manifest import Manifest
 from raftmft.core.names import path_text, text_of
 from raftmft.core.namespace import FILE, FILE_MODE, LINK, PERMISSION_BITS, S_IFREG, Namespace, not_found
 from raftmft.core.outcome import Code
 from raftmft.core.partials import Partials
+from raftmft.core.permissions import Who, session_of, writer
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
-from raftmft.core.who import Who, session_of, writer
+from raftmft.core.tenants.rights import OVERWRITE, READ, WRITE, need
 
 MAX_UPLOADS_PER_SESSION = 1024
 MAX_SOURCES_PER_UPLOAD = 256
@@ -54,6 +64,10 @@ class Uploads:
         row = self._state.db.execute(f"SELECT {_COLUMNS} FROM uploads WHERE id = ?", (upload,)).fetchone()
         return None if row is None else Upload._make(row)
 
+    def is_live(self, upload: int) -> bool:
+        """Whether the upload can still be published."""
+        return self._state.db.execute("SELECT 1 FROM uploads WHERE id = ?", (upload,)).fetchone() is not None
+
     def count(self) -> int:
         """How many uploads are live."""
         return int(self._state.db.execute("SELECT count(*) FROM uploads").fetchone()[0])
@@ -83,7 +97,15 @@ class Uploads:
         if not path:
             raise Refuse(Code.IS_A_DIRECTORY, "the home is a directory")
         # As open(2): CREAT makes what a dangling link points to; for CREAT with EXCL the link is in the way.
-        spot = self._namespace.find(who.home, path, follow=not (command.create and command.exclusive))
+        spot = self._namespace.find(who.user, path, follow=not (command.create and command.exclusive))
+        profile = self._namespace.profiles.of(who.user)
+        # An upload that continues a file is given its content.
+        need(spot.rights, WRITE if spot.kind != FILE or (command.create and command.exclusive)
+             else OVERWRITE if command.truncate else OVERWRITE | READ)
+        profile.check_name(spot.name)
+        self.check_settled(spot.parent, spot.name)
+        if spot.kind is None and (spot.tree != who.uid or profile.own):
+            self._namespace.room(who, spot.tree).check(0, 1)
         if spot.kind == LINK:
             raise Refuse(Code.EXISTS, f"{text_of(spot.name)} exists")
         if spot.kind not in (FILE, None):
@@ -95,12 +117,14 @@ class Uploads:
         value = (self._begin_new(command, who, spot.parent, spot.name) if spot.kind is None
                  else self._begin_overwrite(command, who, spot.parent, spot.name, spot.inode))
         self._audit.record("open", user=who.user, path=path_text(spot.path), member=who.member, address=who.address,
-                           session=who.session, size=value["size"], outcome="ok, to write")
-        return value
+                           session=who.session, size=value["size"], outcome="ok, to write",
+                           target=profile.view.label(spot.path))
+        return {**value, "most": profile.max_upload_bytes} if profile.max_upload_bytes else value
 
     def _begin_overwrite(self, command: BeginUpload, who: Who, parent: int, name: bytes, file: int) -> dict[str, Any]:
         if command.create and command.exclusive:
             raise Refuse(Code.EXISTS, f"{text_of(name)} exists")
+        self._namespace.keeping.check(file)
         mode, size, depth, ids, digest, version, mtime = self._state.db.execute(
             "SELECT mode, size, depth, ids, digest, version, mtime FROM inodes WHERE id = ?", (file,)).fetchone()
         if command.truncate:
@@ -110,11 +134,12 @@ class Uploads:
         return {**value, "mtime": mtime}
 
     def _begin_new(self, command: BeginUpload, who: Who, parent: int, name: bytes) -> dict[str, Any]:
-        # The user's counter saves a lookup for all who have no partial, which is nearly everyone.
-        partial = self._partials.get(who.uid, parent, name) if who.partial_bytes else None
+        partial = self._partials.get(who.uid, parent, name)
         # What a session is writing is there for it, even if none of it is a prefix yet.
         is_exclusive = command.create and command.exclusive
-        if is_exclusive or (partial is None and not command.create):
+        if is_exclusive and self._settings.level >= SECOND:
+            self._check_unwritten(parent, name)
+        elif is_exclusive or (partial is None and not command.create):
             is_own = bool(self.of_session_at(who.session, parent, name, 0))
             if is_own and is_exclusive:
                 raise Refuse(Code.EXISTS, f"{text_of(name)} is being written by this session")
@@ -155,14 +180,17 @@ class Uploads:
             return {}
         if self.find(upload.parent, upload.name) is not None:
             return {}
-        partial = self._partials.get(upload.uid, upload.parent, upload.name) if who.partial_bytes else None
+        partial = self._partials.get(upload.uid, upload.parent, upload.name)
         if partial is not None and partial.begun > upload.id:
             return {}
         size = command.manifest.size
         if size == 0:
             self._partials.drop(upload.uid, upload.parent, upload.name)
             return {}
-        who.check_room(size - (partial.size if partial else 0))
+        place = self._namespace.place(who.user, upload.parent, upload.name)
+        need(place.rights, WRITE)
+        self._namespace.profiles.of(who.user).check_size(size)
+        self._namespace.room(who, place.tree).check(size - (partial.size if partial else 0))
         self._partials.put(upload.uid, upload.parent, upload.name, upload.id, command.manifest, upload.mode, partial)
         return {}
 
@@ -204,19 +232,42 @@ class Uploads:
             "(file > 0 AND file = ?)) ORDER BY id", (session, parent, name, file))
         return [row[0] for row in rows]
 
-    def seen_at(self, user: str, session: int, path: Path, *, follow: bool = True) -> int:
-        """The session's own live upload that a path leads to, of several the one begun last; 0 if there is none."""
+    def _check_unwritten(self, parent: int, name: bytes) -> None:
+        """Raises Refuse(EXISTS) if any session writes a new file of this name."""
+        if self._state.db.execute("SELECT 1 FROM uploads WHERE file = 0 AND parent = ? AND name = ? LIMIT 1",
+                                  (parent, name)).fetchone() is not None:
+            raise Refuse(Code.EXISTS, f"{text_of(name)} is being written")
+
+    def check_settled(self, parent: int, name: bytes) -> None:
+        """Raises Refuse(CONFLICT) if a file that is held back for inspection is to have this name."""
+        if self._settings.level >= FIFTH and self._state.db.execute(
+                "SELECT 1 FROM held WHERE parent = ? AND name = ?", (parent, name)).fetchone() is not None:
+            raise Refuse(Code.CONFLICT, f"{text_of(name)} waits for its inspection; try again later")
+
+    def check_unheld(self, parent: int, name: bytes) -> None:
+        """Raises Refuse(EXISTS) if a session holds this name, at which nothing is published."""
+        self.check_settled(parent, name)
+        if self._settings.level >= SECOND and self._state.db.execute(
+                "SELECT 1 FROM uploads WHERE file = 0 AND parent = ? AND name = ? AND exclusive = 1 LIMIT 1",
+                (parent, name)).fetchone() is not None:
+            raise Refuse(Code.EXISTS, f"{text_of(name)} was created exclusively by a session that is writing it")
+
+    def seen_at(self, user: str, session: int, path: Path, *, follow: bool = True,
+                among: Container[int] | None = None) -> int:
+        """The session's own live upload that a path leads to, of several the one begun last; 0 if there is none.
+        `among`: only these count, since the session has not heard of the others yet, or has closed them.
+        """
         try:
-            spot = self._namespace.find(self._namespace.home_of(user), path, follow=follow)
+            spot = self._namespace.find(user, path, follow=follow)
         except Refuse:
             return 0
         ids = self.of_session_at(session, spot.parent, spot.name, spot.inode if spot.kind == FILE else 0)
-        return ids[-1] if ids else 0
+        return max((upload for upload in ids if among is None or upload in among), default=0)
 
     def seen_in(self, user: str, session: int, directory: Path) -> list[list[Any]]:
         """[name, upload] of the session's own live uploads to names of a directory, those begun last at the end."""
         try:
-            spot = self._namespace.find(self._namespace.home_of(user), directory)
+            spot = self._namespace.find(user, directory)
         except Refuse:
             return []
         rows = self._state.db.execute(
@@ -250,15 +301,13 @@ class Uploads:
         if upload.file:
             self._namespace.forget_if_unused(upload.file)
             return
-        if not who.partial_bytes:
-            return
         size = self._partials.release(upload.id)
         if size is None:
             return
         if not keep:
             self._partials.drop(upload.uid, upload.parent, upload.name)
         self._audit.record(
-            "partial", user=who.user, path=self._namespace.path_prefix(who.home, upload.parent) + text_of(upload.name),
+            "partial", user=who.user, path=self._namespace.place(who.user, upload.parent, upload.name).text,
             member=who.member, address=who.address, session=who.session, size=size,
             outcome="kept" if keep else "dropped")
 

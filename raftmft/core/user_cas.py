@@ -80,7 +80,7 @@ class UserCas:
         return {"fingerprint": fingerprint}
 
     def revoke(self, command: UserCaRevoke) -> dict[str, Any]:
-        """Certificates of one authority count no more, or again."""
+        """Certificates of one authority no longer count, or count again."""
         db, what, fingerprint = self._state.db, command.what, self._known(command.name)
         if len(what) > MAX_REVOKED_CHARS or not _REVOKED.fullmatch(what):
             raise Refuse(Code.INVALID, "revoke a serial number from 1 on, a key's fingerprint (SHA256:...), or a key "

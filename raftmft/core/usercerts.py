@@ -2,8 +2,8 @@
 
 As sshd judges those of its TrustedUserCAKeys: a user certificate, of a signature that is not weak, that names the user
 among its principals (one that names nobody is good for nobody), within its time, from where it says, and without a
-critical option that is not understood. Who checks the signature is the worker; that the authority is one of the
-cluster's, proofs.py.
+critical option that is not understood. The worker checks the signature, and proofs.py that the authority is one of the
+cluster's.
 """
 
 from __future__ import annotations

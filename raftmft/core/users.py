@@ -15,8 +15,11 @@ from raftmft.core.keylimits import Limits, parse_key_line
 from raftmft.core.names import clipped, user_name_problem
 from raftmft.core.namespace import DIRECTORY, DIRECTORY_MODE, Namespace
 from raftmft.core.outcome import Code
-from raftmft.core.sessions import Sessions
+from raftmft.core.partials import Partials
+from raftmft.core.sessions import Ids, Sessions
 from raftmft.core.state import Refuse, State
+from raftmft.core.tenants.catalog import COLUMNS
+from raftmft.core.tenants.terms import USER, Fields
 
 FIRST_CREDENTIAL = 1
 MAX_KEYS = 64
@@ -67,7 +70,9 @@ KeyRows = list[KeyRow]
 class Users:
     """All users."""
 
-    def __init__(self, state: State, namespace: Namespace, sessions: Sessions, audit: AuditWriter) -> None:
+    def __init__(self, state: State, namespace: Namespace, partials: Partials, sessions: Sessions,
+                 audit: AuditWriter) -> None:
+        self._partials = partials
         self._state, self._namespace, self._sessions, self._audit = state, namespace, sessions, audit
 
     def get(self, name: str) -> UserRow | None:
@@ -75,9 +80,11 @@ class Users:
         row = self._state.db.execute(f"SELECT {_COLUMNS} FROM users WHERE name = ?", (name,)).fetchone()
         return None if row is None else _user(row)
 
-    def list(self) -> list[UserRow]:
-        """All users by name."""
-        return [_user(row) for row in self._state.db.execute(f"SELECT {_COLUMNS} FROM users ORDER BY name")]
+    def list(self, *, contains: str = "", after: str = "", limit: int = -1) -> list[UserRow]:
+        """Users by name: all, or a page of those whose name contains a text."""
+        return [_user(row) for row in self._state.db.execute(
+            f"SELECT {_COLUMNS} FROM users WHERE name > ? AND instr(lower(name), lower(?)) ORDER BY name LIMIT ?",
+            (after, contains, limit))]
 
     def keys(self, name: str) -> KeyRows:
         """The user's public keys; none for an unknown user."""
@@ -102,7 +109,7 @@ class Users:
             raise Refuse(Code.LIMIT, f"a user has at most {MAX_KEYS} keys")
         keys = {fingerprint: (line, limits) for line, fingerprint, limits in map(parse_key_line, command.keys)}
         uid, state.next_uid = state.next_uid, state.next_uid + 1
-        home = self._namespace.add_inode(DIRECTORY, DIRECTORY_MODE, uid)
+        home = self._namespace.add_inode(DIRECTORY, DIRECTORY_MODE, uid, uid)
         state.db.execute(
             "INSERT INTO users VALUES (?,?,?,?,?,?,?,1,?,0,0,0)",
             (uid, name, home, password_hash, command.quota_bytes, command.max_sessions, int(command.read_only),
@@ -136,17 +143,19 @@ class Users:
         return {}
 
     def remove(self, command: UserRemove) -> dict[str, Any]:
-        """Ends the user's sessions and removes all it has. Takes about 3 us for each of its files."""
+        """Ends the user's sessions and removes all it has. What it published in folders stays."""
         user = self._known(command.name)
         db = self._state.db
         sessions = self._sessions.end_all_of(user.uid, "user removed")
-        inodes = [row[0] for row in db.execute(
-            "WITH RECURSIVE tree(id) AS (SELECT ? UNION ALL SELECT d.inode FROM tree JOIN dentries d "
-            "ON d.parent = tree.id) SELECT id FROM tree", (user.home,))]
-        db.executemany("DELETE FROM inodes WHERE id = ?", ((inode,) for inode in inodes))
-        db.executemany("DELETE FROM dentries WHERE parent = ?", ((inode,) for inode in inodes))
-        for table in ("partials", "user_keys", "totp", "users"):
+        self._partials.drop_all(uid=user.uid)
+        self._namespace.remove_tree(user.home)
+        for table in ("user_keys", "totp", "users"):
             db.execute(f"DELETE FROM {table} WHERE uid = ?", (user.uid,))
+        profiles = self._namespace.profiles
+        profiles.catalog.rows("DELETE FROM memberships WHERE user = ?", user.name)
+        for table in ("terms", "grants"):
+            profiles.catalog.rows(f"DELETE FROM {table} WHERE kind = ? AND name = ?", USER, user.name)
+        profiles.forget()
         self._audit.admin(f"user remove {user.name}", actor=command.actor)
         return {"sessions": sessions}
 
@@ -176,6 +185,31 @@ class Users:
         self._audit.admin(f"user key remove {user.name} {command.fingerprint}", actor=command.actor)
         return {}
 
+    # --- for arranging.py ----------------------------------------------------------------------------------------
+    def add_bare(self, name: str) -> None:
+        """A user with an empty home, and nothing else."""
+        home = self._namespace.add_root(is_home=True)
+        self._state.db.execute("INSERT INTO users VALUES (?,?,?,NULL,0,0,0,1,?,0,0,0)",
+                               (-home, name, home, FIRST_CREDENTIAL))
+
+    def write(self, name: str, fields: Fields, *, is_new: bool) -> Ids:
+        """Sets those of the fields that are kept here; gives the sessions that this ends."""
+        db = self._state.db
+        uid, credential = db.execute("SELECT uid, credential FROM users WHERE name = ?", (name,)).fetchone()
+        columns = {column: fields[column] for column in COLUMNS if column in fields}
+        if "password_hash" in columns:
+            columns["password_hash"] = _checked_hash(columns["password_hash"])
+        if not is_new and fields.keys() & {"password_hash", "keys", "enabled", "directory"}:
+            columns["credential"] = credential + 1
+        if columns:
+            db.execute(f"UPDATE users SET {'=?, '.join(columns)}=? WHERE uid=?", (*columns.values(), uid))
+        if "keys" in fields:
+            db.execute("DELETE FROM user_keys WHERE uid = ?", (uid,))
+            for line, fingerprint, limits in map(parse_key_line, fields["keys"]):  # expired ones too: exports have them
+                db.execute("INSERT OR IGNORE INTO user_keys VALUES (?,?,?,?,?,?)",
+                           (uid, fingerprint, line, self._state.now_ms, ",".join(limits.sources), limits.expires_ms))
+        return self._sessions.end_all_of(uid, "user disabled") if fields.get("enabled") is False else []
+
     def _insert_key(self, uid: int, fingerprint: str, line: str, limits: Limits) -> None:
         now_ms = self._state.now_ms
         if limits.expires_ms and limits.expires_ms <= now_ms:
@@ -194,7 +228,9 @@ class Users:
 
 
 def _user(row: tuple[Any, ...]) -> UserRow:
-    return UserRow(*(*row[:6], bool(row[6]), bool(row[7]), *row[8:]))
+    values = list(row)
+    values[6:8] = bool(row[6]), bool(row[7])
+    return UserRow(*values)
 
 
 def _checked_hash(password_hash: str | None) -> str | None:

@@ -6,119 +6,158 @@
  4. peer links and listener, gossip                 the others see us; an election can be won
  5. leader's duties, this member's epoch            commands can be proposed
  6. workers, front door                             clients are served
- 7. admin API                                       open from 4 on, so that people can watch
+ 7. admin API and panel                             open from 4 on, so that people can watch
 
 A part that fails takes the node down: a node that cannot sync, apply or listen must not pretend to serve.
 """
 
 from __future__ import annotations
 
+import errno
 import logging
 import secrets
-import shutil
 import socket
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 import trio
 
 from raftmft import __version__
+from raftmft.beat import beat
 from raftmft.cluster import hello
 from raftmft.cluster.bulk import BulkPool
 from raftmft.cluster.bulk_server import BulkServer
 from raftmft.cluster.certificates import CLUSTER_KEY_SIZE, load_member
 from raftmft.cluster.fetcher import Fetcher
+from raftmft.cluster.forwarding import Forwarding
 from raftmft.cluster.gossip import Gossip
 from raftmft.cluster.holdings import Holdings
 from raftmft.cluster.joining import JoinDoor
 from raftmft.cluster.keyring import KeyRing
 from raftmft.cluster.links import PeerLinks
 from raftmft.cluster.listener import PeerListener
-from raftmft.cluster.passing import Passing
 from raftmft.cluster.relay import PrefaceGuard, RelayDoor, relay
 from raftmft.cluster.renewing import settle
-from raftmft.cluster.repairer import Repairer
+from raftmft.cluster.repairer import Marker, Repairer
 from raftmft.cluster.replicator import Replicator
+from raftmft.cluster.secret_door import SecretDoor
 from raftmft.core.addresses import address_text
-from raftmft.core.commands import Checkpoint, ConfigSet, Publish
-from raftmft.core.errors import ConfigError, RaftmftError
+from raftmft.core.commands import ConfigSet
+from raftmft.core.errors import ConfigError, MemberRemoved, PromisesLost, RaftmftError
+from raftmft.core.features import SECOND
 from raftmft.core.machine import Entry
 from raftmft.core.membership import Load
+from raftmft.core.options import REPAIR_KEY, SCRUB_KEY
 from raftmft.core.outcome import Outcome
-from raftmft.node import admin
-from raftmft.node.address import Address
-from raftmft.node.admin_app import admin_app
-from raftmft.node.admitting import Admitting
-from raftmft.node.chunks import Chunks
-from raftmft.node.clusterkeys import ClusterKeys
-from raftmft.node.coverage import Coverage
-from raftmft.node.datadir import DataDir
-from raftmft.node.dispatch import Dispatch
-from raftmft.node.divergence import Divergence
-from raftmft.node.doorrules import StateRules
+from raftmft.core.tenant_commands import Arrange
+from raftmft.node.admin.tls import AdminTls
+from raftmft.node.chunks.chunks import Chunks
+from raftmft.node.chunks.contents import Contents
+from raftmft.node.chunks.coverage import Coverage
+from raftmft.node.chunks.health import Placing
+from raftmft.node.chunks.hits import Hits
+from raftmft.node.chunks.holders import Holders
+from raftmft.node.chunks.inuse import InUse
+from raftmft.node.chunks.naming import files_of, is_any_named
+from raftmft.node.chunks.ranges import Ranges
+from raftmft.node.chunks.reclaimer import Reclaimer
+from raftmft.node.chunks.scrubber import Scrubber
+from raftmft.node.chunks.scrubs import Scrubs
+from raftmft.node.chunks.space import DiskSpace, Pace
+from raftmft.node.chunks.standins import StandIns
+from raftmft.node.chunks.surplus import Surplus
+from raftmft.node.chunks.survey import Survey
+from raftmft.node.chunks.sweep import Sweeper, contents_of
+from raftmft.node.doctor.doctor import Doctor
+from raftmft.node.door.doorrules import StateRules
+from raftmft.node.door.frontdoor import FrontDoor
 from raftmft.node.epoch import Epoch
-from raftmft.node.evictions import Evictions
-from raftmft.node.files import Files
-from raftmft.node.frontdoor import FrontDoor
-from raftmft.node.genesis import bootstrap_command
-from raftmft.node.hits import Hits
-from raftmft.node.holders import Holders
-from raftmft.node.hostkeys import HostKeys
-from raftmft.node.leader import LeaderDuties
-from raftmft.node.logins import Logins
-from raftmft.node.quorum import QuorumWatch
-from raftmft.node.reads import Reads
-from raftmft.node.renewal import Renewal
-from raftmft.node.roster import INTRODUCTION, Roster
-from raftmft.node.settings import Settings
-from raftmft.node.sockets import Listeners
-from raftmft.node.sshsettings import SshSettings
+from raftmft.node.evidence.clerk import Clerk
+from raftmft.node.harms import harms
+from raftmft.node.host.clock import now_ms
+from raftmft.node.host.datadir import DataDir
+from raftmft.node.host.room import RoomWait
+from raftmft.node.host.settings import Settings
+from raftmft.node.host.sockets import Listeners
+from raftmft.node.host.spare import SpareKeeper
+from raftmft.node.host.systemd import tell_start, tell_stop
+from raftmft.node.keys.clusterkeys import ClusterKeys
+from raftmft.node.keys.hostkeys import HostKeys
+from raftmft.node.keys.vault import Vault
+from raftmft.node.members.address import Address
+from raftmft.node.members.admitting import Admitting
+from raftmft.node.members.divergence import Divergence
+from raftmft.node.members.faults import Faults
+from raftmft.node.members.handover import Handover
+from raftmft.node.members.inviting import Inviting
+from raftmft.node.members.leader import LeaderDuties
+from raftmft.node.members.quorum import QuorumWatch
+from raftmft.node.members.renewal import Renewal
+from raftmft.node.members.roster import INTRODUCTION, Roster
+from raftmft.node.members.sparing import Sparing
+from raftmft.node.members.view import ClusterView
+from raftmft.node.offline.genesis import bootstrap_command
+from raftmft.node.panel.port import AdminPort
+from raftmft.node.retention import RetentionDuty
+from raftmft.node.rules.delivery import Delivery
+from raftmft.node.rules.screener import Screener
+from raftmft.node.rules.watch import Watch
+from raftmft.node.services.bandwidth import Bandwidth
+from raftmft.node.services.dispatch import Dispatch
+from raftmft.node.services.files import Files
+from raftmft.node.services.logins import Logins
+from raftmft.node.services.reads import Reads
 from raftmft.node.state import close_state, open_journal, open_state
-from raftmft.node.stewards import Stewards
-from raftmft.node.systemd import notify_systemd
-from raftmft.node.tokens import Tokens
-from raftmft.node.view import ClusterView
-from raftmft.node.workers import Worker, Workers
+from raftmft.node.tenants.curfew import keep_curfew
+from raftmft.node.tenants.vacancy import Vacancy
+from raftmft.node.workers.briefing import Briefing
+from raftmft.node.workers.evictions import Evictions
+from raftmft.node.workers.workers import Worker, Workers
 from raftmft.raft.driver import RaftDriver
 from raftmft.raft.replica import Replica
 from raftmft.raft.snapshots import SnapshotFolder
 from raftmft.raft.snapshotter import Snapshotter
 from raftmft.store.disk import SegmentStore
-from raftmft.wire.joining import JOIN, RENEW, Admitted
+from raftmft.store.errors import StoreBroken
+from raftmft.wire.joining import JOIN, RENEW, RETURN, Admitted
 from raftmft.wire.loglines import fields
 from raftmft.wire.preface import Preface
 
 log = logging.getLogger(__name__)
 
-LOAD_EVERY_S = 0.25
+LOAD_EVERY_S, MOVED_OVER_S = 0.25, 2.0
+"""Workers tell once a second what they moved."""
 WINDOW_CHUNKS = 8
 HAND_OVER_LIMIT_S = 2.0
-RAFT = "raft"
-
-
-def now_ms() -> int:
-    """This host's clock."""
-    return time.time_ns() // 1_000_000
+RAFT, GOSSIP = "raft", "gossip"
 
 
 class Node:
     """One node. `run` serves until `stop` is set, then drains for `drain_s` and leaves everything clean."""
 
-    def __init__(self, data_dir: DataDir, settings: Settings, listeners: Listeners, log_fd: int | None = None) -> None:
+    def __init__(self, data_dir: DataDir, settings: Settings, listeners: Listeners, log_fd: int | None = None,
+                 secret: SecretDoor | None = None) -> None:
+        self._secret, self.starts_again = secret, False
         self.data_dir, self.settings, self.listeners, self._log_fd = data_dir, settings, listeners, log_fd
-        self.stop, self.removed = trio.Event(), trio.Event()
+        self.stop, self.removed, self.serving = trio.Event(), trio.Event(), trio.Event()
         self.drain_s = float(settings.drain_timeout_s)
         seed = self.seed = data_dir.read_seed()
         self.me = seed.me
-        self.measured = Load()
+        self.measured, self._was_ready = Load(), False
         settle(data_dir.certificates)
         load_member(data_dir.certificates)
         # All files are opened, and refused if another version wrote them, before the mark of a clean stop is used up.
         self.ring = KeyRing.load(data_dir.cluster_key)
+        self.had_crashed = data_dir.started_mark.exists() and not data_dir.clean_mark.exists()
         self._make_store()
-        self._make_raft()
+        try:
+            self._make_raft()
+        except PromisesLost:  # this process goes on, as another member: see process.py
+            self.storage.close()
+            raise
         self._make_links()
         self._make_service()
 
@@ -129,14 +168,24 @@ class Node:
         self.snapshots.drop_beyond(journal.last_index)
         self.state = open_state(self.data_dir, journal, self.snapshots)
         founders = [m.id for m in self.seed.members] if self.seed.founder else []
+        self.room = RoomWait(self.data_dir.path, lambda: self.driver.has_failed)
+        journal.await_room = self.room.wait
         self.replica = Replica(self.me, founders, journal, self.state, snapshots=self.snapshots.held)
-        self.driver = RaftDriver(self.replica, lambda member, body: self.links.send(member, RAFT, body))
+        self.replica.compaction.fit(self.space.now.size)
+        self.driver = RaftDriver(self.replica, lambda member, body: self.links.send(member, RAFT, body),
+                                 lambda: self.links.together)
 
     def _make_store(self) -> None:
         # The nanoseconds keep segment names of one process apart from those of the one before.
         self.run_name = f"{time.time_ns():x}"
-        self.storage = SegmentStore(self.data_dir.chunks, f"node{self.run_name}", self.settings.segment_bytes)
+        self.held = Marker(self.data_dir.repair_mark)
+        self.storage = SegmentStore(self.data_dir.chunks, f"node{self.run_name}", self.settings.segment_bytes,
+                                    on_lost=self.held.reset)
         self.holdings = Holdings(self.storage)
+        self.space = DiskSpace(self.settings.name, self.storage.directory, self.settings.segment_bytes,
+                               lambda member: self.gossip.load_of(member),
+                               lambda: max(self.holdings.syncing_s, self.replica.persisting_s),
+                               lambda: self.storage.space.last)
 
     def _make_links(self) -> None:
         files = self.data_dir.certificates
@@ -145,30 +194,50 @@ class Node:
         me = hello.Self.load(self.me, self.seed.cluster_id, files, self.roster.endorsed)
         self.view = ClusterView(self.seed, self.state, self.driver, self.roster)
         self.gossip = Gossip(self.me, (self.settings.listen, self.settings.gossip_port), nobodys_key,
-                             self.roster.gossip_addresses)
+                             self.roster.gossip_addresses,
+                             by_link=lambda member, datagram: self.links.send(member, GOSSIP, datagram))
         self.view.listen_to(self.gossip, self._load, lambda member: self.links.hears(member))
         self.links = PeerLinks(me, self.roster.peer_addresses, self.roster.directory,
                                on_up=self._link_up, on_down=self._link_down,
                                dial_all=lambda: self.address.is_stale(), on_removed=self.removed.set)
         self.links.on_message(RAFT, self.driver.receive)
+        self.links.on_message(GOSSIP, self.gossip.came_by_link)
         self.links.on_message(INTRODUCTION, self.roster.introduced)
+        self.spare = SpareKeeper(self.data_dir, self.roster.others)
         self.divergence = Divergence(self.me, self.state, self.driver, self.links)
         self.holders = Holders(self.me, self.links, lambda chunk_id: self.holdings.find(chunk_id) is not None)
-        self.pool = BulkPool(lambda member: hello.dial(
-            me, member, self.roster.peer_addresses()[member], "bulk", self.roster.directory))
-        self.replicator = Replicator(self.me, self.pool.chain, self.view.alive, self.links.hears, self.view.ranking)
-        self.fetcher = Fetcher(self.me, self.pool.get, self.holdings, self.view.alive, self.view.places)
+        self._dial = lambda member: hello.dial(
+            me, member, self.roster.peer_addresses()[member], "bulk", self.roster.directory)
+        self.pool = BulkPool(self._dial)
+        self.replicator = Replicator(self.me, self.pool.chain, self.view.alive, self.links.hears,
+                                     lambda chunk_id: self.view.takers(chunk_id, self.space.takes), self.space.takes)
+        self.fetcher = Fetcher(self.me, self.pool.get, self.holdings, self.view.alive, self.view.places,
+                               has_room=self.space.has_room)
         self.repairer = Repairer(self.state.manifests_since, self.view.owns,
-                                 lambda: self.state.applied, self.holdings, self.fetcher, self.data_dir.repair_mark,
+                                 lambda: self.state.applied, self.holdings, self.fetcher, self.held,
                                  placement=self.placement,
-                                 stores=lambda: any(member == self.me for member, _ in self.view.storing()))
+                                 stores=lambda: any(member.id == self.me for member in self.view.storing()),
+                                 copies=self._copies_elsewhere, is_busy=self.view.is_busy)
+        self.scrubber = Scrubber(self.storage, self.holdings, self.repairer, self.data_dir.scrub_mark,
+                                 lambda: self.state.machine.options.get(SCRUB_KEY), now_ms,
+                                 lambda ids: files_of(ids, self.state, self.fetcher.read))
+        self.ranges = Ranges(self.me, self.links, self.storage.index, self.repairer, self.view.placed,
+                             lambda ids: is_any_named(ids, self.state, self.fetcher.read))
+        self.stand_ins = StandIns(
+            self.me, self.view.storing, self.view.replicas, self.view.dead,
+            lambda: self.state.machine.options.get(REPAIR_KEY) if self.state.machine.settings.level >= SECOND else 0,
+            self.state.manifests_since, lambda: self.state.applied, self.holdings, self.fetcher, self._copies_elsewhere,
+            self.view.is_busy)
+        self.scrubs = Scrubs(self.me, self.links, self.scrubber)
+        self.survey = Survey(self.me, self.links, self.state, self.repairer, self.placing, self.holders.who_holds,
+                             self.fetcher.read, lambda chunk_id: self.holdings.find(chunk_id) is not None)
         self.coverage = Coverage(self.me, self.links, self.holdings, self.fetcher, self.replicator, self.view.storing,
                                  self.view.replicas, self.placement, self.view.write_quorum)
         self.state.subscribe(self._applied)
         self.hits = Hits(self.me, self.links, self.holdings, self.fetcher.read, self.state)
-        self.passing = Passing(self.me, self.pool.chain, lambda member: self.view.member(member) is not None)
+        self.forwarding = Forwarding(self.me, self.pool.chain, lambda member: self.view.member(member) is not None)
         self.bulk = BulkServer(self.holdings, on_damaged=self.repairer.damaged, other=self._part_of_snapshot,
-                               shares=self.hits.shares, passing=self.passing)
+                               shares=self.hits.shares, forwarding=self.forwarding)
         self.snapshotter = Snapshotter(self.driver, self.snapshots, self.state, str(self.data_dir.state),
                                        self.pool.get)
         self.prefaces = PrefaceGuard(nobodys_key, self.me)
@@ -176,11 +245,13 @@ class Node:
             self.ring, self.seed, self.state, self.links,
             (self.gossip.rekey, self.prefaces.rekey), leads=lambda: self.driver.status().role == "leader",
             execute=lambda command: self.epoch.execute(command))
-        door = JoinDoor(self.seed.cluster_id, files, {JOIN: self._admit, RENEW: self._renew}, self.keys.present)
+        door = JoinDoor(self.seed.cluster_id, files, {JOIN: self._admit, RENEW: self._renew, RETURN: self._take_back},
+                        self.keys.present)
         self.contexts = (me.server, me.client, door.context)
         self.listener = PeerListener(me, self.roster.directory, on_control=self.links.serve, on_bulk=self.bulk.serve,
-                                     on_relay=RelayDoor(self.prefaces, self._relayed).take,
-                                     join_door=door)
+                                     on_relay=RelayDoor(self.prefaces, self._relayed).take, join_door=door,
+                                     on_secret=None if self._secret is None else partial(
+                                         self._secret.answer, lambda: self.inviting.standing()))
 
     def _make_service(self) -> None:
         self.epoch = Epoch(self.driver, self.me, lambda: self.state.machine.settings.level)
@@ -188,28 +259,65 @@ class Node:
                                    self.keys.present, now_ms, self._is_dead)
         self.renewal = Renewal(self.seed.cluster_id, self.me, self.data_dir.certificates, self.state, self.epoch,
                                self.keys.authority_key, self.contexts, now_ms)
-        self.address = Address(self.settings, self.roster, self.epoch)
-        self.logins = Logins(self.state, self.epoch, self.me, self.keys.present)
+        self.address = Address(self.settings, self.roster, self.epoch, lambda: self.state.machine.settings.level)
+        self.logins = Logins(self.state, self.epoch, self.me, self.keys.present,
+                             lambda user: self.vacancy.wait(user))
+        in_use = InUse(self.state.machine.uploads.is_live, self.state.machine.namespace.is_current, self.fetcher.read)
         self.chunks = Chunks(self.me, self.storage, self.replicator, self.fetcher, self.repairer, self.view.storing,
-                             self.view.replicas, self.coverage, self.view.write_quorum, self.hits)
+                             self.view.replicas, self.coverage, self.view.write_quorum, self.hits, in_use,
+                             lambda: self.space.volume([m.id for m in self.view.storing()], self.view.replicas()))
+        surplus = Surplus(self.me, self.links, self.holdings, self.storage, self.state.machine.path, self.view.placed,
+                          self.hits.shares, self.fetcher.read, lambda: not self._is_joined())
+        self.sweeper = Sweeper(self.me, self.state, self.epoch, self.links, self.holdings, self.storage, in_use,
+                               surplus, self.fetcher.read)
+        self.vault = Vault(self.state, self.epoch, self.keys.present)
+        self.contents = Contents(self.me, self.state.machine, self.epoch, self.fetcher, self.coverage, in_use,
+                                 self.vault.content_keys)
         self.reads = Reads(self.state, self.epoch, self.me)
-        self.files = Files(self.state, self.epoch, self.chunks, self.reads)
-        self.dispatch = Dispatch(self.epoch, self.logins, self.files, self.chunks, self._greet)
+        self.screener = Screener(self.me, self.state, self.epoch, self.vault, self.contents, self.settings,
+                                 lambda: [m.id for m in self.view.storing() if self.view.alive(m.id)])
+        self.files = Files(self.state, self.epoch, self.chunks, self.reads, self.screener)
+        self.bandwidth = Bandwidth(self.me, self.links, self.driver,
+                                   lambda user: self.state.machine.profiles.rates(user),
+                                   lambda: self.workers.live.values())
+        self.state.subscribe(self.bandwidth.changed)
+        self.dispatch = Dispatch(self.epoch, self.logins, self.files, self.chunks, self.bandwidth, self._greet,
+                                 lambda: self.briefing.settled())
         self.workers = Workers(self.settings.worker_count, self.dispatch.handle, self._worker_gone,
                                lambda start: f"worker{self.run_name}x{start}",
                                ("--log-level", self.settings.log_level, "--log-format", self.settings.log_format),
                                self._log_fd)
         self.door = FrontDoor(self.me, self.workers, StateRules(self.state), self.view.choose, self._relay)
+        self.vacancy = Vacancy(self.me, self.state.machine, self.links, self.epoch, self.workers,
+                               self.door.origins.of, self._is_dead)
+        self.sparing = Sparing(self.me, self.links, self.view.facts, self.door.lasting_relays)
         self.evictions = Evictions(self.workers, self.door.cut)
-        self.ssh = SshSettings(self.state, self.keys.host_keys, self.workers)
+        self.briefing = Briefing(self.state, self.keys.host_keys, self.vault.content_keys, self.workers)
         self.host_keys = HostKeys(self.state, self.epoch, self.keys, self.driver, now_ms)
         self.state.subscribe(self.evictions.applied)
         self.state.on_installed(self._installed)
         bootstrap = bootstrap_command(self.seed) if self.seed.founder else None
         self.duties = LeaderDuties(self.driver, self.state, bootstrap, self.view.dead, self.me)
-        self.stewards = Stewards(self.me, self.links, self.driver, self.roster, self.repairer)
-        self.watch = QuorumWatch(self.epoch, self.view.has_quorum, self.workers.kill_all_sessions)
-        self.api = admin_app(self)
+        self.handover = Handover(self.me, self.links, self.driver, self.roster, self.repairer,
+                                 self.view.states)
+        # Whoever is connected to a member whose disk takes nothing is better served by another one.
+        self.watch = QuorumWatch(self.epoch, lambda: self.view.has_quorum() and self.space.answers(),
+                                 self.workers.kill_all_sessions)
+        self.reclaimer = Reclaimer(self.storage, lambda: list(self.workers.live.values()), self.chunks.uploads_of,
+                                   lambda: self.measured.bytes_per_s, self.repairer.damaged)
+        self.admin_tls = AdminTls(self.settings, self.data_dir, self.listeners.admin.getsockname()[0],
+                                  self.keys.authority_key)
+        self.clerk = Clerk(self.state, self.epoch, self.fetcher.read, self.contents, self.vault,
+                           lambda: self.driver.status().role == "leader")
+        self.inviting = Inviting(self.seed, self.data_dir.certificates, self.epoch, self.view, self.keys.present)
+        self.faults = Faults(self.me, self.links, self.view.facts, harms(self), self.not_ready)
+        self.doctor = Doctor(self.me, self.settings, self.data_dir, self.view, self.links, self.gossip, self._dial,
+                             self.had_crashed, lambda: self.admin_tls.end_s)
+        self.delivery = Delivery(self.me, self.state, self.epoch, self.vault, self.contents, self.settings)
+        self.rule_watch = Watch(self.state.machine, self.epoch, self.driver, self.view.dead, lambda: {
+            f"the certificate of {self.settings.name}'s admin port": self.admin_tls.end_s,
+            "the certificate of the cluster's authority": self.admin_tls.authority_end_s})
+        self.admin_port = AdminPort(self, self.listeners)
 
     # --- life -------------------------------------------------------------------------------------
     async def run(self) -> None:
@@ -218,16 +326,28 @@ class Node:
             for part in (self.holdings.run, self.links.run, self.pool.run, self.replicator.run, self.driver.run,
                          self.snapshotter.run,
                          self._gossip, self.duties.run, self.keys.run, self._renew_if_expired, self._report_load,
-                         self._serve_admin, self.divergence.run):
+                         self.admin_port.run, self.divergence.run, self.spare.run, self.faults.run, self.bandwidth.run):
                 nursery.start_soon(part)
             nursery.start_soon(self.listener.serve, self.listeners.peer)
             nursery.start_soon(self._serve_clients)
+            # Until this node serves, the door sends clients on or tells them that there is no quorum.
+            nursery.start_soon(self.door.run, trio.socket.from_stdlib_socket(self.listeners.sftp))
             nursery.start_soon(self._watch_removal)
+            nursery.start_soon(tell_start, self.serving)
+            nursery.start_soon(self._let_go)
             await self.stop.wait()
             await self._drain()
             nursery.cancel_scope.cancel()
         self.storage.close()
-        close_state(self.state, self.data_dir)
+        close_state(self.state, self.data_dir, journal_is_whole=self.replica.journal.closed_whole)
+        log.info("stopped cleanly")
+
+    async def _let_go(self) -> None:
+        """The end of this node, whatever its reason, does not wait for a full disk."""
+        try:
+            await trio.sleep_forever()
+        finally:
+            self.room.give_up()
 
     async def _gossip(self) -> None:
         try:
@@ -238,50 +358,59 @@ class Node:
                               f"{self.data_dir.path}/raftmft.toml or stop what uses it") from None
 
     async def _serve_clients(self) -> None:
-        await self.ssh.settled()  # workers are given host keys as they greet
+        await self.briefing.settled()  # workers are given host keys as they greet
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.workers.run)
-            nursery.start_soon(self.ssh.run)
+            nursery.start_soon(self.briefing.run)
             await self.epoch.begin()
-            await self.ssh.settled()  # as they are now: they may have been changed while this member was away
+            await self.briefing.settled()  # as they are now: they may have been changed while this member was away
             for part in (self.address.run, self.renewal.run, self.logins.run, self.files.run, self.repairer.run,
-                         self.hits.run, self.watch.run, self.evictions.run, self.host_keys.run):
+                         self.repairer.shortfall.run, self.ranges.run, self.stand_ins.run, self.hits.run,
+                         self.sweeper.run, self.reclaimer.run, self.scrubber.run, self.watch.run, self.evictions.run,
+                         self.screener.run, self.host_keys.run, partial(keep_curfew, self.state.machine, self.workers),
+                         self.delivery.run, self.clerk.run, self.rule_watch.run):
                 nursery.start_soon(part)
-            nursery.start_soon(self.door.run, trio.socket.from_stdlib_socket(self.listeners.sftp))
-            notify_systemd("READY=1")
+            nursery.start_soon(RetentionDuty(self.state, self.epoch, lambda: self.driver.status().role == "leader").run)
+            self.serving.set()
 
     async def _drain(self) -> None:
+        """First nobody is sent here any more, then the port closes, then what is under way comes to its end."""
         log.info("stopping: sessions get %.0f s to end", self.drain_s)
-        notify_systemd("STOPPING=1")
-        self.door.close()
-        await self.workers.drain(self.drain_s)
-        with trio.move_on_after(2):
-            await self.files.finish()
-            await self.logins.finish()
-        with trio.move_on_after(HAND_OVER_LIMIT_S):
-            await self.driver.hand_over()
+        self.gossip.announce(self._load())
+        async with trio.open_nursery() as meanwhile:
+            if not self.starts_again:
+                meanwhile.start_soon(tell_stop, self.settings.stop_notice_s + self.drain_s)
+            meanwhile.start_soon(self._hand_over)
+            await trio.sleep(self.settings.stop_notice_s)
+            await self.door.close()
+            deadline = trio.current_time() + self.drain_s
+            await self.workers.drain(self.drain_s)
+            with trio.move_on_at(deadline):
+                await self.door.emptied()
+            with trio.move_on_after(2):
+                await self.files.finish()
+                await self.logins.finish()
+            await self._hand_over()
+            meanwhile.cancel_scope.cancel()
 
-    async def _serve_admin(self) -> None:
-        tokens = Tokens(self.data_dir.admin_token.read_bytes().strip(), self.state, self.epoch.barrier)
-        await admin.serve(self.api, self.listeners.admin_unix, self.listeners.admin, tokens.authenticate,
-                          self.data_dir.certificates)
+    async def _hand_over(self) -> None:
+        with trio.move_on_after(HAND_OVER_LIMIT_S):
+            if self.links.connected():
+                await self.driver.hand_over()
 
     async def _report_load(self) -> None:
         cpu, at = time.process_time(), trio.current_time()
-        before = 0
+        moved, repaired = Pace(MOVED_OVER_S), Pace()
         while True:
-            await trio.sleep(LOAD_EVERY_S)
+            await beat(LOAD_EVERY_S)
             elapsed = trio.current_time() - at
             used, at = time.process_time() - cpu, trio.current_time()
             cpu += used
-            workers = list(self.workers.live.values())
-            moved = sum(w.bytes_in + w.bytes_out for w in workers)
             self.measured = Load(
-                bytes_per_s=int(max(0, moved - before) / elapsed), cpu=min(1.0, used / elapsed),
-                disk_free=shutil.disk_usage(self.data_dir.path).free, mode=self._mode(),
-                version=__version__)
+                bytes_per_s=int(moved.per_s(at, sum(self.workers.moved))), cpu=min(1.0, used / elapsed),
+                mode=self._mode(), version=__version__,
+                copied_per_min=round(60 * repaired.per_s(at, self.repairer.repaired)), **self.space.report())
             self.gossip.set_load(self._load())
-            before = moved
 
     def _load(self) -> Load:
         """This node's load now: what is measured at intervals, and what is known at any moment."""
@@ -289,7 +418,7 @@ class Node:
             self.measured, sessions=sum(w.load for w in self.workers.live.values()), applied_index=self.state.applied,
             missing_chunks=self.repairer.lacking + self.replicator.owed,
             mode="draining" if self.stop.is_set() else self.measured.mode,
-            has_quorum=self.epoch.begun.is_set() and bool(self.workers.live) and self.view.has_quorum()
+            has_quorum=self.serving.is_set() and bool(self.workers.live) and self.view.has_quorum()
             and self._is_joined())
 
     def _mode(self) -> str:
@@ -301,8 +430,9 @@ class Node:
         return mine is not None and bool(mine.joined)
 
     def _applied(self, entries: Sequence[Entry], _: Sequence[Outcome]) -> None:
-        if any(type(entry.envelope.command) in (Publish, Checkpoint, ConfigSet) for entry in entries):
+        if contents_of(entries) or any(type(entry.envelope.command) in (ConfigSet, Arrange) for entry in entries):
             self.repairer.kick()  # did all copies of it arrive here?
+            self.reclaimer.stored()
 
     def _installed(self) -> None:
         """This member was so far behind that nobody told its parts what was applied: its sessions end, as if it had
@@ -317,15 +447,26 @@ class Node:
         """The present placement epoch."""
         return self.state.machine.settings.placement
 
+    async def _copies_elsewhere(self, ids: list[bytes]) -> list[int]:
+        return await self.holders.copies(ids, [m.id for m in self.view.storing()
+                                               if m.id != self.me and self.view.alive(m.id)])
+
+    def placing(self) -> Placing:
+        """Where chunks belong now."""
+        storing = self.view.storing()
+        return Placing(self.view.members(), storing, self.view.replicas(),
+                       frozenset(member.id for member in storing if not self.space.takes(member.id)))
+
     def _link_up(self, member: str) -> None:
         self.driver.peer_connected(member)
         self.links.send(member, INTRODUCTION, self.roster.introduction())
         self.divergence.link_up(member)
 
     def _members_changed(self, gone: set[str]) -> None:
-        """Who may link, or where members are, changed: cuts off at once who may not any more."""
+        """Who may link, or where members are, changed: cuts off at once those that may not any more."""
         self.links.refresh()
         self.listener.recheck()
+        self.spare.kick()
         for member in gone:
             self.pool.cut_off(member)
         self.repairer.kick()
@@ -334,7 +475,8 @@ class Node:
 
     async def _watch_removal(self) -> None:
         await self.removed.wait()
-        raise RaftmftError("this member was removed from its cluster; let this host in again by raftmft join --replace")
+        raise MemberRemoved(
+            "this member was removed from its cluster; let this host in again by raftmft join --replace")
 
     def _link_down(self, member: str) -> None:
         self.driver.peer_disconnected(member)
@@ -352,23 +494,32 @@ class Node:
     async def _renew(self, table: dict[str, Any]) -> Admitted:
         return await self.admitting.renew(table)
 
+    async def _take_back(self, table: dict[str, Any]) -> Admitted:
+        return await self.admitting.take_back(table)
+
     async def _renew_if_expired(self) -> None:
         await self.renewal.run_expired(self.seed.cluster_id, lambda: [
             address_text(*address) for member, address in self.roster.peer_addresses().items() if member != self.me])
 
     def _greet(self, worker: Worker) -> dict[str, Any]:
-        return {"member": self.me, "name": self.settings.name, "ssh": self.ssh.greet(worker),
+        return {"member": self.me, "name": self.settings.name, "settings": self.briefing.greet(worker),
                 "store_dir": str(self.data_dir.chunks), "writer": worker.name,
                 "segment_bytes": self.settings.segment_bytes, "window_chunks": WINDOW_CHUNKS,
-                "banner_version": f"raftmft_{__version__}"}
+                "banner_version": f"raftmft_{__version__}", "traces_endpoint": self.settings.traces_endpoint}
 
     async def _worker_gone(self, worker: Worker) -> None:
         await self.dispatch.worker_gone(worker)
         try:
+            losses = self.held.losses
             await trio.to_thread.run_sync(self.storage.index.adopt_all, worker.name)
+            if self.held.losses != losses:
+                self.repairer.kick()
         except (RaftmftError, OSError) as error:
+            if isinstance(error, OSError) and error.errno == errno.EIO:
+                raise StoreBroken(f"{self.storage.directory}: what worker {worker.number} wrote cannot be synced "
+                                  f"({error.strerror}); look at the disk, then restart the node") from error
             # What it left is looked at again at the next start; chunks that were acknowledged are in the index already.
-            log.error("the segments of worker %d are not sealed: %s", worker.number, error,
+            log.error("the segments of worker %d are not finished: %s", worker.number, error,
                       extra=fields(worker=worker.number))
 
     async def _relay(self, connection: socket.socket, address: str, target: str,
@@ -379,11 +530,25 @@ class Node:
             target, client_host.strip("[]"), int(client_port), left_s()), fields(member=target, address=address))
 
     async def _relayed(self, sock: socket.socket, preface: Preface) -> None:
-        await self.door.arrived(sock, (preface.address, preface.port), preface.limit_ms / 1000)
+        await self.door.arrived(sock, (preface.address, preface.port), preface.limit_ms / 1000, preface.source)
+
+    def not_wanted(self) -> str | None:
+        """None when balancers should send clients here, else why not. An election is no reason: it would take all
+        members from them at once.
+        """
+        if self.stop.is_set():
+            return "this node stops"
+        if self._mode() in ("draining", "leaving"):
+            return f"this member is {self._mode()}"
+        if not self.serving.is_set() or not self.workers.live:
+            return "this node starts"
+        return "no quorum" if self.watch.has_given_up else None
 
     def not_ready(self) -> str | None:
         """None when this node serves and holds all it should, else why not."""
-        if not self.epoch.begun.is_set():
+        if self.stop.is_set():
+            return "this node stops"
+        if not self.serving.is_set():
             return "this node has not joined its cluster yet"
         if not self.view.has_quorum():
             return "no quorum"
@@ -393,4 +558,8 @@ class Node:
         lost = self.repairer.given_up if set(self.view.states().values()) <= {"alive"} else 0
         if self.replica.can_apply() or self.repairer.missing > lost or not self.repairer.caught_up:
             return "this node still fetches what it missed"
+        # Only at first: the end of an upgrade must not take all members from a load balancer at once.
+        if not self._was_ready and (self.duties.level_due() or self.keys.needs_vault()):
+            return "the cluster is still setting up its feature level and keys"
+        self._was_ready = True
         return None

@@ -9,19 +9,20 @@ from __future__ import annotations
 
 import logging
 import secrets
+import time
 from collections.abc import Callable
 from typing import Any
 
 import trio
 
-from raftmft import __version__
+from raftmft import __version__, traces
 from raftmft.core import features
 from raftmft.core.commands import Command, Envelope, MemberBoot
 from raftmft.core.errors import NotApplied, OutcomeUnknown
 from raftmft.core.features import FIRST
 from raftmft.core.outcome import Code, Outcome, Rejection
-from raftmft.node import oplog
-from raftmft.node.link import value_of
+from raftmft.node import meters, oplog
+from raftmft.node.errors import value_of
 from raftmft.raft.driver import RaftDriver
 from raftmft.raft.proposer import EpochOver, Proposer
 from raftmft.wire.loglines import fields
@@ -29,7 +30,7 @@ from raftmft.wire.loglines import fields
 log = logging.getLogger(__name__)
 
 OPERATION_LIMIT_S = 4.5
-"""One deadline across barrier, proposal and retries, under the 5 s that contract 7 gives."""
+"""One deadline across barrier, proposal and retries, within the 5 s of docs/contract.md, promise 7."""
 BOOT_ATTEMPT_S = 5.0
 
 
@@ -78,11 +79,15 @@ class Epoch:
             return Outcome(0, rejection=Rejection(Code.CONFLICT, features.not_yet(level, self._level())))
         if self._proposer is None:
             raise NotApplied("this node has not joined its cluster yet; try again in a moment")
+        began_s = time.monotonic()
         try:
-            outcome = await self._proposer.execute(command, timeout_s=timeout_s)
+            with traces.span("raft commit", command=type(command).__name__):
+                outcome = await self._proposer.execute(command, timeout_s=timeout_s)
         except EpochOver:
             self.over.set()
             raise
+        finally:
+            meters.COMMITS.observe(time.monotonic() - began_s)
         oplog.committed(outcome.index)
         if outcome.rejection is not None and outcome.rejection.code == Code.STALE_EPOCH:
             self.over.set()
@@ -96,4 +101,9 @@ class Epoch:
         """Returns when the local state holds all that was acknowledged anywhere before the call; and the cluster's
         present time, if `timed`.
         """
-        await self._driver.barrier(timeout_s=OPERATION_LIMIT_S, timed=timed)
+        began_s = time.monotonic()
+        try:
+            with traces.span("raft read"):
+                await self._driver.barrier(timeout_s=OPERATION_LIMIT_S, timed=timed)
+        finally:
+            meters.READS.observe(time.monotonic() - began_s)

@@ -16,9 +16,9 @@ import trio
 
 from raftmft.core.errors import NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.core.names import clipped, path_text
-from raftmft.node.link import Rejected
+from raftmft.node.errors import Rejected
 from raftmft.wire.frames import NONSENSE
-from raftmft.wire.loglines import MOST_USER_CHARS
+from raftmft.wire.loglines import MAX_USER_CHARS
 
 log = logging.getLogger("raftmft.operations")
 
@@ -32,7 +32,7 @@ LEVELS = {
 """Which requests of a worker are told of, and at which level. Checkpoints come by the megabyte."""
 NAMES = {"fs.open": "open", "fs.begin": "open to write", "fs.end": "end upload", "auth.password": "login",
          "auth.login": "login", "session.end": "logout"}
-MOST_ID_CHARS = 32
+MAX_ID_CHARS = 32
 
 
 class _Note:
@@ -97,8 +97,8 @@ def _fields(args: dict[str, Any], who: tuple[str, str], value: Any, index: int, 
             took_ms: float) -> dict[str, Any]:
     found = value if isinstance(value, dict) else {}
     fields: dict[str, Any] = {
-        "op": str(args.get("op") or "")[:MOST_ID_CHARS], "session": args.get("session") or found.get("session"),
-        "user": clipped(str(who[0] or args.get("user") or ""), MOST_USER_CHARS),
+        "op": str(args.get("op") or "")[:MAX_ID_CHARS], "session": args.get("session") or found.get("session"),
+        "user": clipped(str(who[0] or args.get("user") or ""), MAX_USER_CHARS),
         "address": who[1] or args.get("address"),
         "path": "" if args.get("file") else _text(args["path"] if "path" in args else args.get("source")),
         "target": _text(args.get("target")),

@@ -6,72 +6,152 @@ import gc
 import logging
 import os
 import signal
+from collections.abc import AsyncIterator
 
 import trio
 
-from raftmft.core.errors import RaftmftError
+from raftmft import traces
+from raftmft.cluster.secret_door import SecretDoor
+from raftmft.core.errors import MemberRemoved, PromisesLost, RaftmftError
 from raftmft.node.app import Node
-from raftmft.node.datadir import DataDir
-from raftmft.node.logs import LogFile, set_up
-from raftmft.node.preflight import raise_file_limit
-from raftmft.node.settings import Settings, load
-from raftmft.node.sockets import Listeners, open_listeners
+from raftmft.node.auto import environment
+from raftmft.node.auto.entering import enter
+from raftmft.node.host.again import start_again
+from raftmft.node.host.datadir import DataDir
+from raftmft.node.host.logs import LogFile, set_up
+from raftmft.node.host.preflight import keep_capabilities, raise_file_limit
+from raftmft.node.host.room import RoomWait, explained
+from raftmft.node.host.settings import Settings, load
+from raftmft.node.host.sockets import Listeners, open_listeners
+from raftmft.node.host.spare import mend
+from raftmft.node.host.systemd import tell_start
+from raftmft.node.offline.comeback import Ticket, come_back, read_ticket, write_ticket
 
 log = logging.getLogger(__name__)
 
 
-def run_node(data_dir_path: str, drain_timeout_s: int | None) -> int:
+def run_auto(data_dir_path: str, drain_timeout_s: int | None) -> int:
+    """As `run_node`, once the directory was made a member's as the environment says."""
+    auto, data_dir = environment.read(os.environ), DataDir(data_dir_path)
+    os.environ.pop(environment.SECRET, None)  # workers talk to strangers
+    set_up(auto.settings.log_level, auto.settings.log_format, None)
+    enter(auto, data_dir)
+    try:
+        return run_node(data_dir_path, drain_timeout_s, auto.door)
+    except MemberRemoved:
+        data_dir.return_ticket.unlink(missing_ok=True)
+        data_dir.seed.unlink(missing_ok=True)
+        raise MemberRemoved("this member was removed from its cluster; started again, it joins anew") from None
+
+
+def run_node(data_dir_path: str, drain_timeout_s: int | None, secret: SecretDoor | None = None) -> int:
     """Runs the member of a data directory until it is told to stop; gives the exit code. Raises RaftmftError for what a
     person must mend, with nothing changed.
     """
     data_dir = DataDir(data_dir_path)
     data_dir.check_owner()
     settings = load(data_dir.path)
+    if settings.traces_endpoint:
+        traces.start(settings.traces_endpoint, "raftmft-node", settings.name)
     raise_file_limit()
     data_dir.lock()
     log_file = LogFile(data_dir.path / settings.log_file) if settings.log_file else None
     set_up(settings.log_level, settings.log_format, log_file)
     signal.signal(signal.SIGHUP, signal.SIG_IGN)  # a rotation of logs while this node starts must not end it
+    RoomWait(data_dir.path).wait()
     data_dir.pid_file.write_text(f"{os.getpid()}\n")
     try:
-        listeners = open_listeners(settings, data_dir)
-        # What stands now stands until the end. Else each full collection walks through it all, 20-30 ms in which nobody
-        # is served.
-        gc.collect()
-        gc.freeze()
-        trio.run(_serve, data_dir, settings, listeners, drain_timeout_s, log_file)
-        return 0
+        while True:
+            ticket = _ticket(data_dir, settings)
+            if ticket is not None and not trio.run(_come_back, data_dir, settings, ticket):
+                return 0
+            try:
+                _run_once(data_dir, settings, drain_timeout_s, log_file, secret)
+                return 0
+            except PromisesLost as damage:  # nothing ran yet
+                if not settings.heal or write_ticket(data_dir, damage) is None:
+                    raise
+                log.error("this member is damaged: %s. The others are asked to take it back as another member; its "
+                          "content stays", damage.what)
     except BaseExceptionGroup as group:
         known, other = group.split((RaftmftError, OSError))
         if other is not None or known is None:
             raise
-        raise _first(known) from None
+        raise explained(_first(known), data_dir.path) from None
+    except OSError as error:
+        raise explained(error, data_dir.path) from None
     finally:
         data_dir.pid_file.unlink(missing_ok=True)
         data_dir.admin_socket.unlink(missing_ok=True)
 
 
-async def _serve(data_dir: DataDir, settings: Settings, listeners: Listeners, drain_timeout_s: int | None,
-                 log_file: LogFile | None) -> None:
-    node = Node(data_dir, settings, listeners, None if log_file is None else log_file.fd)
-    if drain_timeout_s is not None:
-        node.drain_s = float(drain_timeout_s)
+def _run_once(data_dir: DataDir, settings: Settings, drain_timeout_s: int | None, log_file: LogFile | None,
+              secret: SecretDoor | None) -> None:
+    """Runs the member until it is told to stop. PromisesLost: its log is damaged, and nothing was begun."""
+    mend(data_dir)
+    listeners = open_listeners(settings, data_dir)
+    try:
+        keep_capabilities()
+        # What stands now stands until the end. Else each full collection walks through it all, 20-30 ms in which nobody
+        # is served.
+        gc.collect()
+        gc.freeze()
+        trio.run(_serve, data_dir, settings, listeners, drain_timeout_s, log_file, secret)
+    except PromisesLost:
+        listeners.close()  # they are opened again when this member is another one
+        raise
+
+
+def _ticket(data_dir: DataDir, settings: Settings) -> Ticket | None:
+    """What stands of a return that is under way. PromisesLost if it is not to go on."""
+    ticket = read_ticket(data_dir)
+    if ticket is not None and not settings.heal:
+        raise PromisesLost(ticket.what)
+    return ticket
+
+
+async def _come_back(data_dir: DataDir, settings: Settings, ticket: Ticket) -> bool:
+    """Whether this directory is a new member's now; False if the process was told to stop before."""
+    done = trio.Event()
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(_watch_signals, node)
-        nursery.start_soon(_watch_rotation, node, log_file)
-        await node.run()
-        nursery.cancel_scope.cancel()
+
+        async def ask() -> None:
+            await come_back(data_dir, settings, ticket)
+            done.set()
+            nursery.cancel_scope.cancel()
+
+        nursery.start_soon(ask)
+        nursery.start_soon(tell_start, done)
+        with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
+            async for _ in signals:
+                nursery.cancel_scope.cancel()
+                break
+    return done.is_set()
 
 
-async def _watch_signals(node: Node) -> None:
-    """The first SIGTERM or SIGINT drains; a second SIGTERM, or a second SIGINT, ends the process at once."""
+async def _serve(data_dir: DataDir, settings: Settings, listeners: Listeners, drain_timeout_s: int | None,
+                 log_file: LogFile | None, secret: SecretDoor | None) -> None:
+    # From before the state is opened: a stop while the node starts is a clean one, too.
     with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
-        async for number in signals:
-            if node.stop.is_set():
-                log.warning("%s again: ending at once", signal.Signals(number).name)
-                os._exit(1)
-            log.info("%s: draining", signal.Signals(number).name)
-            node.stop.set()
+        node = Node(data_dir, settings, listeners, None if log_file is None else log_file.fd, secret)
+        if drain_timeout_s is not None:
+            node.drain_s = float(drain_timeout_s)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(_watch_signals, node, signals)
+            nursery.start_soon(_watch_rotation, node, log_file)
+            await node.run()
+            nursery.cancel_scope.cancel()
+    if node.starts_again:
+        start_again(0)
+
+
+async def _watch_signals(node: Node, signals: AsyncIterator[int]) -> None:
+    """The first SIGTERM or SIGINT drains; a second one ends the process at once."""
+    log.info("%s: draining", signal.Signals(await anext(signals)).name)
+    node.starts_again = False
+    node.stop.set()
+    log.warning("%s again: ending at once", signal.Signals(await anext(signals)).name)
+    os._exit(1)
 
 
 async def _watch_rotation(node: Node, log_file: LogFile | None) -> None:

@@ -1,6 +1,6 @@
 """The state machine as the node sees it: `apply` goes to the machine, and what was applied is told to those who asked.
 
-Also: opening it. The SQLite file is written without fsync (design 4), so after any stop that was not clean it is
+Also: opening it. The SQLite file is written without fsync (core/schema.py), so after any stop that was not clean it is
 thrown away and made again from the journal.
 """
 
@@ -9,16 +9,17 @@ from __future__ import annotations
 import logging
 import os
 from collections.abc import Callable, Sequence
+from pathlib import Path
 
 from raftmft.cluster.certificates import write_file
-from raftmft.core.errors import ConfigError, CorruptFile, ProgramTooOld
+from raftmft.core.errors import CorruptFile, ProgramTooOld, PromisesLost
 from raftmft.core.machine import Entry, Machine, discard
 from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Outcome
 from raftmft.core.schema import check_format
-from raftmft.node.datadir import STARTED, DataDir
+from raftmft.node.host.aside import set_aside
+from raftmft.node.host.datadir import DAMAGED, STARTED, DataDir
 from raftmft.raft.journal import Journal
-from raftmft.raft.segment import ANEW
 from raftmft.raft.snapshots import Snapshot, SnapshotFolder
 from raftmft.wire.commands import decode_outcome, encode_outcome
 from raftmft.wire.loglines import fields
@@ -70,7 +71,8 @@ class ReplicatedState:
         machine = self.machine
         published = machine.namespace.manifests_since(index, limit)
         partials = [(at, 0, manifest) for at, manifest in machine.partials.manifests_since(index, limit)]
-        return sorted(published + partials)[:limit]
+        packs = [(pack.version, 0, pack.manifest) for pack in machine.audit.packs("version > ?", index, limit=limit)]
+        return sorted(published + partials + packs)[:limit]
 
     def subscribe(self, subscriber: Subscriber) -> None:
         """Has `subscriber` called with every batch that is applied from now on."""
@@ -78,13 +80,13 @@ class ReplicatedState:
 
 
 def open_journal(data_dir: DataDir) -> Journal:
-    """This member's journal. ConfigError if there was one and it is lost: its promises (votes, acknowledgements) are
-    forgotten. CorruptFile if it is damaged.
+    """This member's journal. PromisesLost if there was one and it is lost or damaged; CorruptFile, ConfigError if
+    another version wrote it, or the mark of the last stop.
     """
     began = data_dir.started_mark.exists() or data_dir.state.exists()
     if began and not Journal.exists(str(data_dir.journal)):
-        raise ConfigError(f"{data_dir.journal} is lost, and this member must not vote with forgotten state; {ANEW}")
-    return Journal(str(data_dir.journal))
+        raise PromisesLost(f"{data_dir.journal} is lost, and this member must not vote with forgotten state")
+    return Journal(str(data_dir.journal), was_closed=data_dir.was_clean())
 
 
 def open_state(data_dir: DataDir, journal: Journal, snapshots: SnapshotFolder) -> ReplicatedState:
@@ -93,11 +95,16 @@ def open_state(data_dir: DataDir, journal: Journal, snapshots: SnapshotFolder) -
     version; ProgramTooOld: it is at a feature level that this program does not know. All are left as they were.
     """
     path = str(data_dir.state)
-    if data_dir.clean_mark.exists() and data_dir.state.exists():
+    set_aside(data_dir.damaged, *map(Path, snapshots.unread))
+    whole = not data_dir.state.exists() or not data_dir.was_clean() or data_dir.state_is_whole()
+    if data_dir.clean_mark.exists() and data_dir.state.exists() and whole:
         check_format(path)  # before the mark is used up: without it the file would be discarded at the next start
-    if not data_dir.take_clean_mark() or not data_dir.state.exists():
-        if data_dir.state.exists():
-            log.info("the last stop was not clean; the state is made again from the journal")
+    if not data_dir.take_clean_mark() or not data_dir.state.exists() or not whole:
+        if not whole:
+            log.error("%s is damaged; the state is made again from the journal. What was there is kept in %s, if it "
+                      "fits", path, set_aside(data_dir.damaged, data_dir.state), extra=fields(file=path))
+        elif data_dir.state.exists():
+            log.warning("the last stop was not clean; the state is made again from the journal")
         elif snapshots.held:
             log.warning("%s is missing; the state is made again from the journal", path)
         discard(path)
@@ -131,11 +138,15 @@ def restore_newest(path: str, journal: Journal, snapshots: SnapshotFolder) -> No
             log.info("the state begins with the snapshot of entry %d", snapshot.index,
                      extra=fields(index=snapshot.index))
             for other in damaged:
+                set_aside(Path(path).parents[1] / DAMAGED, Path(snapshots.name(other)))
                 snapshots.drop(other)
             return
 
 
-def close_state(state: ReplicatedState, data_dir: DataDir) -> None:
-    """Closes the state cleanly, so that the next start need not replay."""
+def close_state(state: ReplicatedState, data_dir: DataDir, *, journal_is_whole: bool = True) -> None:
+    """Closes the state cleanly, so that the next start need not replay. If the journal's last write failed the next
+    start must take this stop for a crash.
+    """
     state.machine.close()
-    data_dir.leave_clean_mark()
+    if journal_is_whole:
+        data_dir.leave_clean_mark()

@@ -1,8 +1,8 @@
 """Reads that wait until the local state holds all that was acknowledged anywhere before they came.
 
 A read may go on once a round that began *after it came* has passed: a question to the leader (readindex.py), or a no-op
-in the log that is applied here: whatever was acknowledged before stands in front of it. One round serves everyone who
-came before it began; who comes later waits for the next. Synchronous: the driver and the simulation make the rounds,
+in the log that is applied here: whatever was acknowledged before stands in front of it. One round serves every read
+that came before it began; a later one waits for the next. Synchronous: the driver and the simulation make the rounds,
 and say here what became of them.
 """
 
@@ -20,7 +20,7 @@ MAX_WAITERS = 16384
 
 
 class Waiter:
-    """One read. `index` is set when it may go on; who waits no more sets `gone`."""
+    """One read. `index` is set when it may go on; a caller that waits no more sets `gone`."""
 
     __slots__ = ("index", "gone", "_notify")
 
@@ -35,7 +35,7 @@ class Barriers:
         self._waiting: list[Waiter] = []
 
     def __len__(self) -> int:
-        """Who waits for a round that has not begun."""
+        """The reads that wait for a round that has not begun."""
         return len(self._waiting)
 
     def add(self, notify: Callable[[], None]) -> Waiter:

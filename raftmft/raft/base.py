@@ -55,7 +55,7 @@ class BaseEngine(SyncObj):
         self._voters: tuple[int, set[str]] = (0, set())
         self._win_waits = False
         self.offer: SnapshotOffer | None = None
-        """What this member as a leader offers to who is too far behind; of term 0, to be stamped."""
+        """What this member as a leader offers to followers that are too far behind; of term 0, to be stamped."""
         self.offered: tuple[str, SnapshotOffer] | None = None
         """What this member as a follower was offered last and does not have yet, and by whom."""
         conf = SyncObjConf(

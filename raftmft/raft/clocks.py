@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 
 HEARD_WITHIN_S = 5.0
-"""A clock that was not heard for so long counts no more: it may have been set."""
+"""A clock that was not heard for so long no longer counts: it may have been set."""
 
 
 class Clocks:

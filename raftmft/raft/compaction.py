@@ -8,19 +8,20 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Protocol
 
-from raftmft.core.errors import CorruptFile
+from raftmft.core.errors import PromisesLost
 from raftmft.core.machine import Entry
 from raftmft.core.outcome import Outcome
 from raftmft.raft.engine import Engine
 from raftmft.raft.journal import Journal
 from raftmft.raft.messages import SnapshotOffer
-from raftmft.raft.segment import ANEW
 
 SNAPSHOT_ENTRIES = 100_000
 SNAPSHOT_BYTES = 64 << 20
 """So much of log since the last snapshot makes another one due: it bounds what a start has to apply again."""
 KEEP_BYTES = 128 << 20
 """Log that is kept for followers that lag, although a snapshot holds what it says."""
+DISK_SHARE = 32
+"""Neither of the two takes more than this part of the disk."""
 
 
 class SnapshotPoint(Protocol):
@@ -55,22 +56,27 @@ class StateMachine(Protocol):
 
 
 class Compaction:
-    """`snapshots`: those on disk, oldest first. Raises CorruptFile if the machine holds less than the journal begins
+    """`snapshots`: those on disk, oldest first. Raises PromisesLost if the machine holds less than the journal begins
     with.
     """
 
     def __init__(self, engine: Engine, journal: Journal, machine: StateMachine,
                  snapshots: Sequence[SnapshotPoint]) -> None:
         if machine.applied < journal.base_index:
-            raise CorruptFile(
+            raise PromisesLost(
                 f"{journal.path} begins behind entry {journal.base_index} but the state holds entry {machine.applied} "
-                f"only, and no sound snapshot bridges them; {ANEW}"
+                "only, and no sound snapshot bridges them"
             )
         self._engine, self._journal, self._machine = engine, journal, machine
         self._indexes = [snapshot.index for snapshot in snapshots]
         self._log_bytes = journal.bytes_written
+        self._share_bytes = 1 << 62
         if snapshots:
             self._offer(snapshots[-1])
+
+    def fit(self, disk_bytes: int) -> None:
+        """The log is to take no more than a small disk of this size can bear."""
+        self._share_bytes = disk_bytes // DISK_SHARE
 
     @property
     def latest_index(self) -> int:
@@ -86,7 +92,7 @@ class Compaction:
         """Whether enough was applied since the last snapshot, or the start, to make one."""
         new = self._machine.applied - max(self.latest_index, self._journal.base_index)
         return new >= SNAPSHOT_ENTRIES or (
-            new > 0 and self._journal.bytes_written - self._log_bytes >= SNAPSHOT_BYTES)
+            new > 0 and self._journal.bytes_written - self._log_bytes >= min(SNAPSHOT_BYTES, self._share_bytes))
 
     def point(self, index: int) -> tuple[int, bytes] | None:
         """The term of entry `index` and the configuration command in force there; None if the log begins behind it."""
@@ -103,7 +109,7 @@ class Compaction:
         self._log_bytes = self._journal.bytes_written
         self._offer(snapshot)
         if len(self._indexes) > 1:
-            self._journal.compact(self._indexes[0], KEEP_BYTES)
+            self._journal.compact(self._indexes[0], min(KEEP_BYTES, self._share_bytes))
 
     def install(self, snapshot: SnapshotPoint, load: Callable[[], None]) -> bool:
         """Takes an offered snapshot that is on this disk: `load` makes the machine hold it. False, and nothing was

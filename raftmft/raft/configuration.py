@@ -5,7 +5,7 @@ off, the one before counts again. So two configurations in force at once differ 
 meets any majority of the other. A leader appends a further one only when the last is committed and an entry of its own
 term is too (the thesis' known error, mended on raft-dev in 2015).
 
-A *learner* is sent the log and counts in no majority. Who shall be a member is not decided here: the state machine's
+A *learner* is sent the log and counts in no majority. Which hosts are members is not decided here: the state machine's
 list says it, and the leader walks towards it with `next_step`.
 """
 
@@ -69,8 +69,8 @@ def next_step(present: Configuration, leader: str, listed: Collection[str], read
         Configuration | None):
     """One change towards: those `listed` are members, and vote once they are `ready`. None when there is none to make.
 
-    Who is not listed goes first, since it may be what stands in the way of a majority. The leader itself never goes:
-    it must hand over before.
+    A member that is not listed goes first, since it may be what stands in the way of a majority. The leader itself
+    never goes: it must hand over before.
     """
     for member in present.learners + present.voters:
         if member not in listed and member != leader:

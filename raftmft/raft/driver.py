@@ -1,8 +1,12 @@
 """Drives a Replica with trio: ticks, the journal's sync in a thread, links, proposals with deadlines, read barriers.
 
-The loop runs when something came in (a message, a proposal, a link) or every `tick_s`. One round is: tick, send what
-may leave at once, one sync for all that was written, send the rest. Applying happens between rounds, or beside a sync.
-Everything that came in while a sync was under way is handled by the next round as one batch: group commit by itself.
+One *round* is: tick, send what may leave at once, begin one sync for all that was written, and send the rest when that
+has ended. Everything that comes in while a sync is under way is handled by the next round as one batch: group commit by
+itself. Reads are answered, and entries applied, between rounds and beside a sync.
+
+A turn of trio's loop costs as much as a round, and a timeout more. So a message is handled in the call that brings it,
+the end of a sync where it is noticed, and one clock sees to all deadlines. Only proposals wait for the next turn, so
+that those of one turn share a round.
 
 After a failed write, fsync or apply the driver raises and nothing is acknowledged any more: the node must stop.
 """
@@ -10,23 +14,24 @@ After a failed write, fsync or apply the driver raises and nothing is acknowledg
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Callable, Collection
+from contextlib import AbstractContextManager, nullcontext
 from functools import partial
 from typing import TypeVar
 
 import trio
 
+from raftmft.beat import beat
 from raftmft.core.commands import Envelope, NoOp
 from raftmft.core.errors import NoQuorum, NotApplied, OutcomeUnknown
 from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.raft import patches
-from raftmft.raft.barriers import PAUSE_S, ROUND_S, Barriers
+from raftmft.raft.barriers import PAUSE_S, ROUND_S, Barriers, Waiter
 from raftmft.raft.compaction import Compaction
 from raftmft.raft.engine import LEADER
-from raftmft.raft.journal import Batch
 from raftmft.raft.messages import MAX_PAYLOAD_BYTES
 from raftmft.raft.proposals import Proposal, Stage
-from raftmft.raft.replica import RaftStatus, Replica
+from raftmft.raft.replica import RaftStatus, Replica, Work
 from raftmft.raft.syncing import SyncThread
 from raftmft.raft.transport import Outgoing
 from raftmft.wire.commands import encode_envelope
@@ -35,40 +40,53 @@ from raftmft.wire.frames import FrameError
 logger = logging.getLogger(__name__)
 T = TypeVar("T")
 
-EXPIRE_EVERY_S = 0.05
-"""How far beyond its deadline a proposal may end, a tick aside."""
 HAND_OVER_AGAIN_S = 0.1
 """A request to lead that had no effect in this time is made again, perhaps to another follower."""
 
+
 class RaftDriver:
     """One member's Raft, to be run as one task. `send(member, body)` puts a message on the control link without
-    blocking; False means that it certainly never leaves.
+    blocking; False means that it certainly never leaves. What is sent within `together()` may share a write.
     """
 
-    def __init__(self, replica: Replica, send: Callable[[str, bytes], bool]) -> None:
-        self._replica, self._send = replica, send
-        self._wake, self._apply_wake = trio.Event(), trio.Event()
+    def __init__(self, replica: Replica, send: Callable[[str, bytes], bool],
+                 together: Callable[[], AbstractContextManager[object]] = nullcontext) -> None:
+        self._replica, self._send, self._together = replica, send, together
+        self._wake, self._timed_wake = trio.Event(), trio.Event()
         self._fatal: BaseException | None = None
         self._stopped = False
-        self._expire_at = 0.0
+        self._thread: SyncThread | None = None  # while `run` serves
+        self._syncing: Work | None = None
+        self._is_round_due = False
         self._barriers, self._timed_barriers = Barriers(), Barriers()
-        self._barrier_wakes = {self._barriers: trio.Event(), self._timed_barriers: trio.Event()}
+        self._deadlines: dict[trio.Event, float] = {}
+        self._asked_for: list[Waiter] = []
+        self._ask_again_at = 0.0
+        self._last_leader: str | None = None
+        self.leader_changes = 0
+        """How often `status` named another leader than before."""
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Serves until cancelled, or raises what stopped it. A sync under way is finished first. Then the journal is
         closed, and every open proposal has ended: as NotApplied if it never left this member's queue, else unknown.
         """
-        thread = SyncThread()
+        thread = self._thread = SyncThread()
         try:
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._apply_beside_sync)
-                nursery.start_soon(self._run_barriers, self._barriers, self._ask_leader)
-                nursery.start_soon(self._run_barriers, self._timed_barriers, self._pass_log)
+                nursery.start_soon(self._follow_clock, thread)
+                nursery.start_soon(self._follow_syncs, thread)
+                nursery.start_soon(self._run_timed_barriers)
                 task_status.started()
-                await self._rounds(thread)
+                while self._fatal is None:
+                    await self._wake.wait()
+                    self._wake = trio.Event()
+                    self._go_on(is_round_due=True)
                 nursery.cancel_scope.cancel()
         finally:
-            self._stopped = True
+            self._stopped, self._thread = True, None
+            for is_over in self._deadlines:
+                is_over.set()
+            await self._finish_sync(thread)
             thread.close()
             try:
                 self._replica.close()
@@ -84,8 +102,9 @@ class RaftDriver:
             self._guard(partial(self._receive, member_id, body))
 
     def _receive(self, member_id: str, body: bytes) -> None:
-        if self._replica.receive(member_id, body):
-            self._wake.set()
+        is_round_due = self._replica.receive(member_id, body)
+        if not self._wake.is_set():
+            self._go_on(is_round_due=is_round_due)
 
     def peer_connected(self, member_id: str) -> None:
         """A control link to the member stands."""
@@ -102,6 +121,11 @@ class RaftDriver:
         """The replica's; to look at. What changes it goes through `alter`."""
         return self._replica.compaction
 
+    @property
+    def has_failed(self) -> bool:
+        """Whether it stops: what is still being written promises nothing any more."""
+        return self._fatal is not None
+
     def alter(self, step: Callable[[Replica], T]) -> T | None:
         """Runs `step` on the replica, between rounds or beside a sync. An exception of it stops the node: None then."""
         result: list[T] = []
@@ -111,7 +135,16 @@ class RaftDriver:
 
     def status(self) -> RaftStatus:
         """Role, leader, term, indexes, contact."""
-        return self._replica.status()
+        status = self._replica.status()
+        if status.leader is not None and status.leader != self._last_leader:
+            self.leader_changes += self._last_leader is not None
+            self._last_leader = status.leader
+        return status
+
+    @property
+    def waiting_reads(self) -> int:
+        """How many callers wait in `barrier`."""
+        return len(self._deadlines)
 
     def want_members(self, listed: Collection[str], ready: Collection[str]) -> None:
         """See Replica.want_members."""
@@ -166,78 +199,103 @@ class RaftDriver:
         """
         if self._stopped or self._fatal is not None:
             raise NotApplied("this node stops")
-        may_go_on = trio.Event()
-        barriers = self._timed_barriers if timed else self._barriers
-        waiter = barriers.add(may_go_on.set)
-        self._barrier_wakes[barriers].set()
-        with trio.move_on_after(timeout_s):
-            try:
-                await may_go_on.wait()
-            finally:
-                waiter.gone = True
+        await trio.lowlevel.checkpoint_if_cancelled()
+        is_over = trio.Event()
+        waiter = (self._timed_barriers if timed else self._barriers).add(is_over.set)
+        self._deadlines[is_over] = patches.monotonic() + timeout_s
+        try:
+            if timed:
+                self._timed_wake.set()
+            elif not self._asked_for:
+                self._guard(self._serve_reads)
+            if not waiter.index:
+                await is_over.wait()
+        finally:
+            waiter.gone = True
+            del self._deadlines[is_over]
         if not waiter.index:
             raise NoQuorum("no quorum: no majority confirmed the read in time")
         return waiter.index
 
     # --- the loop ----------------------------------------------------------------------------------------------------
-    async def _rounds(self, thread: SyncThread) -> None:
+    def _go_on(self, *, is_round_due: bool) -> None:
+        """Does what can be done now; leaves the rest to the end of the sync, or to the next turn of the loop."""
+        self._is_round_due |= is_round_due
+        if self._thread is None or self._fatal is not None:
+            return
+        replica = self._replica
+        try:
+            if self._is_round_due and self._syncing is None:
+                self._round(self._thread)
+            if replica.can_apply() and replica.apply():
+                self._wake.set()
+            self._serve_reads()
+        except Exception as error:
+            self._stop(error)
+
+    def _round(self, thread: SyncThread) -> None:
+        replica, self._is_round_due = self._replica, False
+        replica.tick()
+        work = replica.collect()
+        self._release(work.early)
+        if work.batch is not None:
+            self._syncing = work
+            thread.begin(partial(replica.persist, work.batch))
+            return
+        self._release(work.late)
+        if replica.wants_tick():
+            self._wake.set()
+
+    async def _follow_syncs(self, thread: SyncThread) -> None:
+        while self._fatal is None:
+            await self._end_sync(thread)
+            self._go_on(is_round_due=self._replica.engine.state() == LEADER or self._replica.wants_tick())
+
+    async def _end_sync(self, thread: SyncThread) -> None:
+        """Waits for the next batch to be on disk, and lets go what waited for that."""
+        try:
+            thread.check()
+            await thread.wait()
+        except Exception as error:
+            self._stop(error)
+        work, self._syncing = self._syncing, None
+        if work is not None and work.batch is not None:
+            self._guard(partial(self._replica.persisted, work.batch))
+            self._guard(partial(self._release, work.late))
+
+    async def _finish_sync(self, thread: SyncThread) -> None:
+        # Shielded: a batch that was taken must reach the disk, or the journal is of no more use.
+        while self._syncing is not None:
+            with trio.CancelScope(shield=True, deadline=trio.current_time() + self._replica.engine.timing.tick_s):
+                await self._end_sync(thread)
+            self._expire()
+
+    async def _follow_clock(self, thread: SyncThread) -> None:
         replica, tick_s = self._replica, self._replica.engine.timing.tick_s
         while True:
-            with trio.move_on_after(tick_s):
-                await self._wake.wait()
-            self._wake = trio.Event()
+            await beat(tick_s)
             self._expire()
-            self._guard(replica.tick)
-            if self._fatal is not None:
-                return
-            work = replica.collect()
-            self._release(work.early)
-            if work.batch is not None:
-                if replica.can_apply():
-                    self._apply_wake.set()
-                await self._sync(thread, work.batch)
-                if self._fatal is not None:
-                    return
-            self._release(work.late)
-            if work.batch is None and replica.can_apply():
-                self._guard(replica.apply)
-            if replica.wants_tick() or replica.can_apply():
-                self._wake.set()
-
-    async def _sync(self, thread: SyncThread, batch: Batch) -> None:
-        # Shielded: a batch that was taken must reach the disk, or the journal is of no more use.
-        with trio.CancelScope(shield=True):
-            try:
-                await thread.run(partial(self._replica.persist, batch), every_s=self._replica.engine.timing.tick_s,
-                                 meanwhile=self._beat)
-            except Exception as error:
-                self._stop(error)
-                return
-        self._guard(partial(self._replica.persisted, batch))
+            if replica.persisting_s >= tick_s:  # what needs no disk goes on
+                self._guard(thread.check)
+                self._guard(lambda: self._release(replica.beat()))
+            self._go_on(is_round_due=True)
 
     def _release(self, box: list[Outgoing]) -> None:
-        for out in box:
-            if not self._send(out.member, out.body) and out.lost is not None:
-                out.lost()
-
-    async def _apply_beside_sync(self) -> None:
-        """While a sync is under way, applies what is already committed and on disk, a slice at a time."""
-        while True:
-            await self._apply_wake.wait()
-            self._apply_wake = trio.Event()
-            while self._fatal is None and self._replica.can_apply():
-                self._guard(self._replica.apply)
-                await trio.lowlevel.checkpoint()
-
-    def _beat(self) -> None:
-        """Keeps up what needs no disk while a sync takes longer than a tick."""
-        self._expire()
-        self._guard(lambda: self._release(self._replica.beat()))
+        if box:
+            with self._together():
+                for out in box:
+                    if not self._send(out.member, out.body) and out.lost is not None:
+                        out.lost()
 
     def _expire(self) -> None:
-        if (now := patches.monotonic()) >= self._expire_at:
-            self._expire_at = now + EXPIRE_EVERY_S
-            self._replica.table.expire(now)
+        now = patches.monotonic()
+        self._replica.table.expire(now)
+        for is_over, deadline in self._deadlines.items():
+            if deadline <= now:
+                is_over.set()
+        if self._asked_for and now >= self._ask_again_at:
+            self._replica.reads.forget()
+            self._told(0)
 
     def _guard(self, step: Callable[[], object]) -> None:
         if self._fatal is not None:
@@ -255,12 +313,32 @@ class RaftDriver:
         self._wake.set()
 
     # --- read barriers -----------------------------------------------------------------------------------------------
-    async def _run_barriers(self, barriers: Barriers, pass_round: Callable[[], Awaitable[int]]) -> None:
+    def _serve_reads(self) -> None:
+        """Asks the leader for the reads that wait, unless a question is under way; sends what needs no disk."""
+        if not self._asked_for and self._barriers and (now := patches.monotonic()) >= self._ask_again_at:
+            self._asked_for = self._barriers.begin()
+            if self._asked_for:
+                self._ask_again_at = now + ROUND_S
+                self._replica.reads.ask(self._told)
+        self._release(self._replica.hurry())
+
+    def _told(self, index: int) -> None:
+        """See ReadIndex.ask."""
+        round_, self._asked_for = self._asked_for, []
+        if index:
+            self._barriers.passed(round_, index)
+            self._ask_again_at = 0.0
+        else:
+            self._barriers.failed(round_)
+            self._ask_again_at = patches.monotonic() + PAUSE_S
+
+    async def _run_timed_barriers(self) -> None:
+        barriers = self._timed_barriers
         while True:
-            await self._barrier_wakes[barriers].wait()
-            self._barrier_wakes[barriers] = trio.Event()
+            await self._timed_wake.wait()
+            self._timed_wake = trio.Event()
             while round_ := barriers.begin():
-                if index := await pass_round():
+                if index := await self._pass_log():
                     barriers.passed(round_, index)
                 else:
                     barriers.failed(round_)
@@ -272,22 +350,3 @@ class RaftDriver:
             return (await self.propose(Envelope(NoOp()), timeout_s=ROUND_S)).index
         except (NotApplied, OutcomeUnknown):
             return 0
-
-    async def _ask_leader(self) -> int:
-        """What ReadIndex.ask tells; 0 after ROUND_S."""
-        answered, index = trio.Event(), 0
-
-        def told(through: int) -> None:
-            nonlocal index
-            index = through
-            answered.set()
-
-        reads = self._replica.reads
-        self._guard(lambda: reads.ask(told))
-        self._wake.set()
-        with trio.move_on_after(ROUND_S):
-            try:
-                await answered.wait()
-            finally:
-                reads.forget()
-        return index

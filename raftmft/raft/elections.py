@@ -2,7 +2,8 @@
 
 A member that hears no leader *asks before it stands* (pre-vote, Ongaro's thesis 9.6): "would you vote for me in the
 next term?" Asking changes nothing, here or there. Only when a majority of the voters say yes within one round does it
-raise its term and stand. Who was cut off for minutes, or was removed unawares, asks in vain and disturbs nobody.
+raise its term and stand. A member that was cut off for minutes, or was removed unawares, asks in vain and disturbs
+nobody.
 
 A member that heard its leader within `election_min_s` says no to both questions and does not even take a candidate's
 term (*stickiness*, 4.2.3); so does a leader whom a majority answered in that time. An election that the leader itself
@@ -72,7 +73,7 @@ class Elections(BaseEngine):
 
     # --- asking ------------------------------------------------------------------------------------------------------
     def _on_pre_vote(self, node: Node, message: PreVote) -> None:
-        """Answers, and changes nothing. Late, as a vote would be: who cannot write could not vote either."""
+        """Answers, and changes nothing. Late, as a vote would be: a member that cannot write could not vote either."""
         granted = message.term >= self.term() and not self._hears_leader() and self._is_behind(message)
         self.outbox.late(node.id, PreVoteReply(self.term(), message.round, granted))
 

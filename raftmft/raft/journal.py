@@ -13,23 +13,29 @@ not committed; older ones are read from the segments (*stretches*: runs of batch
 
 from __future__ import annotations
 
+import errno
+import logging
 from bisect import bisect_right
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
 from pysyncobj.journal import Journal as PysyncobjJournal
 
-from raftmft.core.errors import RaftmftError
+from raftmft.core.errors import PromisesLost, RaftmftError
 from raftmft.raft import configuration, segment
 from raftmft.raft.disk import Disk, OsDisk
 from raftmft.raft.messages import LogEntry
-from raftmft.raft.recovery import Segment, Stretch, read_stretch, recover
+from raftmft.raft.stretches import Segment, Stretch, read_stretch
+
+logger = logging.getLogger(__name__)
 
 SEGMENT_BYTES = 8 << 20
 MEMORY_BYTES = 32 << 20
 ENTRY_COST_BYTES = 150
 """What an entry takes in memory beside its command, about."""
 STRETCH_BYTES = 64 << 10
+NO_ROOM = (errno.ENOSPC, errno.EDQUOT)
 
 
 class JournalFailed(RaftmftError):
@@ -47,18 +53,26 @@ class Batch:
 
 
 class Journal(PysyncobjJournal):
-    """What this member must not forget. Opening one reads it all, cuts a torn tail, and raises CorruptFile on damage.
+    """What this member must not forget. Opening one reads it all, cuts a torn tail, and raises PromisesLost on damage,
+    CorruptFile if another version wrote it.
 
-    `path` is what the names of its files begin with. `durable_index` is the highest index up to which memory and disk
-    surely agree.
+    `path` is what the names of its files begin with. `was_closed`: the last life ended by `close`, so that no write can
+    be torn: whatever is wrong with the last batch is damage, too. `durable_index` is the highest index up to which
+    memory and disk surely agree.
     """
 
-    def __init__(self, path: str, *, disk: Disk | None = None) -> None:
+    def __init__(self, path: str, *, disk: Disk | None = None, was_closed: bool = False) -> None:
         self.path = path
+        self.await_room: Callable[[bool], bool] = lambda refused: not refused
+        """Called by `put` before it writes, and with True after the disk said that it is full. It may block; False: the
+        journal has failed.
+        """
         self.durable_index = 0
         self.base_index = 0
         self.bytes_written = 0
         """Since it was opened."""
+        self.closed_whole = False
+        """Whether `close` came to its end, so that no write is torn: `was_closed` at the next start."""
         self.configurations: list[tuple[int, bytes]] = []
         """(index, command) of those in the log, and before them the one in force at its base, if any was."""
         self._entries: list[LogEntry] = []
@@ -80,7 +94,7 @@ class Journal(PysyncobjJournal):
         self._compact_to: tuple[int, int] | None = None
         self._written = (0, 0, b"")
         try:
-            if not recover(self, self._disk):
+            if not _recover(self, self._disk, was_closed):
                 part, data = self._new_segment()
                 part.file, part.size = self._disk.create(part.path, data), len(data)
                 self._segments.append(part)
@@ -103,6 +117,11 @@ class Journal(PysyncobjJournal):
     def size_bytes(self) -> int:
         """What the log takes on disk."""
         return sum(part.size for part in self._segments)
+
+    @property
+    def is_writing(self) -> bool:
+        """Whether a batch is on its way to the disk."""
+        return self._under_way is not None
 
     def term_at(self, index: int) -> int | None:
         """The term of the entry at `index`, None if there is none, or it is below the base."""
@@ -306,20 +325,40 @@ class Journal(PysyncobjJournal):
                          self.configurations[-1][1] if self.configurations else b"")
 
     def put(self, batch: Batch) -> None:
-        """Returns when `batch` is durable. Blocks. Raises JournalFailed, and from then on always."""
-        part = batch.segment
-        if self._failure is None:
+        """Returns when `batch` is durable. Blocks, also while `await_room` waits for a full disk. Raises JournalFailed,
+        and from then on always.
+        """
+        part, refused = batch.segment, False
+        while self._failure is None:
+            if not self.await_room(refused):
+                self._failure = f"{part.path} cannot be written, as its disk is full: free space, then start the node"
+                break
             try:
-                if batch.fresh:
-                    part.file = self._disk.create(part.path, batch.data)
-                else:
-                    assert part.file is not None
-                    part.file.append(batch.data)
-                    part.file.sync()
-                return
+                if not (refused := not self._append(batch)):
+                    return
             except OSError as error:
                 self._failure = f"{part.path} cannot be written ({error}): mend the disk, then start the node again"
         raise JournalFailed(self._failure)
+
+    def _append(self, batch: Batch) -> bool:
+        """The batch is durable. False: there is no room for it, and nothing of it is there. OSError for all else, and
+        whenever a sync of what stands already fails: then nobody knows what is on the disk.
+        """
+        part = batch.segment
+        try:
+            if batch.fresh:
+                part.file = self._disk.create(part.path, batch.data)
+                return True
+            assert part.file is not None
+            part.file.append(batch.data)
+        except OSError as error:
+            if error.errno not in NO_ROOM:
+                raise
+            if part.file is not None:
+                part.file.truncate(part.size - len(batch.data))
+            return False
+        part.file.sync()
+        return True
 
     def settle(self, batch: Batch) -> None:
         """Tells that `put(batch)` returned: its entries are durable, unless they were replaced meanwhile."""
@@ -341,6 +380,7 @@ class Journal(PysyncobjJournal):
                 if batch := self.take():
                     self.put(batch)
                     self.settle(batch)
+                self.closed_whole = True
         finally:
             self._close_files()
 
@@ -396,3 +436,165 @@ class Journal(PysyncobjJournal):
 
 
 __all__ = ["Batch", "Journal", "JournalFailed"]
+
+
+class _NoBeginningError(Exception):
+    """The log does not begin with the first segment there is: what follows makes void entries from before it."""
+
+
+def _recover(journal: Journal, disk: Disk, was_closed: bool) -> bool:
+    """Fills a new Journal from its files; False if there are none. Raises CorruptFile: then nothing was changed."""
+    names = [name for name in disk.names(journal.path + ".") if name.rpartition(".")[2].isdigit()]
+    if not names:
+        if disk.names(journal.path):
+            file = disk.open(journal.path)
+            if file is not None:
+                try:
+                    segment.read_head(journal.path, file.read())
+                finally:
+                    file.close()
+        return False
+    run = _last_run(names)
+    while not _replay(journal, disk, run, was_closed):
+        # This one was being removed with those before it, and came back when the power failed.
+        journal._close_files()
+        journal._segments, journal._void, run = [], [], run[1:]
+        if not run:
+            raise PromisesLost(f"{names[-1]} makes void what stood before its own base")
+    for name in names[: len(names) - len(run)]:
+        disk.remove(name)
+    journal._remove_void()
+    return True
+
+
+def _replay(journal: Journal, disk: Disk, run: list[str], was_closed: bool) -> bool:
+    """Reads all segments of the run; False if the log cannot begin with the first one."""
+    torn: tuple[Segment, int] | None = None
+    for name in run:
+        file = disk.open(name)
+        assert file is not None
+        part = Segment(name, 0, (0, 0, b""))
+        part.file = file
+        journal._segments.append(part)
+        data = file.read()
+        part.salt = segment.read_head(name, data)
+        try:
+            end = _replay_segment(journal, part, data)
+        except _NoBeginningError:
+            return False
+        if end < len(data):
+            later = segment.later_batch(data, part.salt, end)
+            if later is not None or name != run[-1] or was_closed:
+                what = "more segments follow" if name != run[-1] else "it was closed whole"
+                what = what if later is None else f"sound records follow at byte {later}"
+                raise PromisesLost(f"{name} is damaged at byte {end}: what is there fails its checksum and {what}")
+            torn = (part, len(data) - end)
+        journal._trim(min(journal._commit, journal.last_index))
+    last = journal._segments[-1]
+    assert last.file is not None
+    if torn is not None:
+        text = "%s: cut off %d bytes of an unfinished write at byte %d"
+        logger.warning(text, last.path, torn[1], last.size)
+        last.file.truncate(last.size)
+    # Bytes that a killed process had written but not yet synced are promises from here on.
+    last.file.sync()
+    journal.durable_index = journal.last_index
+    return True
+
+
+def _last_run(names: list[str]) -> list[str]:
+    """The last of the names whose numbers follow each other: what a removal from the front leaves."""
+    numbers = [int(name.rpartition(".")[2]) for name in names]
+    start = len(names) - 1
+    while start and numbers[start - 1] == numbers[start] - 1:
+        start -= 1
+    return names[start:]
+
+
+def _replay_segment(journal: Journal, part: Segment, data: bytes) -> int:
+    """Takes over what a segment says; the offset behind its last sound batch."""
+    view, offset = memoryview(data), segment.HEAD_SIZE
+    while (records := segment.batch_at(view, part.salt, offset, offset)) is not None:
+        end = offset + segment.BATCH_SIZE + len(records)
+        try:
+            if offset == segment.HEAD_SIZE:
+                _replay_base(journal, part, records)
+                part.size = end
+            else:
+                _replay_batch(journal, part, records, offset, end)
+        except ValueError as error:
+            raise PromisesLost(f"{part.path}: the batch at byte {offset} makes no sense ({error})") from None
+        offset = end
+    if offset == segment.HEAD_SIZE:
+        raise PromisesLost(f"{part.path} is damaged at byte {offset}: a segment begins with its base")
+    return offset
+
+
+def _replay_base(journal: Journal, part: Segment, records: memoryview) -> None:
+    for at, (kind, body) in enumerate(segment.split(records)):
+        if at == 0:
+            index, term = segment.pair(body)
+            part.base = (index, term, bytes(body[16:]))
+            first = journal._segments[0] is part
+            if kind == segment.RESET:
+                journal._void += journal._segments[:-1]
+                journal._segments = [part]
+                journal.adopt_base(*part.base)
+            elif kind != segment.BASE:
+                raise ValueError("it does not begin with a base")
+            elif first:
+                journal.adopt_base(*part.base)
+            elif part.base[:2] != journal._written[:2]:
+                raise ValueError(f"it goes on from entry {index} but the segment before ends at entry "
+                                 f"{journal._written[0]}")
+            journal._written = part.base
+        elif kind == segment.HARD_STATE:
+            _hard_state(journal, body)
+        elif kind == segment.COMMIT:
+            journal._commit = journal._commit_written = segment.number(body)
+        else:
+            raise ValueError(f"record kind {kind} in a base")
+
+
+def _replay_batch(journal: Journal, part: Segment, records: memoryview, offset: int, end: int) -> None:
+    """What a writer of this format cannot have written is refused as damage."""
+    dirty_from: int | None = None
+    cut_to: int | None = None
+    run: list[LogEntry] = []
+    expected, newest = journal.last_index + 1, journal.term_at(journal.last_index) or 0
+    for kind, body in segment.split(records):
+        if kind == segment.ENTRY:
+            index, term = segment.pair(body)
+            if (index != expected and (journal._entries or run)) or term < newest:
+                raise ValueError(f"entry {index} of term {term} follows entry {expected - 1} of term {newest}")
+            run.append((bytes(body[16:]), index, term))
+            expected, newest = index + 1, term
+            dirty_from = index if dirty_from is None else min(dirty_from, index)
+            continue
+        if run:
+            journal._remember(run)
+            run = []
+        if kind == segment.TRUNCATE:
+            index = segment.number(body)
+            if 1 < index <= journal.base_index:
+                raise _NoBeginningError
+            first = journal._entries[0][1] if journal._entries else 0
+            if not first < index <= journal.last_index:
+                raise ValueError(f"entries from {index} are void, of a log from {first} to {journal.last_index}")
+            journal._forget_from(index)
+            expected, newest = index, journal.term_at(index - 1) or 0
+            cut_to = index if cut_to is None else min(cut_to, index)
+            dirty_from = index if dirty_from is None else min(dirty_from, index)
+        elif kind == segment.HARD_STATE:
+            _hard_state(journal, body)
+        elif kind == segment.COMMIT:
+            journal._commit = journal._commit_written = segment.number(body)
+        else:
+            raise ValueError(f"record kind {kind} is unknown")
+    journal._remember(run)
+    journal.note_batch(part, offset, end, dirty_from, cut_to, journal.last_index)
+
+
+def _hard_state(journal: Journal, body: memoryview) -> None:
+    journal._term = segment.number(body)
+    journal._vote = str(body[8:], "utf-8")

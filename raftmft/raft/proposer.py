@@ -1,4 +1,4 @@
-"""Proposes commands under ids, so that one asked for twice is applied once (contract, promise 4)."""
+"""Proposes commands under ids, so that one asked for twice is applied once (docs/contract.md, promise 4)."""
 
 from __future__ import annotations
 

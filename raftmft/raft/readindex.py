@@ -2,9 +2,12 @@
 
 A member asks the leader how far it must have applied to show all that was acknowledged before it asked. The leader
 notes how far it has committed, and has a majority of the voters confirm that its term is still theirs: then nobody else
-had committed more when the question came. The one who asked goes on when it has applied that far. One round of
-confirmations serves all who asked before it began; who asks later waits for the next. Nothing of it touches a disk, so
-that users who list a directory every second wear none.
+had committed more when the question came. The member that asked goes on when it has applied that far. One round of
+confirmations serves all that asked before it began; a later question waits for the next. Nothing of it touches a disk,
+so that users who list a directory every second wear none.
+
+A question is itself a confirmation: it bears the term that its sender had after the read came. Where the two are a
+majority, as in a cluster of three, the leader answers at once.
 
 Why no answer has to wait for a sync: a leader of a later term had a majority's votes, which are on disks before they
 leave, and one of those voters is in every majority that could confirm. What a member that crashes forgets of a term in
@@ -75,7 +78,9 @@ class ReadIndex:
 
     # --- the rounds --------------------------------------------------------------------------------------------------
     def tick(self) -> None:
-        """The end of a tick: own questions leave, a leader's rounds begin or are repeated."""
+        """Own questions leave, a leader's rounds begin or are repeated."""
+        if not (self._open or self._waiting or self._under_way):
+            return
         self.applied()
         engine = self._engine
         leads = engine.state() == LEADER
@@ -98,12 +103,26 @@ class ReadIndex:
         if self._under_way:
             if now - self._said_at >= engine.timing.heartbeat_s:
                 self._ask_voters()
-        elif self._waiting and engine.journal.term_at(engine.commit_index()) == self._term:
+        elif self._waiting and self._knows_commit():
             self._under_way, self._waiting = self._waiting, {}
             self._round += 1
             self._commit, self._confirmed = engine.commit_index(), set()
             self._ask_voters()
             self._judge()
+
+    def _take_question(self, member: str, question: int) -> None:
+        if self._is_majority_with({member}) and self._knows_commit():
+            self._answer(member, question, self._engine.commit_index())
+        else:
+            self._waiting[member] = question
+
+    def _knows_commit(self) -> bool:
+        engine = self._engine
+        return engine.journal.term_at(engine.commit_index()) == engine.term()
+
+    def _is_majority_with(self, others: set[str]) -> bool:
+        voters = self._engine.configuration.voters
+        return 2 * len({self._engine.member, *others}.intersection(voters)) > len(voters)
 
     def _ask_voters(self) -> None:
         engine = self._engine
@@ -115,9 +134,7 @@ class ReadIndex:
 
     def _judge(self) -> None:
         """Ends the round if a majority of the present voters has confirmed it."""
-        engine = self._engine
-        voters = set(engine.configuration.voters)
-        if 2 * len(voters & (self._confirmed | {engine.member})) <= len(voters):
+        if not self._is_majority_with(self._confirmed):
             return
         under_way, self._under_way = self._under_way, {}
         for member, question in under_way.items():
@@ -153,7 +170,7 @@ class ReadIndex:
                 engine.outbox.early(member, Confirmed(term, message.round))
         elif type(message) is ReadIndexRequest:
             if leads and message.term == term:
-                self._waiting[member] = message.question
+                self._take_question(member, message.question)
             else:
                 self._answer(member, message.question, 0)
         elif type(message) is Confirmed:

@@ -1,11 +1,11 @@
 """This member's part in Raft: messages, proposals and ticks in; messages, journal batches and outcomes out.
 
 Synchronous, without a loop, thread or real clock of its own, so that a simulation can drive it step by step. Whoever
-drives it (driver.py, tests/sim) keeps this order, which is the outbox barrier of design.md section 4:
+drives it (driver.py, tests/sim) keeps this order, which is the outbox barrier:
 
     tick() -> work = collect() -> send work.early -> persist(work.batch), in a thread -> persisted() -> send work.late
-    apply() at any time between; receive() at any time, also while the batch is being persisted; no tick() meanwhile,
-    but beat() about every tick_s, so that a disk that takes its time silences nobody.
+    apply() at any time between; receive() and hurry() at any time, also while the batch is being persisted; no tick()
+    meanwhile, but beat() about every tick_s, so that a disk that takes its time silences nobody.
 
 So no vote, term or acknowledgement leaves before what it promises is on disk. Entries leave before the leader's own
 sync, and the engine counts the leader's copy only after it. Only entries that are on this disk are ever applied.
@@ -22,7 +22,7 @@ from functools import partial
 from random import Random
 
 from raftmft.core.commands import Envelope
-from raftmft.core.errors import CorruptFile
+from raftmft.core.errors import PromisesLost
 from raftmft.core.machine import Entry
 from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.raft import patches, stamped
@@ -34,6 +34,7 @@ from raftmft.raft.journal import Batch, Journal
 from raftmft.raft.messages import (
     MAX_BATCH_BYTES,
     MAX_BATCH_COUNT,
+    AppendEntries,
     AppendReply,
     Forward,
     ForwardReply,
@@ -42,7 +43,6 @@ from raftmft.raft.messages import (
 )
 from raftmft.raft.proposals import Proposal, ProposalTable
 from raftmft.raft.readindex import ReadIndex, ReadMessage
-from raftmft.raft.segment import ANEW
 from raftmft.raft.timing import Timing
 from raftmft.raft.transport import Outgoing
 from raftmft.wire.frames import FrameError
@@ -89,7 +89,7 @@ class Work:
 
 
 class Replica:
-    """One member; `founders` as in Engine; `snapshots`: those on disk, oldest first. Raises CorruptFile if the machine
+    """One member; `founders` as in Engine; `snapshots`: those on disk, oldest first. Raises PromisesLost if the machine
     holds more than the journal (the journal was lost or replaced), or less than it needs to go on.
     """
 
@@ -103,9 +103,9 @@ class Replica:
                              on_append=self._take_commands, on_uncertain=self._uncertain)
         self.reads = ReadIndex(self.engine, rng.getrandbits(48))
         if machine.applied > journal.last_index:
-            raise CorruptFile(
+            raise PromisesLost(
                 f"{journal.path} ends at entry {journal.last_index} but the state holds entry {machine.applied}: the "
-                f"journal was lost or replaced; {ANEW}"
+                "journal was lost or replaced"
             )
         self.engine.set_applied(max(1, machine.applied))
         self.compaction = Compaction(self.engine, journal, machine, snapshots)
@@ -144,6 +144,11 @@ class Replica:
         self.engine.beat(patches.monotonic() - self._persisting_since)
         return self.engine.outbox.take_early()
 
+    def hurry(self) -> list[Outgoing]:
+        """At any time: reads get on without waiting for a tick or a sync. Gives what may leave now."""
+        self.reads.tick()
+        return self.engine.outbox.take_early()
+
     def persist(self, batch: Batch) -> None:
         """Blocks until the batch is on disk. For a thread. Raises JournalFailed: then the node must stop."""
         self.journal.put(batch)
@@ -152,6 +157,11 @@ class Replica:
         """To be called after `persist` returned, before the late messages leave."""
         self.journal.settle(batch)
         self.engine.synced()
+
+    @property
+    def persisting_s(self) -> float:
+        """For how long a batch has been on its way to the disk; 0.0 if none is."""
+        return patches.monotonic() - self._persisting_since if self.journal.is_writing else 0.0
 
     def wants_tick(self) -> bool:
         """Whether a tick would find work at once, without any message or proposal coming in."""
@@ -192,8 +202,8 @@ class Replica:
 
     def receive(self, member: str, body: bytes) -> bool:
         """Takes a message that `member` (by its certificate) sent. What makes no sense is dropped and counted. False if
-        it gave nothing to do that could not wait for the next tick: so do all acknowledgements of an entry but the one
-        that makes the majority.
+        `hurry` and `apply` do all that cannot wait for the next tick: so it is with reads, with news of a commit, and
+        with all acknowledgements of an entry but the one that makes the majority.
 
         AssertionError if an honest member contradicts what is committed: then the node must stop.
         """
@@ -214,8 +224,12 @@ class Replica:
             for request, index in message.placed:
                 self.table.answered(request, index, message.term, self.engine.applied())
             return self.engine.outbox.is_pending
-        elif isinstance(message, ReadMessage) and not self.reads.receive(member, message):
-            self._drop(member, "it confirms a term that this member leads")
+        elif type(message) is AppendEntries:
+            return self.engine.outbox.is_pending
+        elif isinstance(message, ReadMessage):
+            if not self.reads.receive(member, message):
+                self._drop(member, "it confirms a term that this member leads")
+            return False
         return True
 
     def _drop(self, member: str, reason: str) -> None:

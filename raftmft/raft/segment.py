@@ -19,15 +19,12 @@ import zlib
 from collections.abc import Iterator
 from random import SystemRandom
 
-from raftmft.core.errors import CorruptFile
+from raftmft.core.errors import CorruptFile, PromisesLost
 
 MAGIC = b"raftmft-journal\n"
 VERSION = 2
 ENTRY, TRUNCATE, HARD_STATE, COMMIT, BASE, RESET = 1, 2, 3, 4, 5, 6
 MARK = b"RMFB"
-ANEW = "have this member made anew from the others: raftmft join --replace"
-"""What a person does about a log or state that is of no use any more."""
-RESTORE = f"nothing was changed; {ANEW}"
 _HEAD = struct.Struct("<16sIQI")
 _BATCH = struct.Struct("<4sIQI")
 _RECORD = struct.Struct("<BI")
@@ -71,16 +68,18 @@ def _crc(salt: int, length: int, offset: int, records: bytes | memoryview) -> in
 
 
 def read_head(path: str, data: bytes | memoryview) -> int:
-    """The salt in a segment's head. Raises CorruptFile."""
+    """The salt in a segment's head. Raises PromisesLost; CorruptFile if another version wrote it, whose head is made as
+    this one is.
+    """
     if len(data) < _HEAD.size or bytes(data[:16]) != MAGIC:
         what = "is empty" if not data else "does not begin as a raftmft journal does"
-        raise CorruptFile(f"{path} {what}; {RESTORE}")
+        raise PromisesLost(f"{path} {what}")
     _, version, salt, crc = _HEAD.unpack_from(data)
+    if crc != zlib.crc32(data[: _HEAD.size - 4]):
+        raise PromisesLost(f"{path}: the header (byte 0) fails its checksum")
     if version != VERSION:
         raise CorruptFile(f"{path} has journal format {version} and this raftmft knows format {VERSION} only; "
                           "nothing was changed. Run the release that wrote it")
-    if crc != zlib.crc32(data[: _HEAD.size - 4]):
-        raise CorruptFile(f"{path}: the header (byte 0) fails its checksum; nothing was changed")
     return int(salt)
 
 

@@ -5,9 +5,9 @@
     header = msgpack [index, term, configuration command, bytes of the state file, block sizes (u32 each), block ids]
     footer = offset(u64) length(u32) crc32(u32) of the header, crc32(u32) of these 16 bytes;  integers little-endian
 
-A block's id is its BLAKE2b-256 hash, the *root* that of the header: who knows the root can take header and blocks from
-anybody, in any order, and trust them. A file gets its name only when it is fsynced and was read again and found good.
-The last two are kept: the older one is still being sent, and stands in should the newer one be damaged.
+A block's id is its BLAKE2b-256 hash, the *root* that of the header: a member that knows the root can take header and
+blocks from anybody, in any order, and trust them. A file gets its name only when it is fsynced and was read again and
+found good. The last two are kept: the older one is still being sent, and stands in should the newer one be damaged.
 """
 
 from __future__ import annotations
@@ -32,6 +32,8 @@ logger = logging.getLogger(__name__)
 
 MAGIC = b"raftmft-snapshot"
 VERSION = 1
+LIKELY_VERSIONS = range(1, 100)
+"""Another number is damage, and no later version."""
 BLOCK_BYTES = 960 << 10
 """Before compression: also what cannot be compressed stays below the limit of one bulk message."""
 MAX_BLOCKS = 28_000
@@ -107,6 +109,8 @@ class SnapshotFolder:
         self.path = path
         self.held: list[Snapshot] = []
         """Sound as far as their headers tell, oldest first."""
+        self.unread: list[str] = []
+        """Damaged files of that name."""
         folder, start = os.path.split(path)
         for name in sorted(os.listdir(folder or ".")):
             if not name.startswith(start + "."):
@@ -119,6 +123,7 @@ class SnapshotFolder:
                 self.held.append(read_file(full))
             except (FrameError, OSError) as error:
                 logger.warning("the snapshot %s is not used: %s", full, error)
+                self.unread.append(full)
 
     @property
     def latest(self) -> Snapshot | None:
@@ -151,7 +156,8 @@ class SnapshotFolder:
         """Writes the state that it holds to the new file `target`; not synced. For a thread. CorruptFile, OSError: then
         there is no such file.
         """
-        unpack_to(self.name(snapshot), snapshot, target)
+        with open(self.name(snapshot), "rb") as source:
+            unpack_to(source, source.name, snapshot, target)
 
     def find(self, wanted: bytes) -> bytes | None:
         """The header with this root or the block with this id, unverified; None if it is not here. Blocks shortly."""
@@ -235,9 +241,7 @@ class SnapshotWriter:
         file = self._file
         assert file is not None
         snapshot = Snapshot(self._index, term, configuration, raw_bytes, tuple(self._blocks))
-        header, offset = snapshot.header(), file.tell()
-        footer = struct.pack("<QII", offset, len(header), zlib.crc32(header))
-        file.write(header + footer + struct.pack("<I", zlib.crc32(footer)))
+        file.write(_tail(snapshot.header(), file.tell()))
         file.flush()
         os.fsync(file.fileno())
         os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)  # so that it is the disk that is read
@@ -258,10 +262,20 @@ class SnapshotWriter:
         return snapshot
 
 
-def unpack_to(name: str, snapshot: Snapshot, target: str) -> None:
-    """As SnapshotFolder.restore, of the snapshot file `name`."""
+def frame_of(header: bytes) -> tuple[bytes, bytes]:
+    """What stands before and behind the blocks in the file that has this header."""
+    return _HEAD.pack(MAGIC, VERSION), _tail(header, _HEAD.size + sum(size for size, _ in read_header(header).blocks))
+
+
+def _tail(header: bytes, offset: int) -> bytes:
+    footer = struct.pack("<QII", offset, len(header), zlib.crc32(header))
+    return header + footer + struct.pack("<I", zlib.crc32(footer))
+
+
+def unpack_to(source: BinaryIO, name: str, snapshot: Snapshot, target: str) -> None:
+    """As SnapshotFolder.restore, of an open snapshot file that is called `name`."""
     try:
-        with open(name, "rb") as source, open(target, "wb") as out:
+        with open(target, "wb") as out:
             for block in blocks_of(source, name, snapshot):
                 out.write(_inflated(name, block))
             if out.tell() != snapshot.raw_bytes:
@@ -285,29 +299,37 @@ def blocks_of(source: BinaryIO, name: str, snapshot: Snapshot) -> Iterator[bytes
 def read_file(path: str) -> Snapshot:
     """The header of a snapshot file. CorruptFile: another version's; FrameError: damaged."""
     with open(path, "rb") as file:
-        head = file.read(_HEAD.size)
-        if len(head) < _HEAD.size or head[:16] != MAGIC:
-            raise FrameError("it does not begin as a raftmft snapshot does")
-        _, version = _HEAD.unpack(head)
-        if version != VERSION:
-            raise CorruptFile(f"{path} has snapshot format {version} and this raftmft knows format {VERSION} only; "
-                              "nothing was changed. Run the release that wrote it")
-        size = file.seek(0, os.SEEK_END)
-        if size < _HEAD.size + _FOOTER.size:
-            raise FrameError("it is cut short")
-        file.seek(size - _FOOTER.size)
-        footer = file.read(_FOOTER.size)
-        offset, length, header_crc, crc = _FOOTER.unpack(footer)
-        if crc != zlib.crc32(footer[:16]) or offset + length + _FOOTER.size != size or length > 1 << 20:
-            raise FrameError("its end fails its checksum")
-        file.seek(offset)
-        header = file.read(length)
-        if zlib.crc32(header) != header_crc:
-            raise FrameError("its header fails its checksum")
-        snapshot = read_header(header)
-        if _HEAD.size + snapshot.size_bytes != offset:
-            raise FrameError("its blocks have another size than its header says")
-        return snapshot
+        return read_open(file, path)
+
+
+def read_open(file: BinaryIO, path: str) -> Snapshot:
+    """As `read_file`, of an open file."""
+    file.seek(0)
+    head = file.read(_HEAD.size)
+    if len(head) < _HEAD.size or head[:16] != MAGIC:
+        raise FrameError("it does not begin as a raftmft snapshot does")
+    _, version = _HEAD.unpack(head)
+    if version not in LIKELY_VERSIONS:
+        raise FrameError("its version is damaged")
+    if version != VERSION:
+        raise CorruptFile(f"{path} has snapshot format {version} and this raftmft knows format {VERSION} only; "
+                          "nothing was changed. Run the release that wrote it")
+    size = file.seek(0, os.SEEK_END)
+    if size < _HEAD.size + _FOOTER.size:
+        raise FrameError("it is cut short")
+    file.seek(size - _FOOTER.size)
+    footer = file.read(_FOOTER.size)
+    offset, length, header_crc, crc = _FOOTER.unpack(footer)
+    if crc != zlib.crc32(footer[:16]) or offset + length + _FOOTER.size != size or length > 1 << 20:
+        raise FrameError("its end fails its checksum")
+    file.seek(offset)
+    header = file.read(length)
+    if zlib.crc32(header) != header_crc:
+        raise FrameError("its header fails its checksum")
+    snapshot = read_header(header)
+    if _HEAD.size + snapshot.size_bytes != offset:
+        raise FrameError("its blocks have another size than its header says")
+    return snapshot
 
 
 def _inflated(name: str, data: bytes) -> bytes:

@@ -16,6 +16,7 @@ from typing import Protocol, TypeVar
 
 import trio
 
+from raftmft.beat import beat
 from raftmft.core.errors import CorruptFile, ProgramTooOld, RaftmftError
 from raftmft.raft.driver import RaftDriver
 from raftmft.raft.messages import SnapshotOffer
@@ -80,7 +81,7 @@ class Snapshotter:
                 await self._install(*compaction.offered)
             elif compaction.is_due() and not await self.make():
                 await trio.sleep(AGAIN_S)
-            await trio.sleep(LOOK_EVERY_S)
+            await beat(LOOK_EVERY_S)
 
     # --- making ----------------------------------------------------------------------------------------------------
     async def make(self) -> Snapshot | None:

@@ -3,16 +3,24 @@
 Every commit waits for a sync on a majority, so what a hand-over costs is paid in each of them. A pool thread is started
 from the loop in half a dozen steps and comes back through two turns of it; here each direction is one write to an
 eventfd. The thread runs one step at a time and touches nothing but what the step touches.
+
+The eventfds are read and written by os.read and os.write: these go on after a signal (PEP 475), os.eventfd_read and
+os.eventfd_write raise InterruptedError.
 """
 
 from __future__ import annotations
 
 import os
+import sys
 import threading
 from collections.abc import Callable
-from math import inf
 
 import trio
+
+from raftmft.core.errors import RaftmftError
+
+ONE = (1).to_bytes(8, sys.byteorder)
+"""What an eventfd takes to wake its reader."""
 
 
 class SyncThread:
@@ -27,35 +35,37 @@ class SyncThread:
         self._thread = threading.Thread(target=self._serve, name="raft sync", daemon=True)
         self._thread.start()
 
-    async def run(self, step: Callable[[], object], *, every_s: float = inf,
-                  meanwhile: Callable[[], object] = lambda: None) -> None:
-        """Returns, in the loop, once `step` has; raises what it raised. `meanwhile` is called in the loop after each
-        `every_s` that this takes, and must not raise. Not to be cancelled: a step cannot be called back, so the caller
-        shields it.
-        """
+    def begin(self, step: Callable[[], object]) -> None:
+        """The thread runs `step`, which cannot be called back. The one before must have been waited for."""
         assert not self._running, "one step at a time"
         self._step, self._running = step, True
-        os.eventfd_write(self._begin, 1)
-        while True:
-            with trio.move_on_after(every_s) as patience:
-                await trio.lowlevel.wait_readable(self._done)
-            if not patience.cancelled_caught:
-                break
-            meanwhile()
-        os.eventfd_read(self._done)
+        os.write(self._begin, ONE)
+
+    def check(self) -> None:
+        """RaftmftError if the thread has died: whether its step was done is unknown, and `wait` never returns."""
+        if not self._thread.is_alive():
+            self._running = False
+            raise RaftmftError("the journal's sync thread has died")
+
+    async def wait(self) -> None:
+        """Returns once the present step has, or else the next one; raises what it raised. Cancelled: the step is still
+        to be waited for.
+        """
+        await trio.lowlevel.wait_readable(self._done)
+        os.read(self._done, len(ONE))
         self._running = False
         error, self._error = self._error, None
         if error is not None:
             raise error
 
     def close(self) -> None:
-        """Ends the thread and frees what it held. Harmless twice. If `run` was broken off in the middle, all is left to
+        """Ends the thread and frees what it held. Harmless twice. If a step was not waited for, all is left to
         the end of the process: the step may be stuck in the disk.
         """
         if self._begin < 0 or self._running:
             return
         self._step = None
-        os.eventfd_write(self._begin, 1)
+        os.write(self._begin, ONE)
         self._thread.join()
         os.close(self._begin)
         os.close(self._done)
@@ -63,7 +73,7 @@ class SyncThread:
 
     def _serve(self) -> None:
         while True:
-            os.eventfd_read(self._begin)
+            os.read(self._begin, len(ONE))
             step = self._step
             if step is None:
                 return
@@ -72,4 +82,4 @@ class SyncThread:
             except BaseException as error:
                 self._error = error
             del step
-            os.eventfd_write(self._done, 1)
+            os.write(self._done, ONE)

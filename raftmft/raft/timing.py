@@ -16,4 +16,4 @@ class Timing:
     election_min_s: float = 0.5
     election_max_s: float = 1.0
     step_down_s: float = 0.9
-    stall_s: float = 5.0
+    stall_s: float = 3.5

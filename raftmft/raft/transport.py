@@ -7,7 +7,7 @@ where they were placed) leaves at once. Votes, candidacies and acknowledgements 
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Any
 
 from pysyncobj import SyncObj
@@ -65,7 +65,7 @@ class Outbox(Transport):
     def take_early(self) -> list[Outgoing]:
         """What may leave now."""
         box, self._early = self._early, []
-        return self._encoded(box)
+        return self._encoded(box) if box else []
 
     def take_late(self) -> list[Outgoing]:
         """What may leave once the journal bytes taken together with it are durable."""
@@ -87,7 +87,8 @@ class Outbox(Transport):
         for member, message, lost in box:
             body = bodies.get(id(message))
             if body is None:
-                told = replace(message, clock_ms=self.clock_ms()) if type(message) is AppendReply else message
+                told = message if type(message) is not AppendReply else AppendReply(
+                    message.term, message.ok, message.prev_index, message.next_index, self.clock_ms())
                 body = bodies[id(message)] = encode(told)
             out.append(Outgoing(member, body, lost))
         return out

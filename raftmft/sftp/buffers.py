@@ -1,7 +1,7 @@
 """What the open uploads of one session keep in memory, and which bytes of an upload are contiguous from its start.
 
 A slot that is being written lies in memory as a `Slot`, at most 1 MiB. All slots of a session together, those on their
-way to the store included, are bounded by MOST_SLOTS, and those of all sessions of a worker by WORKER_SLOTS and
+way to the store included, are bounded by MAX_SLOTS, and those of all sessions of a worker by WORKER_SLOTS and
 LEAST_SLOTS; beyond it the session's oldest one is stored and let go of.
 """
 
@@ -10,25 +10,23 @@ from __future__ import annotations
 import asyncio
 from bisect import insort
 from collections import OrderedDict
-from typing import TYPE_CHECKING
+from typing import Protocol
 from weakref import WeakSet
 
-if TYPE_CHECKING:
-    from raftmft.sftp.files import Directory
-    from raftmft.sftp.upload import Upload
-
-MOST_SLOTS = 16
+MAX_SLOTS = 16
 """MiB of file content that one session's uploads keep in memory, at most."""
 WORKER_SLOTS = 32
 """MiB that the uploads of all sessions of a worker keep in memory, but for LEAST_SLOTS of each."""
 LEAST_SLOTS = 2
 """What a session may always keep: any write touches at most so many, so it never waits for another session."""
-MOST_ISLANDS = 256
-MOST_LISTINGS = 64
+MAX_ISLANDS = 256
+MAX_LISTINGS = 64
 """Directories, over all sessions of a worker, that keep names (up to 500, 270 KiB) that were not asked for yet."""
+WORKER_HANDLES, LEAST_HANDLES = 16_384, 256
+"""Open handles of all sessions of a worker, but for LEAST_HANDLES of each. One takes 2 KiB, of a large file 20."""
 WINDOWS_BYTES = 256 << 20
 """What the clients of all channels of a worker may send unread, but for LEAST_WINDOW_BYTES of each."""
-MOST_WINDOW_BYTES, LEAST_WINDOW_BYTES = 4 << 20, 128 << 10
+MAX_WINDOW_BYTES, LEAST_WINDOW_BYTES = 4 << 20, 128 << 10
 
 
 class Slot:
@@ -90,19 +88,33 @@ class Bell:
                 waiter.set_result(None)
 
 
+class SlotOwner(Protocol):
+    """An upload, as far as it has slots in memory."""
+
+    def let_go(self, number: int) -> bool:
+        """Begins to store a slot whose room is needed; False if it must wait for `stored_more`."""
+
+    async def stored_more(self) -> None:
+        """Returns when a slot was stored, or given up."""
+
+
 class WorkerBudget:
     """The slots in memory of all sessions of a worker. A session that is gone counts as long as its bytes are there."""
 
     def __init__(self, most_slots: int = WORKER_SLOTS) -> None:
         self._most = most_slots
         self._budgets: WeakSet[Budget] = WeakSet()
-        self._listings: WeakSet[Directory] = WeakSet()
+        self._listings: WeakSet[object] = WeakSet()
         self.windows_bytes = 0
         """Granted to the channels that are open."""
 
     def has_room(self, slots: int) -> bool:
         """Whether so many more slots may be taken into memory."""
         return sum(budget.held for budget in self._budgets) + slots <= self._most
+
+    def has_handle(self) -> bool:
+        """Whether one more handle may be opened."""
+        return sum(budget.handles for budget in self._budgets) < WORKER_HANDLES
 
     def budget(self) -> Budget:
         """That of a new session."""
@@ -113,16 +125,16 @@ class WorkerBudget:
     def window_bytes(self) -> int:
         """The window of a further channel: the whole for the first dozens, then ever less."""
         left = (WINDOWS_BYTES - self.windows_bytes) // 16
-        return min(MOST_WINDOW_BYTES, max(LEAST_WINDOW_BYTES, left))
+        return min(MAX_WINDOW_BYTES, max(LEAST_WINDOW_BYTES, left))
 
-    def may_keep(self, listing: Directory) -> bool:
+    def may_keep(self, listing: object) -> bool:
         """Whether a directory being listed may keep the names that it has."""
-        if listing not in self._listings and len(self._listings) >= MOST_LISTINGS:
+        if listing not in self._listings and len(self._listings) >= MAX_LISTINGS:
             return False
         self._listings.add(listing)
         return True
 
-    def keeps_none(self, listing: Directory) -> None:
+    def keeps_none(self, listing: object) -> None:
         """It has no names left."""
         self._listings.discard(listing)
 
@@ -130,12 +142,18 @@ class WorkerBudget:
 class Budget:
     """One session's slots in memory, over all its uploads."""
 
-    def __init__(self, most_slots: int = MOST_SLOTS, worker: WorkerBudget | None = None) -> None:
+    def __init__(self, most_slots: int = MAX_SLOTS, worker: WorkerBudget | None = None) -> None:
         self._most, self.worker = most_slots, worker
         # By the object and not by the upload's id: an upload that is written again over a newer base has the same one.
-        self._slots: OrderedDict[tuple[Upload, int], None] = OrderedDict()
+        self._slots: OrderedDict[tuple[SlotOwner, int], None] = OrderedDict()
         self._leaving = 0
         self.changed = Bell()
+        self.handles = 0
+        """Those that the session has open."""
+
+    def has_handle(self) -> bool:
+        """Whether the session may open one more, as far as the others leave room."""
+        return self.handles < LEAST_HANDLES or self.worker is None or self.worker.has_handle()
 
     def has_room(self, slots: int) -> bool:
         """Whether so many more slots may be taken into memory."""
@@ -154,13 +172,13 @@ class Budget:
         if oldest is None:
             await self.changed.wait()
         elif not oldest[0].let_go(oldest[1]):
-            await oldest[0].seals.changed.wait()
+            await oldest[0].stored_more()
 
-    def took(self, upload: Upload, number: int) -> None:
+    def took(self, upload: SlotOwner, number: int) -> None:
         """A slot came into memory."""
         self._slots[upload, number] = None
 
-    def gave(self, upload: Upload, number: int) -> None:
+    def gave(self, upload: SlotOwner, number: int) -> None:
         """A slot was let go of."""
         self._slots.pop((upload, number), None)
         self.changed.ring()
@@ -183,7 +201,7 @@ class Prefix:
         self._islands: list[tuple[int, int]] = []
 
     def add(self, start: int, end: int) -> None:
-        """These bytes were written. Beyond MOST_ISLANDS gaps, what lies behind them is forgotten: the prefix may then
+        """These bytes were written. Beyond MAX_ISLANDS gaps, what lies behind them is forgotten: the prefix may then
         be told too short, never too long.
         """
         if start > self.end:
@@ -207,4 +225,4 @@ class Prefix:
                 merged[-1] = (merged[-1][0], max(end, merged[-1][1]))
             else:
                 merged.append((start, end))
-        self._islands = merged[:MOST_ISLANDS]
+        self._islands = merged[:MAX_ISLANDS]

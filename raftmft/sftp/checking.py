@@ -1,12 +1,12 @@
 """check-file: digests of a file's content, without moving it.
 
 The BLAKE3 that was published with a file (upload.py says when there is one), and digests of whole files that this node
-has computed before (node/digests.py), are told at once. Others are computed beside the session's other requests
-(engine.py): a chunk at a time, in one thread of the worker, so that several sessions take turns. That ends with the
-session.
+has computed before (node/services/digests.py), are told at once. Others are computed beside the session's other
+requests (engine.py): a chunk at a time, in one thread of the worker, so that several sessions take turns. That ends
+with the session.
 
-Who may read may check, and a check by name is an OPEN to read: by the same command, and so in the audit log. A check by
-handle keeps the open alive until it is done, also if the handle is closed meanwhile.
+A user who may read may check, and a check by name is an OPEN to read: by the same command, and so in the audit log. A
+check by handle keeps the open alive until it is done, also if the handle is closed meanwhile.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ ALGORITHMS: dict[str, Callable[[], Any]] = {
 """In the order in which VERSION tells of them; md5 and sha1 for clients that know nothing else."""
 LEAST_BLOCK = 256
 """The draft's."""
-MOST_REPLY = MAX_DATA
+MAX_REPLY = MAX_DATA
 """Bytes of digests in one reply."""
 
 Source = ReadFile | WriteHandle
@@ -60,8 +60,8 @@ class Checker:
         if 0 < block < LEAST_BLOCK:
             raise Answer(status.FAILURE, f"blocks must have at least {LEAST_BLOCK} bytes, or 0 for a single one")
         each = ALGORITHMS[name]().digest_size
-        if block and -(-(end - request.offset) // block) * each > MOST_REPLY:
-            raise Answer(status.FAILURE, f"more than {MOST_REPLY // each} digests in a reply: ask for larger blocks or "
+        if block and -(-(end - request.offset) // block) * each > MAX_REPLY:
+            raise Answer(status.FAILURE, f"more than {MAX_REPLY // each} digests in a reply: ask for larger blocks or "
                                          "for a part of the file")
         is_whole = isinstance(source, ReadFile) and not request.offset and end == size and not 0 < block < size
         if isinstance(source, ReadFile) and is_whole and size and name in source.digests:

@@ -1,7 +1,7 @@
-"""Checkpoints of an upload: its durable prefix, committed so that another node can continue it (contract, promise 3).
+"""Checkpoints of an upload: its durable prefix, committed so that another node can continue it (docs/contract.md, 3).
 
 A checkpoint is due when EVERY_BYTES more are stored and acknowledged, and EVERY_S after a byte was written; in the
-second case copies of unfinished slots are stored too. Writes stop before the prefix is over MOST_BEHIND_BYTES ahead of
+second case copies of unfinished slots are stored too. Writes stop before the prefix is over MAX_BEHIND_BYTES ahead of
 the last checkpoint. Only uploads to names without a published file are checkpointed. A checkpoint that fails poisons
 the upload.
 
@@ -13,27 +13,54 @@ from __future__ import annotations
 
 import asyncio
 import time
-from typing import TYPE_CHECKING
+from typing import Any, Protocol
 
 from raftmft.core.errors import RaftmftError
 from raftmft.core.manifest import CHUNK_SIZE, chunk_count
+from raftmft.sftp.buffers import Prefix, Slot
+from raftmft.sftp.chunks import Buffer, ChunkWriter
 from raftmft.sftp.extended import MAX_DATA
-from raftmft.sftp.slots import UNCHANGED
-
-if TYPE_CHECKING:
-    from raftmft.sftp.upload import Upload
+from raftmft.sftp.link import Link
+from raftmft.sftp.saves import Saves
+from raftmft.sftp.slots import UNCHANGED, SlotTable
 
 EVERY_BYTES = 8 << 20
 EVERY_S = 1.0
 """Measured from the first byte that is not covered; with TICK_S and the commit it stays below 2 s."""
 TICK_S = 0.2
-MOST_BEHIND_BYTES = 16 << 20
+MAX_BEHIND_BYTES = 16 << 20
+
+
+class Checkpointed(Protocol):
+    """What checkpoints need of an upload (upload.py)."""
+
+    id: int
+    size: int
+    placement: int
+    is_removed: bool
+    begun_by: str
+    link: Link
+    writer: ChunkWriter
+    table: SlotTable
+    prefix: Prefix
+    slots: dict[int, Slot]
+    saves: Saves
+
+    @property
+    def told(self) -> dict[str, Any]:
+        """By what the node knows the upload."""
+
+    async def store_index(self, content: bytes) -> bytes:
+        """Stores an index chunk; its id."""
+
+    async def bytes_of(self, number: int) -> Buffer | memoryview:
+        """A slot's bytes, from memory or the store."""
 
 
 class Checkpoints:
     """The checkpoints of one upload, at most one at a time. `is_kept` is False where partials are not kept."""
 
-    def __init__(self, upload: Upload, *, is_kept: bool) -> None:
+    def __init__(self, upload: Checkpointed, *, is_kept: bool) -> None:
         self._upload = upload
         self._is_kept = is_kept
         self._done = upload.size
@@ -59,7 +86,7 @@ class Checkpoints:
     def is_behind(self) -> bool:
         """Whether more bytes may not be acknowledged before a checkpoint covers earlier ones."""
         return self._is_kept and not self._is_stopped and not self._upload.is_removed and (
-            self._upload.prefix.end - self._done > MOST_BEHIND_BYTES - MAX_DATA)  # as much as one WRITE may add
+            self._upload.prefix.end - self._done > MAX_BEHIND_BYTES - MAX_DATA)  # as much as one WRITE may add
 
     def catch_up(self, *, is_idle: bool) -> None:
         """Writes wait for a checkpoint: begins one if nothing else will."""
@@ -72,20 +99,31 @@ class Checkpoints:
         Raises the upload's failure.
         """
         upload = self._upload
-        await self._store_copies()
-        await upload.seals.acknowledged()
+        await self.store_copies()
+        await upload.saves.acknowledged()
         await self._idle()
         if self._may_run():
             await self._start(with_tail=True, is_asked=True)
         else:
             await upload.writer.sync()
-        upload.seals.check()
+        upload.saves.check()
 
     async def stop(self) -> None:
         """No checkpoint runs, and none will begin. Raises the upload's failure."""
         self._is_stopped = True
         await self._idle()
-        self._upload.seals.check()
+        self._upload.saves.check()
+
+    async def store_copies(self) -> None:
+        """Copies of all dirty slots are on their way; writes may go on meanwhile. Raises the failure."""
+        upload = self._upload
+        for number in sorted(n for n, slot in upload.slots.items() if slot.is_dirty):
+            await upload.saves.turn(number)
+            slot = upload.slots.get(number)
+            if slot is not None and slot.is_dirty:
+                data = bytes(slot.buffer)
+                slot.is_dirty, slot.stable = False, len(data)
+                upload.saves.begin(number, data, None)
 
     async def _idle(self) -> None:
         while self._running is not None:
@@ -93,7 +131,7 @@ class Checkpoints:
 
     def _may_run(self) -> bool:
         upload = self._upload
-        return (self._is_kept and not self._is_stopped and self._running is None and upload.seals.failure is None
+        return (self._is_kept and not self._is_stopped and self._running is None and upload.saves.failure is None
                 and not upload.is_removed)
 
     def _start(self, *, with_tail: bool, is_asked: bool = False) -> asyncio.Task[None]:
@@ -105,16 +143,16 @@ class Checkpoints:
         began, self._written_at = time.monotonic(), None
         try:
             if with_tail:
-                await self._store_copies()
-                await upload.seals.acknowledged()
+                await self.store_copies()
+                await upload.saves.acknowledged()
             await self._commit(with_tail, is_asked)
             if upload.prefix.end > self._done and self._written_at is None:
                 self._written_at = began
         except RaftmftError as trouble:
-            upload.seals.poison(trouble)
+            upload.saves.poison(trouble)
         finally:
             self._running = None
-            upload.seals.changed.ring()
+            upload.saves.changed.ring()
         self.stored()
 
     async def _commit(self, with_tail: bool, is_asked: bool) -> None:
@@ -146,27 +184,16 @@ class Checkpoints:
         self._done = size
 
     # --- the prefix in the store -----------------------------------------------------------------
-    async def _store_copies(self) -> None:
-        """Copies of all dirty slots are on their way; writes may go on meanwhile. Raises the failure."""
-        upload = self._upload
-        for number in sorted(n for n, slot in upload.slots.items() if slot.is_dirty):
-            await upload.seals.turn(number)
-            slot = upload.slots.get(number)
-            if slot is not None and slot.is_dirty:
-                data = bytes(slot.buffer)
-                slot.is_dirty, slot.stable = False, len(data)
-                upload.seals.begin(number, data, None)
-
     def _stored_prefix(self) -> int:
         """How many bytes from the start are stored as the table says, every chunk of them acknowledged."""
         upload = self._upload
         unstored = [number for number, slot in upload.slots.items() if slot.is_dirty]
-        limit = min([*unstored, *upload.seals.numbers], default=None)
+        limit = min([*unstored, *upload.saves.numbers], default=None)
         end = upload.prefix.end
         if limit is not None and limit * CHUNK_SIZE < end:
             start, slot = limit * CHUNK_SIZE, upload.slots.get(limit)
             # A slot that grew since a copy of it was stored counts as far as the copy.
-            is_grown = slot is not None and limit not in upload.seals and slot.stable == upload.table.length_of(limit)
+            is_grown = slot is not None and limit not in upload.saves and slot.stable == upload.table.length_of(limit)
             end = min(start + slot.stable, end) if slot is not None and is_grown else start
         tail = end % CHUNK_SIZE
         # The prefix's last chunk must be exactly as long as it is stored.

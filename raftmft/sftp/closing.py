@@ -1,8 +1,9 @@
-"""How open files end: a client's CLOSE publishes, everything else leaves a partial or nothing.
+"""How open files end: a client's CLOSE publishes, everything else leaves a partial or nothing. An fsync publishes, too,
+and the file stays open.
 
 A file that was opened with APPEND, and was published by somebody else meanwhile, gets what was appended at its new end:
-the bytes are written again behind the newer version and published on that (contract, "What each session sees of a
-name"). The upload stays the same one to its node, so that it is published once.
+the bytes are written again behind the newer version and published on that (docs/contract.md, "What each session sees of
+a name"). The upload stays the same one to its node, so that it is published once.
 """
 
 from __future__ import annotations
@@ -20,37 +21,73 @@ from raftmft.sftp.upload import Upload
 
 LAST_CHECKPOINT_S = 4.0
 """What the last checkpoint of an interrupted upload may take; what earlier ones covered is kept anyway."""
-MOST_REBASES = 32
+MAX_REBASES = 32
 """Each one means that another session's version was published in between: some session always gets on."""
 
 
 async def publish(lookup: Lookup, session: Session, upload: Upload) -> None:
     """A CLOSE: publishes what changed; on any trouble the upload ends as a partial and the trouble is raised."""
-    latest = upload
     try:
-        if not upload.is_changed and upload.seals.failure is None:
-            await upload.end(keep=False)
+        if not upload.is_changed and upload.saves.failure is None:
+            if upload.is_told_at_close and not upload.is_removed:
+                await upload.link.request("fs.end", {**upload.told, "keep": False})
+            elif session.uploads() == [upload]:
+                upload.release()
+            else:  # as long as it is listed, it would hide an older one of the same file
+                await upload.end(keep=False)
             return
-        for attempt in range(MOST_REBASES + 1):
-            try:
-                await latest.publish()
-                return
-            except Refused as refusal:
-                if refusal.code != Code.CONFLICT or latest.appended_from is None or attempt == MOST_REBASES:
-                    raise
-            latest = await _rebase(lookup, latest)
+        published = await _publish(lookup, upload)
+        if published is not upload:
+            published.close()
     except RaftmftError:
-        await latest.end(keep=True)
+        await upload.end(keep=True)
         raise
     finally:
         session.closed(upload)
         upload.ended()
-        if latest is not upload:
-            latest.close()
+
+
+async def sync(lookup: Lookup, upload: Upload) -> None:
+    """An fsync: publishes what changed, as a CLOSE does, and the upload goes on from there. Trouble poisons it, and is
+    raised.
+    """
+    upload.saves.check()
+    if not upload.is_changed:
+        return
+    try:
+        published = await _publish(lookup, upload, goes_on=True)
+    except RaftmftError as trouble:
+        upload.saves.poison(trouble)
+        raise
+    if published is not upload:
+        upload.follow(published)
+        published.close()
+
+
+async def _publish(lookup: Lookup, upload: Upload, *, goes_on: bool = False) -> Upload:
+    """What was published in the end: `upload`, or what it appended over a newer version, which is to be closed."""
+    latest, attempt = upload, 0
+    while True:
+        try:
+            await latest.publish(goes_on=goes_on)
+            return latest
+        except BaseException as trouble:
+            is_rebased = isinstance(trouble, Refused) and trouble.code == Code.CONFLICT and (
+                latest.appended_from is not None and attempt < MAX_REBASES)
+            if not is_rebased:
+                if latest is not upload:
+                    latest.close()
+                raise
+        before, attempt = latest, attempt + 1
+        try:
+            latest = await _rebase(lookup, before)
+        finally:
+            if before is not upload:
+                before.close()
 
 
 async def _rebase(lookup: Lookup, upload: Upload) -> Upload:
-    """The same upload over the file's present version, with what was appended at its end. `upload` has ended."""
+    """The same upload over the file's present version, with what was appended at its end."""
     start = upload.appended_from
     assert start is not None
     fresh = upload.over_base(await lookup.ask("fs.base", upload=upload.id))
@@ -62,8 +99,16 @@ async def _rebase(lookup: Lookup, upload: Upload) -> Upload:
     except BaseException:
         fresh.close()
         raise
-    upload.ended()
     return fresh
+
+
+async def drop(session: Session, upload: Upload) -> None:
+    """Ends an upload whose bytes are known to be wrong: nothing of it stays, and nothing is raised."""
+    with suppress(RaftmftError):
+        await upload.checkpoints.stop()
+    await upload.end(keep=False)
+    session.closed(upload)
+    upload.ended()
 
 
 async def let_go(session: Session, upload: Upload) -> None:

@@ -4,11 +4,11 @@ A slot of the upload can be a chunk of the source where a whole chunk of the one
 whole file into an empty upload takes the manifest as it is, in one step whatever its size. Only what lies across a
 chunk's edge goes through this worker, and everything if the two offsets differ within a chunk.
 
-Shared chunks count as held for the upload's publish (contract, promise 1) though no put of this upload was answered
-for them: they belong to a published version, so a write quorum of their owners had them on disk before that version
-was acknowledged, and no member lets go of a copy before all owners have theirs. They cannot be swept meanwhile: while
-the source is open it pins its version, and before that can end the commit of `fs.copy` has the state machine keep the
-source's manifest until the upload ends; afterwards the published file itself refers to them.
+Shared chunks count as held for the upload's publish (docs/contract.md, promise 1) though no put of this upload was
+answered for them: they belong to a published version, so a write quorum of their owners had them on disk before that
+version was acknowledged, and no member lets go of a copy before all owners have theirs. They cannot be swept meanwhile:
+while the source is open it pins its version, and before that can end the commit of `fs.copy` has the state machine keep
+the source's manifest until the upload ends; afterwards the published file itself refers to them.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ async def copy(lookup: Lookup, source: ReadFile | WriteHandle, target: Upload, r
     if at + count > MAX_FILE_SIZE:
         raise Answer(status.FAILURE, f"File too large: at most {MAX_FILE_SIZE} bytes")
     try:
-        target.seals.check()
+        target.saves.check()
         if isinstance(source, ReadFile):
             content = source.content.manifest
             await lookup.ask("fs.copy", upload=target.id, open=source.open, size=content.size, depth=content.depth,
@@ -56,7 +56,7 @@ async def copy(lookup: Lookup, source: ReadFile | WriteHandle, target: Upload, r
         if target.checkpoints.is_behind():
             await target.checkpoints.now()
     except RaftmftError as trouble:
-        target.seals.poison(trouble)
+        target.saves.poison(trouble)
         raise
     if request.length and wanted_end > size:
         raise Answer(status.EOF)

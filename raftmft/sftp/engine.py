@@ -1,14 +1,17 @@
 """One SFTP channel: bytes in, requests in order, replies out, and nothing without a bound.
 
 Requests are done strictly in the order they came, but for those that may take minutes (check-file): they are begun in
-their turn, at most MOST_ASIDE at once, and answered when they are done. One that needs no waiting, with nothing queued
-before it, is done as it arrives; others are queued for the pump task. Over MOST_QUEUED requests or bytes the channel is
+their turn, at most MAX_ASIDE at once, and answered when they are done. One that needs no waiting, with nothing queued
+before it, is done as it arrives; others are queued for the pump task. Over MAX_QUEUED requests or bytes the channel is
 not read, and SSH's window (4 MiB) stops the client. Replies are gathered and written once per turn of the loop; while
 the client does not take them nothing is done at all.
 
+Under a limit of bandwidth (pacing.py) a WRITE is done when all its bytes are paid for. The reply to a READ leaves piece
+by piece, so that a client hears something even where a packet takes minutes.
+
 How it ends: `eof` (the client ends the channel in order: what was asked before is done first), or `lost` (what is
 queued is dropped; a CLOSE under way is brought to its end). Either way what is still open ends without being
-published. Only a client's CLOSE publishes.
+published. Only a client's CLOSE or fsync publishes.
 """
 
 from __future__ import annotations
@@ -20,22 +23,28 @@ from collections import deque
 from collections.abc import Coroutine
 from typing import Any, Protocol
 
+from raftmft import traces
 from raftmft.core.errors import RaftmftError
 from raftmft.sftp import opids, status
 from raftmft.sftp import packets as p
 from raftmft.sftp.extended import OFFERED
 from raftmft.sftp.names import BadPath
 from raftmft.sftp.operations import Buffers, Operations
+from raftmft.sftp.pacing import Pace
+from raftmft.sftp.traffic import Traffic
 from raftmft.wire.loglines import fields
 
 log = logging.getLogger(__name__)
 
-MOST_QUEUED = 64
-MOST_QUEUED_BYTES = 1 << 20
-MOST_UNSENT_BYTES = 512 << 10
-MOST_ASIDE = 4
+MAX_QUEUED = 64
+MAX_QUEUED_BYTES = 1 << 20
+MAX_UNSENT_BYTES = 512 << 10
+MAX_ASIDE = 4
 TURNS = 32
 """After so many requests done without waiting the loop serves others."""
+_NAMES = {getattr(p, name): name for name in (
+    "CLOSE LSTAT FSTAT SETSTAT FSETSTAT LSETSTAT OPENDIR READDIR REMOVE MKDIR RMDIR REALPATH STAT READLINK").split()}
+"""Of requests that share a class."""
 
 
 class Channel(Protocol):
@@ -43,6 +52,9 @@ class Channel(Protocol):
 
     def write(self, data: bytes) -> None:
         """Sends, or keeps until the window allows."""
+
+    def write_stderr(self, data: bytes) -> None:
+        """Sends beside the stream, for people to read."""
 
     def pause_reading(self) -> None:
         """No more `feed`."""
@@ -57,19 +69,15 @@ class Channel(Protocol):
         """Whether it can be written to no more."""
 
 
-class Traffic:
-    """Bytes of file content that a worker moved, in and out, since it began."""
-
-    def __init__(self) -> None:
-        self.bytes_in = self.bytes_out = 0
-
-
 class Engine:
     """Serves one channel, in a task of its own. `is_clear` is set while the connection as a whole can send."""
 
-    def __init__(self, channel: Channel, operations: Operations, traffic: Traffic, is_clear: asyncio.Event) -> None:
+    def __init__(self, channel: Channel, operations: Operations, traffic: Traffic, is_clear: asyncio.Event,
+                 paces: tuple[Pace, Pace]) -> None:
         self._channel, self._operations, self._traffic = channel, operations, traffic
         self._clear = is_clear
+        self._up, self._down = paces
+        self._amid_reply = asyncio.Lock()
         self._packets = p.PacketReader()
         self._queue: deque[tuple[p.Request, int]] = deque()
         self._queued_bytes = 0
@@ -100,7 +108,7 @@ class Engine:
             log.info("an SFTP session is ended: %s", error, extra=fields(**self._operations.about))
             self._exit_status = 1
             self.eof()
-        if not self._is_paused and (len(self._queue) > MOST_QUEUED or self._queued_bytes > MOST_QUEUED_BYTES):
+        if not self._is_paused and (len(self._queue) > MAX_QUEUED or self._queued_bytes > MAX_QUEUED_BYTES):
             self._is_paused = True
             self._channel.pause_reading()
 
@@ -115,6 +123,8 @@ class Engine:
         self._queue.clear()
         self._drop_asides()
         self._operations.over()
+        self._up.close()
+        self._down.close()
         self._may_send.set()
         self._wake.set()
 
@@ -135,7 +145,8 @@ class Engine:
         return request
 
     def _accept(self, request: p.Request, size: int) -> None:
-        if not self._is_busy and not self._queue and self._can_send() and self._try(request):
+        is_next = not self._is_busy and not self._queue and self._can_send()
+        if is_next and not self._is_paced(request) and self._try(request):
             return
         self._queue.append((request, size))
         self._queued_bytes += size
@@ -143,6 +154,7 @@ class Engine:
 
     def _try(self, request: p.Request) -> bool:
         """Does a request that needs no waiting."""
+        began_ns = 0 if traces.tracer is None else time.time_ns()
         try:
             if isinstance(request, p.Init):
                 self._send([p.version_reply(OFFERED)])
@@ -152,6 +164,8 @@ class Engine:
             reply = [p.status_reply(request.id, *status.status_of(trouble))]
         if reply is None:
             return False
+        if began_ns:
+            traces.passed(_span_name(request), began_ns, **self._operations.about)
         self._reply(request, reply)
         return True
 
@@ -170,7 +184,9 @@ class Engine:
             request, size = self._queue.popleft()
             self._queued_bytes -= size
             self._is_busy = True
-            if not self._try(request) and not await self._put_aside(request):
+            if self._is_paced(request):
+                await self._serve_paced(request)
+            elif not self._try(request) and not await self._put_aside(request):
                 self._reply(request, await self._outcome(request, self._operations.serve(request)))
             self._is_busy = False
             turns += 1
@@ -178,6 +194,24 @@ class Engine:
                 await asyncio.sleep(0)
             self._resume()
         await self._end()
+
+    def _is_paced(self, request: p.Request) -> bool:
+        if isinstance(request, p.Write):
+            return self._up.is_limited
+        return isinstance(request, p.Read) and self._down.is_limited
+
+    async def _serve_paced(self, request: p.Request) -> None:
+        if isinstance(request, p.Write):
+            if await self._up.pay(len(request.data)) and not self._try(request):
+                self._reply(request, await self._outcome(request, self._operations.serve(request)))
+            return
+        head, *parts = await self._outcome(request, self._operations.serve(request))
+        async with self._amid_reply:
+            self._send([head])
+            for part in parts:
+                async for piece in self._down.pieces(part):
+                    self._traffic.bytes_out += len(piece)
+                    self._send([piece])
 
     async def _put_aside(self, request: p.Request) -> bool:
         """Begins a request beside others, when few enough are; False if it is not of that kind."""
@@ -187,9 +221,11 @@ class Engine:
         work, release = aside
 
         async def answer() -> None:
-            self._reply(request, await self._outcome(request, work))
+            reply = await self._outcome(request, work)
+            async with self._amid_reply:
+                self._reply(request, reply)
 
-        while len(self._asides) >= MOST_ASIDE:
+        while len(self._asides) >= MAX_ASIDE:
             await asyncio.wait(self._asides, return_when=asyncio.FIRST_COMPLETED)
         task = asyncio.get_running_loop().create_task(answer())
         self._asides.add(task)
@@ -205,7 +241,7 @@ class Engine:
 
     async def _outcome(self, request: p.Request, work: Coroutine[Any, Any, Buffers]) -> Buffers:
         try:
-            return await work
+            return await (work if traces.tracer is None else self._traced(request, work))
         except (RaftmftError, BadPath, status.Answer) as trouble:
             return [p.status_reply(request.id, *status.status_of(trouble))]
         except Exception:
@@ -213,6 +249,13 @@ class Engine:
             log.exception("an SFTP request %s failed", type(request).__name__, extra=fields(
                 request=type(request).__name__, op=opids.present(), **self._operations.about))
             return [p.status_reply(request.id, status.FAILURE, "internal error; see the server's log")]
+
+    async def _traced(self, request: p.Request, work: Coroutine[Any, Any, Buffers]) -> Buffers:
+        with traces.span(_span_name(request), **self._operations.about):
+            try:
+                return await work
+            except status.Answer as answer:  # the end of a listing is no error
+                return [p.status_reply(request.id, *status.status_of(answer))]
 
     async def _end(self) -> None:
         self._queue.clear()
@@ -225,14 +268,14 @@ class Engine:
                 self._channel.exit(self._exit_status)
 
     def _resume(self) -> None:
-        if self._is_paused and len(self._queue) <= MOST_QUEUED // 2 and self._queued_bytes <= MOST_QUEUED_BYTES // 2:
+        if self._is_paused and len(self._queue) <= MAX_QUEUED // 2 and self._queued_bytes <= MAX_QUEUED_BYTES // 2:
             self._is_paused = False
             if not self._is_lost:
                 self._channel.resume_reading()
 
     # --- replies ---------------------------------------------------------------------------------
     def _can_send(self) -> bool:
-        return self._unsent_bytes < MOST_UNSENT_BYTES and self._may_send.is_set() and self._clear.is_set()
+        return self._unsent_bytes < MAX_UNSENT_BYTES and self._may_send.is_set() and self._clear.is_set()
 
     async def _until_sendable(self) -> None:
         while not self._can_send() and not self._is_lost:
@@ -259,3 +302,7 @@ class Engine:
             self._unsent, self._unsent_bytes = [], 0
             if not self._is_lost and not self._channel.is_closing():
                 self._channel.write(data)
+
+
+def _span_name(request: p.Request) -> str:
+    return f"sftp {_NAMES.get(getattr(request, 'type', 0), type(request).__name__).lower()}"

@@ -1,14 +1,17 @@
 """What a session has open: files to read, uploads, directories, and their handles.
 
 A `Session` belongs to one login, and may have several SFTP channels; each channel has a `Handles` of its own, while
-uploads are known to all channels of the session, since the writing session sees its own unpublished bytes (contract,
-"What each session sees of a name"). Which name leads to which upload the node says: others may rename it.
+uploads are known to all channels of the session, since the writing session sees its own unpublished bytes
+(docs/contract.md, "What each session sees of a name"). Which name leads to which upload the node says: others may
+rename it.
 """
 
 from __future__ import annotations
 
 import asyncio
+import re
 import secrets
+import time
 from collections.abc import Iterator
 from typing import Any
 
@@ -23,8 +26,8 @@ from raftmft.sftp.names import Path
 from raftmft.sftp.status import Answer
 from raftmft.sftp.upload import Upload
 
-MOST_HANDLES = 256
-"""Open handles of one session, over all its channels."""
+MAX_HANDLES = 4096
+"""Open handles of one session, over all its channels: more than the state machine lets it have open files."""
 
 
 class Session:
@@ -33,15 +36,23 @@ class Session:
     def __init__(self, number: int, user: str, uid: int, address: str, budget: Budget) -> None:
         self.id, self.user, self.uid, self.address = number, user, uid, address
         self.user_bytes = user.encode("utf-8", "replace")
+        self.owner_bytes = re.sub(r"\s", "_", user).encode("utf-8", "replace")
+        """The user in listings, whose columns are told apart by blanks."""
         self.budget = budget
-        self.handle_count = 0
         self._uploads: dict[int, Upload] = {}
         self.ended = asyncio.Event()
+        self.sends_link_first = False
+        """Whether the client's SYMLINK names the link before its target, as in the draft; OpenSSH's does not."""
 
     @property
     def about(self) -> dict[str, Any]:
         """This session in the fields of a log line."""
         return {"session": self.id, "user": self.user, "address": self.address}
+
+    @property
+    def handle_count(self) -> int:
+        """Open handles, over all channels."""
+        return self.budget.handles
 
     def upload(self, number: int) -> Upload | None:
         """The session's own open upload of this id."""
@@ -65,7 +76,7 @@ class Session:
             upload = self._uploads.pop(number, None)
             if upload is not None:
                 upload.is_removed = True
-                upload.seals.changed.ring()
+                upload.saves.changed.ring()
 
 
 class ReadFile:
@@ -85,7 +96,7 @@ class ReadFile:
         self.content = Content(reader, Manifest(self.size, int(opened["depth"]), bytes(opened["ids"])),
                                 places_of(opened.get("locations") or []))
         self._bytes = 0
-        self._is_ok = True
+        self.is_ok, self.began_s = True, time.monotonic()
         self._next = self._users = 0
         self._is_closed = False
 
@@ -103,7 +114,7 @@ class ReadFile:
             at += len(pieces[-1])
         if pieces:
             self._bytes += end - offset
-            if offset == self._next:  # who reads on will want the next chunk
+            if offset == self._next:  # a reader that goes on will want the next chunk
                 self.content.ahead((end - 1) // CHUNK_SIZE + 1)
             self._next = end
         return pieces
@@ -119,7 +130,7 @@ class ReadFile:
                         self.content.ahead(slot + 1)
                     await self.content.chunk(slot)
             except RaftmftError:
-                self._is_ok = False
+                self.is_ok = False
                 raise
         return pieces
 
@@ -142,7 +153,7 @@ class ReadFile:
 
     def _tell_end(self) -> None:
         self._link.notify("read.end", {
-            "session": self._session, "open": self.open, "bytes": self._bytes, "ok": self._is_ok})
+            "session": self._session, "open": self.open, "bytes": self._bytes, "ok": self.is_ok})
 
 
 class WriteHandle:
@@ -150,6 +161,7 @@ class WriteHandle:
 
     def __init__(self, upload: Upload, *, readable: bool, writable: bool, is_owner: bool) -> None:
         self.upload, self.readable, self.writable, self.is_owner = upload, readable, writable, is_owner
+        self.began_s = time.monotonic()
         self.opened, self.written = upload.joins, -1
         """How many handles had joined the upload when it was opened, and when it last changed something; -1: nothing
         that is not published.
@@ -164,13 +176,14 @@ class Directory:
 
     def __init__(self, path: Path, first_page: dict[str, Any]) -> None:
         self.path = path
-        self.entries: list[dict[str, Any]] = list(first_page["entries"])
+        self.entries: list[list[Any]] = list(first_page["entries"])
+        """Each a name, and then the fields of FileAttrs."""
         self.has_more = bool(first_page["more"])
-        self.last: bytes | None = self.entries[-1]["name"] if self.entries else None
+        self.last: bytes | None = self.entries[-1][0] if self.entries else None
         self.told: bytes | None = None
         """The last published name that the client was told."""
         self.entries[:0] = first_page["dots"]
-        self.attrs = attrs_of(self.entries[0])
+        self.attrs = FileAttrs(*self.entries[0][1:])
         self.own: dict[bytes, int] = dict(first_page["uploads"])
 
     def add_page(self, page: dict[str, Any]) -> None:
@@ -178,12 +191,12 @@ class Directory:
         self.entries.extend(page["entries"])
         self.has_more = bool(page["more"]) and bool(page["entries"])
         if self.entries:
-            self.last = self.entries[-1]["name"]
+            self.last = self.entries[-1][0]
 
     def take(self, count: int) -> None:
         """The client was told so many entries."""
-        names = [entry["name"] for entry in self.entries[:count] if entry["name"] not in DOTS]
-        self.told = names[-1] if names else self.told
+        if count and self.entries[count - 1][0] not in DOTS:
+            self.told = self.entries[count - 1][0]
         del self.entries[:count]
 
     def weigh(self, budget: Budget) -> None:
@@ -193,7 +206,7 @@ class Directory:
         if not self.entries:
             budget.worker.keeps_none(self)
         elif not budget.worker.may_keep(self):
-            dots = [entry for entry in self.entries[: len(DOTS)] if entry["name"] in DOTS]
+            dots = [entry for entry in self.entries[: len(DOTS)] if entry[0] in DOTS]
             self.entries, self.has_more, self.last = dots, True, self.told
 
 
@@ -219,12 +232,12 @@ class Handles:
 
     def has_room(self) -> bool:
         """Whether one more may be opened."""
-        return self._session.handle_count < MOST_HANDLES
+        return self._session.handle_count < MAX_HANDLES and self._session.budget.has_handle()
 
     def add(self, handle: Handle) -> bytes:
         """The handle's new name."""
         self._count += 1
-        self._session.handle_count += 1
+        self._session.budget.handles += 1
         name = self._count.to_bytes(4, "big") + secrets.token_bytes(4)
         self._by_name[name] = handle
         return name
@@ -254,7 +267,7 @@ class Handles:
         """The handle of this name, which is no longer open."""
         handle = self._by_name.pop(name, None)
         if handle is not None:
-            self._session.handle_count -= 1
+            self._session.budget.handles -= 1
         return handle
 
     def uploads(self) -> list[Upload]:
@@ -264,6 +277,10 @@ class Handles:
     def writers(self) -> list[WriteHandle]:
         """The open handles that write, several perhaps to one upload."""
         return [handle for handle in self._by_name.values() if isinstance(handle, WriteHandle) and handle.is_owner]
+
+    def writers_of(self, upload: Upload) -> list[WriteHandle]:
+        """Those of them that write to this upload."""
+        return [handle for handle in self.writers() if handle.upload is upload]
 
     def take_all(self) -> Iterator[Handle]:
         """Every handle, none of which is open afterwards."""

@@ -1,6 +1,6 @@
 """The worker's end of the link to its node (wire/link.py): requests with ids, notifications, and the node's requests.
 
-At most MOST_REQUESTS of ours are under way; further ones wait their turn. A request whose asker was cancelled is
+At most MAX_REQUESTS of ours are under way; further ones wait their turn. A request whose asker was cancelled is
 forgotten: its answer is dropped when it comes, and whether it was done is then not known to the asker. When the link is
 lost every request fails with LinkLost, and so does every later one; the process has no other purpose and ends.
 """
@@ -12,6 +12,7 @@ import logging
 from collections.abc import Awaitable, Callable
 from typing import Any, cast
 
+from raftmft import traces
 from raftmft.core.errors import NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.core.outcome import Code
 from raftmft.wire import frames
@@ -20,9 +21,9 @@ from raftmft.wire.loglines import fields
 
 log = logging.getLogger(__name__)
 
-MOST_REQUESTS = 384
+MAX_REQUESTS = 384
 """Below the node's own bound of requests in work, so that notifications never wait behind requests."""
-MOST_SERVED = 64
+MAX_SERVED = 64
 """The node's requests in work at once; a node that asks more is broken."""
 
 Handler = Callable[[str, dict[str, Any]], Awaitable[Any]]
@@ -49,10 +50,12 @@ class Link(asyncio.Protocol):
         self._reader = frames.FrameReader()
         self._next_id = 0
         self._waiting: dict[int, asyncio.Future[Any]] = {}
-        self._slots = asyncio.Semaphore(MOST_REQUESTS)
+        self._slots = asyncio.Semaphore(MAX_REQUESTS)
         self._writable = asyncio.Event()
         self._served: set[asyncio.Task[None]] = set()
         self._is_lost = False
+        self.on_told: Callable[[str, dict[str, Any]], None] = lambda op, args: None
+        """Takes the node's notifications, each before whatever came after it."""
 
     async def request(self, op: str, args: dict[str, Any]) -> Any:
         """The value that the node answers.
@@ -69,7 +72,7 @@ class Link(asyncio.Protocol):
             answer: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
             self._waiting[number] = answer
             try:
-                self._transport.write(wire.request(number, op, args))
+                self._transport.write(wire.request(number, op, traces.carried(args)))
                 return await answer
             finally:
                 self._waiting.pop(number, None)
@@ -129,11 +132,13 @@ class Link(asyncio.Protocol):
                 else:
                     answer.set_exception(_trouble(message))
         elif isinstance(message, wire.Request):
-            if len(self._served) >= MOST_SERVED:
+            if len(self._served) >= MAX_SERVED:
                 raise frames.FrameError("more requests at once than a node has")
             task = asyncio.get_running_loop().create_task(self._serve(message))
             self._served.add(task)
             task.add_done_callback(self._served.discard)
+        else:
+            self.on_told(message.op, message.args)
 
     async def _serve(self, request: wire.Request) -> None:
         status, value = wire.OK, None

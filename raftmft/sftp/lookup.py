@@ -1,5 +1,5 @@
 """Where a client's path leads, and what this session is told of it: its own unpublished bytes first, else the node's
-answer (contract, "What each session sees of a name").
+answer (docs/contract.md, "What each session sees of a name").
 
 Only the node knows where a name leads, by links and after the renames of others; while the session has an upload open
 it is asked whether one of them stands there.
@@ -7,6 +7,7 @@ it is asked whether one of them stands there.
 
 from __future__ import annotations
 
+import time
 from enum import Enum, auto
 from typing import Any
 
@@ -20,10 +21,12 @@ from raftmft.sftp.status import Answer
 from raftmft.sftp.upload import Upload
 
 PAGE_NAMES = 500
-MOST_NAMES_A_REPLY = 200
-MOST_NAME_BYTES_A_REPLY = 64 << 10
-MOST_IDS_A_REQUEST = 1024
-MOST_TURNS = 40
+MAX_NAMES_A_REPLY = 100
+"""As OpenSSH's server."""
+MAX_LISTING_BYTES = 34_000
+"""Of a packet with names: ssh2 1.2 and 1.3 of node.js take no longer one from a server that is not OpenSSH's."""
+MAX_IDS_A_REQUEST = 1024
+MAX_TURNS = 40
 """How often one path may go down and up again: each turn is a question to the node."""
 BLOCK_BYTES = 1024
 """What statvfs counts in: small, so that a quota is told nearly exactly."""
@@ -31,6 +34,10 @@ FREE_NAMES = 1 << 30
 """Names have no limit of their own; statvfs must tell of one."""
 VFS_READ_ONLY, VFS_NO_SETUID = 1, 2
 Row = tuple[bytes, bytes, FileAttrs]
+_LISTING_HEAD_BYTES = 9
+"""Type, request and count."""
+_ROW_BYTES = 8 + 32
+"""Of each name: two lengths, and the attributes."""
 
 
 class Slash(Enum):
@@ -44,6 +51,23 @@ class Slash(Enum):
     """A directory, not a link: for what changes names."""
     IGNORED = auto()
     """Nothing: it may be made yet."""
+
+
+class Listing:
+    """The names of one reply."""
+
+    def __init__(self, owner: bytes) -> None:
+        self._owner, self._bytes, self._now_s = owner, _LISTING_HEAD_BYTES, time.time()
+        self.rows: list[Row] = []
+
+    def takes(self, name: bytes, attrs: FileAttrs) -> bool:
+        """Adds a name; False, with nothing added, if it belongs into the next reply."""
+        line = longname(name, attrs, self._owner, self._now_s)
+        self._bytes += len(name) + len(line) + _ROW_BYTES
+        if len(self.rows) == MAX_NAMES_A_REPLY or self._bytes > MAX_LISTING_BYTES:
+            return False
+        self.rows.append((name, line, attrs))
+        return True
 
 
 class Lookup:
@@ -68,8 +92,8 @@ class Lookup:
             up = names.index(b"..")
             if up:
                 turns += 1
-                if turns > MOST_TURNS:
-                    raise BadPath(f"a path goes down and up again at most {MOST_TURNS} times")
+                if turns > MAX_TURNS:
+                    raise BadPath(f"a path goes down and up again at most {MAX_TURNS} times")
                 known = await self._there(known + names[:up], slash if slash == Slash.THERE else Slash.FOLLOWED)
             known, names = known[:-1], names[up + 1 :]
         if names and is_directory and slash != Slash.IGNORED:
@@ -85,7 +109,7 @@ class Lookup:
     async def look(self, path: Path, *, follow: bool = True) -> dict[str, Any]:
         """Where a path leads ("path"), and the "entry" published there, or the user's partial, or None."""
         answer: dict[str, Any] = await self.ask("fs.stat", path=list(path), follow=follow,
-                                                own=bool(self._session.uploads()))
+                                                own=[upload.id for upload in self._session.uploads()])
         return answer
 
     async def own_at(self, path: Path) -> Upload | None:
@@ -132,34 +156,28 @@ class Lookup:
 
     async def read_directory(self, directory: Directory) -> list[Row]:
         """READDIR: the dots, published names, then own unpublished ones; Answer(EOF) after that."""
-        user = self._session.user_bytes
         if not directory.entries and directory.has_more:
             directory.add_page(await self.ask(
                 "fs.list", path=list(directory.path), after=directory.last, limit=PAGE_NAMES))
-        own = directory.own
-        rows: list[Row] = []
-        used = taken = 0
-        for entry in directory.entries[:MOST_NAMES_A_REPLY]:
-            name = entry["name"]
-            upload = self._session.upload(own.pop(name, 0))
-            attrs = attrs_of(entry) if upload is None else upload.present_attrs(self._session.uid)
-            rows.append((name, longname(name, attrs, user), attrs))
-            taken += 1
-            used += len(name) + len(rows[-1][1]) + 40
-            if used > MOST_NAME_BYTES_A_REPLY:
+        own, reply = directory.own, Listing(self._session.owner_bytes)
+        taken = 0
+        for name, *attrs in directory.entries:
+            upload = self._session.upload(own[name]) if name in own else None
+            if not reply.takes(name, FileAttrs(*attrs) if upload is None else upload.present_attrs(self._session.uid)):
                 break
+            own.pop(name, None)
+            taken += 1
         directory.take(taken)
         directory.weigh(self._session.budget)
-        if not rows and not directory.has_more:
-            for name, number in own.items():  # at most MOST_HANDLES of them
+        if not directory.entries and not directory.has_more:
+            for name, number in list(own.items()):
                 upload = self._session.upload(number)
-                if upload is not None:
-                    attrs = upload.present_attrs(self._session.uid)
-                    rows.append((name, longname(name, attrs, user), attrs))
-            own.clear()
-        if not rows:
+                if upload is not None and not reply.takes(name, upload.present_attrs(self._session.uid)):
+                    break
+                del own[name]
+        if not reply.rows:
             raise Answer(status.EOF)
-        return rows
+        return reply.rows
 
     # --- extensions ------------------------------------------------------------------------------
     async def expand(self, raw: bytes) -> Path:
@@ -178,12 +196,12 @@ class Lookup:
 
     def names_of(self, ids: tuple[int, ...]) -> list[bytes]:
         """users-groups-by-id@openssh.com: the session's own name; "" for every other id."""
-        if len(ids) > MOST_IDS_A_REQUEST:
-            raise Answer(status.FAILURE, f"at most {MOST_IDS_A_REQUEST} ids in a request")
-        return [self._session.user_bytes if number == self._session.uid else b"" for number in ids]
+        if len(ids) > MAX_IDS_A_REQUEST:
+            raise Answer(status.FAILURE, f"at most {MAX_IDS_A_REQUEST} ids in a request")
+        return [self._session.owner_bytes if number == self._session.uid else b"" for number in ids]
 
     async def vfs(self, path: Path) -> x.VfsStat:
-        """statvfs: the user's quota is the file system if there is one, else the disk of this member."""
+        """statvfs: the user's quota is the file system if there is one, else what the whole cluster can take."""
         try:
             answer = await self.ask("fs.statvfs", path=list(path))
         except Refused as refusal:

@@ -7,6 +7,7 @@ never waits (`at_once`); the rest is done one request after another by the engin
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from typing import Any
@@ -22,13 +23,15 @@ from raftmft.sftp.checking import Checker
 from raftmft.sftp.chunks import ChunkWriter
 from raftmft.sftp.content import ChunkReader
 from raftmft.sftp.copying import copy
-from raftmft.sftp.files import MOST_HANDLES, Directory, Handle, Handles, ReadFile, Session, WriteHandle, readable
+from raftmft.sftp.files import MAX_HANDLES, Directory, Handle, Handles, ReadFile, Session, WriteHandle, readable
 from raftmft.sftp.link import Link, Refused
 from raftmft.sftp.lookup import Lookup, Slash
 from raftmft.sftp.names import Path, path_bytes
 from raftmft.sftp.opids import OperationIds
 from raftmft.sftp.status import Answer
+from raftmft.sftp.traffic import Traffic
 from raftmft.sftp.upload import Upload
+from raftmft.wire.link import FAILED, INTERRUPTED, OK, REFUSED
 
 Buffers = list[bytes | bytearray | memoryview]
 
@@ -41,9 +44,9 @@ class Operations:
     """The requests of one SFTP channel."""
 
     def __init__(self, link: Link, writer: ChunkWriter, reader: ChunkReader, checker: Checker, session: Session,
-                 window: int) -> None:
+                 window: int, traffic: Traffic) -> None:
         self._link, self._writer, self._reader, self._checker = link, writer, reader, checker
-        self._session, self._window = session, window
+        self._session, self._window, self._traffic = session, window, traffic
         self.about = session.about
         self._handles = Handles(session)
         self._known, self._writable = self._handles.known, self._handles.writable
@@ -101,6 +104,7 @@ class Operations:
     async def serve(self, request: p.Request) -> Buffers:
         """The reply. Raises trouble that status.py knows."""
         self._ids.begin()
+        self._traffic.operations += not isinstance(request, (p.Write, p.Read))
         match request:
             case p.Write():
                 await self._writable(request.handle).write(request.offset, request.data)
@@ -135,13 +139,30 @@ class Operations:
                 await self._ask("fs.rename", source=list(await self._lead(request.source + slash, Slash.ITSELF)),
                                 target=list(await self._lead(request.target, Slash.IGNORED)), replace=request.replace)
             case p.Symlink():
-                await self._ask("fs.symlink", path=list(await self._lead(request.link, Slash.ITSELF)),
-                                target=request.target)
+                link, target = request.link, request.target
+                if self._session.sends_link_first:
+                    link, target = target, link
+                await self._ask("fs.symlink", path=list(await self._lead(link, Slash.ITSELF)), target=target)
             case p.Malformed():
                 raise Answer(status.BAD_MESSAGE)
             case _:
                 return await self._extended(request)
         return [p.ok_reply(request.id)]
+
+    async def open(self, request: p.Open) -> tuple[bytes, Handle]:
+        """OPEN, for who serves another protocol: the handle's name, and what it stands for. Raises as `serve`."""
+        self._ids.begin()
+        self._traffic.operations += 1
+        name = await self._open(request)
+        return name, self._known(name)
+
+    async def drop(self, name: bytes) -> None:
+        """Ends an open upload whose bytes are known to be wrong: nothing of it stays."""
+        self._ids.begin()
+        handle = self._handles.take(name)
+        if isinstance(handle, WriteHandle) and handle.is_owner:
+            self._count(handle, INTERRUPTED)
+            await closing.drop(self._session, handle.upload)
 
     def over(self) -> None:
         """The session is over: no write waits any longer."""
@@ -153,12 +174,22 @@ class Operations:
         self._ids.end()
         uploads = self._handles.uploads()
         for handle in self._handles.take_all():
+            self._count(handle, INTERRUPTED)
             if isinstance(handle, ReadFile):
                 handle.close()
         await asyncio.gather(*(closing.let_go(self._session, upload) for upload in uploads))
 
     # --- files -----------------------------------------------------------------------------------
     async def _open(self, request: p.Open) -> bytes:
+        began_s = time.monotonic()
+        try:
+            return await self._new_handle(request)
+        except RaftmftError as trouble:
+            result = REFUSED if isinstance(trouble, Refused) else FAILED
+            self._traffic.ended(bool(request.flags & _CHANGES), result, began_s)
+            raise
+
+    async def _new_handle(self, request: p.Open) -> bytes:
         path, flags = await self._lead(request.path), request.flags
         self._check_room()
         own = await self._lookup.own_at(path)
@@ -201,10 +232,24 @@ class Operations:
         handle = self._handles.take(name)
         if handle is None:
             raise Answer(status.NO_SUCH_FILE)
+        result = FAILED
+        try:
+            await self._close_handle(handle)
+            result = OK
+        finally:
+            self._count(handle, result)
+
+    def _count(self, handle: Handle, result: str) -> None:
+        if isinstance(handle, ReadFile):
+            self._traffic.ended(False, result if handle.is_ok else FAILED, handle.began_s)
+        elif isinstance(handle, WriteHandle) and handle.is_owner:
+            self._traffic.ended(True, result, handle.began_s)
+
+    async def _close_handle(self, handle: Handle) -> None:
         if isinstance(handle, ReadFile):
             handle.close()
         elif isinstance(handle, WriteHandle) and handle.is_owner:
-            if others := [other for other in self._handles.writers() if other.upload is handle.upload]:
+            if others := self._handles.writers_of(handle.upload):
                 await sharing.publish(handle, others)
             else:
                 await closing.publish(self._lookup, self._session, handle.upload)
@@ -288,9 +333,9 @@ class Operations:
                 if handle is None:
                     raise Answer(status.NO_SUCH_FILE)
                 if isinstance(handle, WriteHandle):
-                    await handle.upload.checkpoints.now()
+                    await sharing.sync(lookup, handle.upload, self._handles.writers_of(handle.upload))
             case x.Limits():
-                return [x.limits_reply(request.id, MOST_HANDLES)]
+                return [x.limits_reply(request.id, MAX_HANDLES)]
             case x.HardLink():
                 await self._ask("fs.link", source=list(await self._lead(request.source, Slash.ITSELF)),
                                 target=list(await self._lead(request.target, Slash.ITSELF)))
@@ -348,7 +393,7 @@ class Operations:
             if size != upload.size:
                 await upload.truncate(size)
         except RaftmftError as trouble:
-            upload.seals.poison(trouble)
+            upload.saves.poison(trouble)
         await closing.publish(self._lookup, self._session, upload)
 
     # --- leaves ----------------------------------------------------------------------------------
@@ -362,7 +407,7 @@ class Operations:
 
     def _check_room(self) -> None:
         if not self._handles.has_room():
-            raise Refused(Code.LIMIT, f"a session has at most {MOST_HANDLES} open handles")
+            raise Refused(Code.LIMIT, "too many handles are open: close some first")
 
 
 def _nothing() -> None:

@@ -1,9 +1,9 @@
 """Which chunks of an upload need not be stored, since the same bytes are (deduplication, as the worker sees it).
 
 *Repeats* of a chunk that this upload has put and that was acknowledged cost nothing: blocks of zeros in an image. Of
-others the node is asked (`ChunkWriter.offer`, node/hits.py), before they are appended. That costs a turn of two loops,
-so it is asked only where it pays: not for small chunks, and once it was in vain for a while, only now and then, until
-it is not. Most uploads are of new bytes, and what differs from what is there mostly does so in long runs.
+others the node is asked (`ChunkWriter.offer`, node/chunks/hits.py), before they are appended. That costs a turn of two
+loops, so it is asked only where it pays: not for small chunks, and once it was in vain for a while, only now and then,
+until it is not. Most uploads are of new bytes, and what differs from what is there mostly does so in long runs.
 
 What is measured (bench/reuploads.py): an upload of new bytes pays for one offer in PROBE_EVERY chunks.
 """
@@ -16,7 +16,7 @@ PATIENCE = 8
 """Offers in vain, one after the other, after which only now and then one is made."""
 PROBE_EVERY = 16
 """How many chunks of an upload go by from one offer to the next then."""
-MOST_REPEATS = 256
+MAX_REPEATS = 256
 """Ids that are remembered of an upload: the latest ones."""
 
 
@@ -33,7 +33,7 @@ class Repeats:
     def acknowledged(self, chunk_id: bytes) -> None:
         """Enough owners hold the chunk durably, or will before this upload is published."""
         self._ids[chunk_id] = None
-        if len(self._ids) > MOST_REPEATS:
+        if len(self._ids) > MAX_REPEATS:
             del self._ids[next(iter(self._ids))]
 
     def is_offered(self, length: int) -> bool:

@@ -5,11 +5,13 @@ overtakes it. Had that handle a view of its own, it would not see what was just 
 since the file changed meanwhile, which sshfs tells nobody.
 
 So a second OPEN to write joins the upload that is there, and all its handles see what any of them wrote. A CLOSE
-publishes it, and the upload goes on from that version until its last handle is closed. But nobody else may see what
-is not closed: while another handle that has written is open, too, a CLOSE publishes nothing and says so (FAILURE);
-what it wrote is published with the last of them. (An upload to a new name is continued by who opens it again, as a
-partial is: what others wrote before that is theirs to publish.) sshfs hardly ever comes to that, since its CLOSE is
+publishes it, and the upload goes on from that version until its last handle is closed. But nobody else may see what is
+not closed: while another handle that has written is open, too, a CLOSE publishes nothing and says so (FAILURE); what it
+wrote is published with the last of them. (An upload to a new name is continued by the next handle that is opened on it,
+as a partial is: that handle publishes what others wrote before.) sshfs hardly ever comes to that, since its CLOSE is
 late by less than the next WRITE takes.
+
+An fsync is about the file, as on any file system: what all handles wrote is published, and they go on.
 
 Apart stay: what is truncated by OPEN (the last CLOSE wins whole), what is appended (its CLOSE puts it at the file's
 new end), and an upload without changes whose file moved on.
@@ -19,6 +21,7 @@ from __future__ import annotations
 
 from raftmft.core.errors import RaftmftError
 from raftmft.core.outcome import Code
+from raftmft.sftp import closing
 from raftmft.sftp import packets as p
 from raftmft.sftp.files import WriteHandle
 from raftmft.sftp.link import Refused
@@ -32,7 +35,7 @@ async def join(lookup: Lookup, uploads: list[Upload], own: Upload, path: Path, f
     `uploads` are the channel's: what another channel writes is not written to from here.
     """
     is_appended = own.appends or (flags & p.FXF_APPEND and own.file)
-    if (own not in uploads or own.seals.failure is not None or is_appended
+    if (own not in uploads or own.saves.failure is not None or is_appended
             or flags & (p.FXF_TRUNC | p.FXF_EXCL)):
         return None
     there = (await lookup.look(path))["entry"]
@@ -49,7 +52,7 @@ async def publish(handle: WriteHandle, others: list[WriteHandle]) -> None:
     CLOSE will fail, too. It is raised.
     """
     upload = handle.upload
-    upload.seals.check()
+    upload.saves.check()
     if handle.written < 0 or not upload.is_changed:
         return
     # What stood in an unpublished file when the handle was opened is what it continues.
@@ -59,7 +62,21 @@ async def publish(handle: WriteHandle, others: list[WriteHandle]) -> None:
     try:
         await upload.publish(goes_on=True)
     except RaftmftError as trouble:
-        upload.seals.poison(trouble)
+        upload.saves.poison(trouble)
         raise
     for other in others:
         other.written = -1
+
+
+async def sync(lookup: Lookup, upload: Upload, handles: list[WriteHandle]) -> None:
+    """An fsync through any handle on the upload; `handles` are those of this channel that write to it."""
+    if upload.is_removed or upload.is_ended or not handles:
+        # Without a name there is nothing to publish. What another channel writes, perhaps at this very moment, is not
+        # to be published from here; its prefix is made durable all the same.
+        await upload.checkpoints.now()
+        if not (upload.is_removed or upload.is_ended):
+            raise Refused(Code.CONFLICT, "another channel writes it: an fsync there publishes it")
+        return
+    await closing.sync(lookup, upload)
+    for handle in handles:
+        handle.written = -1

@@ -64,6 +64,10 @@ class SlotTable:
             self.short[slot] = length
         self._touched(slot)
 
+    def forget_index_but(self, kept: list[bytes]) -> None:
+        """Index chunks that were stored before are not counted on any more, but for these."""
+        self._group_ids = {group: known for group, known in self._group_ids.items() if known[1] in kept}
+
     def is_stored(self, slot: int) -> bool:
         """False for a hole."""
         return slot < self._base_slots or self._own(slot) is not None
@@ -72,12 +76,16 @@ class SlotTable:
         """How many bytes are stored for the slot."""
         return self.short.get(slot, CHUNK_SIZE) if self.is_stored(slot) else 0
 
-    async def id_of(self, slot: int) -> bytes | None:
-        """The id of the slot's chunk; None for a hole. RaftmftError if the base cannot be read."""
-        own = self._own(slot)
-        if own is not None:
-            return own
-        return await self._base.id_of(slot) if slot < self._base_slots else None
+    async def stored(self, slot: int) -> tuple[bytes, int]:
+        """The id of the slot's chunk, and how many bytes of the file it holds; (b"", 0) for a hole. RaftmftError if the
+        base cannot be read.
+        """
+        chunk_id = self._own(slot)
+        if chunk_id is None and slot < self._base_slots:
+            chunk_id = await self._base.id_of(slot)
+            chunk_id = self._own(slot) or chunk_id  # it may have been stored meanwhile
+        length = self.length_of(slot)
+        return (chunk_id, length) if chunk_id and length else (b"", 0)
 
     def cut(self, slots: int) -> None:
         """Forgets all from slot number `slots` on."""

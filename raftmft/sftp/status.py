@@ -3,7 +3,7 @@
 What OpenSSH's server would refuse, too, is refused with its code and its text: programs compare both ("Failure" after a
 MKDIR is taken for "it exists"). The node's log has the reason (node/oplog.py). Only what OpenSSH knows nothing of has a
 line of its own: quotas, limits, other sessions, the cluster. A text holds "no quorum" exactly when the operation
-certainly did not happen for want of one, and "outcome unknown" when it may have (surface.md).
+certainly did not happen for want of one, and "outcome unknown" when it may have (docs/surface.md).
 """
 
 from __future__ import annotations
@@ -44,6 +44,8 @@ BY_CODE: dict[Code, int] = {
     Code.STALE_UPLOAD: FAILURE,
     Code.STALE_PLACEMENT: FAILURE,
     Code.CONFLICT: FAILURE,
+    Code.UNINSPECTED: FAILURE,
+    Code.REFUSED: FAILURE,
     Code.INVALID: BAD_MESSAGE,
     Code.INTERNAL: FAILURE,
 }

@@ -12,6 +12,7 @@ from __future__ import annotations
 import argparse
 import asyncio
 import ctypes
+import gc
 import logging
 import os
 import signal
@@ -23,14 +24,17 @@ from typing import Any
 
 import uvloop
 
+from raftmft import traces
 from raftmft.core.errors import RaftmftError
 from raftmft.sftp.chunks import ChunkWriter
 from raftmft.sftp.content import ChunkReader
 from raftmft.sftp.link import Link
-from raftmft.sftp.rooms import Rooms
-from raftmft.sftp.server import Client, Connection, Server, assert_patched_names
-from raftmft.sftp.sshoptions import server_options
+from raftmft.sftp.ssh.connections import Connections
+from raftmft.sftp.ssh.options import server_options
+from raftmft.sftp.ssh.passwords import take_passwords_as_sent
+from raftmft.sftp.ssh.server import Client, Connection, Server, assert_patched_names
 from raftmft.store import descriptors
+from raftmft.store.contentkeys import ContentKeys
 from raftmft.wire.frames import FrameError, unpack
 from raftmft.wire.loglines import LineFormatter, fields, log_what_nobody_catches
 from raftmft.wire.refusal import refusal
@@ -38,10 +42,12 @@ from raftmft.wire.refusal import refusal
 log = logging.getLogger("raftmft.sftp.worker")
 
 PR_SET_PDEATHSIG = 1
-MOST_DOOR_BYTES = 4096
-MOST_ARRIVALS_A_TURN = 16
+MAX_DOOR_BYTES = 4096
+MAX_ARRIVALS_A_TURN = 16
+LAST_ARRIVALS_S = 0.02
+"""What the node put into the door just before it asked for a drain is served, too."""
 FULL_SAID_EVERY_S = 10.0
-TURNED_AWAY_S, MOST_TURNING = 2.0, 16
+TURNED_AWAY_S, MAX_TURNING = 2.0, 16
 """So long a client may read why it is refused, and so many at once; further ones are closed at once."""
 EXIT_NODE_GONE, EXIT_DISK_FAILED, EXIT_REFUSED = 0, 3, 4
 
@@ -52,7 +58,9 @@ class Worker:
     def __init__(self, link_socket: socket.socket, door: socket.socket) -> None:
         self._link_socket, self._door = link_socket, door
         self._link = Link(self._asked, lambda: _leave(EXIT_NODE_GONE))
-        self._rooms: Rooms | None = None
+        self._connections: Connections | None = None
+        self._writer: ChunkWriter | None = None
+        self._keys = ContentKeys()
         self._banner = ""
         self._options: Any = None
         self._full_said_s = float("-inf")
@@ -67,26 +75,32 @@ class Worker:
         except RaftmftError as trouble:
             log.error("the node refused this worker: %s", trouble)
             _leave(EXIT_REFUSED)
-        writer = ChunkWriter(self._link, hello["store_dir"], hello["writer"], int(hello["segment_bytes"]),
-                             self._disk_failed)
-        reader = ChunkReader(self._link, hello["store_dir"])
-        self._rooms = Rooms(self._link, writer, reader, int(hello["window_chunks"]))
+        if hello.get("traces_endpoint"):
+            traces.start(hello["traces_endpoint"], "raftmft-worker", hello["name"])
+        writer = self._writer = ChunkWriter(
+            self._link, hello["store_dir"], hello["writer"], int(hello["segment_bytes"]), self._disk_failed, self._keys)
+        reader = ChunkReader(self._link, hello["store_dir"], self._keys)
+        self._connections = Connections(self._link, writer, reader, int(hello["window_chunks"]))
+        self._link.on_told = self._connections.pacer.told
         self._banner = str(hello["banner_version"])
-        self._go_by(hello["ssh"])
+        self._go_by(hello["settings"])
         self._door.setblocking(False)
         loop.add_reader(self._door.fileno(), self._arrivals)
-        await self._rooms.tick()
+        await self._connections.tick()
 
     def _go_by(self, settings: dict[str, Any]) -> None:
-        """Connections that begin from now on use these host keys and algorithms; others go on as they are."""
-        rooms = self._rooms
-        assert rooms is not None
-        self._options = server_options(settings, self._banner, lambda: Server(rooms))
+        """Connections that begin from now on use these host keys and algorithms; others go on as they are. The keys of
+        stored content count at once.
+        """
+        connections = self._connections
+        assert connections is not None
+        self._keys.go_by(settings["content_keys"], encrypts=settings["encrypts"] is True)
+        self._options = server_options(settings, self._banner, lambda: Server(connections))
 
     def _arrivals(self) -> None:
-        for _ in range(MOST_ARRIVALS_A_TURN):
+        for _ in range(MAX_ARRIVALS_A_TURN):
             try:
-                body, fds, _, _ = socket.recv_fds(self._door, MOST_DOOR_BYTES, 4)
+                body, fds, _, _ = socket.recv_fds(self._door, MAX_DOOR_BYTES, 4)
             except BlockingIOError:
                 return
             except OSError as error:
@@ -99,7 +113,7 @@ class Worker:
             self._arrived(body, fds)
 
     def _arrived(self, body: bytes, fds: list[int]) -> None:
-        assert self._rooms is not None
+        assert self._connections is not None
         for extra in fds[1:]:
             os.close(extra)
         try:
@@ -108,7 +122,7 @@ class Worker:
             message = None  # said below
         if not fds:  # the system gives none where no more files may be open
             if isinstance(message, dict) and "connection" in message:
-                self._rooms.ended(Client("", int(message["connection"]), 0))
+                self._connections.ended(Client("", int(message["connection"]), 0))
             return
         if message == {"log": True}:
             os.dup2(fds[0], 2)
@@ -116,7 +130,7 @@ class Worker:
             log.info("lines go to the log file that was opened again")
             return
         connection = socket.socket(fileno=fds[0])
-        self._rooms.handed_over += 1
+        self._connections.handed_over += 1
         try:
             client = Client(str(message["address"]), int(message["connection"]), float(message["limit_s"]))
         except (KeyError, TypeError, ValueError) as error:
@@ -124,16 +138,16 @@ class Worker:
             connection.close()
             return
         if self._is_full(connection, client):
-            self._rooms.ended(client)
-        elif self._rooms.has_room():
-            self._rooms.spawn(self._serve(connection, client))
+            self._connections.ended(client)
+        elif self._connections.has_room():
+            self._connections.spawn(self._serve(connection, client))
         else:
             connection.close()
-            self._rooms.ended(client)
+            self._connections.ended(client)
 
     def _is_full(self, connection: socket.socket, client: Client) -> bool:
         """Whether the last open files are to be kept for the store. Then the client is told, and it ends."""
-        assert self._rooms is not None
+        assert self._connections is not None
         if not descriptors.are_few(connection.fileno()):
             return False
         now = time.monotonic()
@@ -141,7 +155,7 @@ class Worker:
             self._full_said_s = now
             log.warning("this worker has hardly any open files left (raise ulimit -n, LimitNOFILE=): %s is refused",
                         client.address, extra=fields(address=client.address))
-        self._rooms.spawn(self._turn_away(connection))
+        self._connections.spawn(self._turn_away(connection))
         return True
 
     async def _turn_away(self, connection: socket.socket) -> None:
@@ -149,7 +163,7 @@ class Worker:
         connection.setblocking(False)
         loop = asyncio.get_running_loop()
         try:
-            async with asyncio.timeout(TURNED_AWAY_S if self._turning < MOST_TURNING else 0):
+            async with asyncio.timeout(TURNED_AWAY_S if self._turning < MAX_TURNING else 0):
                 self._turning += 1
                 try:
                     connection.send(refusal("too many connections: try again in a moment"))
@@ -163,7 +177,7 @@ class Worker:
         connection.close()
 
     async def _serve(self, connection: socket.socket, client: Client) -> None:
-        assert self._rooms is not None
+        assert self._connections is not None
         loop = asyncio.get_running_loop()
         connection.setblocking(False)
         try:
@@ -172,24 +186,28 @@ class Worker:
             log.debug("a connection from %s was gone before it began: %s", client.address, error,
                       extra=fields(address=client.address))
             connection.close()
-            self._rooms.ended(client)
+            self._connections.ended(client)
 
     async def _asked(self, op: str, args: dict[str, Any]) -> Any:
-        if self._rooms is None:
+        if self._connections is None or self._writer is None:
             raise RaftmftError("the worker is not ready")
         if op == "session.kill":
-            await self._rooms.kill(int(args["session"]), str(args.get("reason") or ""))
+            await self._connections.kill(int(args["session"]), str(args.get("reason") or ""))
         elif op == "upload.revoked":
-            self._rooms.revoked(int(args["upload"]))
-        elif op == "ssh.settings":
+            self._connections.revoked(int(args["upload"]))
+        elif op == "settings":
             self._go_by(args)
+        elif op == "store.roll":
+            await self._writer.tidy(finish=args["finish"] is True)
         elif op == "conn.kill":
-            self._rooms.kill_half_open([int(number) for number in args["connections"]], str(args.get("reason") or ""))
+            self._connections.kill_half_open([int(number) for number in args["connections"]], str(args.get("reason") or
+            ""))
         elif op == "drain":
             if self._door.fileno() >= 0:
+                await asyncio.sleep(LAST_ARRIVALS_S)
                 asyncio.get_running_loop().remove_reader(self._door.fileno())
                 self._door.close()
-            await self._rooms.drain(float(args["timeout_s"]))
+            await self._connections.drain(float(args["timeout_s"]))
         else:
             raise RaftmftError(f"there is no operation {op[:40]!r}")
         return {}
@@ -202,7 +220,7 @@ class Worker:
 def die_with_parent(link_socket: socket.socket) -> bool:
     """The kernel kills this process when the thread that started it dies. False if the starter is gone already.
 
-    Who made the link's socketpair is this process's parent as long as it lives (SO_PEERCRED).
+    The process that made the link's socketpair is this one's parent as long as it lives (SO_PEERCRED).
     """
     libc = ctypes.CDLL(None, use_errno=True)
     if libc.prctl(PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0) != 0:
@@ -227,6 +245,7 @@ def main(arguments: list[str] | None = None) -> int:
     log_what_nobody_catches()
     logging.getLogger("asyncssh").setLevel(logging.WARNING)
     assert_patched_names()
+    take_passwords_as_sent()
     try:
         link, door = socket.socket(fileno=options.link_fd), socket.socket(fileno=options.door_fd)
     except OSError as error:
@@ -237,6 +256,7 @@ def main(arguments: list[str] | None = None) -> int:
     link.setblocking(False)
     if not die_with_parent(link):
         return EXIT_NODE_GONE
+    gc.freeze()  # what stands now stands until the end: no collection need walk through it
     uvloop.run(Worker(link, door).run())
     return 0
 

@@ -1,1 +1,1 @@
-"""The chunk store of one node: append-only segments on disk, and a memory twin that passes the same suite."""
+"""The chunk store of one node: append-only segments on disk, and an index of them."""

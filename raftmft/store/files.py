@@ -1,7 +1,8 @@
-"""Files of the store's directory: made, locked, sealed and fsynced in the order that a power cut cannot undo."""
+"""Files of the store's directory: made, locked, finished and fsynced in the order that a power cut cannot undo."""
 
 from __future__ import annotations
 
+import errno
 import fcntl
 import os
 
@@ -10,6 +11,9 @@ from raftmft.store.format import Hint
 
 FILE_MODE = 0o600
 DIRECTORY_MODE = 0o700
+UNREADABLE = {errno.EIO, errno.EBADMSG, errno.EUCLEAN}
+"""Errors that say that the disk has lost what stood there."""
+PAGE = 4096
 FILLED = 64 << 10
 """Bytes of a file whose pages are made at a time."""
 _READ_AWAY = memoryview(bytearray(FILLED))
@@ -51,6 +55,33 @@ def pread_all(fd: int, length: int, offset: int) -> bytes:
     return b"".join(parts)
 
 
+def pread_into(fd: int, room: memoryview, offset: int) -> memoryview:
+    """As `pread_all`, but what fits into `room` is read into it."""
+    done = os.preadv(fd, [room], offset)
+    while done < len(room) and (more := os.preadv(fd, [room[done:]], offset + done)):
+        done += more
+    return room[:done]
+
+
+def pread_readable(fd: int, length: int, offset: int) -> bytes:
+    """As `pread_all`, but pages that the disk has lost read as 0xFF, which is no valid header and has no right hash.
+    OSError for other trouble.
+    """
+    try:
+        return pread_all(fd, length, offset)
+    except OSError as error:
+        if error.errno not in UNREADABLE:
+            raise
+        if offset // PAGE == (offset + length - 1) // PAGE:
+            return b"\xff" * max(0, min(length, os.fstat(fd).st_size - offset))
+    parts, end = [], offset + length
+    while offset < end:
+        step = min(end, (offset // PAGE + 1) * PAGE) - offset
+        parts.append(pread_readable(fd, step, offset))
+        offset += step
+    return b"".join(parts)
+
+
 def fill_cache(fd: int, start: int, least: int, most: int) -> int:
     """The page cache has pages from `start` to at least `least` of what is preallocated up to `most`; returns the end
     of them.
@@ -66,7 +97,7 @@ def fill_cache(fd: int, start: int, least: int, most: int) -> int:
     return start
 
 
-def seal(directory: str, segment: str, fd: int, hint: Hint) -> None:
+def finish(directory: str, segment: str, fd: int, hint: Hint) -> None:
     """The segment is cut to its content, durable, and has its hint file. OSError: it may lack the hint, and no more.
 
     The caller holds the segment's lock. The order matters: a hint that stands on disk describes a segment that does
@@ -74,6 +105,11 @@ def seal(directory: str, segment: str, fd: int, hint: Hint) -> None:
     """
     os.ftruncate(fd, hint.end)
     os.fsync(fd)
+    write_hint(directory, segment, hint)
+
+
+def write_hint(directory: str, segment: str, hint: Hint) -> None:
+    """The segment has this hint file, durably. OSError: it has the one from before, or this one."""
     path = os.path.join(directory, format.hint_name(segment))
     temporary = path + ".tmp"
     out = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, FILE_MODE)
@@ -82,16 +118,32 @@ def seal(directory: str, segment: str, fd: int, hint: Hint) -> None:
         while content:
             content = content[os.write(out, content):]
         os.fsync(out)
+    except BaseException:
+        os.unlink(temporary)
+        raise
     finally:
         os.close(out)
     os.rename(temporary, path)
     fsync_directory(directory)
 
 
+def clear_orphans(directory: str) -> None:
+    """Hint files whose segments are gone are gone, too. OSError."""
+    names = set(os.listdir(directory))
+    for name in names:
+        segment = name.removesuffix(".tmp").removesuffix(format.HINT_SUFFIX) + format.SEGMENT_SUFFIX
+        if format.HINT_SUFFIX in name and segment not in names and format.parse_segment_name(segment):
+            os.unlink(os.path.join(directory, name))
+
+
 def read_hint(directory: str, segment: str) -> Hint | None:
-    """The segment's hint; None if there is none or it is damaged. OSError other than its absence."""
+    """The segment's hint; None if there is none or it is damaged. OSError for other trouble."""
     try:
         with open(os.path.join(directory, format.hint_name(segment)), "rb") as file:
             return format.parse_hint(file.read())
     except FileNotFoundError:
+        return None
+    except OSError as error:
+        if error.errno not in UNREADABLE:
+            raise
         return None

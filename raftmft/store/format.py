@@ -1,4 +1,4 @@
-"""What stands on disk: segments of chunk records, and the hint file beside each sealed one. All integers big-endian.
+"""What stands on disk: segments of chunk records, and the hint file beside each finished one. All integers big-endian.
 
     segment  <writer>-<n>.seg    magic "RMFTSEGM" | u32 version | 16 B salt | u32 CRC of the 28 before   (32 B)
                                  then records, each at a multiple of 8
@@ -8,6 +8,9 @@
 
 A record's CRC covers its header, the segment's random salt and the record's own place. So content that happens to look
 like a record (a stored copy of a segment, say) is not taken for one when a scan has to search for the next record.
+
+A record whose chunk id is 32 zero bytes is a *gap*: chunks that were given up lay there, one or many, and its data may
+be a hole in the file (reclaim.py). Scans follow it and leave it out.
 
 `synced` says through which offset the segment was durable when the record was written. A scan after a crash takes what
 lies below the highest mark it finds as having been durable, and hashes only what lies beyond it: there, a header may
@@ -20,17 +23,19 @@ from __future__ import annotations
 import re
 import struct
 import zlib
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 from typing import NamedTuple, Protocol
 
 from raftmft.core.errors import CorruptFile
-from raftmft.core.manifest import CHUNK_SIZE, ID_SIZE
+from raftmft.core.manifest import ID_SIZE, MAX_STORED
 
 VERSION = 1
 ALIGNMENT = 8
 SALT_SIZE = 16
-MAX_CHUNK = CHUNK_SIZE
+MAX_CHUNK = MAX_STORED
+GAP = bytes(ID_SIZE)
+"""Stands for a chunk id where there is no chunk any more. Earlier programs take it for a chunk that nobody asks for."""
 MAX_SEGMENT = (1 << 32) - 1
 """Offsets are 32 bits wide."""
 SEGMENT_MAGIC, RECORD_MAGIC, HINT_MAGIC = b"RMFTSEGM", b"RCHK", b"RMFTHINT"
@@ -43,6 +48,7 @@ _HINT = struct.Struct(f">8sIIQ{SALT_SIZE}s")
 _ENTRY = struct.Struct(f">{ID_SIZE}sIBH")
 _CRC = struct.Struct(">I")
 SEGMENT_HEADER, RECORD_HEADER, HINT_ENTRY = _SEGMENT.size, _RECORD.size, _ENTRY.size
+_PADDING = bytes(-low % ALIGNMENT for low in range(256))
 _WRITER = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,63}")
 _SEGMENT_NAME = re.compile(r"([A-Za-z0-9_][A-Za-z0-9_.-]{0,63})-([0-9]{6,12})\.seg")
 
@@ -91,6 +97,17 @@ def aligned(offset: int) -> int:
     return offset + ALIGNMENT - 1 & -ALIGNMENT
 
 
+def record_size(length: int) -> int:
+    """What a record takes whose data have this length."""
+    return RECORD_HEADER + length + ALIGNMENT - 1 & -ALIGNMENT
+
+
+def record_sizes(entries: bytes | bytearray | memoryview) -> int:
+    """What all records take that these packed entries name: no step of Python for each."""
+    high, middle, low = (bytes(entries[HINT_ENTRY - 3 + byte::HINT_ENTRY]) for byte in range(3))
+    return (sum(high) << 16) + (sum(middle) << 8) + sum(low) + sum(low.translate(_PADDING)) + RECORD_HEADER * len(low)
+
+
 def check_writer(writer: str) -> str:
     """`writer` itself if it may name segments, else ValueError."""
     if not _WRITER.fullmatch(writer):
@@ -125,12 +142,12 @@ def parse_segment_header(head: bytes, name: str) -> bytes | None:
     if len(head) < SEGMENT_HEADER:
         return None
     magic, version, salt, crc = _SEGMENT.unpack_from(head)
-    if magic != SEGMENT_MAGIC:
+    if magic != SEGMENT_MAGIC or crc != zlib.crc32(head[:SEGMENT_HEADER - _CRC.size]):
         return None
     if version != VERSION:
         raise CorruptFile(f"{name} has segment format {version}, this program knows {VERSION}: "
                           "start it with the version of raftmft that wrote it")
-    return bytes(salt) if crc == zlib.crc32(head[:SEGMENT_HEADER - _CRC.size]) else None
+    return bytes(salt)
 
 
 class RecordCodec:
@@ -160,7 +177,7 @@ class RecordCodec:
 
 
 def header_matches(record: bytes, chunk_id: bytes, length: int) -> bool:
-    """Whether a record's header names this chunk; its data may follow. No CRC: who asks knows what must stand there,
+    """Whether a record's header names this chunk; its data may follow. No CRC: the caller knows what must stand there,
     and hashes the data.
     """
     return len(record) >= RECORD_HEADER and record.startswith(_RECORD_START.pack(RECORD_MAGIC, length, chunk_id))
@@ -169,6 +186,12 @@ def header_matches(record: bytes, chunk_id: bytes, length: int) -> bool:
 def pack_entry(chunk_id: bytes, offset: int, length: int) -> bytes:
     """One entry of a hint file."""
     return _ENTRY.pack(chunk_id, offset, length >> 16, length & 0xFFFF)
+
+
+def unpack_entries(entries: bytes | bytearray | memoryview) -> Iterator[tuple[bytes, int, int]]:
+    """(chunk id, offset, length) of each entry."""
+    for chunk_id, offset, high, low in _ENTRY.iter_unpack(entries):
+        yield chunk_id, offset, high << 16 | low
 
 
 class Hint(NamedTuple):
@@ -196,4 +219,8 @@ def parse_hint(content: bytes) -> Hint | None:
         return None
     if _CRC.unpack_from(content, len(content) - _CRC.size)[0] != zlib.crc32(view[:-_CRC.size]):
         return None
-    return Hint(view[_HINT.size:-_CRC.size], end, salt)
+    entries = view[_HINT.size:-_CRC.size]
+    if content.find(GAP, _HINT.size) >= 0:  # made by a program that does not know gaps, from a scan
+        entries = memoryview(b"".join(one for (one,) in struct.iter_unpack(f"{HINT_ENTRY}s", entries)
+                                      if not one.startswith(GAP)))
+    return Hint(entries, end, salt)

@@ -7,6 +7,7 @@ import os
 import threading
 from collections import OrderedDict
 from collections.abc import Iterable
+from typing import overload
 
 from blake3 import blake3
 
@@ -15,12 +16,12 @@ from raftmft.store.descriptors import share
 from raftmft.store.errors import ChunkCorrupt, StoreBroken
 from raftmft.store.format import Place
 
-OPEN_SEGMENTS_MAX = 256
+MAX_OPEN_SEGMENTS = 256
 """How many segments a reader keeps open; beyond it the least recently used one is closed."""
-ONE_READ_MAX = 128 << 10
+MAX_ONE_READ = 128 << 10
 """Up to here a record is read whole, header and data, and copying the data out costs less than a second system call."""
+LARGEST_RECORD = format.RECORD_HEADER + format.MAX_CHUNK
 FIRST_OFFSET = format.SEGMENT_HEADER + format.RECORD_HEADER
-_UNREADABLE = {errno.EIO, errno.EBADMSG, errno.EUCLEAN}
 
 
 class _File:
@@ -37,9 +38,10 @@ class SegmentReader:
 
     def __init__(self, directory: str | os.PathLike[str], *, open_segments_max: int | None = None) -> None:
         self._directory = os.fspath(directory)
-        self._max = open_segments_max or share(OPEN_SEGMENTS_MAX)
+        self._max = open_segments_max or share(MAX_OPEN_SEGMENTS)
         self._files: OrderedDict[str, _File] = OrderedDict()
         self._synced: dict[str, int] = {}
+        self._gone: set[str] = set()
         self._lock = threading.Lock()
         self._syncing = threading.Lock()
 
@@ -52,20 +54,36 @@ class SegmentReader:
         length, start = location.length, location.offset - format.RECORD_HEADER
         if chunk_id is None:
             data = self._pread(location, length, location.offset)
-        elif length <= ONE_READ_MAX:
+        elif length <= MAX_ONE_READ:
             record = self._pread(location, format.RECORD_HEADER + length, start)
             if not format.header_matches(record, chunk_id, length):
                 raise ChunkCorrupt(f"{_at(location)} is not the chunk {chunk_id.hex()[:16]}")
             data = record[format.RECORD_HEADER:]
         else:
-            if not format.header_matches(self._pread(location, format.RECORD_HEADER, start), chunk_id, length):
-                raise ChunkCorrupt(f"{_at(location)} is not the chunk {chunk_id.hex()[:16]}")
+            self.check(location, chunk_id)
             data = self._pread(location, length, location.offset)
         if len(data) != length:
             raise ChunkCorrupt(f"{_at(location)} ends after {len(data)} bytes")
         if chunk_id is not None and blake3(data).digest() != chunk_id:
             raise ChunkCorrupt(f"{_at(location)} does not have the hash of chunk {chunk_id.hex()[:16]}")
         return data
+
+    def read_into(self, location: Place, chunk_id: bytes, room: memoryview) -> memoryview:
+        """As `read`, but the data stand in `room`, which has LARGEST_RECORD bytes, until it is used again."""
+        length, start = location.length, location.offset - format.RECORD_HEADER
+        record = self._pread(location, format.RECORD_HEADER + length, start, room)
+        data = record[format.RECORD_HEADER:]
+        if not format.header_matches(bytes(record[:format.RECORD_HEADER]), chunk_id, length):
+            raise ChunkCorrupt(f"{_at(location)} is not the chunk {chunk_id.hex()[:16]}")
+        if len(data) != length or blake3(data).digest() != chunk_id:
+            raise ChunkCorrupt(f"{_at(location)} does not have the hash of chunk {chunk_id.hex()[:16]}")
+        return data
+
+    def check(self, location: Place, chunk_id: bytes) -> None:
+        """The record at `location` names this chunk; its data are not read. ChunkCorrupt."""
+        header = self._pread(location, format.RECORD_HEADER, location.offset - format.RECORD_HEADER)
+        if not format.header_matches(header, chunk_id, location.length):
+            raise ChunkCorrupt(f"{_at(location)} is not the chunk {chunk_id.hex()[:16]}")
 
     def read_range(self, location: Place, start: int, length: int) -> bytes:
         """`length` bytes from `start` of the chunk, unverified: for a chunk that was verified since it was opened.
@@ -88,6 +106,8 @@ class SegmentReader:
         """
         with self._syncing:
             for segment in segments:
+                if segment in self._gone:
+                    continue  # what was needed of it was durable elsewhere before it went
                 try:
                     fd = self._synced.get(segment)
                     if fd is None:
@@ -98,16 +118,22 @@ class SegmentReader:
                     raise StoreBroken(
                         f"{segment}: fdatasync failed ({error}); look at the disk, then restart the node") from error
                 if os.path.exists(os.path.join(self._directory, format.hint_name(segment))):
-                    os.close(self._synced.pop(segment))  # sealed: whoever sealed it has synced all of it
+                    os.close(self._synced.pop(segment))  # finished: whoever finished it has synced all of it
 
     def release(self, segment: str) -> None:
-        """The segment is let go of (it was sealed, or it is to be deleted)."""
+        """The segment is let go of (it was finished, or it is to be deleted)."""
         with self._lock:
             self._drop(self._files.pop(segment, None))
         with self._syncing:
             fd = self._synced.pop(segment, None)
             if fd is not None:
                 os.close(fd)
+
+    def retire(self, segment: str) -> None:
+        """The segment is about to be deleted, and all that is needed of it is durable elsewhere."""
+        with self._syncing:
+            self._gone.add(segment)
+        self.release(segment)
 
     def close(self) -> None:
         """All segments are let go of, those being read as soon as they are not. The reader can still be used."""
@@ -119,9 +145,13 @@ class SegmentReader:
             raise FileNotFoundError(errno.ENOENT, "no segment's name", segment)
         return os.open(os.path.join(self._directory, segment), os.O_RDONLY)
 
-    def _pread(self, location: Place, length: int, offset: int) -> bytes:
-        """`length` bytes at `offset` of the segment, fewer where it ends. ChunkCorrupt for what says that the copy is
-        lost.
+    @overload
+    def _pread(self, location: Place, length: int, offset: int) -> bytes: ...
+    @overload
+    def _pread(self, location: Place, length: int, offset: int, room: memoryview) -> memoryview: ...
+    def _pread(self, location: Place, length: int, offset: int, room: memoryview | None = None) -> bytes | memoryview:
+        """`length` bytes at `offset` of the segment, in `room` if given; fewer where it ends. ChunkCorrupt for what
+        says that the copy is lost.
         """
         segment = location.segment
         if location.offset < FIRST_OFFSET or not 0 < location.length <= format.MAX_CHUNK:
@@ -137,11 +167,13 @@ class SegmentReader:
                 else:
                     self._files.move_to_end(segment)
                 file.users += 1
+            if room is not None:
+                return files.pread_into(file.fd, room[:length], offset)
             return files.pread_all(file.fd, length, offset)
         except FileNotFoundError:
             raise ChunkCorrupt(f"{_at(location)}: the segment is gone") from None
         except OSError as error:
-            if error.errno not in _UNREADABLE:
+            if error.errno not in files.UNREADABLE:
                 raise
             raise ChunkCorrupt(f"{_at(location)} cannot be read: {error.strerror}") from error
         finally:

@@ -1,9 +1,12 @@
 """Finding the chunks of a segment that has no hint file: its writer died, the power was cut, or the hint is damaged.
 
 Headers are followed from record to record. Where no valid header stands, the next one is searched for, so that one
-damaged header hides no chunk behind it. A record is believed without hashing only if it lies below a *synced* mark
-(format.py) and was reached by following; every other one is read again from the disk and hashed. What was never synced
-and is torn is dropped in silence: nobody was promised it. What was synced and is damaged is reported.
+damaged header hides no chunk behind it. What the disk cannot read counts as damaged.
+
+A record is believed without hashing only if it lies below a *synced* mark (format.py) and was reached by following all
+the way from the start; every other one is read again from the disk and hashed. So a damaged gap (format.py) brings
+back no chunk whose data are gone. Damage below the last mark is reported. Behind it, damage looks like a write that the
+power cut short, and is called *torn*. That may still have been promised: no record tells of the last sync.
 """
 
 from __future__ import annotations
@@ -17,12 +20,11 @@ from raftmft.store import files, format
 from raftmft.store.format import Hint, Record, RecordCodec
 
 SEARCH_WINDOW = 1 << 20
-PAGE = 4096
 
 
 class Scan(NamedTuple):
-    """What a scan found. `problems`: one line for each place where durable bytes are damaged. `torn`: unsynced were
-    dropped.
+    """What a scan found. `problems`: one line for each place where durable bytes are damaged. `torn`: something
+    was dropped that may or may not have been durable.
     """
 
     hint: Hint
@@ -30,7 +32,7 @@ class Scan(NamedTuple):
     torn: bool
 
 
-def scan(fd: int, name: str, salt: bytes) -> Scan:
+def scan(fd: int, salt: bytes) -> Scan:
     """The chunks of a segment. OSError. Reads the headers, and the data that are not known to have been durable.
 
     The caller has fdatasynced the file, so that what is dropped from the page cache here is read again as the disk has
@@ -38,17 +40,20 @@ def scan(fd: int, name: str, salt: bytes) -> Scan:
     """
     codec = RecordCodec(salt)
     size = os.fstat(fd).st_size
-    followed, searched, gaps = _walk(fd, size, codec)
+    followed, searched, lost = _walk(fd, size, codec)
     synced = max((record.synced for record in (*followed, *searched)), default=0)
-    os.posix_fadvise(fd, synced // PAGE * PAGE, 0, os.POSIX_FADV_DONTNEED)
-    problems = [f"{name}: damaged from {start} to {end}" for start, end in gaps if start < synced]
-    kept: list[Record] = [record for record in followed if record.end <= synced]
-    torn = False
+    os.posix_fadvise(fd, synced // files.PAGE * files.PAGE, 0, os.POSIX_FADV_DONTNEED)
+    problems = [f"damaged from {start} to {end}" for start, end in lost if start < synced]
+    kept = [record for record in followed if record.end <= synced and record.chunk_id != format.GAP]
+    # Zeros up to the end are room that was allocated ahead.
+    torn = any(end < size or any(files.pread_readable(fd, files.PAGE, start)) for start, end in lost)
     for record in (*(r for r in followed if r.end > synced), *searched):
+        if record.chunk_id == format.GAP:
+            continue
         if _whole(fd, record, codec):
             kept.append(record)
         elif record.end <= synced:
-            problems.append(f"{name}: the chunk at {record.offset} is damaged")
+            problems.append(f"the chunk at {record.offset} is damaged")
         else:
             torn = True
     kept.sort(key=lambda record: record.offset)
@@ -58,29 +63,31 @@ def scan(fd: int, name: str, salt: bytes) -> Scan:
 
 
 def _walk(fd: int, size: int, codec: RecordCodec) -> tuple[list[Record], list[Record], list[tuple[int, int]]]:
-    """Records reached from one to the next, records that had to be searched for, and the gaps before the latter."""
+    """Records reached from one to the next, those that had to be searched for and all behind them, and what was passed
+    over in the search.
+    """
     followed: list[Record] = []
     searched: list[Record] = []
-    gaps: list[tuple[int, int]] = []
+    lost: list[tuple[int, int]] = []
     position = format.SEGMENT_HEADER
     while position + format.RECORD_HEADER < size:
-        record = codec.parse(os.pread(fd, format.RECORD_HEADER, position), position)
+        record = codec.parse(files.pread_readable(fd, format.RECORD_HEADER, position), position)
         if record is not None and record.offset + record.length <= size:
-            followed.append(record)
+            (searched if lost else followed).append(record)
         else:
             record = _search(fd, size, codec, position + format.ALIGNMENT)
-            gaps.append((position, size if record is None else record.offset - format.RECORD_HEADER))
+            lost.append((position, size if record is None else record.offset - format.RECORD_HEADER))
             if record is None:
                 break
             searched.append(record)
         position = record.end
-    return followed, searched, gaps
+    return followed, searched, lost
 
 
 def _search(fd: int, size: int, codec: RecordCodec, position: int) -> Record | None:
     """The next record whose header is valid, from `position` on."""
     while position + format.RECORD_HEADER < size:
-        window = os.pread(fd, SEARCH_WINDOW + format.RECORD_HEADER, position)
+        window = files.pread_readable(fd, SEARCH_WINDOW + format.RECORD_HEADER, position)
         at = window.find(format.RECORD_MAGIC)
         while at >= 0:
             record = codec.parse(window[at:at + format.RECORD_HEADER], position + at)
@@ -94,6 +101,6 @@ def _search(fd: int, size: int, codec: RecordCodec, position: int) -> Record | N
 def _whole(fd: int, record: Record, codec: RecordCodec) -> bool:
     """Whether header and data stand on the disk."""
     start = record.offset - format.RECORD_HEADER
-    if codec.parse(os.pread(fd, format.RECORD_HEADER, start), start) != record:
+    if codec.parse(files.pread_readable(fd, format.RECORD_HEADER, start), start) != record:
         return False
-    return bool(blake3(files.pread_all(fd, record.length, record.offset)).digest() == record.chunk_id)
+    return bool(blake3(files.pread_readable(fd, record.length, record.offset)).digest() == record.chunk_id)

@@ -11,14 +11,19 @@ leave behind as they grow made 71 bytes of 50. `bench/index_memory.py` tells the
 What is loaded from hint files goes to the buckets in two steps, since a million entries strewn over 16,384 growing
 buckets miss every cache: first to one of 256 heaps, by the first byte of the id, and from there, when somebody first
 asks for such an id, to the heap's 64 buckets. Both steps are loops in C (`_scatter`) and take a third of a microsecond
-for each entry; HEAPED_MAX bounds what a look-up may find left to do.
+for each entry; MAX_HEAPED bounds what a look-up may find left to do.
+
+A copy that is *given up* is garbage: its place is remembered until its bytes are given back (reclaim.py). That a place
+is not named does not make it garbage, since a worker's chunk is on disk before the node hears of it. Both change under
+one lock, so that a segment that is loaded again brings back nothing that was given up.
 """
 
 from __future__ import annotations
 
 import struct
 import threading
-from collections import deque
+from array import array
+from collections import Counter, deque
 from collections.abc import Iterable, Iterator
 from itertools import chain, repeat
 from operator import add, iadd, itemgetter
@@ -36,8 +41,8 @@ _AT_ONCE = 100
 _HINT_ENTRY, _HINT_ENTRIES = struct.Struct(f"x{_KEY + 7}s"), struct.Struct(f"x{_KEY + 7}s" * _AT_ONCE)
 _TABLE_ENTRY, _TABLE_ENTRIES = struct.Struct(f"{_ENTRY}s"), struct.Struct(f"{_ENTRY}s" * _AT_ONCE)
 _PACK_PLACE = struct.Struct(">IIH").pack
-SEGMENTS_MAX = 1 << 24
-HEAPED_MAX = 1 << 20
+MAX_SEGMENTS = 1 << 24
+MAX_HEAPED = 1 << 20
 """Entries that loading leaves on heaps: 4096 on each, so that no look-up has to wait for more than a millisecond or
 two.
 """
@@ -53,6 +58,9 @@ class ChunkTable:
         self._heaped = 0
         self._names: list[str] = []
         self._numbers: dict[str, int] = {}
+        self._live: list[int] = []
+        self._given_up: dict[str, array[int]] = {}
+        self._garbage_bytes: dict[str, int] = {}
         self._count = 0
         self._lock = threading.Lock()
 
@@ -80,6 +88,12 @@ class ChunkTable:
                 at = _find(bucket, key, at + _ENTRY)
             return found
 
+    def is_named(self, chunk_id: bytes, location: Place) -> bool:
+        """Whether this is one of the chunk's locations."""
+        with self._lock:
+            return location.segment in self._numbers and _find(
+                self._bucket(chunk_id), chunk_id[1:] + self._place(location)) >= 0
+
     def add(self, chunk_id: bytes, location: Place) -> bool:
         """The location is known; True if the chunk had none before."""
         key = chunk_id[1:]
@@ -93,39 +107,94 @@ class ChunkTable:
                     return False
             bucket += entry
             self._count += 1
+            self._live[self._numbers[location.segment]] += format.record_size(location.length)
             return at < 0
 
     def discard(self, chunk_id: bytes, location: Place) -> bool:
         """The location is not known; True if it was."""
         with self._lock:
-            number = self._numbers.get(location.segment)
-            if number is None:
-                return False
-            bucket, key = self._bucket(chunk_id), chunk_id[1:]
-            at = _find(bucket, key + self._place(location))
+            return self._discard(chunk_id, location)
+
+    def give_up(self, chunk_id: bytes, location: Place) -> bool:
+        """As `discard`; if the location was known, what lies there is garbage from now on."""
+        with self._lock:
+            was_known = self._discard(chunk_id, location)
+            if was_known:
+                self._note_garbage(location)
+            return was_known
+
+    def bury(self, location: Place) -> None:
+        """What lies there is garbage, though it is not known any more."""
+        with self._lock:
+            self._note_garbage(location)
+
+    def move(self, chunk_id: bytes, old: Place, new: Place) -> bool:
+        """Where `old` was known, `new` is, and `old` is garbage. False if it was not known any more: `new` is garbage.
+        """
+        with self._lock:
+            bucket, key, place = self._bucket(chunk_id), chunk_id[1:], self._place(new)
+            at = _find(bucket, key + self._place(old))
+            self._note_garbage(new if at < 0 else old)
             if at < 0:
                 return False
-            del bucket[at:at + _ENTRY]
-            self._count -= 1
+            bucket[at + _KEY:at + _ENTRY] = place
+            self._live[self._numbers[old.segment]] -= format.record_size(old.length)
+            self._live[self._numbers[new.segment]] += format.record_size(new.length)
             return True
 
+    def garbage(self, segment: str) -> array[int]:
+        """The offsets of what was given up in the segment and not reclaimed yet."""
+        with self._lock:
+            return self._given_up.get(segment, array("I"))[:]
+
+    def reclaimed(self, segment: str, count: int) -> None:
+        """The first `count` of `garbage` are gone from disk and hint file."""
+        with self._lock:
+            left = self._given_up.get(segment, array("I"))[count:]
+            if left:
+                self._given_up[segment] = left
+            else:
+                self._given_up.pop(segment, None)
+                self._garbage_bytes.pop(segment, None)
+
+    def garbage_bytes(self, segment: str) -> int:
+        """What the records of `garbage` take, header and all."""
+        return self._garbage_bytes.get(segment, 0)
+
+    def live_bytes(self, segment: str | None = None) -> int:
+        """What the records take that are known, header and all: in one segment, or in all."""
+        if segment is None:
+            return sum(self._live)
+        number = self._numbers.get(segment)
+        return 0 if number is None else self._live[number]
+
+    def segments(self, start: int = 0) -> list[str]:
+        """The names of all segments that were ever known, in that order, from the `start`-th."""
+        return self._names[start:]
+
     def load(self, segment: str, entries: bytes | bytearray | memoryview) -> None:
-        """Adds the packed entries of a hint file (format.py): about half a microsecond each. No two are the same."""
+        """Adds the packed entries of a hint file (format.py) but for what was given up: about half a microsecond each.
+        No two are the same.
+        """
         with self._lock:
             known = segment in self._numbers
-            number = self._number(segment).to_bytes(3, "big")
+            numbered = self._number(segment)
+            number = numbered.to_bytes(3, "big")
             firsts, rests = bytes(entries[::format.HINT_ENTRY]), _unpack(entries, _HINT_ENTRY, _HINT_ENTRIES)
             if not known:
                 _scatter(map(add, rests, repeat(number)), firsts, self._heaps)
                 self._count += len(firsts)
                 self._heaped += len(firsts)
+                self._live[numbered] += format.record_sizes(entries)
             else:
+                garbage = set(self._given_up.get(segment, ()))
                 for first, rest in zip(firsts, rests, strict=True):
                     bucket = self._bucket((first, rest[0]))
-                    if _find(bucket, rest + number) < 0:
+                    if int.from_bytes(rest[_KEY:_KEY + 4], "big") not in garbage and _find(bucket, rest + number) < 0:
                         bucket += rest + number
                         self._count += 1
-            is_over = self._heaped > HEAPED_MAX
+                        self._live[numbered] += format.record_size(int.from_bytes(rest[_KEY + 4:], "big"))
+            is_over = self._heaped > MAX_HEAPED
             if is_over:
                 self._heaped = 0
         if is_over:
@@ -145,19 +214,77 @@ class ChunkTable:
             with self._lock:
                 for at in range(len(bucket) - _ENTRY, -1, -_ENTRY):
                     if bucket[at + _ENTRY - 3:at + _ENTRY] == suffix:
+                        length = int.from_bytes(bucket[at + _KEY + 4:at + _KEY + 7], "big")
+                        self._live[number] -= format.record_size(length)
                         del bucket[at:at + _ENTRY]
                         dropped += 1
                         self._count -= 1
         return dropped
 
-    def ids(self) -> Iterator[bytes]:
-        """Every chunk id once, in order of their first byte. What changes meanwhile may be seen or not."""
+    def segment_names(self) -> list[str]:
+        """Every segment that a location is known in."""
+        with self._lock:
+            return [name for name, live in zip(self._names, self._live, strict=True) if live]
+
+    def copies_in(self, segment: str) -> Iterator[tuple[bytes, Location]]:
+        """Every location in the segment with its chunk id, by offset. Looks at every chunk, a bucket at a time."""
+        number = self._numbers.get(segment)
+        if number is None:
+            return
+        suffix, found = number.to_bytes(3, "big"), list[bytes]()
         for head, bucket in self._all_buckets():
+            if bucket.find(suffix) < 0:
+                continue
+            with self._lock:
+                content = bytes(bucket)
+            found += [content[at + _KEY:at + _ENTRY] + head + content[at:at + _KEY]
+                      for at in range(0, len(content), _ENTRY) if content[at + _ENTRY - 3:at + _ENTRY] == suffix]
+        found.sort()
+        for entry in found:
+            place = int.from_bytes(entry[:_PLACE], "big")
+            yield entry[_PLACE:], Location(segment, place >> 48, place >> 24 & 0xFFFFFF)
+
+    def ids(self, start: int = 0) -> Iterator[bytes]:
+        """Every chunk id once, in order of their first byte, from `start` on and then from 0. What changes meanwhile
+        may be seen or not.
+        """
+        for head, bucket in self._all_buckets(start % _HEAPS):
             if not bucket:
                 continue
             with self._lock:
                 content = bytes(bucket)
             yield from {head + content[at:at + _KEY] for at in range(0, len(content), _ENTRY)}
+
+    def _discard(self, chunk_id: bytes, location: Place) -> bool:
+        """The lock is held."""
+        number = self._numbers.get(location.segment)
+        if number is None:
+            return False
+        bucket, key = self._bucket(chunk_id), chunk_id[1:]
+        at = _find(bucket, key + self._place(location))
+        if at < 0:
+            return False
+        del bucket[at:at + _ENTRY]
+        self._count -= 1
+        self._live[number] -= format.record_size(location.length)
+        return True
+
+    def _note_garbage(self, location: Place) -> None:
+        """The lock is held."""
+        segment = location.segment
+        self._given_up.setdefault(segment, array("I")).append(location.offset)
+        self._garbage_bytes[segment] = self._garbage_bytes.get(segment, 0) + format.record_size(location.length)
+
+    def repeated(self) -> Iterator[bytes]:
+        """Every chunk id that has several locations, in order of their first byte. As `ids` for what changes."""
+        for head, bucket in self._all_buckets():
+            if len(bucket) < 2 * _ENTRY:
+                continue
+            with self._lock:
+                content = bytes(bucket)
+            keys = [content[at:at + _KEY] for at in range(0, len(content), _ENTRY)]
+            if len(set(keys)) < len(keys):
+                yield from (head + key for key, count in Counter(keys).items() if count > 1)
 
     def _bucket(self, chunk_id: bytes | tuple[int, int]) -> bytearray:
         """Where the chunk's entries are, if there are any. The lock is held."""
@@ -166,12 +293,12 @@ class ChunkTable:
             self._spread(first)
         return self._buckets[first][chunk_id[1]]
 
-    def _all_buckets(self) -> Iterator[tuple[bytes, bytearray]]:
+    def _all_buckets(self, start: int = 0) -> Iterator[tuple[bytes, bytearray]]:
         """Each bucket, and the first byte of the ids in it."""
-        for first, buckets in enumerate(self._buckets):
+        for first in chain(range(start, _HEAPS), range(start)):
             with self._lock:
                 self._spread(first)
-            for bucket in buckets[::_SHARED]:
+            for bucket in self._buckets[first][::_SHARED]:
                 yield bytes((first,)), bucket
 
     def _spread(self, first: int) -> None:
@@ -183,10 +310,11 @@ class ChunkTable:
         number = self._numbers.get(segment)
         if number is None:
             number = len(self._names)
-            if number >= SEGMENTS_MAX:
+            if number >= MAX_SEGMENTS:
                 raise OverflowError("more segments than the index can number")
             self._numbers[segment] = number
             self._names.append(segment)
+            self._live.append(0)
         return number
 
     def _place(self, location: Place) -> bytes:

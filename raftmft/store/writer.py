@@ -1,13 +1,13 @@
 """The only way into a segment: append to the page cache, then one fdatasync for all that was appended.
 
 Theory. `append` never waits for the disk: it makes the next segment when the present one is full, but the directory's
-fsync, and the sealing of the full one, are left to the next `sync`, which runs in a thread. What a successful `sync`
+fsync, and the finishing of the full one, are left to the next `sync`, which runs in a thread. What a successful `sync`
 covers is durable together with its directory entry; nothing may be acknowledged before. Syncs that wait for one another
 are merged: a sync that began after an append covers it.
 
 After a failed write or fdatasync nobody knows what the page cache and the disk hold (fsyncgate), so the writer refuses
-everything from then on. The segment stays unsealed; who adopts it re-reads what is not known to be durable from the
-disk. A full disk is different: nothing of the refused chunk is visible, and the next append tries again.
+everything from then on. The segment stays unfinished; the process that adopts it reads again from the disk what is not
+known to be durable. A full disk is different: nothing of the refused chunk is visible, and the next append tries again.
 """
 
 from __future__ import annotations
@@ -20,16 +20,16 @@ from raftmft.core.manifest import ID_SIZE
 from raftmft.store import files, format
 from raftmft.store.errors import StoreBroken, StoreFull
 from raftmft.store.format import Hint, Location, RecordCodec
+from raftmft.store.reserve import DISK_SHARE
+from raftmft.store.reserve import reserve_bytes as usual_reserve
 
 SEGMENT_SIZE = 256 << 20
 PREALLOCATE_STEP = 16 << 20
 """Space is taken from the disk in steps of this size, so that fdatasync seldom has a new file size to write."""
 SMALL = 128 << 10
 """Up to this size of a record it pays to fill the page cache before writing (files.fill_cache)."""
-DISK_SHARE = 16
-"""No segment is larger than this part of the disk: compaction must have room for one."""
 NAME_TRIES = 1000
-_NO_ROOM = {errno.ENOSPC, errno.EDQUOT}
+NO_ROOM = {errno.ENOSPC, errno.EDQUOT}
 _NO_FALLOCATE = {errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS}
 
 Buffer = bytes | bytearray | memoryview
@@ -62,14 +62,15 @@ class SegmentWriter:
         """Makes the directory if need be; no segment before the first append.
 
         `segment_size` is in bytes, at most a sixteenth of the disk is taken. `reserve_bytes` of the disk are never
-        taken (None: one segment), so that compaction and the Raft journal still work when the store is full.
+        taken (None: see reserve.py), so that compaction and the Raft journal still work when the store is full.
         """
         self._directory = os.fspath(directory)
         self.name = format.check_writer(writer)
         os.makedirs(self._directory, files.DIRECTORY_MODE, exist_ok=True)
         disk = os.statvfs(self._directory)
-        self._segment_size = max(1, min(segment_size, disk.f_blocks * disk.f_frsize // DISK_SHARE, format.MAX_SEGMENT))
-        self._reserve = self._segment_size if reserve_bytes is None else reserve_bytes
+        disk_bytes = disk.f_blocks * disk.f_frsize
+        self.segment_size = max(1, min(segment_size, disk_bytes // DISK_SHARE, format.MAX_SEGMENT))
+        self.reserve_bytes = usual_reserve(disk_bytes, self.segment_size) if reserve_bytes is None else reserve_bytes
         self._number = 0
         self._preallocates = True
         self._current: _Segment | None = None
@@ -123,7 +124,7 @@ class SegmentWriter:
         with self._syncing:
             with self._state:
                 self._check()
-                if self._durable >= target:
+                if self._durable >= target and not self._full:
                     return
                 appended, current, full, self._full = self._appended, self._current, self._full, []
                 end = current.end if current else 0
@@ -145,10 +146,25 @@ class SegmentWriter:
                 if current is not None:
                     current.synced = end
             for segment in full:
-                self._seal(segment)
+                self._finish(segment)
+
+    def roll(self) -> None:
+        """The present segment takes no more chunks: the next sync finishes it, the next append begins another."""
+        with self._state:
+            if self._current is not None:
+                self._full.append(self._current)
+                self._current = None
+
+    def trim(self) -> None:
+        """What was allocated ahead is given back; the next append takes it again."""
+        with self._state:
+            segment = self._current
+            if segment is not None and segment.allocated > segment.end and not self._broken:
+                os.ftruncate(segment.fd, segment.end)
+                segment.allocated = segment.ready = segment.end
 
     def close(self) -> None:
-        """Everything is durable and the last segment sealed; a broken writer only lets go of its files. Idempotent.
+        """Everything is durable and the last segment finished; a broken writer only lets go of its files. Idempotent.
 
         StoreBroken if the disk fails now; the files are let go of all the same.
         """
@@ -165,7 +181,7 @@ class SegmentWriter:
             if current is not None and self._broken:
                 os.close(current.fd)
             elif current is not None:
-                self._seal(current)
+                self._finish(current)
 
     def _check(self) -> None:
         if self._broken:
@@ -176,7 +192,7 @@ class SegmentWriter:
     def _make_room(self, need: int) -> _Segment:
         """The segment whose next `need` bytes can be written. Errors change nothing but that one may be new."""
         segment = self._current
-        if segment is None or (segment.end + need > self._segment_size and segment.entries):
+        if segment is None or (segment.end + need > self.segment_size and segment.entries):
             segment = self._next_segment()
         end = segment.end + need
         if end > segment.allocated and self._preallocates:
@@ -216,7 +232,7 @@ class SegmentWriter:
             except FileExistsError:
                 continue
             except OSError as error:
-                if error.errno in _NO_ROOM:
+                if error.errno in NO_ROOM:
                     raise self._no_room() from None
                 raise
             # Between our open and our lock somebody who clears up after dead writers may have found the file empty.
@@ -230,8 +246,8 @@ class SegmentWriter:
         `least`.
         """
         disk = os.statvfs(self._directory)
-        free = disk.f_bavail * disk.f_frsize - self._reserve
-        step = min(max(least, segment.allocated + PREALLOCATE_STEP), max(least, self._segment_size))
+        free = disk.f_bavail * disk.f_frsize - self.reserve_bytes
+        step = min(max(least, segment.allocated + PREALLOCATE_STEP), max(least, self.segment_size))
         for wanted in (step, least):
             if wanted - segment.allocated > free:
                 continue
@@ -241,7 +257,7 @@ class SegmentWriter:
                 if error.errno in _NO_FALLOCATE:
                     self._preallocates = False
                     return
-                if error.errno not in _NO_ROOM:
+                if error.errno not in NO_ROOM:
                     raise
             else:
                 segment.allocated = wanted
@@ -256,20 +272,21 @@ class SegmentWriter:
                 rest = b"".join(buffers)[done:]
                 done += os.pwritev(fd, [rest], offset + done)
         except OSError as error:
-            if error.errno in _NO_ROOM:
+            if error.errno in NO_ROOM:
                 raise self._no_room() from None
             self._broken = f"{self._directory}: a write failed ({error}); look at the disk, restart the node"
             raise StoreBroken(self._broken) from error
 
-    def _seal(self, segment: _Segment) -> None:
-        """Seals a durable segment and lets go of it. Without its hint file it is only slower to open."""
+    def _finish(self, segment: _Segment) -> None:
+        """Finishes a durable segment and lets go of it. Without its hint file it is only slower to open."""
         try:
             if segment.entries:
-                files.seal(self._directory, segment.name, segment.fd, Hint(segment.entries, segment.end, segment.salt))
+                hint = Hint(segment.entries, segment.end, segment.salt)
+                files.finish(self._directory, segment.name, segment.fd, hint)
             else:
                 os.unlink(os.path.join(self._directory, segment.name))
         except OSError:
-            pass  # the content is durable; the next process to open the directory scans it and seals it
+            pass  # the content is durable; the next process to open the directory scans it and finishes it
         finally:
             os.close(segment.fd)
 

@@ -23,14 +23,15 @@ import msgpack
 from raftmft.core.commands import COMMANDS, Attrs, Command, CommandId, Envelope, MemberSpec
 from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Code, Outcome, Rejection
+from raftmft.core.screening_commands import Verdict
 from raftmft.wire.frames import FrameError, unpack
 
 VERSION = 1
 MAX_COMMAND = 480 * 1024
 """An encoded envelope's most bytes: the engine stalls on commands near its batch size (field notes)."""
 MAX_OUTCOME_DEPTH = 16
-_INT_MIN, _INT_MAX = -(1 << 63), (1 << 63) - 1
-_NESTED = (Attrs, CommandId, Manifest, MemberSpec)
+_INT_MIN, _MAX_INT = -(1 << 63), (1 << 63) - 1
+_NESTED = (Attrs, CommandId, Manifest, Verdict, MemberSpec)
 
 # A codec is a pair: to wire form (lists of msgpack types) and from it. Both raise FrameError for a wrong type.
 _Convert = Callable[[Any], Any]
@@ -126,7 +127,7 @@ def _check_value(value: Any, depth: int = 0) -> None:
 
 # --- codecs of single types ------------------------------------------------------------------------------------------
 def _int(value: Any) -> int:
-    if type(value) is not int or not _INT_MIN <= value <= _INT_MAX:
+    if type(value) is not int or not _INT_MIN <= value <= _MAX_INT:
         raise FrameError("a field that must be a 64-bit integer is none")
     return value
 

@@ -31,7 +31,7 @@ from typing import Any, TypeGuard
 import msgpack
 from blake3 import blake3
 
-from raftmft.core.membership import MAX_INCARNATION, MAX_RUMOURS, Kind, Load, Message, Rumour, State
+from raftmft.core.membership import MAX_INCARNATION, MAX_RUMOURS, Disk, Kind, Load, Message, Rumour, State
 from raftmft.wire.frames import FrameError, unpack
 
 VERSION = 1
@@ -40,7 +40,7 @@ MAX_ID, MAX_VERSION_TEXT, MAX_MODE = 64, 32, 16
 TOKEN_SIZE, BOOT_SIZE, MAC_SIZE = 16, 8, 16
 WINDOW = 64
 """A message may arrive this many behind the newest."""
-PENDING_MAX = 4
+MAX_PENDING = 4
 """Boots of one peer with a token that was not echoed yet; the oldest goes first."""
 HELLO_BURST, HELLO_RATE_PER_S = 8.0, 20.0
 _PREFIX = b"RMG" + bytes([VERSION])
@@ -48,6 +48,9 @@ _HEAD = len(_PREFIX) + MAC_SIZE
 _MAC_CONTEXT = "raftmft 2026 gossip datagram mac v1"
 _HELLO, _WELCOME = 16, 17
 _BIG = 1 << 63
+_SPACE_FIELDS = 6
+_SMALL = (1 << 32) - 1
+"""So that five loads fit a datagram: in MiB that is 4 PiB."""
 
 
 @dataclass(slots=True)
@@ -175,7 +178,7 @@ class GossipCodec:
         peer.credit -= 1
         session = peer.current if peer.current is not None and peer.current.boot == m.boot else peer.pending.get(m.boot)
         if session is None:
-            if len(peer.pending) >= PENDING_MAX:
+            if len(peer.pending) >= MAX_PENDING:
                 peer.pending.popitem(last=False)
             session = peer.pending[m.boot] = _Session(m.boot, self._random(TOKEN_SIZE))
         echo = m.issued if m.to_boot == self._boot else b""
@@ -243,7 +246,9 @@ def _rumour_out(rumour: Rumour) -> list[Any]:
     return [rumour.member, int(rumour.state), rumour.incarnation, rumour.load_seq, None if load is None else [
         _clamp(load.sessions), _clamp(load.bytes_per_s), load.cpu if math.isfinite(load.cpu) else 1.0,
         _clamp(load.disk_free), load.mode[:MAX_MODE], _clamp(load.applied_index), _clamp(load.missing_chunks),
-        load.version[:MAX_VERSION_TEXT], bool(load.has_quorum)]]
+        load.version[:MAX_VERSION_TEXT], bool(load.has_quorum), int(load.disk), *(
+            min(_clamp(number), _SMALL) for number in (load.disk_mib, load.room_mib, load.live_mib,
+                                                       load.reclaimable_mib, load.copied_per_min))]]
 
 
 def _rumour_in(value: Any) -> Rumour:
@@ -258,15 +263,24 @@ def _rumour_in(value: Any) -> Rumour:
 
 
 def _load_in(value: Any) -> Load:
-    """A later version may append fields; they are ignored."""
+    """A later version may append fields; they are ignored. Version 0.1.0 ends with has_quorum."""
     match value:
-        case [sessions, rate, cpu, disk_free, mode, applied, missing, version, has_quorum, *_] if (
+        case [sessions, rate, cpu, disk_free, mode, applied, missing, version, has_quorum, *more] if (
             all(_count(n) for n in (sessions, rate, disk_free, applied, missing)) and _text(mode, MAX_MODE)
             and _text(version, MAX_VERSION_TEXT) and isinstance(has_quorum, bool)
             and isinstance(cpu, int | float) and math.isfinite(cpu)
         ):
-            return Load(sessions, rate, float(cpu), disk_free, mode, applied, missing, version, has_quorum)
+            return Load(sessions, rate, float(cpu), disk_free, mode, applied, missing, version, has_quorum, *_space_in(
+                more[:_SPACE_FIELDS]))
     raise FrameError("no load")
+
+
+def _space_in(more: list[Any]) -> tuple[Disk, int, int, int, int, int]:
+    """What a load says of the disk; nothing that makes sense counts as nothing said."""
+    match more:
+        case [disk, size, room, live, reclaimable, copied] if all(map(_count, more)):
+            return Disk(min(disk, max(Disk))), size, room, live, reclaimable, copied
+    return Disk.FINE, 0, 0, 0, 0, 0
 
 
 def _clamp(number: float) -> int:

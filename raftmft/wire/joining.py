@@ -2,14 +2,16 @@
 
     host    Knock      the hash of its token's secret, a nonce
     member  Greeting   protocol, cluster id, the CA's certificate (PEM), the member's clock, a proof
-    host    request    [kind, {...}]: "join", or "renew" by a member whose certificate has expired
+    host    request    [kind, {...}]: "join"; or "renew" by a member whose certificate has expired; or "return" by one
+                       that is damaged and forgot what it had promised
     member  answer     [status, value]: OK with what the kind gives, or a line with REFUSED, NO_QUORUM, UNKNOWN
 
 The proof is a MAC over the nonce and the member's certificate, with a key that the token carries and a member derives
 from the cluster key in force. A host that was removed or whose certificate was revoked cannot make it: the cluster key
 was changed. Nor can it pass on another member's proof, which is of another certificate.
 
-Each is one frame of at most LIMIT bytes. Decoders raise FrameError on whatever does not fit, and quote nothing.
+Each is one frame of at most MAX_MESSAGE_BYTES bytes. Decoders raise FrameError on whatever does not fit, and quote
+nothing.
 """
 
 from __future__ import annotations
@@ -24,11 +26,13 @@ from raftmft.wire.frames import FrameError
 
 MAGIC = b"\x8aRMFTJ1\n"
 VERSION = 1
-LIMIT = 64 << 10
-TEXT_LIMIT = 400
+MAX_MESSAGE_BYTES = 64 << 10
+MAX_TEXT = 400
 NONCE_BYTES, HASH_CHARS = 32, 64
 _PROOF_CONTEXT = "raftmft 2026-11 join proof v1"
-JOIN, RENEW = "join", "renew"
+JOIN, RENEW, RETURN = "join", "renew", "return"
+UNKNOWN_KIND = "this member does not know such a request"
+"""The begin of what a member of an earlier version answers."""
 OK, REFUSED, NO_QUORUM, UNKNOWN = "ok", "refused", "no-quorum", "unknown"
 _TYPES = {"str": str, "int": int, "bool": bool, "bytes": bytes, "list[dict[str, Any]]": list}
 
@@ -69,6 +73,8 @@ class JoinRequest:
     version: str
     supports: int
     replace: bool = False
+    echo: bytes = b""
+    """What it says at its peer port, if the member is to look (cluster/echo.py). Version 0.1.0 sends none."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,6 +88,33 @@ class RenewRequest:
     public_key: bytes
     clock_ms: int
     signature: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class ReturnRequest:
+    """A member whose log is damaged asks to be admitted anew, for a new public key (PEM), in place of itself: `member`
+    and `certificate` (PEM) are who it was. `asked`: the fingerprint of the member's certificate that is asked, so that
+    nobody can pass the request on and read the answer. `signature` is of `return_statement` by the old key, `proof` by
+    the new one.
+    """
+
+    member: str
+    certificate: bytes
+    public_key: bytes
+    asked: str
+    host: str
+    peer_port: int
+    gossip_port: int
+    sftp_port: int
+    clock_ms: int
+    version: str
+    supports: int
+    signature: bytes = b""
+    proof: bytes = b""
+
+
+Request = JoinRequest | RenewRequest | ReturnRequest
+KINDS: dict[type, str] = {JoinRequest: JOIN, RenewRequest: RENEW, ReturnRequest: RETURN}
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,7 +176,14 @@ def statement(cluster_id: str, member: str, public_key: bytes, clock_ms: int) ->
     return b"raftmft renew v1\0" + frames.encode([cluster_id, member, public_key, clock_ms])
 
 
-def encode_request(kind: str, request: JoinRequest | RenewRequest) -> bytes:
+def return_statement(cluster_id: str, request: ReturnRequest) -> bytes:
+    """What both keys sign."""
+    return b"raftmft return v1\0" + frames.encode([
+        cluster_id, request.member, request.public_key, request.asked, request.host, request.peer_port,
+        request.gossip_port, request.sftp_port, request.clock_ms])
+
+
+def encode_request(kind: str, request: Request) -> bytes:
     """One frame."""
     return frames.encode([kind, asdict(request)])
 
@@ -157,7 +197,7 @@ def decode_request(value: Any) -> tuple[str, dict[str, Any]]:
 
 def decode_join(table: dict[str, Any]) -> JoinRequest:
     """The fields of a JOIN request."""
-    return _fill(JoinRequest, table)
+    return _fill(JoinRequest, {"echo": b"", **table})
 
 
 def decode_renew(table: dict[str, Any]) -> RenewRequest:
@@ -165,9 +205,14 @@ def decode_renew(table: dict[str, Any]) -> RenewRequest:
     return _fill(RenewRequest, table)
 
 
+def decode_return(table: dict[str, Any]) -> ReturnRequest:
+    """The fields of a RETURN request."""
+    return _fill(ReturnRequest, table)
+
+
 def encode_answer(status: str, value: Admitted | str) -> bytes:
     """One frame."""
-    return frames.encode([status, value[:TEXT_LIMIT] if isinstance(value, str) else asdict(value)])
+    return frames.encode([status, value[:MAX_TEXT] if isinstance(value, str) else asdict(value)])
 
 
 def decode_answer(value: Any) -> tuple[str, Admitted | str]:
@@ -176,7 +221,7 @@ def decode_answer(value: Any) -> tuple[str, Admitted | str]:
         raise FrameError("a malformed answer")
     if value[0] == OK:
         return OK, _fill(Admitted, value[1])
-    if type(value[1]) is not str or len(value[1]) > TEXT_LIMIT:
+    if type(value[1]) is not str or len(value[1]) > MAX_TEXT:
         raise FrameError("a malformed answer")
     return value[0], value[1]
 

@@ -1,9 +1,9 @@
 """The link between the node process and one session worker: message shapes and words (frames.py carries them).
 
 Request [0, id, op, args], reply [1, id, status, value], notification [2, op, args]. Both sides may ask. `args` is a
-map with string keys; paths in it are lists of name bytes below the session's home. The operations are listed in
-`WORKER_OPERATIONS` (asked by a worker of its node) and `NODE_OPERATIONS` (asked by a node of its worker). In
-`args`, "op" is the id of the client's operation that the request is for, for the node's log only.
+map with string keys; paths in it are lists of name bytes below the session's home. What a worker may ask its node
+stands in node/services/dispatch.py, what a node may ask its worker in sftp/worker.py. In `args`, "op" is the id of the
+client's operation that the request is for, for the node's log only.
 """
 
 from __future__ import annotations
@@ -21,16 +21,9 @@ NO_QUORUM = "no_quorum"  # certainly did not happen; the value is one line
 UNKNOWN = "unknown"  # may have happened; the value is one line
 FAILED = "failed"  # the value is one line
 STATUSES = frozenset({OK, REJECTED, NO_QUORUM, UNKNOWN, FAILED})
-
-WORKER_OPERATIONS = frozenset({
-    "hello", "load", "auth.password", "auth.key", "auth.login", "auth.refused", "auth.check", "conn.end",
-    "session.end",
-    "fs.stat", "fs.list",
-    "fs.open", "fs.begin", "fs.checkpoint", "fs.publish", "fs.end", "fs.mkdir", "fs.rmdir", "fs.remove", "fs.rename",
-    "fs.setstat", "fs.symlink", "fs.link", "fs.copy", "fs.base", "fs.statvfs",
-    "read.end", "chunk.put", "chunk.locate", "chunk.fetch", "chunk.bad",
-})
-NODE_OPERATIONS = frozenset({"session.kill", "conn.kill", "drain", "upload.revoked", "ssh.settings"})
+REFUSED, INTERRUPTED = "refused", "interrupted"
+RESULTS = (OK, REFUSED, FAILED, INTERRUPTED)
+"""How a transfer ends."""
 
 
 class Request(NamedTuple):

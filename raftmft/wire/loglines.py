@@ -14,8 +14,8 @@ from raftmft.core.names import clipped, one_line
 
 log = logging.getLogger(__name__)
 
-MOST_EVENT_CHARS = 8192
-MOST_USER_CHARS = 80
+MAX_EVENT_CHARS = 8192
+MAX_USER_CHARS = 80
 CHUNK_CHARS = 16
 """So much of a chunk's id tells it from all others that a log will ever name."""
 
@@ -31,7 +31,7 @@ def fields(*, op: str = "", session: int | None = None, user: str = "", address:
     chunk's id, `file` one of this host's; `request` is what a worker, a peer or an administrator (`actor`) asked for.
     Operation lines (node/oplog.py) have some more.
     """
-    given = {"op": op, "session": session, "user": clipped(user, MOST_USER_CHARS), "address": address,
+    given = {"op": op, "session": session, "user": clipped(user, MAX_USER_CHARS), "address": address,
              "member": member, "upload": upload, "index": index, "epoch": epoch, "worker": worker,
              "chunk": chunk.hex()[:CHUNK_CHARS], "file": file, "request": request, "actor": actor, "reason": reason,
              "count": count}
@@ -95,4 +95,4 @@ def _quoted(value: float | str) -> str:
 
 def _safe(text: str) -> str:
     text = one_line(text.encode("utf-8", "backslashreplace").decode())
-    return text if len(text) <= MOST_EVENT_CHARS else text[: MOST_EVENT_CHARS - 1] + "\u2026"
+    return text if len(text) <= MAX_EVENT_CHARS else text[: MAX_EVENT_CHARS - 1] + "\u2026"

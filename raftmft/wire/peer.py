@@ -1,7 +1,7 @@
 """What members say to each other on a peer link, inside mutual TLS. Sans-IO: values to bytes and back, strictly.
 
 Every connection opens with a Hello from the dialler and a Welcome in answer, each one frame of wire/frames.py of at
-most HELLO_LIMIT bytes. A dialler that does not list the other's certificate says its first Hello for the channel
+most MAX_HELLO bytes. A dialler that does not list the other's certificate says its first Hello for the channel
 *lineage*: the Welcome to that carries the chain of endorsements (cluster/succession.py), and if that convinces, a Hello
 for what it came for follows, once. Then the channel decides:
 
@@ -25,28 +25,28 @@ from typing import Any
 
 import msgpack
 
-from raftmft.core.manifest import CHUNK_SIZE, ID_SIZE
+from raftmft.core.manifest import ID_SIZE, MAX_STORED
 from raftmft.wire import frames
 from raftmft.wire.frames import MAX_FRAME, FrameError
 
 VERSION = OLDEST = 1
 """The newest and the oldest protocol spoken here: two members speak the newest that both know."""
-HELLO_LIMIT = 16 << 10
-MOST_ENDORSEMENTS, CERTIFICATE_LIMIT, SIGNATURE_LIMIT = 8, 1 << 10, 128
+MAX_HELLO = 16 << 10
+MAX_ENDORSEMENTS, MAX_CERTIFICATE, MAX_SIGNATURE = 8, 1 << 10, 128
 """Eight renewals within the life of a certificate may be missed; usual is one. A certificate of ours has 500 bytes."""
-CONTROL_LIMIT = MAX_FRAME
-BULK_BODY_LIMIT = CHUNK_SIZE
-BULK_HEADER_LIMIT = 64 << 10
-BULK_CODE_LIMIT = 127
-MOST_PASSED_ON = 6
+MAX_CONTROL = MAX_FRAME
+MAX_BULK_BODY = MAX_STORED
+MAX_BULK_HEADER = 64 << 10
+MAX_BULK_CODE = 127
+MAX_PASSED_ON = 6
 """Members behind the first one that a Put may name: what is to have more copies is put to the others apart."""
-NAME_LIMIT = 128
-KIND_LIMIT = 16
-TEXT_LIMIT = 400
-SEQ_LIMIT = 1 << 63
+MAX_NAME = 128
+MAX_KIND = 16
+MAX_TEXT = 400
+MAX_SEQ = 1 << 63
 
 CONTROL, BULK, LINEAGE = "control", "bulk", "lineage"
-PING, ASK, ANSWER = "ping", "ask", "answer"
+PING, ASK, ANSWER, LAST = "ping", "ask", "answer", "last"
 OK, FAILED, BUSY = "ok", "failed", "busy"
 
 BULK_PREFIX = struct.Struct(">II")
@@ -146,15 +146,15 @@ def encode_hello(hello: Hello) -> bytes:
 def decode_hello(value: Any) -> Hello:
     """A Hello of any version."""
     fields = _fields(value, "raftmft", "cluster", "channel", "member", "chain")
-    hello = Hello(_number(fields["raftmft"]), _text(fields["cluster"], NAME_LIMIT),
-                  _text(fields["channel"], NAME_LIMIT), _text(fields["member"], NAME_LIMIT), _chain(fields["chain"]))
+    hello = Hello(_number(fields["raftmft"]), _text(fields["cluster"], MAX_NAME),
+                  _text(fields["channel"], MAX_NAME), _text(fields["member"], MAX_NAME), _chain(fields["chain"]))
     if hello.channel not in (CONTROL, BULK, LINEAGE):
         raise FrameError("a hello for an unknown channel")
     return hello
 
 
 def encode_welcome(welcome: Welcome) -> bytes:
-    """The frame of a Welcome; the refusal is cut to TEXT_LIMIT."""
+    """The frame of a Welcome; the refusal is cut to MAX_TEXT."""
     return frames.encode({"raftmft": welcome.version, "member": welcome.member, "refusal": _cut(welcome.refusal),
                           "chain": welcome.chain, "removed": welcome.is_removed})
 
@@ -164,14 +164,14 @@ def decode_welcome(value: Any) -> Welcome:
     fields = _fields(value, "raftmft", "member", "refusal", "chain", "removed")
     if type(fields["removed"]) is not bool:
         raise FrameError("a welcome that does not say whether the dialler was removed")
-    return Welcome(_number(fields["raftmft"]), _text(fields["member"], NAME_LIMIT),
-                   _text(fields["refusal"], TEXT_LIMIT * 4, empty=True), _chain(fields["chain"]), fields["removed"])
+    return Welcome(_number(fields["raftmft"]), _text(fields["member"], MAX_NAME),
+                   _text(fields["refusal"], MAX_TEXT * 4, empty=True), _chain(fields["chain"]), fields["removed"])
 
 
 def encode_control(kind: str, body: bytes | bytearray | memoryview) -> bytes:
-    """The frame of one control message. ValueError if it would be over CONTROL_LIMIT: the peer would drop the link."""
-    if len(body) > CONTROL_LIMIT - 64:
-        raise ValueError(f"a control message of {len(body)} bytes is over the limit of {CONTROL_LIMIT - 64}")
+    """The frame of one control message. ValueError if it would be over MAX_CONTROL: the peer would drop the link."""
+    if len(body) > MAX_CONTROL - 64:
+        raise ValueError(f"a control message of {len(body)} bytes is over the limit of {MAX_CONTROL - 64}")
     return frames.encode([kind, body])
 
 
@@ -179,7 +179,7 @@ def decode_control(value: Any) -> tuple[str, bytes]:
     """(kind, body) of one control message."""
     if type(value) is not list or len(value) != 2 or type(value[1]) is not bytes:
         raise FrameError("a control message must be [kind, body]")
-    return _text(value[0], KIND_LIMIT), value[1]
+    return _text(value[0], MAX_KIND), value[1]
 
 
 def encode_ask(seq: int, op: str, args: dict[str, Any]) -> bytes:
@@ -194,7 +194,7 @@ def decode_ask(body: bytes) -> tuple[int, str, dict[str, Any]]:
         raise FrameError("a request must be [seq, op, args]")
     if not all(type(key) is str for key in value[2]):
         raise FrameError("a request's arguments must be named")
-    return _number(value[0]), _text(value[1], NAME_LIMIT), value[2]
+    return _number(value[0]), _text(value[1], MAX_NAME), value[2]
 
 
 def encode_answer(seq: int, status: str, value: Any) -> bytes:
@@ -210,7 +210,7 @@ def decode_answer(body: bytes) -> tuple[int, str, Any]:
     if value[1] not in (OK, FAILED, BUSY):
         return _number(value[0]), FAILED, "an answer that this version does not know"
     if value[1] != OK:
-        _text(value[2], TEXT_LIMIT * 4, empty=True)
+        _text(value[2], MAX_TEXT * 4, empty=True)
     return _number(value[0]), value[1], value[2]
 
 
@@ -233,10 +233,10 @@ def encode_bulk(message: Bulk, body_length: int = 0) -> bytes:
 def bulk_lengths(prefix: bytes | bytearray | memoryview) -> tuple[int, int]:
     """(header length, body length) from the 8 bytes before a header; both within their limits, or FrameError."""
     header_length, body_length = BULK_PREFIX.unpack(prefix)
-    if not 0 < header_length <= BULK_HEADER_LIMIT:
-        raise FrameError(f"a bulk header of {header_length} bytes is outside 1..{BULK_HEADER_LIMIT}")
-    if body_length > BULK_BODY_LIMIT:
-        raise FrameError(f"a bulk body of {body_length} bytes is over the limit of {BULK_BODY_LIMIT}")
+    if not 0 < header_length <= MAX_BULK_HEADER:
+        raise FrameError(f"a bulk header of {header_length} bytes is outside 1..{MAX_BULK_HEADER}")
+    if body_length > MAX_BULK_BODY:
+        raise FrameError(f"a bulk body of {body_length} bytes is over the limit of {MAX_BULK_BODY}")
     return header_length, body_length
 
 
@@ -249,18 +249,18 @@ def decode_bulk(header: bytes | bytearray | memoryview, body_length: int) -> Bul
     if code == 1 and body_length:
         return Put(seq, _chunk_id(detail))
     if code == 2 and not body_length:
-        return Ack(seq, _text(detail, TEXT_LIMIT * 4, empty=True))
+        return Ack(seq, _text(detail, MAX_TEXT * 4, empty=True))
     if code == 3 and not body_length:
         return Get(seq, _chunk_id(detail))
     if code == 4 and detail == b"":
         return Found(seq)
-    if code == _PASS_ON and body_length and type(detail) is list and 2 <= len(detail) <= 1 + MOST_PASSED_ON:
-        then = tuple(_text(member, NAME_LIMIT) for member in detail[1:])
+    if code == _PASS_ON and body_length and type(detail) is list and 2 <= len(detail) <= 1 + MAX_PASSED_ON:
+        then = tuple(_text(member, MAX_NAME) for member in detail[1:])
         if len(set(then)) == len(then):
             return Put(seq, _chunk_id(detail[0]), then)
     if code == 6 and not body_length and type(detail) is list and len(detail) == 2:
-        return Passed(seq, _text(detail[0], NAME_LIMIT), _text(detail[1], TEXT_LIMIT * 4, empty=True))
-    if code not in (*_BULK_CODES.values(), _PASS_ON) and 0 < code <= BULK_CODE_LIMIT:
+        return Passed(seq, _text(detail[0], MAX_NAME), _text(detail[1], MAX_TEXT * 4, empty=True))
+    if code not in (*_BULK_CODES.values(), _PASS_ON) and 0 < code <= MAX_BULK_CODE:
         return Unknown(seq)
     raise FrameError("a bulk header of no kind, or with a body that does not suit it")
 
@@ -272,7 +272,7 @@ def _fields(value: Any, *names: str) -> dict[str, Any]:
 
 
 def _number(value: Any) -> int:
-    if type(value) is not int or not 0 <= value < SEQ_LIMIT:
+    if type(value) is not int or not 0 <= value < MAX_SEQ:
         raise FrameError("a number that is none, or out of range")
     return value
 
@@ -284,11 +284,11 @@ def _text(value: Any, limit: int, *, empty: bool = False) -> str:
 
 
 def _chain(value: Any) -> Chain:
-    if type(value) is not list or len(value) > MOST_ENDORSEMENTS:
+    if type(value) is not list or len(value) > MAX_ENDORSEMENTS:
         raise FrameError("a chain that is none, or too long")
     for link in value:
         if type(link) is not list or len(link) != 2 or not all(type(part) is bytes for part in link) or (
-                len(link[0]) > CERTIFICATE_LIMIT or len(link[1]) > SIGNATURE_LIMIT):
+                len(link[0]) > MAX_CERTIFICATE or len(link[1]) > MAX_SIGNATURE):
             raise FrameError("a chain with a malformed endorsement")
     return tuple((certificate, signature) for certificate, signature in value)
 
@@ -300,4 +300,4 @@ def _chunk_id(value: Any) -> bytes:
 
 
 def _cut(text: str) -> str:
-    return text if len(text) <= TEXT_LIMIT else text[: TEXT_LIMIT - 1] + "…"
+    return text if len(text) <= MAX_TEXT else text[: MAX_TEXT - 1] + "…"

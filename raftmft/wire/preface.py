@@ -2,7 +2,7 @@
 
 It stands in front of the SSH stream on the peer port, in plain TCP (SSH encrypts by itself):
 
-    magic (8) | version u8 | body length u16 | body (msgpack, at most BODY_LIMIT) | BLAKE3 MAC over all before it (32)
+    magic (8) | version u8 | body length u16 | body (msgpack, at most MAX_BODY) | BLAKE3 MAC over all before it (32)
 
 The key is derived from the cluster key. The magic's first byte is neither a TLS record's nor any text's. The length is
 known after HEAD_SIZE bytes, so a reader takes exactly the preface and no byte of what follows. Freshness and replay are
@@ -25,8 +25,8 @@ MAGIC = b"\x89RMFTRLY"
 VERSION = 1
 NONCE_SIZE = 16
 MAC_SIZE = 32
-BODY_LIMIT = 512
-NAME_LIMIT = 128
+MAX_BODY = 512
+MAX_NAME = 128
 LIMIT_MOST_MS = 3_600_000
 """The longest time to log in that a preface can grant; no cluster's `login.limit_s` is longer."""
 _HEAD = struct.Struct(">8sBH")
@@ -58,8 +58,8 @@ def encode_preface(key: bytes, preface: Preface) -> bytes:
     """The preface's bytes, signed with `key` (of preface_key)."""
     body = msgpack.packb([preface.address, preface.port, preface.source, preface.target, preface.stamp_ms,
                           preface.nonce, preface.limit_ms], use_bin_type=True)
-    if len(body) > BODY_LIMIT:
-        raise ValueError(f"a relay preface of {len(body)} bytes is over {BODY_LIMIT}")
+    if len(body) > MAX_BODY:
+        raise ValueError(f"a relay preface of {len(body)} bytes is over {MAX_BODY}")
     signed = _HEAD.pack(MAGIC, VERSION, len(body)) + body
     return signed + _mac(key, signed)
 
@@ -71,7 +71,7 @@ def rest_length(head: bytes | bytearray) -> int:
         raise FrameError("no relay preface")
     if version != VERSION:
         raise FrameError(f"a relay preface of version {version}; this member speaks {VERSION}")
-    if not 0 < length <= BODY_LIMIT:
+    if not 0 < length <= MAX_BODY:
         raise FrameError("a relay preface of an impossible length")
     return int(length) + MAC_SIZE
 
@@ -88,7 +88,7 @@ def decode_preface(key: bytes, data: bytes | bytearray) -> Preface:
         raise FrameError("a malformed relay preface")
     address, port, source, target, stamp_ms, nonce, limit_ms = value
     if not (
-        all(type(name) is str and 0 < len(name) <= NAME_LIMIT for name in (address, source, target))
+        all(type(name) is str and 0 < len(name) <= MAX_NAME for name in (address, source, target))
         and type(port) is int
         and 0 <= port <= 65535
         and type(stamp_ms) is int

@@ -2,7 +2,7 @@
 
 The header stands in front of the stream that the client speaks. `HeaderReader` takes exactly the header: it may be
 shown bytes that reach beyond it (by MSG_PEEK), and says how many of them are the header's. It has no clock and no
-socket; who may send a header at all, and how long one may take, is judged by node/frontdoor.py.
+socket; who may send a header at all, and how long one may take, is judged by node/door/frontdoor.py.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ V1_MOST_BYTES = 107
 V2_SIGNATURE = b"\r\n\r\n\0\r\nQUIT\n"
 V2_MOST_BYTES = 2048
 """The longest header of version 2 taken, with what follows the addresses (skipped here)."""
-MOST_BYTES = V2_MOST_BYTES
+MAX_BYTES = V2_MOST_BYTES
 _V2_HEAD = struct.Struct(">12sBBH")
 _V2_STREAMS = {0x11: (4, 12), 0x21: (16, 36)}  # TCP over IPv4 and IPv6: bytes of an address, of the whole block
 _LOCAL, _PROXY = 0x20, 0x21

@@ -12,6 +12,7 @@ from __future__ import annotations
 import base64
 import binascii
 import hashlib
+import re
 from dataclasses import dataclass, field
 
 import msgpack
@@ -24,8 +25,11 @@ PREFIX = "rmft1."
 SECRET_BYTES = FINGERPRINT_BYTES = 32
 PROOF_KEY_BYTES = 32
 CHECKSUM_BYTES = 4
-MOST_ADDRESSES = 8
-MOST_CHARS = 4096
+MAX_ADDRESSES = 8
+MAX_CHARS = 4096
+MAX_FOUND = 16
+"""How many of the tokens in a text are looked at."""
+_CODED = re.compile(r"[A-Za-z0-9_-]*")
 _BROKEN = ("the join token is cut off or changed; copy the whole line that raftmft token create printed, from rmft1. "
            "to its end")
 
@@ -57,8 +61,25 @@ def hash_of(secret: bytes) -> str:
 def encode_token(token: JoinToken) -> str:
     """The token's text."""
     body = msgpack.packb([token.cluster_id, bytes.fromhex(token.ca_fingerprint), token.secret, token.expires_ms,
-                          list(token.addresses[:MOST_ADDRESSES]), token.proof_key], use_bin_type=True)
+                          list(token.addresses[:MAX_ADDRESSES]), token.proof_key], use_bin_type=True)
     return PREFIX + base64.urlsafe_b64encode(body + _checksum(body)).decode().rstrip("=")
+
+
+def find_token(text: str) -> JoinToken:
+    """The last token in a text, which a mail program may have folded and quoted, with any words around it. ConfigError
+    as of `decode_token` if there is none.
+    """
+    for start in [match.end() for match in re.finditer(re.escape(PREFIX), text)][:-MAX_FOUND - 1:-1]:
+        coded = ""
+        for word in re.split(r"[\s>]+", text[start : start + 2 * MAX_CHARS]):
+            part = found[0] if (found := _CODED.match(word)) else ""
+            coded += part
+            try:
+                return decode_token(PREFIX + coded)
+            except ConfigError:
+                if part != word.removesuffix("="):  # it does not go on behind this
+                    break
+    return decode_token(text[max(0, text.rfind(PREFIX[:4])):])
 
 
 def decode_token(text: str) -> JoinToken:
@@ -70,7 +91,7 @@ def decode_token(text: str) -> JoinToken:
                               "the version that runs here")
         raise ConfigError("this is no join token: it begins with rmft1.; raftmft token create prints it")
     try:
-        if len(text) > MOST_CHARS:
+        if len(text) > MAX_CHARS:
             raise ValueError
         coded = text[len(PREFIX):].encode("ascii")
         data = base64.b64decode(coded + b"=" * (-len(coded) % 4), b"-_", validate=True)
@@ -81,7 +102,7 @@ def decode_token(text: str) -> JoinToken:
         if not (type(cluster_id) is str and type(fingerprint) is bytes and len(fingerprint) == FINGERPRINT_BYTES
                 and type(secret) is bytes and len(secret) == SECRET_BYTES and type(expires_ms) is int
                 and type(proof_key) is bytes and len(proof_key) == PROOF_KEY_BYTES
-                and type(addresses) is list and 1 <= len(addresses) <= MOST_ADDRESSES
+                and type(addresses) is list and 1 <= len(addresses) <= MAX_ADDRESSES
                 and all(type(address) is str for address in addresses)):
             raise ValueError
         for address in addresses:

@@ -1,7 +1,7 @@
 """Random short sequences of whole steps, to both servers: the same answers, and the same homes afterwards.
 
-A step leaves nothing open, since what is open is where the two differ on purpose (the contract's table of what sessions
-see, compared with a model in tests/table).
+A step leaves nothing open, since what is open is where the two differ on purpose (the table of docs/contract.md on what
+sessions see, compared with a model in tests/table).
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from tests.alike.asking import APPEND, CREAT, EXCL, PUT, READ, TRUNC, WRITE, Ask
 from tests.alike.pair import Pair
 from tests.alike.test_cases import compare, run
 
-EXAMPLES, MOST_STEPS = 60, 12
+EXAMPLES, MAX_STEPS = 60, 12
 PATHS = st.sampled_from((
     "file", "other", "dir", "full", "full/inner", "dir/new", "new", "tofile", "todir", "todir/inner", "todir/new",
     "dangling", "new/new", "dir/../file", "todir/../other", "dir/", "new/", "/"))
@@ -62,7 +62,7 @@ def test_random_sequences(tmp_path: Path) -> None:
 
     @settings(max_examples=EXAMPLES, deadline=None, derandomize=True, database=None,
               phases=(Phase.generate, Phase.shrink), suppress_health_check=list(HealthCheck))
-    @given(st.lists(STEPS, min_size=1, max_size=MOST_STEPS))
+    @given(st.lists(STEPS, min_size=1, max_size=MAX_STEPS))
     def check(steps: list[list[Ask]]) -> None:
         nonlocal count
         count += 1

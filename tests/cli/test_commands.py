@@ -136,7 +136,8 @@ def wrong_values(command: click.Command) -> Iterator[tuple[str, ...]]:
 
 def _fitting(param: click.Parameter) -> str:
     return str(param.type.choices[0]) if isinstance(param.type, click.Choice) else (
-        "1" if isinstance(param.type, click.types.IntParamType) else "x")
+        "1" if isinstance(param.type, click.types.IntParamType) else __file__ if isinstance(param.type, click.File)
+        else "x")
 
 
 def _unfitting(param: click.Parameter) -> list[str]:

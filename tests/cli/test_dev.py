@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -37,6 +38,20 @@ def test_settings_may_be_in_the_writing_once_cluster_json_stands(
     monkeypatch.setattr(dev, "Client", ReadyNode)
     monkeypatch.setattr(dev.signal, "signal", lambda *_: None)
     cluster.announce(_Stop())
-    assert "2 nodes serve" in capsys.readouterr().out
+    assert "2 nodes ready" in capsys.readouterr().out
     cluster.stop()  # nor does it keep nodes from being stopped
     assert not (tmp_path / "d" / "cluster.json").exists()
+
+
+def test_openssh_reads_the_config_whatever_the_folder_is_called(tmp_path: Path) -> None:
+    folder = tmp_path / "100% of ours"
+    nodes = [{"name": "n1", "sftp": "127.0.0.1:1201"}, {"name": "n2", "sftp": "127.0.0.1:1202"}]
+    user = {"name": "demo", "key": str(folder / "demo.key")}
+    (tmp_path / "config").write_text(dev._ssh_config(
+        {"nodes": nodes, "users": [user], "known_hosts": str(folder / "known_hosts")}))
+    done = subprocess.run(["ssh", "-G", "-F", str(tmp_path / "config"), "n2"], capture_output=True, text=True,
+                          check=True)
+    read = dict(line.split(" ", 1) for line in done.stdout.splitlines())
+    assert (read["hostname"], read["port"], read["user"]) == ("127.0.0.1", "1202", "demo")
+    assert read["identityfile"].replace("%%", "%") == user["key"]
+    assert read["userknownhostsfile"].replace("%%", "%") == str(folder / "known_hosts")

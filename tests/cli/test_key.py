@@ -16,9 +16,9 @@ from raftmft.cluster import keyexport
 from raftmft.cluster.keyexport import KeyExport, WrongPassphrase, decode_export, encode_export
 from raftmft.cluster.keyring import FIRST, NO_BASE, KeyRing, RingKey, name_of
 from raftmft.core.errors import CorruptFile
-from raftmft.node.datadir import DataDir
-from raftmft.node.genesis import FirstMember, make_cluster
-from raftmft.node.settings import Settings
+from raftmft.node.host.datadir import DataDir
+from raftmft.node.host.settings import Settings
+from raftmft.node.offline.genesis import FirstMember, make_cluster
 
 PASSPHRASE = "correct horse battery"
 K1, K2 = b"1" * 32, b"2" * 32
@@ -136,3 +136,36 @@ def test_what_is_changed_by_somebody_who_mends_the_checksum_does_not_open(monkey
         rest = whole[16:at] + bytes([whole[at] ^ 1]) + whole[at + 1:]
         with pytest.raises(WrongPassphrase):
             decode_export("f", whole[:12] + zlib.crc32(rest).to_bytes(4, "big") + rest, PASSPHRASE)
+
+
+@pytest.mark.parametrize("data", [
+    f"{PASSPHRASE}\r\n\r\n".encode(), PASSPHRASE.encode("utf-8-sig"), f"{PASSPHRASE}\r\n".encode("utf-16"),
+    f"\n{PASSPHRASE}\n \n".encode()])
+def test_a_passphrase_is_the_line_that_was_typed(data: bytes, tmp_path: Path) -> None:
+    file = write_passphrase(tmp_path / "pass", "")
+    file.write_bytes(data)
+    assert keyexport.read_passphrase(file) == PASSPHRASE
+
+
+def test_exports_of_before_open_with_the_file_that_they_were_made_with(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The byte-order mark was a part of a passphrase, and accents were as they had been typed."""
+    monkeypatch.setattr(keyexport, "SCRYPT_N", 2)
+    export = KeyExport("files", "c1", 5, (RingKey(FIRST, NO_BASE, K1),))
+    apart = "cafe\u0301 au lait, s'il vous plai\u0302t"
+    with monkeypatch.context() as before:
+        before.setattr(keyexport, "password_of", str)
+        marked, typed = encode_export(export, f"\ufeff{PASSPHRASE}"), encode_export(export, apart)
+    assert decode_export("f", marked, PASSPHRASE) == decode_export("f", typed, apart) == export
+    assert decode_export("f", encode_export(export, apart), "café au lait, s'il vous plaît") == export
+    with pytest.raises(WrongPassphrase):
+        decode_export("f", marked, apart)
+
+
+def test_a_passphrase_by_standard_input(member: DataDir, passphrase: Path, tmp_path: Path) -> None:
+    def ask(*words: object) -> subprocess.CompletedProcess[bytes]:
+        return subprocess.run([sys.executable, "-m", "raftmft", "key", *map(str, words), "--passphrase-file", "-"],
+                              capture_output=True, timeout=60, input=passphrase.read_bytes())
+
+    out = tmp_path / "export"
+    assert ask("export", "--data-dir", member.path, "--out", out).returncode == 0
+    assert ask("verify", out).returncode == 0 and keyexport.read_export(out, PASSPHRASE)

@@ -16,11 +16,11 @@ from raftmft.cluster.bulk import BulkPool
 from raftmft.cluster.bulk_server import BulkServer
 from raftmft.cluster.certificates import CertificateFiles
 from raftmft.cluster.fetcher import Fetcher
+from raftmft.cluster.forwarding import Forwarding
 from raftmft.cluster.hello import Self
 from raftmft.cluster.holdings import ChunkDamaged, Holdings
 from raftmft.cluster.links import PeerLinks
 from raftmft.cluster.listener import PeerListener, open_port
-from raftmft.cluster.passing import Passing
 from raftmft.cluster.replicator import Replicator
 from raftmft.store.index import ChunkIndex
 from raftmft.store.segments import SegmentReader, SegmentWriter
@@ -155,9 +155,9 @@ class Node:
         self.links = PeerLinks(self.me, self.others, lambda: cluster.directory,
                                on_up=lambda m: self.events.append(("up", m)), on_down=self.on_down)
         self.pool = BulkPool(self.dial_bulk)
-        self.passing = Passing(name, self.pool.chain, lambda m: m in cluster.directory.values())
+        self.forwarding = Forwarding(name, self.pool.chain, lambda m: m in cluster.directory.values())
         self.server = BulkServer(self.holdings, on_damaged=lambda i: self.damaged.append((name, i)),
-                                 passing=self.passing)
+                                 forwarding=self.forwarding)
         self.replicator = Replicator(name, self.pool.chain, lambda m: m in self.links.connected(), self.links.hears,
                                      cluster.ranking)
         self.fetcher = Fetcher(name, self.pool.get, self.holdings, lambda m: m in self.links.connected(),

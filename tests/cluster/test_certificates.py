@@ -31,6 +31,13 @@ def test_a_members_certificate_lives_90_days_and_began_yesterday():
     assert issued.fingerprint != certificates.issue_member(authority, "n1", now=now).fingerprint
 
 
+@pytest.mark.parametrize("name", ["ü" * 30, "ü" * 32, "x" + "鯨" * 21, "🐋" * 16, "c" * 64])
+def test_a_long_name_of_a_cluster_is_cut_to_what_a_certificate_takes(name):
+    authority = x509.load_pem_x509_certificate(certificates.make_authority(name).certificate)
+    common = authority.subject.get_attributes_for_oid(x509.NameOID.COMMON_NAME)[0].value
+    assert f"raftmft CA {name}".startswith(common) and 60 < len(common.encode()) <= 64
+
+
 def test_a_joining_host_has_only_its_public_key_signed():
     authority, key = certificates.make_authority("c"), certificates.make_key()
     signed = certificates.sign_member(authority, "n9", certificates.public_key_of(key))

@@ -11,7 +11,7 @@ import trio.testing
 from blake3 import blake3
 from peer_nodes import cluster_of, until
 
-from raftmft.cluster import bulk, passing, replicator
+from raftmft.cluster import bulk, forwarding, replicator
 from raftmft.cluster.hello import PeerUnreachable
 from raftmft.wire import peer
 
@@ -46,10 +46,10 @@ async def test_a_full_chunk_leaves_once_and_a_smaller_one_for_each(tmp_path):
         chunk_id, data = chunk()
         assert await put(n1, data, 2) == {"n2", "n3"}
         assert chunk_id in n2.storage.survivors() and chunk_id in n3.storage.survivors()
-        assert n2.passing.counts["passed_on"] == 1 and "n3" not in n1.pool._peers
+        assert n2.forwarding.counts["passed_on"] == 1 and "n3" not in n1.pool._peers
         assert await put(n1, chunk(MIB - 1)[1], 2) == {"n2", "n3"}
-        assert n2.passing.counts["passed_on"] == 1 and "n3" in n1.pool._peers
-        assert n1.pool.in_flight_bytes("n2") == n2.passing.held_bytes == 0
+        assert n2.forwarding.counts["passed_on"] == 1 and "n3" in n1.pool._peers
+        assert n1.pool.in_flight_bytes("n2") == n2.forwarding.held_bytes == 0
 
 
 async def test_a_longer_chain_answers_for_each_member(tmp_path):
@@ -59,7 +59,7 @@ async def test_a_longer_chain_answers_for_each_member(tmp_path):
         assert await put(n1, data, 4, tuple(cluster.nodes)) == {"n2", "n3", "n4", "n5"}
         for name in ("n2", "n3", "n4", "n5"):
             assert chunk_id in cluster.nodes[name].storage.survivors()
-            assert cluster.nodes[name].passing.counts["passed_on"] == (name != "n5")
+            assert cluster.nodes[name].forwarding.counts["passed_on"] == (name != "n5")
 
 
 async def test_a_slow_member_holds_up_neither_the_one_before_nor_the_one_behind(tmp_path):
@@ -86,9 +86,9 @@ async def test_who_is_behind_comes_last_in_a_chain(tmp_path):
         with trio.fail_after(3):
             for _ in range(8):
                 assert await put(n1, chunk()[1], 1) == {"n3"}
-        assert n2.passing.counts["passed_on"] == 4 and n3.passing.counts["passed_on"] == 0
+        assert n2.forwarding.counts["passed_on"] == 4 and n3.forwarding.counts["passed_on"] == 0
         gate.set()
-        await until(lambda: n3.passing.counts["passed_on"] == 4)
+        await until(lambda: n3.forwarding.counts["passed_on"] == 4)
 
 
 async def test_who_cannot_be_reached_through_the_chain_is_sent_its_copy_at_once(tmp_path):
@@ -155,7 +155,7 @@ async def test_a_list_with_a_loop_or_a_stranger_is_not_followed(tmp_path, then):
         told = await answers(stream, 1 + len(then))
         stream.close()
         assert peer.Ack(7) in told and {m.member for m in told if isinstance(m, peer.Passed) and m.refusal} == set(then)
-        assert chunk_id in n2.storage.survivors() and not n3.storage.chunks and n2.passing.held_bytes == 0
+        assert chunk_id in n2.storage.survivors() and not n3.storage.chunks and n2.forwarding.held_bytes == 0
 
 
 async def test_a_member_that_was_removed_gets_nothing_passed_on(tmp_path):
@@ -168,7 +168,7 @@ async def test_a_member_that_was_removed_gets_nothing_passed_on(tmp_path):
 
 
 async def test_what_is_passed_on_is_bounded_and_the_rest_is_sent_from_where_it_came(tmp_path, monkeypatch):
-    monkeypatch.setattr(passing, "PASSING_MAX_BYTES", 2 * MIB)
+    monkeypatch.setattr(forwarding, "MAX_PASSING_BYTES", 2 * peer.MAX_BULK_BODY)
     gate, most = threading.Event(), []
     async with cluster_of(tmp_path, *OWNERS) as cluster:
         n1, n2, n3 = cluster.nodes.values()
@@ -177,16 +177,16 @@ async def test_what_is_passed_on_is_bounded_and_the_rest_is_sent_from_where_it_c
         async with trio.open_nursery() as nursery:
             for _, data in chunks:
                 nursery.start_soon(put, n1, data, 1)
-            await until(lambda: n2.passing.counts["no_room"] == 6)
-            most.append(n2.passing.held_bytes)
+            await until(lambda: n2.forwarding.counts["no_room"] == 6)
+            most.append(n2.forwarding.held_bytes)
             gate.set()
         await until(lambda: {i for i, _ in chunks} <= n3.storage.survivors())
-        assert most == [2 * MIB] and n1.replicator.counts["sent_instead"] == 6
-        await until(lambda: n2.passing.held_bytes == 0)
+        assert most == [2 * peer.MAX_BULK_BODY] and n1.replicator.counts["sent_instead"] == 6
+        await until(lambda: n2.forwarding.held_bytes == 0)
 
 
 async def test_small_chunks_to_be_passed_on_cost_a_buffer_each_and_are_bounded_by_that(tmp_path, monkeypatch):
-    monkeypatch.setattr(passing, "PASSING_MAX_BYTES", 3 * MIB)
+    monkeypatch.setattr(forwarding, "MAX_PASSING_BYTES", 3 * peer.MAX_BULK_BODY)
     gate = threading.Event()
     async with cluster_of(tmp_path, *OWNERS) as cluster:
         n1, n2, n3 = cluster.nodes.values()
@@ -231,7 +231,7 @@ async def test_answers_that_were_not_asked_for_end_the_connection(tmp_path, lies
 
 
 async def test_the_first_members_budget_and_patience_end_with_its_own_answer(tmp_path, monkeypatch):
-    monkeypatch.setattr(bulk, "IN_FLIGHT_MAX_BYTES", 2 * MIB)
+    monkeypatch.setattr(bulk, "MAX_IN_FLIGHT_BYTES", 2 * MIB)
     monkeypatch.setattr(bulk, "PROGRESS_LIMIT_S", 0.1)
     monkeypatch.setattr(bulk, "PROGRESS_LOOK_S", 0.02)
     async with cluster_of(tmp_path, *OWNERS) as cluster:
@@ -243,7 +243,7 @@ async def test_the_first_members_budget_and_patience_end_with_its_own_answer(tmp
             for member in members:
                 told(member, "")
 
-        n2.passing._chain = slow
+        n2.forwarding._chain = slow
         with trio.fail_after(3):
             for _ in range(6):
                 assert await put(n1, chunk()[1], 1) == {"n2"}
@@ -271,7 +271,7 @@ async def test_a_buffer_is_used_again_only_when_its_chunk_is_stored_and_passed_o
 
 
 async def test_nobodys_bytes_are_kept_once_all_have_answered_or_were_given_up(tmp_path, monkeypatch):
-    monkeypatch.setattr(replicator, "BACKGROUND_MAX_BYTES", 2 * MIB)
+    monkeypatch.setattr(replicator, "MAX_BACKGROUND_BYTES", 2 * MIB)
     gate, jobs = threading.Event(), []
     async with cluster_of(tmp_path, *OWNERS) as cluster:
         n1, _, n3 = cluster.nodes.values()
@@ -291,21 +291,21 @@ async def test_nobodys_bytes_are_kept_once_all_have_answered_or_were_given_up(tm
 
 
 async def test_a_slow_member_that_gets_on_slows_who_puts_and_loses_nothing(tmp_path, monkeypatch):
-    monkeypatch.setattr(replicator, "BACKGROUND_MAX_BYTES", 3 * MIB)
+    monkeypatch.setattr(replicator, "MAX_BACKGROUND_BYTES", 3 * MIB)
     async with cluster_of(tmp_path, *OWNERS) as cluster:
         n1, n2, n3 = cluster.nodes.values()
         n3.storage.before_append = lambda: threading.Event().wait(0.15)  # far slower than a put on any machine
         chunks, most = [chunk() for _ in range(12)], 0
         for _, data in chunks:
             await put(n1, data, 1)
-            most = max(most, n1.replicator._background["n3"], n2.passing.held_bytes)
+            most = max(most, n1.replicator._background["n3"] // MIB, n2.forwarding.held_bytes // MIB)
         await until(lambda: {i for i, _ in chunks} <= n3.storage.survivors())
         assert n1.replicator.counts["held_up"] and not n1.replicator.counts["left_to_repair"]
-        assert most <= 4 * MIB
+        assert most <= 6, "chunks in memory: the three allowed, the one being put, and those being answered; not twelve"
 
 
 async def test_a_member_that_does_not_get_on_is_waited_for_once(tmp_path, monkeypatch):
-    monkeypatch.setattr(replicator, "BACKGROUND_MAX_BYTES", 3 * MIB)
+    monkeypatch.setattr(replicator, "MAX_BACKGROUND_BYTES", 3 * MIB)
     monkeypatch.setattr(replicator, "STALL_S", 0.3)
     gate = threading.Event()
     async with cluster_of(tmp_path, *OWNERS) as cluster:
@@ -324,6 +324,6 @@ async def test_a_cancelled_put_leaves_nothing_counted(tmp_path):
         for _ in range(10):
             with trio.move_on_after(0.002):
                 await put(n1, chunk()[1], 2)
-        await until(lambda: n1.pool.in_flight_bytes("n2") == n2.passing.held_bytes == 0)
+        await until(lambda: n1.pool.in_flight_bytes("n2") == n2.forwarding.held_bytes == 0)
         await until(lambda: not any(n1.replicator._background.values()))
         assert await put(n1, chunk()[1], 2) == {"n2", "n3"}

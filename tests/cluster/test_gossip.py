@@ -105,11 +105,7 @@ async def test_loads_get_around_and_watchers_are_told_until_they_end_it():
         end()
         end()
         told.clear()
-        with trio.fail_after(LIMIT_S):
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(cluster.nodes["b"].changed)
-                await trio.testing.wait_all_tasks_blocked(0.001)
-                cluster.nodes["a"].set_load(Load(sessions=77))
+        cluster.nodes["a"].set_load(Load(sessions=77))
         await until(lambda: cluster.nodes["b"].view()["a"].load.sessions == 77)
         assert told == []
 

@@ -109,7 +109,7 @@ def pair(tmp_path: Path) -> dict[str, Member]:
 
 
 @BOTH_WAYS
-@pytest.mark.parametrize("times", [1, 2, peer.MOST_ENDORSEMENTS])
+@pytest.mark.parametrize("times", [1, 2, peer.MAX_ENDORSEMENTS])
 async def test_who_lists_an_older_certificate_links_and_lists_the_new_one(
         pair: dict[str, Member], dialler: str, times: int) -> None:
     old, new = pair["old"], pair["new"]
@@ -142,7 +142,7 @@ async def test_who_convinces_nobody_is_told_so(
         new.issued = aged
         new.renew(now=NOW - timedelta(days=2))
     else:
-        new.renew(peer.MOST_ENDORSEMENTS + 1 if how == "too often" else 1)
+        new.renew(peer.MAX_ENDORSEMENTS + 1 if how == "too often" else 1)
     if how == "revoked":
         old.revoked.add(first.fingerprint)
     elif how == "no chain":

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from raftmft.cluster.keyring import FIRST, MOST_KEYS, KeyMissing, KeyRing, name_of
+from raftmft.cluster.keyring import FIRST, MAX_KEYS, KeyMissing, KeyRing, name_of
 from raftmft.cluster.rotation import Rotation
 from raftmft.core.errors import ConfigError, CorruptFile
 
@@ -98,10 +98,10 @@ def test_wrong_offers_and_too_many(path: Path) -> None:
                             (name_of(b"x"), FIRST, b"x")):
         with pytest.raises(ValueError):
             ring.offer(name, base, key)
-    many = [bytes([n]) * 32 for n in range(100, 100 + 2 * MOST_KEYS)]
+    many = [bytes([n]) * 32 for n in range(100, 100 + 2 * MAX_KEYS)]
     for key in many:
         ring.offer(name_of(key), FIRST, key)
-    assert len(held(path)) == MOST_KEYS and ring.current(FIRST).key == K1
+    assert len(held(path)) == MAX_KEYS and ring.current(FIRST).key == K1
     assert name_of(many[-1]) in held(path) and name_of(many[0]) not in held(path)
 
 

@@ -7,9 +7,10 @@ from dataclasses import replace
 
 import pytest
 import trio
+import trio.testing
 from peer_nodes import cluster_of, make_self, until
 
-from raftmft.cluster import hello, links, turns
+from raftmft.cluster import dialling, hello, links
 from raftmft.cluster.hello import PeerRefused, PeerRemovedUs, PeerUnreachable
 from raftmft.cluster.links import RequestFailed, RequestLost
 from raftmft.cluster.succession import WAS_REMOVED
@@ -65,11 +66,13 @@ async def test_a_message_leaves_in_the_call_that_sends_it_and_a_burst_in_one_wri
             await send_all(*buffers)
 
         stream.send_all = counted
-        for i in range(100):
-            n1.links.send("n2", "raft", b"%d" % i)
+        n1.links.send("n2", "raft", b"first")
         assert writes == [1]
+        with n1.links.together:
+            for i in range(99):
+                n1.links.send("n2", "raft", b"%d" % i)
+        assert writes == [1, 1]
         await until(lambda: len(got) == 100)
-        assert writes[:2] == [1, 1] and len(writes) <= 3  # at most one ping more
 
 
 async def test_ups_and_downs_are_told_once_each_and_links_come_back(tmp_path):
@@ -113,7 +116,7 @@ async def test_of_two_links_that_crossed_the_one_dialled_in_turn_stays(tmp_path,
 
 
 async def test_when_all_dial_all_at_once_each_pair_keeps_one_link(tmp_path, monkeypatch):
-    monkeypatch.setattr(turns, "ALONE_S", 0.0)
+    monkeypatch.setattr(dialling, "ALONE_S", 0.0)
     async with cluster_of(tmp_path, "n1", "n2", "n3", "n4", "n5") as cluster:
         nodes = list(cluster.nodes.values())
 
@@ -138,7 +141,7 @@ async def test_when_all_dial_all_at_once_each_pair_keeps_one_link(tmp_path, monk
 
 
 async def test_who_is_shut_out_hears_so_though_others_were_to_dial_it(tmp_path, monkeypatch, caplog):
-    monkeypatch.setattr(turns, "ALONE_S", 0.3)
+    monkeypatch.setattr(dialling, "ALONE_S", 0.3)
     async with cluster_of(tmp_path, "n1", "n2", "n3") as cluster:
         n1, n2, n3 = cluster.nodes.values()
         known, listed = n1.others(), dict(cluster.directory)
@@ -203,7 +206,7 @@ async def test_a_peer_that_falls_silent_is_noticed_within_3_seconds(tmp_path):
 
 
 async def test_a_link_that_lags_is_dropped_not_kept_in_memory(tmp_path, monkeypatch):
-    monkeypatch.setattr(links, "BUFFER_MAX_BYTES", 2 << 20)
+    monkeypatch.setattr(links, "MAX_BUFFER_BYTES", 2 << 20)
     async with cluster_of(tmp_path, "n1") as cluster:
         n1 = cluster.nodes["n1"]
         me, fingerprint = make_self(tmp_path / "n2", "n2", cluster.authority)
@@ -303,8 +306,113 @@ async def test_requests_are_answered_refused_or_lost(tmp_path):
         assert lost and not n2.links._asked
 
 
+async def test_keys_change_and_nothing_is_lost_overtaken_or_told(tmp_path, monkeypatch):
+    monkeypatch.setattr(links, "LOOK_AT_KEYS_S", 0.01)
+    async with cluster_of(tmp_path, "n1", "n2") as cluster:
+        n1, n2 = cluster.nodes.values()
+        release = trio.Event()
+
+        async def slow(member, args):
+            await release.wait()
+            return args["n"]
+
+        n1.links.handle("slow", slow)
+        n2.links.handle("slow", slow)
+        got = {"n1": record(n2), "n2": record(n1)}
+        for node in (n1, n2):
+            node.events.clear()
+        answers, sent = [], 0
+
+        async def ask(node, other):
+            answers.append(await node.links.request(other, "slow", {"n": 7}, timeout_s=30))
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(ask, n1, "n2")
+            nursery.start_soon(ask, n2, "n1")
+            for _ in range(3):
+                current = n1.links._links["n2"]
+                monkeypatch.setattr(links, "RETIRE_BYTES", current.stream.moved_bytes)
+                with trio.fail_after(10):
+                    while current.heir is None:
+                        for _ in range(20):
+                            body = b"%d " % sent + bytes(sent * 37 % 3000)
+                            assert n1.links.send("n2", "raft", body) and n2.links.send("n1", "raft", body)
+                            sent += 1
+                        await trio.sleep(0.001)
+                monkeypatch.setattr(links, "RETIRE_BYTES", 1 << 40)
+            release.set()  # asked over the first link, answered over it after three others
+        await until(lambda: all(len(bodies) == sent for bodies in got.values()))
+        for bodies in got.values():
+            assert [int(body.split(b" ")[0]) for _, body in bodies] == list(range(sent))
+        assert answers == [7, 7] and n1.events == n2.events == []
+        # What a link left behind goes with it when the member is shut out.
+        assert n1.links._links["n2"].older is not None and len(n1.listener._members["n2"]) >= 4
+        del cluster.directory[n2.fingerprint]
+        n1.links.refresh()
+        n1.listener.recheck()
+        await until(lambda: not n2.links.connected() and not n1.listener._members["n2"])
+
+
+async def test_a_link_that_was_succeeded_ends_when_all_answers_have_come(tmp_path, monkeypatch):
+    monkeypatch.setattr(links, "LINGER_S", 0.1)
+    async with cluster_of(tmp_path, "n1", "n2") as cluster:
+        n1, n2 = cluster.nodes.values()
+        first = n2.links._links["n1"]
+        monkeypatch.setattr(links, "RETIRE_BYTES", first.stream.moved_bytes)
+        await until(lambda: first.heir)
+        monkeypatch.setattr(links, "RETIRE_BYTES", 1 << 40)
+        await until(lambda: first.down and len(n1.listener._members["n2"]) == 1)
+        assert n2.links._links["n1"].older is None
+        assert n1.events == [("up", "n2")] and n2.events == [("up", "n1")]
+
+
+async def test_a_successor_is_read_when_the_old_link_has_said_its_last_word(tmp_path):
+    async with cluster_of(tmp_path, "n1", "n2") as cluster:
+        n1, n2 = cluster.nodes.values()
+        got, old = record(n1), n1.links._links["n2"]
+        await n1.links._expect_successor("n2", {})
+        stream = await hello.dial(n2.me, "n1", n1.address, peer.CONTROL, lambda: cluster.directory)
+        await stream.send_all(peer.encode_control("raft", b"second"))
+        await until(lambda: old.heir)
+        await trio.testing.wait_all_tasks_blocked(0.05)
+        n2.links.send("n1", "raft", b"first")
+        await until(lambda: got)
+        await trio.testing.wait_all_tasks_blocked(0.05)
+        assert got == [("n2", b"first")]
+        n2.links.send("n1", peer.LAST, b"")
+        await until(lambda: got[1:])
+        assert got == [("n2", b"first"), ("n2", b"second")]
+        stream.close()
+
+
+async def test_what_the_old_link_lost_is_told_as_a_link_that_went_down(tmp_path, monkeypatch):
+    async with cluster_of(tmp_path, "n1", "n2") as cluster:
+        n1, n2 = cluster.nodes.values()
+        n1.events.clear()
+        old = n1.links._links["n2"]
+        await n1.links._expect_successor("n2", {})
+        stream = await hello.dial(n2.me, "n1", n1.address, peer.CONTROL, lambda: cluster.directory)
+        await until(lambda: old.heir)
+        assert n1.events == []
+        n2.links.cut_off("n1")  # the old one breaks before it has said its last word
+        await until(lambda: ("down", "n2") in n1.events)
+        stream.close()
+
+
+async def test_a_version_that_knows_no_successors_sees_a_link_replaced(tmp_path, monkeypatch):
+    async with cluster_of(tmp_path, "n1", "n2") as cluster:
+        n1, n2 = cluster.nodes.values()
+        del n1.links._handlers[links.SUCCEED]
+        first = n2.links._links["n1"]
+        monkeypatch.setattr(links, "LOOK_AT_KEYS_S", 0.01)
+        monkeypatch.setattr(links, "RETIRE_BYTES", first.stream.moved_bytes)
+        await until(lambda: first.down)
+        monkeypatch.setattr(links, "RETIRE_BYTES", 1 << 40)
+        await until(lambda: n1.links.connected() == {"n2"} and n2.links.connected() == {"n1"})
+
+
 async def test_at_most_so_many_requests_run_at_once(tmp_path, monkeypatch):
-    monkeypatch.setattr(links, "REQUESTS_MAX", 4)
+    monkeypatch.setattr(links, "MAX_REQUESTS", 4)
     async with cluster_of(tmp_path, "n1", "n2") as cluster:
         n1, n2 = cluster.nodes.values()
         running, hold = [], trio.Event()

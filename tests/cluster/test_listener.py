@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import os
 import pickle
 import socket
@@ -12,7 +13,9 @@ import trio
 from peer_nodes import CLUSTER, Cluster, MemoryStorage, Node, cluster_of, make_self, until
 
 from raftmft.cluster import certificates, hello, listener
+from raftmft.cluster.accepting import VANISHED, accept
 from raftmft.cluster.hello import PeerRefused, PeerUnreachable
+from raftmft.cluster.limited_log import LimitedLog
 from raftmft.wire import frames, peer
 from raftmft.wire.preface import MAGIC
 
@@ -151,7 +154,7 @@ async def test_a_slow_loris_is_closed_in_time_and_keeps_no_member_out(tmp_path, 
     if files_are_few:
         monkeypatch.setattr(listener.descriptors, "are_few", lambda _: True)
     else:
-        monkeypatch.setattr(listener, "HANDSHAKES_MAX", 8)
+        monkeypatch.setattr(listener, "MAX_HANDSHAKES", 8)
     async with cluster_of(tmp_path, "n1") as cluster:
         node = cluster.nodes["n1"]
         lazy = [socket.create_connection(node.address) for _ in range(30)]
@@ -244,3 +247,13 @@ async def test_the_port_is_free_again_after_the_end(tmp_path):
         await nursery.start(node.run)
         await node.kill()
     listener.open_port(*node.address).close()
+
+
+async def test_who_connects_is_asked_by_the_kernel_whether_it_is_there():
+    """Else a client whose host lost its power would have a session for ever."""
+    with listener.open_port("127.0.0.1", 0) as listening, socket.create_connection(listening.getsockname()):
+        taken, _ = await accept(trio.socket.from_stdlib_socket(listening), LimitedLog(logging.getLogger()), "here")
+        with taken:
+            assert taken.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
+            times = [taken.getsockopt(socket.IPPROTO_TCP, option) for option, _ in VANISHED]
+            assert times == [value for _, value in VANISHED] and times[0] + times[1] * times[2] < 1000

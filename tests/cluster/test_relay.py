@@ -84,7 +84,7 @@ def test_after_a_rekey_only_the_new_key_counts():
 
 
 def test_the_memory_of_nonces_is_bounded_and_never_lets_a_replay_in(monkeypatch):
-    monkeypatch.setattr(relay_module, "NONCES_MAX", 5)
+    monkeypatch.setattr(relay_module, "MAX_NONCES", 5)
     n1, n2, clock = guards()
     first = [n1.make("n2", "192.0.2.7", port, 30) for port in range(5)]
     for data in first:
@@ -103,7 +103,8 @@ def test_the_memory_of_nonces_is_bounded_and_never_lets_a_replay_in(monkeypatch)
 class Target:
     """A member's relay door behind a listening socket; what it takes is served by `serve`."""
 
-    def __init__(self, serve) -> None:
+    def __init__(self, serve, banner=b"SSH") -> None:
+        self.banner = banner
         self.guard, self.source = PrefaceGuard(KEY, "n2"), PrefaceGuard(KEY, "n1")
         self.clients: list = []
         self.serve = serve
@@ -111,6 +112,7 @@ class Target:
 
     async def on_client(self, sock, preface) -> None:
         self.clients.append((preface.address, preface.port))
+        sock.send(self.banner)
         await self.serve(trio.SocketStream(trio.socket.from_stdlib_socket(sock)))
 
     async def run(self, task_status=trio.TASK_STATUS_IGNORED):
@@ -167,7 +169,7 @@ async def test_every_byte_goes_both_ways_and_half_closing_is_passed_on(nursery, 
             inner.start_soon(send)
             async for piece in near:
                 got += piece
-    assert got == data + b"-end"
+    assert got == b"SSH" + data + b"-end"
     assert target.clients == [("198.51.100.9", 4711)]
     await until(lambda: far.fileno() < 0)
 
@@ -179,7 +181,7 @@ async def test_no_byte_of_the_clients_stream_is_swallowed(nursery):
         async for data in stream:
             got.extend(data)
 
-    target = Target(collect)
+    target = Target(collect, b"")
     address = await nursery.start(target.run)
     stream = await trio.open_tcp_stream(*address)
     preface = target.source.make("n2", "198.51.100.9", 4711, 30)
@@ -221,6 +223,7 @@ async def test_when_either_side_breaks_both_are_closed(nursery):
         near, far = client_pair()
         nursery.start_soon(relay, far, *address, lambda: target.source.make("n2", "198.51.100.9", 4711, 30))
         await until(lambda: opened)
+        assert await near.receive_some(10) == b"SSH"
         server = opened.pop()
         breaking = near if who == "client" else server
         breaking.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, b"\1\0\0\0\0\0\0\0")
@@ -262,19 +265,17 @@ async def test_a_client_does_not_hold_a_relay_whose_server_has_closed(nursery, m
     await near.aclose()
 
 
-async def test_a_target_that_never_speaks_is_given_up_and_told_of(nursery, monkeypatch, caplog):
+@pytest.mark.parametrize("serve", [lambda stream: trio.sleep_forever(), lambda stream: stream.aclose()])
+async def test_a_target_that_says_nothing_leaves_the_client_unread_for_another(nursery, monkeypatch, serve):
     monkeypatch.setattr(relay_module, "FIRST_WORD_S", 0.1)
-
-    async def hold(stream):
-        await trio.sleep_forever()
-
-    target = Target(hold)
+    target = Target(serve, b"")
     address = await nursery.start(target.run)
     near, far = client_pair()
     await near.send_all(b"SSH-2.0-client\r\n")
-    with trio.fail_after(5):
+    with trio.fail_after(5), pytest.raises(OSError, match=r"said nothing|without a word"):
         await relay(far, *address, lambda: target.source.make("n2", "198.51.100.9", 4711, 30))
-    assert far.fileno() < 0
+    with far:
+        assert far.recv(100) == b"SSH-2.0-client\r\n"
     await near.aclose()
 
 
@@ -304,7 +305,7 @@ async def test_cancelling_closes_both_and_leaks_no_descriptor(nursery):
     near, far = client_pair()
     async with trio.open_nursery() as inner:
         inner.start_soon(relay, far, *address, lambda: target.source.make("n2", "198.51.100.9", 4711, 30))
-        await until(lambda: opened)
+        assert await near.receive_some(10) == b"SSH"
         inner.cancel_scope.cancel()
     with trio.fail_after(2):
         assert await near.receive_some(10) == b""

@@ -25,6 +25,7 @@ class World:
         self.applied = 0
         self.placement = 1
         self.asked: list[bytes] = []
+        self.last_copies: set[bytes] = set()
         self.owned = lambda chunk_id: True
         self.storage = MemoryStorage()
         self.holdings = Holdings(self.storage)
@@ -35,7 +36,11 @@ class World:
 
     def make(self) -> Repairer:
         return Repairer(self.since, lambda i: self.owned(i), lambda: self.applied, self.holdings, self.fetcher,
-                        self.path, placement=lambda: self.placement, **self.times)
+                        Marker(self.path), placement=lambda: self.placement, copies=self.count_copies, **self.times)
+
+    async def count_copies(self, ids: list[bytes]) -> list[int]:
+        await trio.lowlevel.checkpoint()
+        return [1 if chunk_id in self.last_copies else 2 for chunk_id in ids]
 
     def since(self, index: int, limit: int):
         return [found for found in self.published if found[0] > index][:limit]
@@ -80,11 +85,11 @@ async def test_all_that_was_published_comes_to_be_held_durably_before_the_marker
     moved = []
     move = world.repairer._marker.move
 
-    def checked(index, placement):
+    def checked(index, placement, losses):
         covered = {i for at, _, manifest in world.published if at <= index for i in manifest.id_list()}
         assert covered <= world.storage.survivors()
         moved.append(index)
-        move(index, placement)
+        move(index, placement, losses)
 
     world.repairer._marker.move = checked
     await world.repairer.look(world.applied)
@@ -98,6 +103,22 @@ async def test_what_is_held_but_not_synced_is_synced_before_the_marker_moves(wor
     world.storage.append(chunk_id, world.remote[chunk_id], segment="worker-3")
     await world.repairer.look(world.applied)
     assert chunk_id in world.storage.survivors() and world.repairer.held_through == 1 and not world.asked
+
+
+async def test_one_sync_serves_many_files(world):
+    for chunk_id in (world.publish_small()[0] for _ in range(300)):
+        world.storage.append(chunk_id, world.remote[chunk_id], segment="of the run before")
+    await world.repairer.look(world.applied)
+    assert world.repairer.held_through == 300 and world.storage.syncs <= 2
+
+
+async def test_what_has_one_copy_left_comes_first(world):
+    small = [world.publish_small(3) for _ in range(900)]
+    large, index_id = world.publish_large(700)
+    world.last_copies = {small[-1][1], large[650], small[3][0]}
+    await world.repairer.look(world.applied)
+    assert {*world.asked[:4]} == {*world.last_copies, index_id}
+    assert len(world.asked) == len({*world.asked}) == 900 * 3 + 701 and world.repairer.missing == 0
 
 
 async def test_only_own_data_chunks_but_every_index_chunk(world):
@@ -136,7 +157,7 @@ async def test_an_index_chunk_is_looked_through_again_only_if_what_it_names_may_
     assert [await looks() for _ in range(3)] == [True, False, False]
     world.repairer.damaged(ids[7])
     assert [await looks() for _ in range(2)] == [True, False]
-    world.holdings.damaged += 1
+    world.holdings.dropped += 1
     assert [await looks() for _ in range(2)] == [True, False]
     world.placement += 1
     assert [await looks() for _ in range(2)] == [True, False]
@@ -214,7 +235,7 @@ async def test_what_was_applied_just_now_is_left_to_the_copies_on_their_way(worl
 
 
 async def test_owed_manifests_are_bounded(world, monkeypatch):
-    monkeypatch.setattr(repairer_module, "OWED_MAX", 10)
+    monkeypatch.setattr(repairer_module, "MAX_OWED", 10)
     lost = {world.publish_small()[0] for _ in range(200)}
     kept = {i: world.remote.pop(i) for i in lost}
     await world.repairer.look(world.applied)
@@ -260,20 +281,54 @@ async def test_what_two_passes_did_not_find_is_given_up_until_somebody_has_it(wo
     assert (world.repairer.missing, world.repairer.given_up) == (0, 0)
 
 
-async def test_a_damaged_copy_is_replaced(world):
-    [chunk_id] = world.publish_small()
-    await world.repairer.look(world.applied)
+def damage(world, chunk_id):
+    """The copy here goes bad, and is found to be."""
     world.storage.damage(chunk_id)
     world.holdings.drop(chunk_id, world.storage.find(chunk_id))
-    data = world.remote.pop(chunk_id)
     world.repairer.damaged(chunk_id)
+
+
+async def test_a_damaged_copy_is_replaced_as_soon_as_somebody_has_another(world):
+    [chunk_id] = world.publish_small()
+    world.publish_small()
+    await world.repairer.look(world.applied)
+    data = world.remote.pop(chunk_id)
+    damage(world, chunk_id)
     assert world.repairer.missing == 1
-    assert not await world.repairer.repair(chunk_id)
-    assert world.repairer.missing == 1
+    await world.repairer.look(world.applied)
+    assert (world.repairer.missing, world.repairer.held_through) == (1, 0), "and a restart does not forget it"
     world.remote[chunk_id] = data
     await world.repairer.look(world.applied)
-    assert world.repairer.missing == 0
+    assert (world.repairer.missing, world.repairer.held_through) == (0, 2)
     assert await world.holdings.read(chunk_id) == data and chunk_id in world.storage.survivors()
+
+
+async def test_a_damaged_copy_that_nobody_has_and_no_file_needs_is_not_missed(world):
+    [chunk_id] = world.publish_small()
+    await world.repairer.look(world.applied)
+    del world.published[0], world.remote[chunk_id]
+    damage(world, chunk_id)
+    await world.repairer.look(world.applied)
+    assert world.repairer.missing == 0
+
+
+async def test_more_damage_than_is_remembered_is_found_by_the_walk(world, monkeypatch):
+    monkeypatch.setattr(repairer_module, "MAX_DAMAGED", 3)
+    ids = world.publish_small(10)
+    await world.repairer.look(world.applied)
+    for chunk_id in ids:
+        damage(world, chunk_id)
+    await world.repairer.look(world.applied)
+    assert world.repairer.missing == 0 and all(map(world.holdings.find, ids))
+
+
+async def test_what_is_gone_unnoticed_is_found_when_all_is_checked(world, nursery):
+    ids = [world.publish_small()[0] for _ in range(3)]
+    await nursery.start(world.repairer.run)
+    await until(lambda: world.repairer.held_through == 3)
+    del world.storage.chunks[ids[1]]
+    await world.repairer.check_all()
+    assert world.holdings.find(ids[1]) is not None and world.repairer.missing == 0
 
 
 async def test_a_full_disk_holds_back_the_marker(world):
@@ -310,3 +365,26 @@ async def test_what_is_being_fetched_counts_as_lacking_and_not_as_missing(world,
     await until(lambda: set(ids) <= world.storage.survivors())
     await until(lambda: world.repairer.held_through == 1)
     assert world.repairer.lacking == 0
+
+
+@pytest.mark.parametrize("when", ["between two passes", "during one", "before a start"])
+async def test_after_a_loss_everything_is_looked_for_again(world, when):
+    ids = world.publish_small(3)
+    await world.repairer.look(world.applied)
+
+    def lose() -> None:
+        world.storage.forget(ids[1], world.storage.find(ids[1]))
+        world.repairer._marker.reset()
+        world.storage.before_append = lambda: None
+
+    if when == "during one":
+        world.publish_small()
+        world.storage.before_append = lose
+        await world.repairer.look(world.applied)  # has gone by what is lost
+    else:
+        lose()
+    assert (Marker(world.path).index, Marker(world.path).placement) == (0, 0)
+    if when == "before a start":
+        world.repairer = world.make()
+    await world.repairer.look(world.applied)
+    assert world.storage.find(ids[1]) and Marker(world.path).index == world.repairer.held_through == world.applied

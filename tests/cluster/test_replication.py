@@ -35,7 +35,7 @@ async def put(node, data: bytes, owners=("n1", "n2", "n3"), need: int = 1) -> tu
 async def test_a_put_leaves_need_durable_copies_and_the_rest_follow(tmp_path):
     async with cluster_of(tmp_path, "n1", "n2", "n3") as cluster:
         n1, n2, n3 = cluster.nodes.values()
-        chunks = [chunk(size) for size in (1, 17, 4096, 65_536, 65_537, MIB, peer.BULK_BODY_LIMIT)]
+        chunks = [chunk(size) for size in (1, 17, 4096, 65_536, 65_537, MIB, peer.MAX_BULK_BODY)]
         for chunk_id, data in chunks:
             held_by = await put(n1, data)
             assert held_by and all(chunk_id in cluster.nodes[m].storage.survivors() for m in held_by)
@@ -195,7 +195,7 @@ async def test_silent_members_are_no_quorum_though_their_links_are_still_kept(tm
 def test_a_pause_of_ones_own_is_not_the_silence_of_others():
     alone = Alone(100.0)
     assert alone.look(100.25, True) == 0.25
-    assert alone.look(160.0, True) == 0.25 + replicator.LOOK_MAX_S < UNREACHABLE_DEADLINE_S
+    assert alone.look(160.0, True) == 0.25 + replicator.MAX_LOOK_S < UNREACHABLE_DEADLINE_S
     assert alone.look(160.1, False) == 0
     assert alone.look(160.2, True) == pytest.approx(0.1)
 
@@ -229,8 +229,8 @@ async def test_damaged_bytes_are_refused_by_the_receiver(tmp_path):
 
 
 async def test_the_background_is_bounded_and_leaves_the_rest_to_repair(tmp_path, monkeypatch):
-    monkeypatch.setattr(replicator, "BACKGROUND_MAX_BYTES", 4 * MIB)
-    monkeypatch.setattr(bulk, "IN_FLIGHT_MAX_BYTES", 3 * MIB)
+    monkeypatch.setattr(replicator, "MAX_BACKGROUND_BYTES", 4 * MIB)
+    monkeypatch.setattr(bulk, "MAX_IN_FLIGHT_BYTES", 3 * MIB)
     gate = threading.Event()
     async with cluster_of(tmp_path, "n1", "n2", "n3") as cluster:
         n1, n3 = cluster.nodes["n1"], cluster.nodes["n3"]
@@ -334,7 +334,7 @@ async def test_fetches_of_one_chunk_share_one_transfer(tmp_path):
 
 @pytest.mark.parametrize("data", [
     pickle.dumps([1]), b"\x00" * 64, b"\xff" * 64, peer.BULK_PREFIX.pack(5, 0) + b"\x93\x01\x02\x03\x04",
-    peer.BULK_PREFIX.pack(peer.BULK_HEADER_LIMIT + 1, 0), peer.BULK_PREFIX.pack(10, peer.BULK_BODY_LIMIT + 1),
+    peer.BULK_PREFIX.pack(peer.MAX_BULK_HEADER + 1, 0), peer.BULK_PREFIX.pack(10, peer.MAX_BULK_BODY + 1),
     peer.encode_bulk(peer.Ack(1)), peer.encode_bulk(peer.Put(1, b"i" * 32), 0)])
 async def test_malformed_bulk_requests_drop_only_that_connection(tmp_path, data):
     async with cluster_of(tmp_path, "n1", "n2") as cluster:
@@ -354,7 +354,7 @@ async def test_a_bulk_request_of_a_later_version_is_refused_and_the_connection_g
     async with cluster_of(tmp_path, "n1", "n2") as cluster:
         n1, n2 = cluster.nodes.values()
         data, chunk_id = b"content", blake3(b"content").digest()
-        header = msgpack.packb([peer.BULK_CODE_LIMIT, 3, {"a": 1}])
+        header = msgpack.packb([peer.MAX_BULK_CODE, 3, {"a": 1}])
         stream = await n1.dial_bulk("n2")
         await stream.send_all(peer.BULK_PREFIX.pack(len(header), 1000) + header + b"b" * 1000
                               + peer.encode_bulk(peer.Put(4, chunk_id), len(data)) + data)

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from raftmft.cluster import certificates as certs
 from raftmft.cluster.succession import chain_of, objection, succeed
-from raftmft.wire.peer import CERTIFICATE_LIMIT, MOST_ENDORSEMENTS, SIGNATURE_LIMIT
+from raftmft.wire.peer import MAX_CERTIFICATE, MAX_ENDORSEMENTS, MAX_SIGNATURE
 
 NOW = datetime(2026, 3, 1, tzinfo=timezone.utc)
 AUTHORITY = certs.make_authority("c", now=NOW)
@@ -101,9 +101,9 @@ def test_loops_and_too_long_chains_end() -> None:
     assert "circle" in judge(two, {}, chain=(forth, back, forth))
     myself = chain_of(after(one, new=one).certificate)
     assert "circle" in judge(one, {LINE[0].fingerprint: True}, chain=myself)
-    line = line_of(MOST_ENDORSEMENTS + 3)
+    line = line_of(MAX_ENDORSEMENTS + 3)
     chain = chain_of(line[-1].certificate)
-    assert len(chain) == MOST_ENDORSEMENTS, "a member keeps the last few"
+    assert len(chain) == MAX_ENDORSEMENTS, "a member keeps the last few"
     assert judge(line[-1], {line[2].fingerprint: True}) == ""
     assert "none that is listed" in judge(line[-1], {line[1].fingerprint: True})
     whole = (*chain_of(line[3].certificate)[:1], *chain)
@@ -127,7 +127,7 @@ def test_a_chain_stands_behind_its_certificate_and_disturbs_nobody(tmp_path: Pat
     certs.server_context(files)
     alone = LINE[3].certificate.split(b"-----BEGIN RAFTMFT")[0]
     assert certs.fingerprint_of_pem(alone) == LINE[3].fingerprint and chain_of(alone) == ()
-    assert all(len(der) <= CERTIFICATE_LIMIT * 0.7 and len(signature) <= SIGNATURE_LIMIT
+    assert all(len(der) <= MAX_CERTIFICATE * 0.7 and len(signature) <= MAX_SIGNATURE
                for der, signature in chain_of(LINE[3].certificate)), "with room for longer names"
 
 
@@ -139,6 +139,6 @@ def test_a_damaged_chain_is_none(junk: bytes) -> None:
     assert chain_of(LINE[0].certificate + LINE[1].certificate[len(LINE[0].certificate):] * 9) == ()
 
 
-@given(st.lists(st.tuples(st.binary(max_size=200), st.binary(max_size=100)), max_size=MOST_ENDORSEMENTS + 2))
+@given(st.lists(st.tuples(st.binary(max_size=200), st.binary(max_size=100)), max_size=MAX_ENDORSEMENTS + 2))
 def test_random_chains_are_refused(chain: list[tuple[bytes, bytes]]) -> None:
     assert judge(LINE[1], {LINE[0].fingerprint: True}, chain=tuple(chain))

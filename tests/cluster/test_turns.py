@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftmft.cluster.turns import ALONE_BACKOFF_MAX_S, ALONE_S, BACKOFF_MAX_S, Turns
+from raftmft.cluster.dialling import ALONE_S, MAX_ALONE_BACKOFF_S, MAX_BACKOFF_S, Turns
 
 ALL = "abcde"
 
@@ -43,8 +43,8 @@ def test_who_moved_dials_all_that_it_is_not_linked_to_at_once() -> None:
 
 def test_out_of_turn_it_is_done_patiently() -> None:
     turns = Turns("c")
-    assert turns.backoff_max_s("b", is_moved=False) == turns.backoff_max_s("d", is_moved=True) == BACKOFF_MAX_S
-    assert turns.backoff_max_s("d", is_moved=False) == ALONE_BACKOFF_MAX_S
+    assert turns.backoff_max_s("b", is_moved=False) == turns.backoff_max_s("d", is_moved=True) == MAX_BACKOFF_S
+    assert turns.backoff_max_s("d", is_moved=False) == MAX_ALONE_BACKOFF_S
 
 
 def test_it_is_told_once(caplog: pytest.LogCaptureFixture) -> None:

@@ -7,11 +7,20 @@ from pathlib import Path
 
 import pytest
 from machine_world import World
+from tenant_world import Tenants
 
 
 @pytest.fixture
 def world(tmp_path: Path) -> Iterator[World]:
     """A bootstrapped cluster of three members, without users."""
     world = World(tmp_path / "state.db")
+    yield world
+    world.machine.close()
+
+
+@pytest.fixture
+def w(tmp_path: Path) -> Iterator[Tenants]:
+    """The same with two users, a group and two folders."""
+    world = Tenants(tmp_path / "state.db")
     yield world
     world.machine.close()

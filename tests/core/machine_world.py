@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from raftmft.core import commands as c
+from raftmft.core.features import LEVELS
 from raftmft.core.machine import Entry, Machine
 from raftmft.core.manifest import CHUNK_SIZE, ID_SIZE, IDS_PER_INDEX, INLINE_IDS, Manifest, chunk_count
 from raftmft.core.outcome import Code, Outcome
@@ -96,6 +97,12 @@ class World:
     def boot(self, member: str = "id-n1", nonce: bytes | None = None) -> int:
         """A new epoch of a member."""
         return self.ok(c.MemberBoot(member, nonce or b"nonce %d" % self.index, "1.0"))["epoch"]
+
+    def rise(self, level: int = LEVELS[-1].number) -> None:
+        """All members know a feature level, and it is in force: the program's newest one."""
+        for member in MEMBERS:
+            self.ok(c.MemberBoot(member.id, b"rising %d" % self.index, "1.0", level))
+        self.ok(c.FeatureRaise(level))
 
     def login(self, user: str = "ann", member: str = "id-n1") -> int:
         """A session of an existing user; the member is booted if it never was."""

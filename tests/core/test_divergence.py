@@ -9,7 +9,7 @@ from machine_world import World, open_machine
 
 from raftmft.core import commands as c
 from raftmft.core import divergence, machine
-from raftmft.core.divergence import KEPT_POINTS, MOST_MEMBERS, POINT_EVERY, Claim, Difference, Jury, Pace
+from raftmft.core.divergence import KEPT_POINTS, MAX_MEMBERS, POINT_EVERY, Claim, Difference, Jury, Pace
 from raftmft.core.machine import Entry, Machine, open_reader
 from raftmft.core.schema import digest
 
@@ -104,9 +104,9 @@ def test_what_is_kept_is_bounded() -> None:
         made.add("b", Claim(at * POINT_EVERY, B))
         assert len(made.judge("abc")) == 1
     assert len(made.own()) == KEPT_POINTS and len(made._told) <= KEPT_POINTS
-    for number in range(2 * MOST_MEMBERS):
+    for number in range(2 * MAX_MEMBERS):
         made.add(f"m{number}", Claim(1, A))
-    assert len(made._claims) == MOST_MEMBERS
+    assert len(made._claims) == MAX_MEMBERS
 
 
 # --- how often every row is looked at --------------------------------------------------------------------------------

@@ -15,7 +15,7 @@ from test_state_properties import STEPS, Author
 from raftmft.core import commands as c
 from raftmft.core import features
 from raftmft.core.errors import ProgramTooOld
-from raftmft.core.features import FIRST, LEVELS, Features, Level
+from raftmft.core.features import FIRST, LEVELS, SECOND, Features, Level
 from raftmft.core.machine import Entry, Machine
 from raftmft.core.outcome import Code, Outcome
 from raftmft.wire.commands import decode_outcome, encode_outcome
@@ -115,7 +115,7 @@ def test_a_command_of_a_later_level_leaves_no_trace(tmp_path: Path) -> None:
     for _ in range(2):
         outcome = world.apply(command, identity=identity)
         assert outcome.rejection is not None and outcome.rejection.code == Code.CONFLICT
-        assert f"this needs feature level {NEXT} and the cluster is at level {BEFORE}" in outcome.rejection.text
+        assert f"this needs feature level {NEXT} and the cluster is at level {FIRST}" in outcome.rejection.text
     assert (world.machine.digest(), world.machine.applied) == (digest, applied), "not even the time, or the id"
     world.rise()
     assert world.apply(command, identity=identity).rejection is None
@@ -177,7 +177,7 @@ def test_a_newer_program_takes_an_older_state_and_changes_nothing_in_it(world: W
 def test_the_level_comes_with_a_snapshot(risen: NextWorld, tmp_path: Path) -> None:
     risen.machine.copy_to(str(tmp_path / "copy"))
     behind = next_machine(tmp_path / "behind")
-    assert behind.settings.level == BEFORE
+    assert behind.settings.level == FIRST
     behind.load(str(tmp_path / "copy"))
     assert behind.settings.level == NEXT and behind.digest() == risen.machine.digest()
 
@@ -189,12 +189,14 @@ class BusyAuthor(Author):
     def __init__(self, world: World, level: int) -> None:
         self.level, self.tried = level, list[Entry]()
         super().__init__(world)
-        if level == NEXT:
-            self.send(c.FeatureRaise(NEXT), False)
+        if level > FIRST:
+            self.send(c.FeatureRaise(level), False)
 
     def send(self, command: c.Command, has_id: bool) -> Outcome:
         if isinstance(command, c.MemberBoot):
             command = replace(command, supports=self.level)
+        elif isinstance(command, c.ConfigSet) and self.level >= SECOND and len(self.outcomes) % 2:
+            command = c.MemberZone(MEMBERS[len(self.outcomes) % 3].id, ("a", "b", "")[len(command.value) % 3], has_id)
         elif isinstance(command, c.Mkdir) and (len(self.outcomes) % 2 or not self.tried):
             marked = MarkedMkdir(command.session, command.path, None, "m")
             if self.world.machine.settings.level == NEXT:
@@ -204,7 +206,7 @@ class BusyAuthor(Author):
         return super().send(command, has_id)
 
 
-@pytest.mark.parametrize("level", [BEFORE, NEXT])
+@pytest.mark.parametrize("level", range(FIRST, NEXT + 1))
 @settings(max_examples=25, deadline=None, suppress_health_check=list(HealthCheck))
 @given(steps=STEPS, cuts=st.lists(st.integers(0, 120), max_size=6))
 def test_at_one_level_two_versions_have_the_same_state(

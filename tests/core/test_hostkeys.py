@@ -10,7 +10,7 @@ import pytest
 from machine_world import BOOTSTRAP, MEMBERS, World, key_line
 
 from raftmft.core import commands as c
-from raftmft.core.hostkeys import ADD, LEAD, MOST_PREVIOUS, REMOVE, ROTATE, after
+from raftmft.core.hostkeys import ADD, LEAD, MAX_PREVIOUS, REMOVE, ROTATE, after
 from raftmft.core.outcome import Code
 
 DAY_MS = 86_400_000
@@ -94,11 +94,11 @@ def test_what_is_refused(world: World, command: c.HostKeyChange) -> None:
 
 
 def test_previous_keys_are_bounded(world: World) -> None:
-    for seed in range(2, 2 * MOST_PREVIOUS):
+    for seed in range(2, 2 * MAX_PREVIOUS):
         world.now_ms += 1
         world.ok(change(world, ADD, ed25519(seed)))
     previous = [line for line, state in keys(world).items() if state == "previous"]
-    assert previous == [ed25519(seed) for seed in range(MOST_PREVIOUS - 1, 2 * MOST_PREVIOUS - 1)]
+    assert previous == [ed25519(seed) for seed in range(MAX_PREVIOUS - 1, 2 * MAX_PREVIOUS - 1)]
 
 
 def test_the_cluster_key_cannot_bring_back_older_host_keys(world: World) -> None:

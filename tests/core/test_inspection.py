@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -66,6 +68,22 @@ def test_a_partial(world: World) -> None:
     world.checkpoint(session, upload, 1_500_000, seed=4)
     row = file(world, "/ann/big")
     assert row.partial and row.file == 0 and row.manifest == content(1_500_000, 4) and row.digest == ""
+
+
+def test_a_version_leads_to_its_file(world: World) -> None:
+    world.user()
+    session = world.login()
+    world.ok(c.Mkdir(session, (b"d",)))
+    version = world.put(session, "d/a\\", 2_000_000, seed=3)["version"]
+    inspection = world.machine.inspection
+    assert inspection.published(version) == file(world, "/ann/d/a\\\\")
+    assert inspection.published(version + 1000) is None and inspection.published(0) is None
+    world.ok(c.OpenRead(session, (b"d", b"a\\")))
+    world.ok(c.Remove(session, (b"d", b"a\\")))
+    assert inspection.published(version) is None
+    world.checkpoint(session, world.begin(session, "d/big")["upload"], 1_500_000, seed=4)
+    partial = file(world, "/ann/d/big")
+    assert inspection.published(world.machine.applied) == replace(partial, version=world.machine.applied)
 
 
 @pytest.mark.parametrize(("where", "code"), [

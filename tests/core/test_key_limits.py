@@ -66,11 +66,13 @@ def test_patterns_fit_as_openssh_has_it(sources: str, address: str, taken: bool)
 def test_limits_beside_a_line_stand_before_its_options() -> None:
     line = with_limits(f"no-pty\t{KEY}\n", "10.0.0.0/8", 1803859200000)
     assert parse_key_line(line) == (KEY, parse_key_line(KEY)[1], Limits(("10.0.0.0/8",), 1803859200000))
-    assert with_limits(KEY, "", None) == KEY
+    assert with_limits(KEY, None, None) == KEY
+    with pytest.raises(Refuse, match="from"):
+        parse_key_line(with_limits(KEY, "", None))
     for line in (with_limits(f'from="::1" {KEY}', "::2", None), with_limits(KEY, '::1",restrict,from="::2', None)):
         with pytest.raises(Refuse):
             parse_key_line(line)
-    assert parse_key_line(with_limits(KEY, "", -5))[2].expires_ms == 1, "long ago is not never"
+    assert parse_key_line(with_limits(KEY, None, -5))[2].expires_ms == 1, "long ago is not never"
 
 
 def login(world: World, **changes: Any) -> c.Login:
@@ -107,8 +109,8 @@ def test_the_login_judges_the_key_by_address_and_time(world: World) -> None:
 
 def test_a_key_that_has_expired_is_not_added(world: World) -> None:
     world.user()
-    assert world.refused(c.UserKeyAdd("ann", with_limits(KEY, "", world.now_ms))) == Code.INVALID
-    assert world.refused(c.UserAdd("bob", keys=(with_limits(KEY, "", world.now_ms),))) == Code.INVALID
+    assert world.refused(c.UserKeyAdd("ann", with_limits(KEY, None, world.now_ms))) == Code.INVALID
+    assert world.refused(c.UserAdd("bob", keys=(with_limits(KEY, None, world.now_ms),))) == Code.INVALID
     world.ok(c.UserKeyAdd("ann", with_limits(KEY, "::1", world.now_ms + 1000)))
     (row,) = world.machine.users.keys("ann")
     assert (row.line, row.sources, row.expires_ms) == (KEY, ("::1/128",), world.now_ms + 1000)

@@ -6,10 +6,11 @@ from ipaddress import ip_network
 from pathlib import Path
 
 import pytest
-from machine_world import BOOTSTRAP, World, content, open_machine
+from machine_world import BOOTSTRAP, MEMBERS, World, content, open_machine
 
 from raftmft.core import commands as c
-from raftmft.core.options import OPTIONS, Startups
+from raftmft.core.features import FIRST, SECOND
+from raftmft.core.options import KEEPALIVE_KEY, OPTIONS, Startups
 from raftmft.core.outcome import Code
 
 
@@ -72,7 +73,22 @@ def test_bad_values_are_refused_and_the_line_says_what_is_allowed(world: World, 
 def test_an_unknown_key_is_refused_and_the_line_lists_the_known(world: World) -> None:
     assert world.refused(c.ConfigSet("replica", "3")) == Code.NOT_FOUND
     rejection = world.apply(c.ConfigSet("replica\n", "3")).rejection
-    assert rejection is not None and all(key in rejection.text for key in OPTIONS)
+    assert rejection is not None and all(
+        key in rejection.text for key, option in OPTIONS.items() if option.level == FIRST)
+
+
+def test_an_option_of_a_later_level_is_unknown_below_it(world: World) -> None:
+    """In the words of programs that do not know it, since members compare outcomes."""
+    rejection = world.apply(c.ConfigSet(KEEPALIVE_KEY, "30")).rejection
+    assert rejection is not None and rejection.text == (
+        f"there is no option '{KEEPALIVE_KEY}'; known are replicas, proxy.trusted, login.max_startups, "
+        "login.rate_per_address, login.limit_s, dedup.scope, audit.opens, ssh.algorithms")
+    assert get(world, KEEPALIVE_KEY) == 0
+    for member in MEMBERS:
+        world.ok(c.MemberBoot(member.id, b"begun", "1", SECOND))
+    world.ok(c.FeatureRaise(SECOND))
+    world.ok(c.ConfigSet(KEEPALIVE_KEY, "30"))
+    assert get(world, KEEPALIVE_KEY) == 30
 
 
 def test_the_number_of_replicas_moves_the_placement_epoch(world: World) -> None:

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftmft.core.membership import Load
+from raftmft.core.membership import Disk, Load
 from raftmft.core.routing import LOW_DISK_BYTES, SETTLE_S, Routed, choose
 
 
@@ -111,6 +111,8 @@ def test_a_standby_only_when_no_active_member_can():
     assert choose(members, {m: loads[m] for m in "bc"}, {}, "b") == "b"
     loads["a"] = replace(IDLE, has_quorum=False)
     assert choose(members, loads, {}, "c") == "c"
+    loads["a"] = replace(IDLE, disk=Disk.STALLED)
+    assert choose(members, loads, {}, "c") == "c"
     loads["a"] = replace(IDLE, mode="draining")
     assert choose(members, loads, {}, "c") == "c"
 
@@ -133,6 +135,9 @@ def test_a_full_disk_comes_last_among_its_kind():
     full = replace(IDLE, disk_free=LOW_DISK_BYTES - 1)
     assert choose(THREE, {"a": full, "b": replace(IDLE, sessions=50)}, {}, "a") == "b"
     assert choose(THREE, {"a": full, "b": full}, {}, "a") == "a"
+    told, stalled = replace(IDLE, disk=Disk.FULL), replace(IDLE, disk=Disk.STALLED)
+    assert choose(THREE, {"a": told, "b": replace(IDLE, sessions=50, disk=Disk.FILLING)}, {}, "a") == "b"
+    assert choose(THREE, {"a": stalled, "b": told}, {}, "a") == "b", "others can keep what it is given"
 
 
 loads_of = st.builds(Load, sessions=st.integers(0, 99), bytes_per_s=st.integers(0, 1 << 40), cpu=st.floats(-1, 9),

@@ -9,6 +9,7 @@ import pytest
 
 from raftmft.core import commands as c
 from raftmft.core.admission import MAX_TTL_MS
+from raftmft.core.features import SECOND
 from raftmft.core.members import STORELESS
 from raftmft.core.outcome import Code
 from tests.core.machine_world import BOOTSTRAP, HOUR_MS, MEMBERS, World
@@ -186,3 +187,61 @@ def test_tokens_are_forgotten_an_hour_after_their_end(world: World) -> None:
     world.ok(c.UserAdd("ann"))
     assert world.refused(c.MemberAdmit(TOKEN, "k", NEW, 5)) == Code.PERMISSION
     assert BOOTSTRAP.cluster == world.machine.settings.cluster
+
+
+# --- zones -----------------------------------------------------------------------------------------------------------
+def rise(world: World) -> None:
+    for member in MEMBERS:
+        world.ok(c.MemberBoot(member.id, b"level 2", "2", SECOND))
+    world.ok(c.FeatureRaise(SECOND))
+
+
+def zones(world: World) -> dict[str, str]:
+    return {member.name: member.zone for member in world.machine.members.list()}
+
+
+def test_a_zone_moves_the_placement_and_is_kept(world: World) -> None:
+    assert world.refused(c.MemberZone("id-n1", "a")) == Code.CONFLICT, "not at the first level"
+    before = world.placement
+    rise(world)
+    assert world.placement == before and set(zones(world).values()) == {""}, "who has none stores as before"
+    assert world.ok(c.MemberZone("id-n1", "rack 1")) == {"zone": "rack 1"}
+    assert world.placement == world.index and zones(world) == {"n1": "rack 1", "n2": "", "n3": ""}
+    now = world.placement
+    world.ok(c.MemberZone("id-n1", "rack 1"))
+    world.ok(c.MemberSet("id-n1", host="10.0.0.9"))
+    assert world.placement == now, "the same again"
+    for bad in ("a/b", " a", "a\nb", "x" * 65):
+        assert world.refused(c.MemberZone("id-n1", bad)) == Code.INVALID
+    assert world.refused(c.MemberZone("id-n9", "a")) == Code.NOT_FOUND
+    world.ok(c.MemberZone("id-n1", ""))
+    assert world.placement > now and zones(world)["n1"] == ""
+
+
+def test_what_a_host_says_of_its_zone_counts_until_somebody_says_otherwise(world: World) -> None:
+    rise(world)
+    assert world.ok(c.MemberZone("id-n1", "a", is_first=True)) == {"zone": "a"}
+    assert world.ok(c.MemberZone("id-n1", "b", is_first=True)) == {"zone": "a"}
+    world.ok(c.MemberZone("id-n1", ""))
+    assert world.ok(c.MemberZone("id-n1", "a", is_first=True)) == {"zone": ""}, "an operator said: none"
+
+
+def test_who_takes_a_dead_members_place_stands_in_its_zone(world: World) -> None:
+    rise(world)
+    world.ok(c.MemberZone("id-n2", "b"))
+    world.ok(c.TokenCreate(TOKEN, "active", HOUR_MS))
+    world.ok(c.MemberAdmit(TOKEN, "host key", replace(NEW, name="n2"), 5, "2", SECOND, replaces="id-n2"))
+    assert zones(world)["n2"] == "b"
+    world.ok(c.MemberZone("id-n4", ""))
+    world.ok(c.TokenCreate("cd" * 32, "active", HOUR_MS))
+    again = replace(NEW, id="id-n5", name="n2", fingerprint="5" * 64)
+    world.ok(c.MemberAdmit("cd" * 32, "host key", again, 5, "2", SECOND, replaces="id-n4"))
+    assert world.ok(c.MemberZone("id-n5", "b", is_first=True)) == {"zone": ""}, "in none, as somebody said of the other"
+
+
+def test_a_witness_with_a_zone_moves_no_chunk(world: World) -> None:
+    rise(world)
+    world.ok(c.MemberSet("id-n3", mode="witness"))
+    before = world.placement
+    world.ok(c.MemberZone("id-n3", "c"))
+    assert world.placement == before and zones(world)["n3"] == "c"

@@ -129,7 +129,7 @@ class Author:
                 return c.UserSet(user, enabled=b % 3 > 0, quota_bytes=b * 5 if flag else None)
             case "key":
                 return c.UserKeyAdd(user, with_limits(
-                    key_line(b % 4), "192.0.2.0/29" if flag else "", world.now_ms + b * 1000 if b % 3 else None))
+                    key_line(b % 4), "192.0.2.0/29" if flag else None, world.now_ms + b * 1000 if b % 3 else None))
             case "remove user":
                 return c.UserRemove(user) if b % 2 == 0 else c.UserKeyRemove(user, "SHA256:none")
             case "boot":

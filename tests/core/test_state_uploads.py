@@ -1,4 +1,4 @@
-"""Uploads and partials, as the contract's table "What each session sees of a name" has them."""
+"""Uploads and partials, as the table "What each session sees of a name" of docs/contract.md has them."""
 
 from __future__ import annotations
 
@@ -624,6 +624,7 @@ def test_a_sessions_own_uploads_are_found_wherever_their_names_lead(world: World
     later = world.begin(session, "e/new", truncate=True)["upload"]
     assert uploads.seen_at("ann", session, path("moved")) == over
     assert uploads.seen_at("ann", session, path("e/new")) == later, "the one begun last"
+    assert uploads.seen_at("ann", session, path("e/new"), among=[over, new]) == new, "the other is not known yet"
     assert uploads.seen_in("ann", session, path("e")) == [[b"new", new], [b"new", later]]
     assert uploads.seen_in("ann", other, path("e")) == uploads.seen_in("ann", session, path("none/x")) == []
     assert uploads.seen_at("nobody", session, path("e/new")) == 0 and uploads.seen_in("nobody", session, ()) == []

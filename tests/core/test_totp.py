@@ -12,7 +12,7 @@ from machine_world import MEMBERS, World
 
 from raftmft.core import commands as c
 from raftmft.core.outcome import Code
-from raftmft.core.totp import MOST_TRIES, STEP_MS, TRY_EVERY_MS
+from raftmft.core.totp import MAX_TRIES, STEP_MS, TRY_EVERY_MS
 
 NAMES = [member.id for member in MEMBERS]
 
@@ -91,7 +91,7 @@ def test_time_that_stands_still_turns_nobody_away(ann: World) -> None:
 
 
 def test_tries_are_few_in_the_whole_cluster_and_come_back(ann: World) -> None:
-    for count in range(MOST_TRIES):
+    for count in range(MAX_TRIES):
         ann.ok(attempt(ann, NAMES[count % 3]))
     assert {ann.refused(attempt(ann, member)) for member in NAMES} == {Code.LIMIT}
     ann.now_ms += TRY_EVERY_MS
@@ -102,11 +102,11 @@ def test_tries_are_few_in_the_whole_cluster_and_come_back(ann: World) -> None:
 
 
 def test_only_who_could_log_in_has_a_try(ann: World) -> None:
-    for _ in range(2 * MOST_TRIES):
+    for _ in range(2 * MAX_TRIES):
         assert ann.refused(attempt(ann, credential=0)) == Code.STALE_CREDENTIAL
     ann.ok(c.UserSet("ann", max_sessions=1))
     ann.ok(login(ann, ann.now_ms // STEP_MS))
-    for _ in range(2 * MOST_TRIES):
+    for _ in range(2 * MAX_TRIES):
         assert ann.refused(attempt(ann)) == Code.LIMIT, "its sessions are all there; that costs no try"
     ann.ok(c.UserSet("ann", max_sessions=0))
     ann.ok(attempt(ann))
@@ -160,7 +160,7 @@ def test_no_step_gets_in_twice_and_tries_are_bounded(events: list[tuple[str, int
                 else:
                     assert now + number <= used[-1] or number > 2
             passed = (world.now_ms - begun + 12_000) // TRY_EVERY_MS
-            assert tries <= MOST_TRIES + passed, "wrong codes"
+            assert tries <= MAX_TRIES + passed, "wrong codes"
         row = world.machine.totp.get("ann")
         assert row is not None and row.step == used[-1]
         world.machine.close()

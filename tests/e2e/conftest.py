@@ -19,7 +19,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
                 item.add_marker(pytest.mark.skip(reason="OpenSSH's sftp is missing: apt-get install openssh-client"))
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     """Three nodes; tests must leave them running and use names of their own."""
     cluster = Cluster(tmp_path_factory.mktemp("shared") / "c")
@@ -29,9 +29,9 @@ def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster
         cluster.stop()
 
 
-@pytest.fixture(scope="session")
-def mortal_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """Three nodes; tests may kill one, if they start it again and wait until it is ready. Names are their own."""
+@pytest.fixture(scope="package")
+def mortals(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    """The cluster behind `cluster`."""
     cluster = Cluster(tmp_path_factory.mktemp("mortal") / "c")
     try:
         yield cluster.start()
@@ -39,7 +39,7 @@ def mortal_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster
         cluster.stop()
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def lone(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     """One node, so that all that comes is its own to bear. Tests may set options, and set them again if they matter."""
     cluster = Cluster(tmp_path_factory.mktemp("lone") / "c", 1)
@@ -50,9 +50,20 @@ def lone(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 
 @pytest.fixture
-def cluster(tmp_path: Path) -> Iterator[Cluster]:
-    """Three fresh nodes that may be hurt."""
-    cluster = Cluster(tmp_path / "c")
+def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
+    """Three nodes that may be hurt. They are healed afterwards for the next test: killed nodes run again, options and
+    modes are as at first. Names are the test's own. A test that hurts more is marked `fresh` and has them for itself.
+    """
+    if request.node.get_closest_marker("fresh") is None:
+        mortals: Cluster = request.getfixturevalue("mortals")
+        yield mortals
+        try:
+            mortals.heal()
+        except BaseException:
+            mortals.renew()  # the next test is not to fail for this one
+            raise
+        return
+    cluster = Cluster(request.getfixturevalue("tmp_path") / "c")
     try:
         yield cluster.start()
     finally:

@@ -7,7 +7,7 @@ import os
 import random
 from pathlib import Path
 
-MOST_BYTES = 3 << 20
+MAX_BYTES = 3 << 20
 BLOCK_BYTES = 200_000
 KINDS = ("write", "write", "read", "read", "cut", "append", "sync", "map", "read map", "reopen", "rename")
 
@@ -28,7 +28,7 @@ class Twins:
     def step(self, number: int) -> None:
         """The same random operation on both; AssertionError if they then differ in what it gave, or in size."""
         kind = self._chance.choice(KINDS)
-        offset, size = self._chance.randrange(MOST_BYTES), self._chance.randrange(1, BLOCK_BYTES)
+        offset, size = self._chance.randrange(MAX_BYTES), self._chance.randrange(1, BLOCK_BYTES)
         data = self._chance.randbytes(size)
         gave = [self._do(which, kind, offset, data) for which in (0, 1)]
         assert gave[0] == gave[1], f"step {number}: {kind} at {offset} of {size} bytes"

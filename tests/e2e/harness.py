@@ -7,26 +7,31 @@ import os
 import shutil
 import signal
 import subprocess
-import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, TypeVar
 
+from raftmft.core.features import LEVELS
+from tests.e2e import forked
+from tests.e2e.forked import RAFTMFT
+
 T = TypeVar("T")
-RAFTMFT = [sys.executable, "-m", "raftmft"]
 SFTP = shutil.which("sftp")
 
 
-def wait_for(what: str, condition: Callable[[], T], timeout_s: float = 20.0) -> T:
-    """The condition's first true value; AssertionError with `what` after the time."""
-    deadline = time.monotonic() + timeout_s
+def wait_for(what: str, condition: Callable[[], T], timeout_s: float = 60.0) -> T:
+    """The condition's first true value; AssertionError with `what` after the time. Where that is not promised it is
+    long: machines differ.
+    """
+    began = time.monotonic()
     while True:
         value = condition()
         if value:
             return value
-        assert time.monotonic() < deadline, f"{what}: not within {timeout_s} s"
-        time.sleep(0.02)
+        waited_s = time.monotonic() - began
+        assert waited_s < timeout_s, f"{what}: not within {timeout_s} s"
+        time.sleep(min(0.25, 0.02 + waited_s / 20))  # asking takes the processor from what is waited for
 
 
 class Cluster:
@@ -46,7 +51,7 @@ class Cluster:
             self.dev = subprocess.Popen(
                 [*RAFTMFT, "dev", "--dir", str(self.folder), *self.options], stdout=log, stderr=log
             )
-        wait_for("cluster.json", lambda: where.exists() or self._dev_failed(), 60)
+        wait_for("cluster.json", lambda: where.exists() or self._dev_failed(), 180)
         self.about = json.loads(where.read_text())
         return self
 
@@ -100,33 +105,82 @@ class Cluster:
             wait_for(f"the end of {pid}", lambda pid=pid: not _alive(pid))  # type: ignore[misc]
 
     def restart(self, *names: str) -> None:
-        """`raftmft node` on the data directories of these; returns at once."""
+        """`raftmft node` on the data directories of these; returns at once.
+
+        Each has a session of its own, as those of `raftmft dev` have: Linux shares the processors out by sessions, so
+        nodes in that of the tests would get one share for all of them together.
+        """
         for name in names:
             with open(self.folder / f"{name}.log", "ab") as log:
                 self.restarted.append(
                     subprocess.Popen(
-                        [*RAFTMFT, "node", "--data-dir", self.node(name)["data_dir"]], stdout=log, stderr=log
+                        [*RAFTMFT, "node", "--data-dir", self.node(name)["data_dir"]], stdout=log, stderr=log,
+                        start_new_session=True,
                     )
                 )
+
+    def renew(self) -> None:
+        """Another cluster in its place."""
+        self.stop()
+        shutil.rmtree(self.folder)
+        self.restarted = []
+        self.start()
+
+    def heal(self) -> None:
+        """All nodes run, as active members of equal weight, in no zone; nobody is banned, options are as at first."""
+        self.restart(*(name for name in self.names if not _alive(self.pid_or(name))))
+        self.wait_ready()
+        for member in json.loads(self.run("member", "list", "-o", "json").stdout):
+            if member["mode"] != "active":
+                self.run("member", "set-mode", member["name"], "active")
+            if member["weight"] != 100:
+                self.run("member", "set-weight", member["name"], "100")
+            if member["zone"]:
+                self.run("member", "set-zone", member["name"], "")
+        for ban in json.loads(self.run("ban", "list", "-o", "json").stdout):
+            self.run("ban", "remove", ban["network"])
+        for option in json.loads(self.run("config", "list", "-o", "json").stdout):
+            if option["value"] != option["default"]:
+                self.run("config", "set", option["key"], "")
 
     def run(
         self, *words: str, check: bool = True, input: bytes | None = None, node: str | None = None
     ) -> subprocess.CompletedProcess[bytes]:
         """A raftmft command against a node (the first one); exit codes over 3 fail the test if `check`."""
         data_dir = self.node(node or self.names[0])["data_dir"]
-        done = subprocess.run(
-            [*RAFTMFT, *words],
-            capture_output=True,
-            timeout=90,
-            input=input,
-            env={**os.environ, "RAFTMFT_DATA_DIR": data_dir},
-        )
+        done = forked.run(words, timeout=180, input=input, env={**os.environ, "RAFTMFT_DATA_DIR": data_dir})
         assert not check or done.returncode in (0, 3), f"{words}: {done.returncode} {done.stderr.decode()}"
         return done
 
     def status(self, node: str | None = None) -> dict[str, Any]:
         """The status document as a node gives it."""
         return json.loads(self.run("status", "-o", "json", node=node, check=False).stdout or b"{}")
+
+    def wait_risen(self) -> None:
+        """Returns when all that this version brings may be used: a new cluster begins with the first feature level."""
+        wait_for("the feature level", lambda: all(
+            self.status(name).get("feature_level") == LEVELS[-1].number for name in self.names))
+
+    def segments(self, name: str, look: Callable[[Path], T], pattern: str = "*.seg") -> Iterator[tuple[Path, T]]:
+        """Each segment of a node, and what `look` makes of it. A running node may delete one at any moment."""
+        for path in sorted((self.folder / name / "chunks").glob(pattern)):
+            try:
+                seen = look(path)
+            except FileNotFoundError:
+                continue
+            yield path, seen
+
+    def store_plain(self) -> None:
+        """What clients upload from now on stands on the disks as it is, so that a test can find it there."""
+        self.wait_risen()
+        self.run("config", "set", "content.encryption", "off")
+        probe = self.folder / "probe"
+        for name in self.names:
+            def is_plain(name: str = name) -> bool:
+                probe.write_bytes(data := os.urandom(100))
+                self.sftp(name, f"put {probe} probe\nrm probe\n")
+                return any(data in content for _, content in self.segments(name, Path.read_bytes))
+            wait_for(f"{name} to store plain content", is_plain)
 
     def leader(self) -> str:
         """The leader's name; waits until there is one that a living node knows."""
@@ -145,7 +199,7 @@ class Cluster:
     def wait_ready(self, *names: str) -> None:
         """Until these nodes serve and hold all that they should."""
         for name in names or self.names:
-            self.run("status", "--wait", "ready", "--timeout", "60", node=name)
+            self.run("status", "--wait", "ready", "--timeout", "120", node=name)
 
     def audit(self, *options: str, node: str | None = None) -> list[dict[str, Any]]:
         """Audit records, up to the most that can be asked for: a shared cluster has many."""
@@ -188,7 +242,7 @@ class Cluster:
         check: bool = True,
         user: str = "demo",
         key: str | None = None,
-        timeout_s: float = 90,
+        timeout_s: float = 180,
     ) -> subprocess.CompletedProcess[bytes]:
         """Runs a batch; a failing client fails the test if `check`."""
         done = subprocess.run(
@@ -206,7 +260,7 @@ class Cluster:
                                 stderr=subprocess.DEVNULL)
 
     def sftp_with_password(
-        self, name: str, batch: str, password: str, user: str = "demo"
+        self, name: str, batch: str, password: str, user: str = "demo", *options: str
     ) -> subprocess.CompletedProcess[bytes]:
         """Runs a batch, logging in by password (given through SSH_ASKPASS)."""
         host, port = self.node(name)["sftp"].rsplit(":", 1)
@@ -221,6 +275,7 @@ class Cluster:
             port,
             "-F",
             "/dev/null",
+            *options,
             "-o",
             "PreferredAuthentications=password",
             "-o",

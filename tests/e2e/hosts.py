@@ -7,21 +7,26 @@ import os
 import signal
 import socket
 import subprocess
-from collections.abc import Iterator
+from collections import deque
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 from raftmft.cli.dev import free_ports
+from tests.e2e import forked
 from tests.e2e.harness import RAFTMFT, wait_for
 
 Done = subprocess.CompletedProcess[bytes]
+_given = deque[int](maxlen=64)
 
 
 def port_options() -> list[str]:
-    """Four ports that are free now, as options."""
-    ports = free_ports(4)
+    """Four ports that are free now, as options; none that a stopped host may want again."""
+    while set(ports := free_ports(4)).intersection(_given):
+        pass
+    _given.extend(ports)
     names = ("--sftp-port", "--peer-port", "--gossip-port", "--admin-port")
     return [word for name, port in zip(names, ports, strict=True) for word in (name, str(port))]
 
@@ -76,15 +81,18 @@ class Host:
 class Hosts:
     """All members of a test. `stop` ends all that was started."""
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
+    def __init__(self, folder: Path, program: Sequence[str] = RAFTMFT) -> None:
+        self.folder, self.program = folder, program
         self.started: list[Host] = []
         self.env = dict(os.environ)
         """Of every process that is started from now on."""
 
     def run(self, *words: str, timeout_s: float = 60, **more: Any) -> Done:
         """A raftmft command, to its end."""
-        return subprocess.run([*RAFTMFT, *words], capture_output=True, timeout=timeout_s, **{"env": self.env, **more})
+        if self.program == RAFTMFT and more.keys() <= {"env", "input"}:
+            return forked.run(words, timeout=timeout_s, **{"env": self.env, **more})
+        return subprocess.run([*self.program, *words], capture_output=True, timeout=timeout_s,
+                              **{"env": self.env, **more})
 
     def run_limited(self, files: int, *words: str) -> Done:
         """A raftmft command that may open so many files."""
@@ -128,10 +136,16 @@ class Hosts:
 
     def start(self, *hosts: Host) -> None:
         """`raftmft node` for each."""
+        self.start_as(None, *hosts)
+
+    def start_as(self, user: int | None, *hosts: Host) -> None:
+        """`raftmft node` for each, as this user."""
         for host in hosts:
             with open(host.log, "ab") as log:
-                host.process = subprocess.Popen([*RAFTMFT, "node", "--data-dir", str(host.data_dir)], stdout=log,
-                                                stderr=log, env={**self.env, "PYTHONFAULTHANDLER": "1"})
+                host.process = subprocess.Popen(
+                    [*self.program, "node", "--data-dir", str(host.data_dir)], stdout=log, stderr=log, user=user,
+                    group=user, extra_groups=None if user is None else [], env={**self.env, "PYTHONFAULTHANDLER": "1"},
+                    start_new_session=True)  # see Cluster.restart
             self.started.append(host)
 
     def wait_ready(self, *hosts: Host) -> None:

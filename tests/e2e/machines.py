@@ -1,4 +1,4 @@
-"""Machines that are as good as hosts: each has its own network, processes, host name, /etc, /opt and /var/lib.
+"""Machines that are as good as hosts: each has its own network, processes, host name, /etc, /opt and /var/{lib,log}.
 
 They are namespaces on one bridge (`ip netns`, veth pairs; `unshare` for the rest), so only root can have them. Their
 addresses are 10.77.0.x, and exist inside these namespaces only. `Machines.close` removes all that was made.
@@ -15,9 +15,15 @@ from typing import Any
 
 NETWORK = "10.77.0"
 CHECKOUT = Path(__file__).parents[2]
-_LIVE = """
+LET_GO = """
 set -e
-for part in etc opt var/lib; do mount --rbind "$1/$part" "/$part"; done
+# Disks of tests that run beside this one: while they are mounted here, too, they would outlive their power cuts.
+findmnt -rno SOURCE,TARGET | while read -r source target; do
+  if [[ $source == /dev/loop* && $target == */popen-gw* ]]; then umount --lazy "$target" || true; fi
+done
+"""
+_LIVE = LET_GO + """
+for part in etc opt var/lib var/log; do mount --rbind "$1/$part" "/$part"; done
 hostname "$2"
 echo ready
 while :; do sleep 3600 & wait $!; done
@@ -112,15 +118,23 @@ class Machines:
         """A machine with the address 10.77.0.`number`; with `like`, what is installed there is installed here too."""
         folder = self._folder / name
         folder.mkdir()
-        (folder / "var/lib").mkdir(parents=True)
+        (folder / "var/log").mkdir(parents=True)
         (folder / "bin").mkdir()
         (folder / "bin/systemctl").symlink_to(CHECKOUT / "tests/e2e/systemctl.py")
         source = like.home.parent / "etc" if like else Path("/etc")
         subprocess.run(["cp", "-a", str(source), str(folder / "etc")], check=True)
         if like:
-            subprocess.run(["cp", "-a", str(like.home.parent / "opt"), str(folder / "opt")], check=True)
+            for part in ("opt", "var/lib"):
+                subprocess.run(["cp", "-a", str(like.home.parent / part), str(folder / part)], check=True)
         else:
             (folder / "opt").mkdir()
+            (folder / "var/lib").mkdir()
+        namespace, address = self.wire(name, number)
+        self.all.append(Machine(name, address, namespace, folder, self._setup))
+        return self.all[-1]
+
+    def wire(self, name: str, number: int) -> tuple[str, str]:
+        """A new network namespace on the bridge, and its address."""
         namespace, address = f"raftmft-{os.getpid()}-{name}", f"{NETWORK}.{number}"
         self._namespace(namespace)
         _ip("-n", self._switch, "link", "add", "name", f"to-{name}", "type", "veth", "peer",
@@ -128,8 +142,7 @@ class Machines:
         _ip("-n", self._switch, "link", "set", f"to-{name}", "master", "br0", "up")
         _ip("-n", namespace, "addr", "add", f"{address}/24", "dev", "eth0")
         _ip("-n", namespace, "link", "set", "eth0", "up")
-        self.all.append(Machine(name, address, namespace, folder, self._setup))
-        return self.all[-1]
+        return namespace, address
 
     def close(self) -> None:
         """Ends every process of every machine, and removes the namespaces with what is in them."""

@@ -22,7 +22,7 @@ HOLD, RUN = 0, 1
 WHEN_CLOSED = 1 << 62
 _FIELDS = ("gate", "victim", "kill_at", "delay_ns", "is_held", "first", "sent_to", "acked_to", "is_closing",
            "killed_ns", "acks")
-_MOST_ACKS = 1 << 14
+_MAX_ACKS = 1 << 14
 _ACK_STEP_NS = 5_000_000
 _CLOSE, _WRITE, _STATUS = 4, 6, 101
 _HEAD = 64
@@ -35,7 +35,7 @@ class Meter:
     """
 
     def __init__(self, path: Path) -> None:
-        size = 8 * (len(_FIELDS) + 2 * _MOST_ACKS)
+        size = 8 * (len(_FIELDS) + 2 * _MAX_ACKS)
         if not path.exists():
             path.write_bytes(bytes(size))
         with open(path, "r+b") as file:
@@ -53,7 +53,7 @@ class Meter:
         self["acked_to"] = to
         now, count = time.monotonic_ns(), self["acks"]
         at = len(_FIELDS) + 2 * count
-        if count < _MOST_ACKS and (not count or now - self._words[at - 2] >= _ACK_STEP_NS):
+        if count < _MAX_ACKS and (not count or now - self._words[at - 2] >= _ACK_STEP_NS):
             self._words[at], self._words[at + 1] = now, to
             self["acks"] = count + 1
 

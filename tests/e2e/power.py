@@ -31,6 +31,15 @@ snapshotter.LOOK_EVERY_S, snapshots.BLOCK_BYTES = 0.01, 16384
 """
 """For `bent`: snapshots are made all the time, and the log before them is dropped."""
 
+SWEEPING = """
+from raftmft.node.chunks import reclaimer, restraint, sweep
+sweep.SETTLE_S = sweep.PAUSE_S = 0.02
+restraint.WORK_SHARE = sweep.WORK_SHARE = reclaimer.WORK_SHARE = 0.9
+reclaimer.FINISH_BUSY = reclaimer.FINISH_IDLE = 1 << 18
+reclaimer.Reclaimer.__init__.__kwdefaults__.update(idle_s=0.5, settle_s=0.02)
+"""
+"""For `bent`: copies that nobody needs are deleted all the time, and their space is reclaimed."""
+
 _FORGET = """
 import os
 def forgetful(sync):
@@ -51,7 +60,7 @@ def forgetting(part: str) -> str:
 
 def why_not() -> str:
     """Why no power can be cut here; empty if it can."""
-    tools = ("mount", "umount", "mkfs.ext4", "fsfreeze")
+    tools = ("mount", "umount", "mkfs.ext4", "fsfreeze", "losetup")
     able = os.geteuid() == 0 and all(map(shutil.which, tools)) and os.path.exists("/dev/loop-control")
     return "" if able else "needs root for loop-mounted disks"
 
@@ -59,11 +68,13 @@ def why_not() -> str:
 class PowerDisk:
     """One ext4 in the file `image`, mounted at `folder`."""
 
+    size_bytes = DISK_BYTES
+
     def __init__(self, image: Path, folder: Path) -> None:
         self.image, self.folder = image, folder
         folder.mkdir(parents=True, exist_ok=True)
         with open(image, "wb") as file:
-            file.truncate(DISK_BYTES)
+            file.truncate(self.size_bytes)
         subprocess.run(["mkfs.ext4", "-q", str(image)], check=True)
 
     def mount(self) -> None:
@@ -84,6 +95,8 @@ class PowerDisk:
         if os.path.ismount(self.folder):
             wait_for(f"{self.folder} to be left by all", lambda: subprocess.run(
                 ["umount", str(self.folder)], capture_output=True).returncode == 0, 30)
+            wait_for(f"{self.image} to be left by other mount namespaces", lambda: not subprocess.run(
+                ["losetup", "--associated", str(self.image)], capture_output=True, check=True).stdout)
 
     def remove(self) -> None:
         """Once it is taken away: its image goes, too."""
@@ -154,7 +167,7 @@ class PoweredCluster(Cluster):
             disk.mount()
             shutil.copytree(plain, folder, dirs_exist_ok=True, symlinks=True)
             os.chmod(folder, 0o700)
-        os.sync()
+            subprocess.run(["sync", "--file-system", folder], check=True)  # not all: other tests have disks that stall
         self.switch_on(*self.names)
         self.wait_ready()
         return self
@@ -166,7 +179,7 @@ class PoweredCluster(Cluster):
             with open(self.folder / f"{name}.log", "ab") as log:
                 self.nodes[name] = subprocess.Popen(
                     [*RAFTMFT, "node", "--data-dir", str(self.folder / name)], stdin=subprocess.DEVNULL,
-                    stdout=log, stderr=log, env={**os.environ, "PYTHONPATH": path})
+                    stdout=log, stderr=log, env={**os.environ, "PYTHONPATH": path}, start_new_session=True)
 
     def kill_nodes(self, *names: str) -> None:
         """SIGKILL to these; their disks keep their power."""

@@ -26,7 +26,7 @@ from typing import Any
 from blake3 import blake3
 
 from tests.e2e.harness import Cluster, wait_for
-from tests.e2e.power import SMALL_SNAPSHOTS, PoweredCluster, forgetting, why_not
+from tests.e2e.power import SMALL_SNAPSHOTS, SWEEPING, PoweredCluster, forgetting, why_not
 
 SIZES = (0, 1, 4096, 4096, 4096, 70_000, 300_000, 1 << 20, (1 << 20) + 1, 2_500_000)
 CLIENTS_PER_NODE = 2
@@ -165,9 +165,10 @@ class Rounds:
         self._contents = Contents(work / "contents")
         self._count = self._seen_index = 0
 
-    def run(self, seed: int, when: Callable[[Rounds, random.Random], None] | None = None) -> Found:
+    def run(self, seed: int, when: Callable[[Rounds, random.Random], None] | None = None, *,
+            is_cut: bool = True) -> Found:
         """One round. `when` is called while clients work, and the cut comes when it returns; without it, after a
-        random number of acknowledgements.
+        random number of acknowledgements. Unless `is_cut`, all nodes are killed, and their disks keep their power.
         """
         cluster, rng = self.cluster, random.Random(seed)
         self._count += 1
@@ -185,7 +186,10 @@ class Rounds:
                 when(self, rng)
             time.sleep(rng.random() * WITHIN_S)  # not to wait for anything: the moment of the cut is to be any moment
         finally:
-            cluster.cut()
+            if is_cut:
+                cluster.cut()
+            else:
+                cluster.kill_nodes(*cluster.names)
             for client in clients:
                 client.join(60)
         assert not any(client.is_alive() for client in clients), "a client hangs"
@@ -279,6 +283,18 @@ def while_one_is_installed(rounds: Rounds, rng: random.Random) -> None:
     wait_for("an install", lambda: cluster.log(away).count("fetching its snapshot") > fetched, 60)
 
 
+def while_space_is_reclaimed(rounds: Rounds, rng: random.Random) -> None:
+    """For a cluster with SWEEPING: some node has just dropped copies, whose space it gives back now."""
+    cluster, dropped = rounds.cluster, "that nobody needs any more were deleted"
+    for _ in range(rng.randrange(1, 6)):
+        before = [cluster.log(name).count(dropped) for name in cluster.names]
+        wait_for("a sweep", partial(_has_more, cluster, dropped, before), 60)
+
+
+def _has_more(cluster: PoweredCluster, text: str, before: list[int]) -> bool:
+    return any(cluster.log(name).count(text) > count for name, count in zip(cluster.names, before, strict=True))
+
+
 def _snapshots(folder: Path) -> list[int]:
     return sorted(int(name.split(".")[1]) for name in os.listdir(folder)
                   if name.startswith("snapshot.") and not name.endswith(".new"))
@@ -293,19 +309,26 @@ def _oldest(folder: Path) -> int:
 
 
 def main() -> int:
-    """Half of the rounds on nodes as they are, half on such that make snapshots all the time. 1 if anything is lost."""
+    """A third of the rounds on nodes as they are, a third on such that make snapshots all the time, and a third on such
+    that always reclaim space. 1 if anything is lost.
+    """
     parser = argparse.ArgumentParser(description="Cuts the power of three hosts under load, and looks what is lost.")
     parser.add_argument("--rounds", type=int, default=10)
     parser.add_argument("--seed", type=int, default=0, help="of what clients do and when the power goes")
+    parser.add_argument("--kill", action="store_true", help="kill all nodes, and leave their disks the power")
+    parser.add_argument("--sweeping", action="store_true", help="only rounds in which space is reclaimed")
     parser.add_argument("--forget", default="", metavar="PART", help="sync no file whose path has this in it, to see "
                         "that it is caught: /raft/journal, /chunks/, /raft/snapshot")
     options = parser.parse_args()
     if reason := why_not():
         parser.error(reason)
-    plain = [None] * (options.rounds - options.rounds // 2)
-    small = [(while_a_snapshot_is_made, while_one_is_installed)[n % 2] for n in range(options.rounds // 2)]
+    sweeping = options.rounds if options.sweeping else options.rounds // 3
+    small = 0 if options.sweeping else options.rounds // 3
     acknowledged, lost = 0, 0
-    for bent, whens in (("", plain), (SMALL_SNAPSHOTS, small)):
+    for bent, whens in (
+            ("", [None] * (options.rounds - small - sweeping)),
+            (SMALL_SNAPSHOTS, [(while_a_snapshot_is_made, while_one_is_installed)[n % 2] for n in range(small)]),
+            (SWEEPING, [while_space_is_reclaimed] * sweeping)):
         if not whens:
             continue
         with tempfile.TemporaryDirectory(prefix="raftmft-power-") as folder:
@@ -315,7 +338,7 @@ def main() -> int:
                 rounds = Rounds(cluster, Path(folder))
                 for when in whens:
                     options.seed += 1
-                    found = rounds.run(options.seed, when)
+                    found = rounds.run(options.seed, when, is_cut=not options.kill)
                     acknowledged, lost = acknowledged + found.acknowledged, lost + len(found.lost)
                     print(f"seed {options.seed}, cut {when.__name__.replace('_', ' ') if when else 'at any moment'}: "
                           f"{found.acknowledged} acknowledged, {found.under_way} under way, lost: "

@@ -31,7 +31,7 @@ from tests.e2e.metered_ssh import RUN, WHEN_CLOSED, Meter, program_in
 from tests.e2e.watchers import Truth, Watch
 
 MIB = 1 << 20
-MOST_BEHIND_BYTES = 16 * MIB
+MAX_BEHIND_BYTES = 16 * MIB
 CLIENT_ADDRESS = "127.0.0.77"
 """Uploads come from here, so that their sessions are told from the watchers'."""
 TRIES = 3
@@ -41,7 +41,7 @@ ROUNDS_A_CLUSTER = 10
 """Nothing deletes chunks yet; this many rounds fill one cluster's disks."""
 CLIENT_LIMIT_S = 90
 SLOWLY = ("-l", "50000")
-MOST_BEHIND_S = 2.0
+MAX_BEHIND_S = 2.0
 SLOW_EVERY = 10
 
 
@@ -189,9 +189,9 @@ class Rounds:
             if is_new and found.tries == 1:
                 found.durable = len(truth.new) if is_there else max(0, client.meter["first"])
                 found.behind_s = killed.seconds_behind(found.durable)
-                if found.behind > MOST_BEHIND_BYTES:
+                if found.behind > MAX_BEHIND_BYTES:
                     found.wrong.append(f"{found.behind} acknowledged bytes were not kept")
-                if found.kind == "slow" and found.behind_s > MOST_BEHIND_S:
+                if found.kind == "slow" and found.behind_s > MAX_BEHIND_S:
                     found.wrong.append(f"bytes that were acknowledged {found.behind_s:.2f} s ago were not kept")
             if is_there:
                 return self._publish_what_is_whole(found, truth, target)

@@ -14,9 +14,9 @@ from bench.anysize import GIB, MIB, connect, life
 from tests.e2e.harness import Cluster
 from tests.sftp.raw_client import PUT, RESUME
 
-MOST_GROWN_MIB = 48.0
+MAX_GROWN_MIB = 48.0
 """Its ids alone are 32 MiB, three times as much as Python objects; the bytes of its chunks would be a million MiB."""
-MOST_MS = 8_000.0
+MAX_MS = 8_000.0
 
 
 @pytest.mark.slow
@@ -25,8 +25,8 @@ def test_a_file_of_1_tib(shared_cluster: Cluster) -> None:
     key = shared_cluster.about["users"][0]["key"]
     shared_cluster.run("user", "add", user, "--key", str(Path(key + ".pub")))
     for row in asyncio.run(life(shared_cluster, 1024 * GIB, user, key, is_short=True)):
-        assert max(row["node_mib"], row["worker_mib"]) < MOST_GROWN_MIB, row
-        assert row["ms"] < MOST_MS, row
+        assert max(row["node_mib"], row["worker_mib"]) < MAX_GROWN_MIB, row
+        assert row["ms"] < MAX_MS, row
 
 
 @pytest.mark.slow
@@ -40,7 +40,7 @@ def test_an_upload_with_index_chunks_goes_on_through_another_node(shared_cluster
         sftp = await connect(shared_cluster, first, "grows", key)
         handle = await sftp.open_file("f", PUT)
         await sftp.write(handle, 0, data[: 66 * MIB + 9])
-        await sftp.fsync(handle)
+        await sftp.checkpoint("f")
         sftp.connection.abort()
         shown = json.loads((await asyncio.to_thread(
             shared_cluster.run, "file", "show", "/grows/f", "--first", "60", "-o", "json")).stdout)

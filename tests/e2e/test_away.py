@@ -10,7 +10,7 @@ import pytest
 
 from raftmft.cluster.certificates import fingerprint_of_pem
 from raftmft.cluster.keyring import KeyRing
-from raftmft.node.datadir import DataDir
+from raftmft.node.host.datadir import DataDir
 from tests.e2e.harness import Cluster, wait_for
 
 pytestmark = pytest.mark.slow

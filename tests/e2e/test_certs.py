@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from raftmft.cluster.certificates import fingerprint_of_pem
-from raftmft.node.datadir import DataDir
+from raftmft.node.host.datadir import DataDir
 from tests.e2e.harness import Cluster, wait_for
 
 pytestmark = pytest.mark.slow
@@ -24,6 +24,7 @@ def on_disk(cluster: Cluster, node: str) -> str:
     return fingerprint_of_pem((Path(cluster.node(node)["data_dir"]) / "keys" / "node.crt").read_bytes())
 
 
+@pytest.mark.fresh
 def test_certificates_are_told_renewed_and_revoked(cluster: Cluster) -> None:
     ids = {name: DataDir(cluster.node(name)["data_dir"]).read_seed().me for name in cluster.names}
     third = min(ids, key=ids.__getitem__)  # all others are to dial it, and then none does

@@ -1,33 +1,65 @@
-"""Contract 3: the clients that people use, each through every scenario that it has verbs for: it works at one node, and
-another client sees the outcome at another. tests/e2e/clients holds the clients; `./scripts/clients` prints the table.
+"""Promise 3 of docs/contract.md: the clients that people use, each through every scenario that it has verbs for: it
+works at one node, and another client sees the outcome at another. tests/e2e/clients holds the clients;
+`./scripts/clients` prints the table. The two are different users, and meet in a shared folder.
 """
 
 from __future__ import annotations
 
 import base64
 import hashlib
+import json
 import os
 import random
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
-from tests.e2e.clients.base import Client, Door
+from tests.e2e.clients.base import Client, Door, run
 from tests.e2e.clients.bindings import Libssh, Libssh2
+from tests.e2e.clients.languages import (
+    Foreign,
+    Jsch,
+    Library,
+    NetSftp,
+    Paramiko3,
+    Paramiko4,
+    Phpseclib2,
+    Phpseclib3,
+    Ssh2,
+    Ssh2V10,
+    Ssh2V12,
+    Ssh2V13,
+)
 from tests.e2e.clients.libraries import Asyncssh, Fsspec, Paramiko
 from tests.e2e.clients.node import Node
-from tests.e2e.clients.programs import Curl, Dropbear, Lftp, Rclone, Scp, Sftp
-from tests.e2e.clients.putty import Pscp, Psftp
+from tests.e2e.clients.programs import Curl, Dropbear, Lftp, OldScp, Rclone, Scp, Sftp
+from tests.e2e.clients.putty import OldPscp, Pscp, Psftp
 from tests.e2e.harness import Cluster
 
 CLIENTS: tuple[Client, ...] = (
-    Sftp(), Dropbear(), Scp(), Lftp(), Rclone(), Curl(), Psftp(), Pscp(), Paramiko(), Fsspec(),
+    Sftp(), Dropbear(), Scp(), OldScp(), Lftp(), Rclone(), Curl(), Psftp(), Pscp(), OldPscp(), Paramiko(), Fsspec(),
     Asyncssh(), Libssh2(), Libssh(), Node())
+LIBRARIES: tuple[Library, ...] = (
+    Phpseclib2(), Phpseclib3(), Jsch(), NetSftp(), Foreign(), Ssh2V10(), Ssh2V12(), Ssh2V13(), Ssh2(), Paramiko3(),
+    Paramiko4())
+"""They have one quick pass each, and the whole table only in `./scripts/clients` (RAFTMFT_ALL_CLIENTS)."""
+TABLE = (*CLIENTS, *LIBRARIES) if os.environ.get("RAFTMFT_ALL_CLIENTS") else CLIENTS
 MIB = 1 << 20
 ODD_NAME = "ein Wort, ünï & more+50%.txt"
 THEN, MODE = 1_500_000_000, 0o640
-judge = Sftp()
+PARTNER, CLERK = "table-partner", "table-clerk"
+
+
+class Judge(Sftp):
+    """In the shared folder it is the other user."""
+
+    def _batch(self, door: Door, *lines: str) -> str:
+        return super()._batch(replace(door, user=CLERK) if door.user == PARTNER else door, *lines)
+
+
+judge = Judge()
 
 
 class Place:
@@ -156,6 +188,14 @@ def resume_download(client: Client, place: Place) -> None:
     assert part.read_bytes() == whole.read_bytes()
 
 
+def drop_box(client: Client, place: Place) -> None:
+    """Uploads where it may neither list nor read."""
+    one, two, _ = place.doors
+    local, remote = place.file("dropped", 70_000), f"/shared/drop/{client.name}"
+    client.put(one, local, remote)
+    assert place.seen(two, remote).read_bytes() == local.read_bytes()
+
+
 def password(client: Client, place: Place) -> None:
     """Logs in by password, at each node."""
     for door in place.doors:
@@ -166,7 +206,7 @@ SCENARIOS: dict[Callable[[Client, Place], None], tuple[str, ...]] = {
     upload: ("put",), overwrite: ("put",), download: ("get",), tree: ("put_tree", "get_tree"),
     patterns: ("get_matching",),
     names: ("make", "rename", "names", "remove", "unmake"), resume_upload: ("go_on_putting",),
-    resume_download: ("go_on_getting",), password: ("login",)}
+    resume_download: ("go_on_getting",), drop_box: ("put",), password: ("login",)}
 """With the verbs that each needs of a client."""
 
 
@@ -182,17 +222,63 @@ def doors(cluster: Cluster, folder: Path) -> list[Door]:
     found = []
     for name in cluster.names:
         host, port = cluster.node(name)["sftp"].rsplit(":", 1)
-        blob = next(words[2] for line in known_hosts.read_text().splitlines()
-                    if (words := line.split())[0] == f"[{host}]:{port}" and words[1] == "ssh-ed25519")
-        fingerprint = base64.b64encode(hashlib.sha256(base64.b64decode(blob)).digest()).decode()
-        found.append(Door(int(port), user["name"], user["password"], Path(user["key"]), known_hosts, fingerprint,
-                          folder, host))
+        keys = {words[1]: words[2] for line in known_hosts.read_text().splitlines()
+                if (words := line.split())[0] == f"[{host}]:{port}"}
+        prints = [base64.b64encode(hashlib.sha256(base64.b64decode(keys[kind])).digest()).decode()
+                  for kind in ("ssh-ed25519", "ecdsa-sha2-nistp256")]
+        found.append(Door(int(port), user["name"], user["password"], Path(user["key"]), known_hosts, *prints, folder,
+                          host))
     return found
+
+
+@pytest.fixture(scope="module")
+def old_keys(shared_cluster: Cluster) -> None:
+    """The user has keys of other kinds, too, in the format that all clients read."""
+    user = shared_cluster.about["users"][0]
+    door = doors(shared_cluster, Path())[0]
+    for kind in ("ecdsa", "rsa"):
+        key = door.key_of(kind)
+        run("ssh-keygen", "-q", "-t", kind, "-m", "PEM", "-N", "", "-f", key)
+        shared_cluster.run("user", "key", "add", user["name"], f"{key}.pub")
+
+
+@pytest.fixture(scope="module")
+def shared_folder(shared_cluster: Cluster, old_keys: None) -> None:
+    """Two users with the demo user's keys and password."""
+    shared_cluster.wait_risen()
+    demo = json.loads(shared_cluster.run("export", "--with-hashes", "-o", "json").stdout)["users"]["demo"]
+    whole = {"folder": "table", "at": "/shared", "rights": "all"}
+    shared_cluster.run("apply", "-f", "-", input=json.dumps({"folders": {"table": {}}, "users": {
+        CLERK: {**demo, "grants": [whole]},
+        PARTNER: {**demo, "grants": [whole, {**whole, "path": "/drop", "rights": "drop-box"}]}}}).encode())
+    shared_cluster.sftp("n1", "mkdir /shared/drop\n", user=CLERK)
+
+
+@pytest.mark.parametrize("client", LIBRARIES, ids=lambda client: client.name)
+@pytest.mark.usefixtures("old_keys")
+def test_library(shared_cluster: Cluster, tmp_path: Path, client: Library) -> None:
+    """Puts, overwrites, gets, lists, renames and removes through three nodes, by key and by password."""
+    if client.missing():
+        pytest.skip(client.missing())
+    place = Place(doors(shared_cluster, tmp_path), f"/library {client.name}", tmp_path)
+    one, two, three = place.doors
+    remote, large, small = f"{place.remote}/{ODD_NAME}", place.file("large", 2 * MIB + 7), place.file("small", 99)
+    client.do(one, ("put", large, remote), ("put", small, f"{place.remote}/small"))
+    assert place.seen(two, remote).read_bytes() == large.read_bytes()
+    told = client.do(two, ("get", remote, tmp_path / "back"), ("put", small, remote), ("names", place.remote),
+                     ("rename", f"{place.remote}/small", f"{place.remote}/renamed"))
+    assert (tmp_path / "back").read_bytes() == large.read_bytes()
+    assert set(told) - {".", ".."} == {ODD_NAME, "small"}
+    told = client.do(three, ("get", remote, tmp_path / "again"), ("remove", remote), ("names", place.remote),
+                     by_password=True)
+    assert (tmp_path / "again").read_bytes() == small.read_bytes()
+    assert set(told) - {".", ".."} == {"renamed"} == judge.names(one, place.remote)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("scenario", SCENARIOS, ids=lambda scenario: scenario.__name__)
-@pytest.mark.parametrize("client", CLIENTS, ids=lambda client: client.name)
+@pytest.mark.parametrize("client", TABLE, ids=lambda client: client.name)
+@pytest.mark.usefixtures("shared_folder")
 def test_client(shared_cluster: Cluster, tmp_path: Path, client: Client,
                 scenario: Callable[[Client, Place], None]) -> None:
     if client.missing():
@@ -201,5 +287,6 @@ def test_client(shared_cluster: Cluster, tmp_path: Path, client: Client,
         pytest.skip(f"{client.name} cannot: {why}")
     own = tmp_path / "client"
     own.mkdir()
-    place = Place(doors(shared_cluster, own), f"/clients {client.name} {scenario.__name__}", tmp_path)
+    place = Place([replace(door, user=PARTNER) for door in doors(shared_cluster, own)],
+                  f"/shared/{client.name} {scenario.__name__}", tmp_path)
     scenario(client, place)

@@ -18,7 +18,7 @@ from tests.sftp.raw_client import RawSftp, s
 
 SERVER = Path("/usr/lib/openssh/sftp-server")
 NAMES, SESSIONS, ROUNDS = 10_000, 40, 3
-MOST_TIMES_SLOWER, MOST_GROWTH_MIB = 8, 24
+MAX_TIMES_SLOWER, MAX_GROWTH_MIB = 8, 24
 
 
 def test_any_bytes_and_any_length(shared_cluster: Cluster, tmp_path: Path) -> None:
@@ -68,8 +68,8 @@ def test_a_directory_of_ten_thousand_names(shared_cluster: Cluster, tmp_path: Pa
         assert len(local.stdout.splitlines()) == NAMES + 1
     growth = max(resident_mib(pid) - was for pid, was in before.items())
     print(f"ls -l of {NAMES}: {min(ours):.2f} s, OpenSSH's without SSH {min(theirs):.2f} s, growth {growth:.0f} MiB")
-    assert min(ours) < MOST_TIMES_SLOWER * min(theirs)
-    assert growth < MOST_GROWTH_MIB
+    assert min(ours) < MAX_TIMES_SLOWER * min(theirs)
+    assert growth < MAX_GROWTH_MIB
 
 
 async def fill(cluster: Cluster, node: str) -> None:

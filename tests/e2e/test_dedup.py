@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from collections import Counter
 from pathlib import Path
 
 import pytest
@@ -13,30 +14,33 @@ from tests.e2e.harness import Cluster, wait_for
 MIB = 1 << 20
 
 
-def stored(cluster: Cluster) -> list[int]:
-    """How many full chunks stand in the segments of each node, every copy counted."""
-    found = []
-    for name in cluster.names:
-        count = 0
-        for path in (Path(cluster.node(name)["data_dir"]) / "chunks").glob("*.seg"):
-            with open(path, "rb") as file:
-                salt = format.parse_segment_header(file.read(format.SEGMENT_HEADER), str(path))
-                assert salt is not None
-                codec, position = format.RecordCodec(salt), format.SEGMENT_HEADER
-                while True:
-                    file.seek(position)
-                    header = file.read(format.RECORD_HEADER)
-                    record = codec.parse(header, position) if len(header) == format.RECORD_HEADER else None
-                    if record is None:
-                        break
-                    count += record.length == MIB
-                    position = record.end
-        found.append(count)
-    return found
+def full_chunks(path: Path) -> list[bytes]:
+    """The ids of those in a segment."""
+    with open(path, "rb") as file:
+        salt = format.parse_segment_header(file.read(format.SEGMENT_HEADER), str(path))
+        if salt is None:  # it is being made
+            return []
+        codec, position, found = format.RecordCodec(salt), format.SEGMENT_HEADER, []
+        while True:
+            file.seek(position)
+            header = file.read(format.RECORD_HEADER)
+            record = codec.parse(header, position) if len(header) == format.RECORD_HEADER else None
+            if record is None:
+                return found
+            if record.length >= MIB and record.chunk_id != format.GAP:
+                found.append(record.chunk_id)
+            position = record.end
 
 
-def added(cluster: Cluster, before: list[int]) -> list[int]:
-    return [now - then for now, then in zip(stored(cluster), before, strict=True)]
+def stored(cluster: Cluster) -> list[Counter[bytes]]:
+    """The copies of full chunks in the segments of each node."""
+    return [Counter(chunk_id for _, ids in cluster.segments(name, full_chunks) for chunk_id in ids)
+            for name in cluster.names]
+
+
+def added(cluster: Cluster, before: list[Counter[bytes]]) -> list[int]:
+    """What other tests have left may be deleted meanwhile: that does not count."""
+    return [(now - then).total() for now, then in zip(stored(cluster), before, strict=True)]
 
 
 @pytest.fixture
@@ -79,7 +83,9 @@ def test_what_only_another_home_has_is_stored_again_unless_the_setting_says_othe
     public = Path(shared_cluster.about["users"][0]["key"] + ".pub")
     for user in ("other", "third"):
         shared_cluster.run("user", "add", user, "--key", str(public))
+    start = stored(shared_cluster)
     shared_cluster.sftp(one, f"put {dump} theirs\n")
+    wait_for("three copies", lambda: added(shared_cluster, start) == [12, 12, 12])
     before = stored(shared_cluster)
     shared_cluster.sftp(two, f"put {dump} mine\n", user="other")
     wait_for("three copies more", lambda: added(shared_cluster, before) == [12, 12, 12])

@@ -1,4 +1,4 @@
-"""A disk that does not answer for a while, below a real node: 3 s move no leader, 10 s do.
+"""A disk that does not answer for a while, below a real node: 2.5 s move no leader, 10 s do.
 
 What node processes write into the page cache goes on, what must reach the disk waits, as with a real disk that stalls.
 (tests/raft/test_stall.py has the same without processes, and what the syncs themselves do.)
@@ -6,6 +6,7 @@ What node processes write into the page cache goes on, what must reach the disk 
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -17,7 +18,7 @@ from tests.e2e.harness import wait_for
 from tests.e2e.power import PoweredCluster, StallingDisk, why_not
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(bool(why_not()), reason=why_not())]
-SHORT_S, LONG_S = 3.0, 10.0
+SHORT_S, LONG_S, MOST_S = 2.5, 10.0, 5.0
 
 
 @pytest.fixture
@@ -39,7 +40,7 @@ def add_user(cluster: PoweredCluster, name: str, node: str) -> None:
     cluster.run("user", "add", name, "--key", f"{cluster.about['users'][0]['key']}.pub", node=node)
 
 
-def test_three_seconds_move_no_leader_and_ten_do(cluster: PoweredCluster) -> None:
+def test_a_short_stall_moves_no_leader_and_ten_seconds_do(cluster: PoweredCluster) -> None:
     leader = cluster.leader()
     other = next(name for name in cluster.names if name != leader)
     term = cluster.status(other)["term"]
@@ -47,10 +48,11 @@ def test_three_seconds_move_no_leader_and_ten_do(cluster: PoweredCluster) -> Non
         begun = time.monotonic()
         waits = beside.submit(cluster.sftp, other, "mkdir during-a-stall\n")
         wait_for("the end of a short stall", lambda: time.monotonic() > begun + SHORT_S)
-        assert (cluster.leader(), cluster.status(other)["term"]) == (leader, term)
     waits.result()  # it waited, since the leader's own sync did, and was acknowledged
-    with stall(cluster, leader).stalled():
+    assert (cluster.leader(), cluster.status(other)["term"]) == (leader, term)
+    with ThreadPoolExecutor(1) as beside, stall(cluster, leader).stalled():
         begun = time.monotonic()
+        beside.submit(cluster.sftp, other, "mkdir during-another\n")  # a leader that writes nothing notices nothing
         wait_for("another leader", lambda: any(
             m["role"] == "leader" and m["name"] != leader for m in cluster.status(other)["members"]), LONG_S)
         print(f"moved after {time.monotonic() - begun:.1f} s")
@@ -59,3 +61,33 @@ def test_three_seconds_move_no_leader_and_ten_do(cluster: PoweredCluster) -> Non
     assert "long" in cluster.run("user", "list", node=leader).stdout.decode()
     assert "during-a-stall" in cluster.sftp(leader, "ls -1\n").stdout.decode()
     assert cluster.status(other)["term"] <= term + 2
+
+
+@pytest.mark.parametrize("role", ["leader", "follower"])
+def test_clients_of_other_nodes_hardly_notice_it(cluster: PoweredCluster, tmp_path: Path, role: str) -> None:
+    """They wait for MOST_S at most, beside what an upload takes on this machine anyway. One that was just sent on to
+    the stalled node is told so in that time, and its next try is served.
+    """
+    leader = cluster.leader()
+    victim = leader if role == "leader" else next(name for name in cluster.names if name != leader)
+    others = [name for name in cluster.names if name != victim]
+    (tmp_path / "file").write_bytes(os.urandom(300_000))
+
+    failed = []
+
+    def upload(number: int) -> float:
+        begun = time.monotonic()
+        done = cluster.sftp(others[number % 2], f"put {tmp_path / 'file'} {number}\nget {number} {tmp_path / 'got'}\n",
+                            check=False)
+        if done.returncode:
+            failed.append((number, done.stderr))
+        return time.monotonic() - begun
+
+    usual_s = max(upload(number) for number in range(6))
+    with stall(cluster, victim).stalled():
+        begun, took_s = time.monotonic(), []
+        while time.monotonic() < begun + LONG_S:
+            took_s.append(upload(100 + len(took_s)))
+    print(f"usually {usual_s:.1f} s, with a stalled {role} {max(took_s):.1f} s", failed)
+    assert max(took_s) < MOST_S + usual_s and len(failed) <= 1
+    cluster.wait_ready()

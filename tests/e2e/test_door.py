@@ -212,6 +212,7 @@ def test_a_client_that_does_not_log_in_is_cut_at_the_limit_relayed_or_not(cluste
 # --- many --------------------------------------------------------------------------------------------------------
 @pytest.mark.slow
 def test_fifty_at_once_and_two_hundred_in_a_row_from_one_address_are_all_let_in(cluster: Cluster) -> None:
+    before = cluster.status()["commit_index"]
     one = cluster.names[0]  # its door counts them all, wherever they are served
     processes = [subprocess.Popen(cluster.sftp_command(one), stdin=subprocess.PIPE,
                                   stdout=subprocess.DEVNULL, stderr=subprocess.PIPE) for _ in range(50)]
@@ -235,5 +236,6 @@ def test_fifty_at_once_and_two_hundred_in_a_row_from_one_address_are_all_let_in(
                     await sftp.listdir(".")
 
     asyncio.run(log_in_and_out())
-    logins = cluster.audit("--kind", "login", "--limit", "1000")
-    assert len(logins) == 250 and not cluster.audit("--kind", "login_refused")
+    since = ("--after", str(before), "--limit", "1000")
+    assert len(cluster.audit("--kind", "login", *since)) == 250
+    assert not cluster.audit("--kind", "login_refused", *since)

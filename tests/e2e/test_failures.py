@@ -1,4 +1,6 @@
-"""Contract 6 and 7 with real processes: what a client sees when the leader dies, and when no majority is left."""
+"""Promises 6 and 7 of docs/contract.md with real processes: what a client sees when the leader dies, and when no
+majority is left.
+"""
 
 from __future__ import annotations
 
@@ -12,9 +14,11 @@ from pathlib import Path
 import pytest
 from blake3 import blake3
 
+from raftmft.store.format import RECORD_HEADER
 from raftmft.store.index import ChunkIndex
+from raftmft.store.reader import SegmentReader
 from tests.e2e.harness import Cluster, process_is_alive, wait_for
-from tests.e2e.test_kills import Uploader
+from tests.e2e.kill_rounds import Uploader
 
 
 class TimedUploader(Uploader):
@@ -30,7 +34,6 @@ class TimedUploader(Uploader):
         super().__setattr__(name, value)
 
 
-@pytest.mark.slow
 def test_writes_pause_at_most_three_seconds_when_the_leader_dies(cluster: Cluster, tmp_path: Path) -> None:
     source = tmp_path / "s"
     source.write_bytes(b"x" * 4096)
@@ -58,7 +61,6 @@ def test_writes_pause_at_most_three_seconds_when_the_leader_dies(cluster: Cluste
         uploader.stop()
 
 
-@pytest.mark.slow
 def test_without_a_majority_nothing_is_promised(cluster: Cluster, tmp_path: Path) -> None:
     source = tmp_path / "s"
     source.write_bytes(b"x")
@@ -120,6 +122,7 @@ def test_without_a_majority_nothing_is_promised(cluster: Cluster, tmp_path: Path
 
 @pytest.mark.slow
 def test_a_member_that_was_away_fetches_what_it_should_hold(cluster: Cluster, tmp_path: Path) -> None:
+    cluster.store_plain()
     away, one, _ = cluster.names
     cluster.kill(away)
     content = os.urandom(5_300_000)
@@ -140,14 +143,13 @@ def test_a_member_that_was_away_fetches_what_it_should_hold(cluster: Cluster, tm
 
 
 def test_a_damaged_chunk_is_never_served_and_is_repaired(cluster: Cluster, tmp_path: Path) -> None:
+    cluster.store_plain()
     content = os.urandom(3 << 20)
     (tmp_path / "s").write_bytes(content)
     cluster.sftp(cluster.names[0], f"put {tmp_path}/s s\n")
     cluster.wait_ready()
     for name in cluster.names[:2]:
-        chunks = Path(cluster.node(name)["data_dir"]) / "chunks"
-        for segment in chunks.glob("*.seg"):
-            data = bytearray(segment.read_bytes())
+        for segment, data in cluster.segments(name, Path.read_bytes):
             at = data.find(content[(1 << 20) + 500 : (1 << 20) + 600])
             if at >= 0:
                 with open(segment, "r+b") as file:
@@ -224,7 +226,39 @@ def test_sessions_of_a_dead_member_expire(cluster: Cluster, tmp_path: Path) -> N
     wait_for(
         "the session's expiry",
         lambda: any(r["session"] == session for r in cluster.audit("--kind", "session_expired", node=other)),
-        15,
     )
     cluster.sftp(other, f"reput {source} cut\nget cut {tmp_path}/back\n")
     assert (tmp_path / "back").read_bytes() == source.read_bytes()
+
+
+def test_copies_that_a_start_finds_damaged_are_fetched_again(cluster: Cluster, tmp_path: Path) -> None:
+    cluster.store_plain()
+    content = os.urandom(3 << 20)
+    (tmp_path / "s").write_bytes(content)
+    cluster.sftp(cluster.names[0], f"put {tmp_path}/s damaged\nput {tmp_path}/s damaged2\nput /etc/hostname after\n")
+    cluster.wait_ready()
+    hurt = cluster.names[1]
+    chunks, log = Path(cluster.node(hurt)["data_dir"]) / "chunks", cluster.folder / f"{hurt}.log"
+    cluster.kill(hurt)
+    damaged = 0
+    for segment in chunks.glob("*.seg"):
+        at = segment.read_bytes().find(content[1 << 20:(1 << 20) + 100])
+        if at >= 0:
+            segment.with_suffix(".hint").unlink(missing_ok=True)  # as a killed writer leaves it
+            damaged += 1
+            with open(segment, "r+b") as file:
+                file.seek(at - RECORD_HEADER)
+                file.write(os.urandom(RECORD_HEADER + 1000))
+    assert damaged, "the node has a copy"
+    cluster.restart(hurt)
+    cluster.wait_ready(hurt)
+    assert "damaged from" in log.read_text()
+    found = SegmentReader(chunks)
+    lost = blake3(content[1 << 20:2 << 20]).digest()
+    pid = cluster.pid(hurt)
+    os.kill(pid, signal.SIGTERM)
+    wait_for("a clean stop", lambda: not process_is_alive(pid), 25)
+    place = ChunkIndex(chunks).get(lost)
+    assert place is not None and found.read(place, lost) == content[1 << 20:2 << 20]
+    cluster.restart(hurt)
+    cluster.wait_ready(hurt)

@@ -7,8 +7,6 @@ import random
 import subprocess
 from pathlib import Path
 
-import pytest
-
 from tests.e2e.harness import Cluster, wait_for
 
 
@@ -63,7 +61,6 @@ def test_overwriting_is_atomic_and_unpublished_bytes_are_nobody_elses(shared_clu
     assert (tmp_path / "seen").read_bytes() == new.read_bytes()
 
 
-@pytest.mark.slow
 def test_a_lost_connection_publishes_nothing(shared_cluster: Cluster, tmp_path: Path) -> None:
     one, two, _ = shared_cluster.names
     source = tmp_path / "big"
@@ -97,7 +94,6 @@ def test_a_lost_connection_publishes_nothing(shared_cluster: Cluster, tmp_path: 
     assert (tmp_path / "back").read_bytes() == source.read_bytes()
 
 
-@pytest.mark.slow
 def test_password_and_key_and_refusals(shared_cluster: Cluster, tmp_path: Path) -> None:
     one, two, three = shared_cluster.names
     assert shared_cluster.sftp_with_password(one, "pwd\n", shared_cluster.about["users"][0]["password"]).returncode == 0
@@ -131,7 +127,6 @@ def test_users_do_not_see_each_other(shared_cluster: Cluster, tmp_path: Path) ->
     assert not (tmp_path / "stolen").exists()
 
 
-@pytest.mark.slow
 def test_audit_tells_who_did_what_once(shared_cluster: Cluster, tmp_path: Path) -> None:
     one, two, _ = shared_cluster.names
     source = tmp_path / "audited"

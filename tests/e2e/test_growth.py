@@ -11,12 +11,13 @@ import asyncssh
 import pytest
 
 from raftmft.cli.dev import free_ports
+from raftmft.cli.main import REMOVED
 from tests.e2e.harness import wait_for
 from tests.e2e.hosts import Host, Hosts
 
 pytestmark = pytest.mark.slow
 GAP_S = 1.0
-"""The longest time without a success that growth may cost (the issue's figure)."""
+"""The longest time without a success that growth may cost."""
 PASSWORD = "a password for this test only"
 
 
@@ -108,7 +109,7 @@ def test_one_grows_to_five_and_shrinks_to_three_while_a_client_writes(hosts: Hos
     assert not writer.failures, writer.failures[:3]
     assert max(gaps.values()) < GAP_S, gaps
     for gone in more:
-        assert gone.process is not None and gone.process.wait(20) == 1, "a removed member stops"
+        assert gone.process is not None and gone.process.wait(20) == REMOVED, "a removed member stops"
         assert "was removed from its cluster" in gone.log.read_text()
     # Nothing is lost: all is there when the member that took it is gone.
     hosts.end(first)

@@ -48,12 +48,13 @@ def keygen(folder: Path, kind: str, passphrase: str = "") -> tuple[Path, str]:
     return path, " ".join(path.with_suffix(".pub").read_text().split()[:2])
 
 
+@pytest.mark.fresh
 def test_an_old_servers_identity_is_taken_over(cluster: Cluster, tmp_path: Path) -> None:
     (rsa, rsa_line), (ecdsa, ecdsa_line) = keygen(tmp_path, "rsa"), keygen(tmp_path, "ecdsa", PASSPHRASE)
     passphrase = tmp_path / "pass"
     passphrase.write_text(PASSPHRASE + "\n")
     passphrase.chmod(0o600)
-    first = host_keys(cluster)
+    first = next(line for line in host_keys(cluster) if line.startswith("ssh-ed25519"))
     there = cluster.sftp_process("n2")
     assert there.stdin is not None
     there.stdin.write(b"put /etc/hostname before\n")
@@ -62,8 +63,8 @@ def test_an_old_servers_identity_is_taken_over(cluster: Cluster, tmp_path: Path)
     assert b"--passphrase-file" in cluster.run("hostkey", "import", str(ecdsa), check=False).stderr
     cluster.run("hostkey", "import", "-", input=rsa.read_bytes())
     cluster.run("hostkey", "import", str(ecdsa), "--passphrase-file", str(passphrase), node="n3")
-    assert set(host_keys(cluster)) == {*first, rsa_line, ecdsa_line}
-    for line in (rsa_line, ecdsa_line, *first):
+    assert set(host_keys(cluster)) == {first, rsa_line, ecdsa_line}
+    for line in (rsa_line, ecdsa_line, first):
         client = Client(cluster, tmp_path / "known", [line])
         for node in cluster.names:
             wait_for(f"{line[:12]} at {node}", lambda c=client, n=node: c.connects(n), 5)  # type: ignore[misc]
@@ -72,15 +73,17 @@ def test_an_old_servers_identity_is_taken_over(cluster: Cluster, tmp_path: Path)
     assert there.wait(20) == 0, "a session that was there goes on"
 
 
+@pytest.mark.fresh
 def test_clients_learn_the_next_key_and_who_was_away_serves_it(cluster: Cluster, tmp_path: Path) -> None:
     leader = cluster.leader()
     here, away = (name for name in cluster.names if name != leader)
     old = host_keys(cluster)
     client = Client(cluster, tmp_path / "known", old)
     cluster.kill(away)
-    cluster.run("hostkey", "rotate", "--overlap", "30d", node=here)
+    told = cluster.run("hostkey", "rotate", "--overlap", "30d", node=here).stdout
+    assert b"-o UpdateHostKeys=yes" in told, "what the client below is given"
     new = host_keys(cluster, "next", here)
-    assert host_keys(cluster, node=here) == old and len(new) == 1
+    assert host_keys(cluster, node=here) == old and len(new) == len(old) == 3
     wait_for("the client to learn it", lambda: client.connects(leader, "-o", "UpdateHostKeys=yes")
              and client.known == {*old, *new}, 10)
     assert not Client(cluster, tmp_path / "new", new).connects(leader), "the old one still identifies the server"
@@ -99,16 +102,21 @@ def test_clients_learn_the_next_key_and_who_was_away_serves_it(cluster: Cluster,
     before = KeyRing.load(ring).names()
     cluster.run("member", "remove", away, "--force", node=here)
     wait_for("another cluster key", lambda: len(names := KeyRing.load(ring).names()) == 1 and names != before)
+    ecdsa = next(key for key in json.loads(cluster.run("hostkey", "list", "-o", "json", node=here).stdout)
+                 if key["state"] == "current" and key["type"].startswith("ecdsa"))
+    cluster.run("hostkey", "remove", ecdsa["fingerprint"], node=here)
+    assert b"raftmft hostkey add ecdsa" in cluster.run("hostkey", "list", node=here).stdout
     cluster.run("hostkey", "add", "ecdsa", node=here)
     cluster.kill(here)
     cluster.restart(here)
     cluster.wait_ready(here)
-    both = host_keys(cluster, node=here)
-    assert len(both) == 2
-    for line in both:
+    left = host_keys(cluster, node=here)
+    assert len(left) == 3
+    for line in left:
         assert Client(cluster, tmp_path / "known", [line]).connects(here)
 
 
+@pytest.mark.fresh
 def test_algorithms_hold_on_every_node(cluster: Cluster, tmp_path: Path) -> None:
     client = Client(cluster, tmp_path / "known", host_keys(cluster))
 
@@ -116,10 +124,9 @@ def test_algorithms_hold_on_every_node(cluster: Cluster, tmp_path: Path) -> None
         return wait_for(f"{options}: {is_in}", lambda: all(
             client.connects(node, *options) is is_in for node in cluster.names), 10)
 
-    refused = cluster.run("config", "set", "ssh.algorithms", "fips", check=False)
-    assert refused.returncode == 1 and b"raftmft hostkey add ecdsa" in refused.stderr
     everywhere(True, "-o", "KexAlgorithms=curve25519-sha256")
-    cluster.run("hostkey", "add", "ecdsa")
+    for kind in ("ssh-ed25519", "ecdsa-sha2-nistp256", "rsa-sha2-512"):
+        everywhere(True, "-o", f"HostKeyAlgorithms={kind}")
     key, line = keygen(tmp_path, "ecdsa")
     cluster.run("user", "add", "acme", "--key", str(key.with_suffix(".pub")))
     cluster.run("config", "set", "ssh.algorithms", "fips")

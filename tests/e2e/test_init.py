@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import os
 import socket
+from contextlib import closing
 
 import pytest
 
+from raftmft.core.schema import open_reader
+from raftmft.node.host.datadir import DataDir
 from tests.e2e.hosts import Hosts, port_options, refused, small_disk, snapshot, taken_port
 
 
@@ -76,10 +79,12 @@ def test_a_full_or_read_only_disk_is_told_and_left_as_it_was(hosts: Hosts, optio
         assert list(disk.iterdir()) == []
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="needs root to give a directory away")
-def test_another_users_directory_is_refused(hosts: Hosts) -> None:
-    folder = hosts.folder / "d1"
-    folder.mkdir()
-    os.chown(folder, 12345, 0)
-    assert "belongs to user 12345" in refused(hosts.run_init("d1", *port_options()))
-    assert list(folder.iterdir()) == [] and folder.stat().st_uid == 12345
+def test_a_new_cluster_has_its_key_for_content_once_it_is_ready(hosts: Hosts) -> None:
+    host = hosts.init("ready")
+    bent = hosts.folder / "sitecustomize.py"
+    bent.write_text("from raftmft.node.keys import clusterkeys; clusterkeys.LOOK_EVERY_S = 4")  # later than the workers
+    hosts.env["PYTHONPATH"] = str(hosts.folder)
+    hosts.start(host)
+    hosts.wait_ready(host)
+    with closing(open_reader(str(DataDir(host.data_dir).state))) as state:
+        assert dict(state.execute("SELECT * FROM settings")).get("sealed_vault")

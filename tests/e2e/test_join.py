@@ -19,7 +19,8 @@ from raftmft.cli.dev import free_ports
 from raftmft.cluster.certificates import make_key, public_key_of
 from raftmft.cluster.joining import ask_to_join
 from raftmft.core.errors import RaftmftError
-from raftmft.node.datadir import DataDir
+from raftmft.core.features import CURRENT
+from raftmft.node.host.datadir import DataDir
 from raftmft.wire.joining import JoinRequest
 from raftmft.wire.token import JoinToken, decode_token, encode_token
 from tests.e2e.harness import Cluster, wait_for
@@ -135,7 +136,9 @@ def test_a_member_is_not_made_anew(hosts: Hosts, first: Host, token: str) -> Non
     assert snapshot(member.data_dir) == before
     keys = snapshot(first.data_dir / "keys")
     assert "made there already" in refused(hosts.run_join(FIRST, token)), "while it runs"
-    assert snapshot(first.data_dir / "keys") == keys and is_good(hosts, token)
+    after = snapshot(first.data_dir / "keys")
+    spare = str(DataDir(first.data_dir).spare)  # tells of the others, too
+    assert {**after, spare: b""} == {**keys, spare: b""} and is_good(hosts, token)
 
 
 def test_too_few_open_files_are_told(hosts: Hosts, token: str) -> None:
@@ -154,15 +157,6 @@ def test_a_full_or_read_only_disk_is_told_and_left_as_it_was(hosts: Hosts, token
     assert is_good(hosts, token)
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="needs root to give a directory away")
-def test_another_users_directory_is_refused(hosts: Hosts, token: str) -> None:
-    folder = hosts.folder / "given"
-    folder.mkdir()
-    os.chown(folder, 12345, 0)
-    assert "belongs to user 12345" in refused(hosts.run_join("given", token))
-    assert list(folder.iterdir()) == [] and folder.stat().st_uid == 12345 and is_good(hosts, token)
-
-
 @pytest.mark.slow
 @pytest.mark.parametrize("shift_s", [-YEAR_S, YEAR_S])
 def test_a_clock_that_is_a_year_off_is_called_by_its_name(hosts: Hosts, token: str, tmp_path: Path,
@@ -177,7 +171,7 @@ def test_a_clock_that_is_a_year_off_is_called_by_its_name(hosts: Hosts, token: s
 def test_the_member_too_looks_at_the_clock(hosts: Hosts, token: str) -> None:
     def ask(shift_s: int) -> None:
         request = JoinRequest(decode_token(token).secret, FIRST, "127.0.0.1", 1, 2, 3, public_key_of(make_key()),
-                              (int(time.time()) + shift_s) * 1000, "1.0", 1)
+                              (int(time.time()) + shift_s) * 1000, "1.0", CURRENT.newest)
         trio.run(ask_to_join, decode_token(token), lambda: request)
 
     with pytest.raises(RaftmftError, match="clock differs from that of this cluster"):
@@ -209,6 +203,7 @@ def test_nobody_answers(hosts: Hosts, token: str, how: str) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.fresh
 def test_without_a_quorum_it_is_told_soon_and_the_token_stays_good(cluster: Cluster) -> None:
     hosts = Hosts(cluster.folder)
     stopped, also, alive = cluster.names

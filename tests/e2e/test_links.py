@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.harness import Cluster
+from tests.e2e.harness import Cluster, wait_for
+from tests.e2e.test_dedup import added, stored
 
 
 @pytest.fixture(scope="module")
@@ -71,10 +72,13 @@ def test_hard_links(shared_cluster: Cluster, source: Path, tmp_path: Path) -> No
 @pytest.mark.slow
 def test_cp_moves_no_bytes(shared_cluster: Cluster, source: Path, tmp_path: Path) -> None:
     one, two, three = shared_cluster.names
+    source.write_bytes(os.urandom(source.stat().st_size))  # so that its copies are new ones, and can be waited for
+    start = stored(shared_cluster)
     shared_cluster.sftp(one, f"put {source} cp-from\n")
-    before = [stored(shared_cluster, name) for name in shared_cluster.names]
+    wait_for("three copies", lambda: added(shared_cluster, start) == [4, 4, 4])
+    before = stored(shared_cluster)
     shared_cluster.sftp(two, "cp cp-from cp-to\n")
-    assert [stored(shared_cluster, name) for name in shared_cluster.names] == before, "nothing was stored anew"
+    assert added(shared_cluster, before) == [0, 0, 0], "nothing was stored anew"
     assert content(shared_cluster, three, "cp-to", tmp_path) == source.read_bytes()
     (copy,) = shared_cluster.audit("--kind", "copy", "--path", "cp-from", node=three)
     put, copied = shared_cluster.audit("--kind", "publish", "--path", "cp-from"), shared_cluster.audit(
@@ -85,13 +89,7 @@ def test_cp_moves_no_bytes(shared_cluster: Cluster, source: Path, tmp_path: Path
     assert content(shared_cluster, one, "cp-to", tmp_path) == source.read_bytes()
 
 
-def stored(cluster: Cluster, node: str) -> int:
-    """Bytes of chunks on a node's disk, as far as segments were written."""
-    return sum(len(path.read_bytes().rstrip(b"\0"))
-               for path in sorted((Path(cluster.node(node)["data_dir"]) / "chunks").glob("*.seg")))
-
-
-def test_df_tells_of_the_quota_and_else_of_the_disk(shared_cluster: Cluster, source: Path, tmp_path: Path) -> None:
+def test_df_tells_of_the_quota_and_else_of_the_cluster(shared_cluster: Cluster, source: Path, tmp_path: Path) -> None:
     one, two, three = shared_cluster.names
     key = Path(shared_cluster.about["users"][0]["key"])
     shared_cluster.run("user", "add", "small", "--quota", "20MiB", "--key", str(key) + ".pub", node=one)
@@ -105,8 +103,10 @@ def test_df_tells_of_the_quota_and_else_of_the_disk(shared_cluster: Cluster, sou
     used = -(-source.stat().st_size // 1024)
     assert df(three, "small") == [20480, used, 20480 - used, 20480 - used, 100 * used // 20480], "charged once"
     disk = os.statvfs(shared_cluster.node(one)["data_dir"])
-    total, *_ = df(one, "demo")
-    assert total == disk.f_blocks * disk.f_frsize // 1024
+    total, _, free, *_ = df(one, "demo")
+    usable = disk.f_blocks - disk.f_bfree + disk.f_bavail
+    assert abs(total - usable * disk.f_frsize // 1024) <= 1024, "three copies on three disks of this size"
+    assert free < disk.f_bavail * disk.f_frsize // 1024, "the reserve is not free"
     done = shared_cluster.sftp(three, "cp x z1\ncp x z2\ncp x z3\ncp x z4\n", user="small", check=False)
     assert done.returncode == 1 and b"z4" in done.stderr, "a copy counts, though its chunks are stored once"
     assert shared_cluster.sftp(one, "ls -1\n", user="small").stdout.split()[-5:] == [b"x", b"y", b"z1", b"z2", b"z3"]

@@ -9,10 +9,10 @@ from typing import Any
 import asyncssh
 import pytest
 
-from raftmft.sftp.server import MOST_PASSWORDS
+from raftmft.sftp.ssh.server import MAX_PASSWORDS
 from tests.e2e.harness import Cluster
 
-MOST_RATIO = 1.6
+MAX_RATIO = 1.6
 """Without the work that is done for nobody's sake, a password is refused ten times faster."""
 ROUNDS = {"password": 1, "key": 15}
 MEASURED = 12
@@ -95,12 +95,12 @@ def test_a_refusal_is_the_same_for_all(users: Cluster, by: str) -> None:
                 took[user] += guesser.took
                 told[user] = [str(each).replace(user, "USER") for each in guesser.told]
             assert all(each == told["ann"] for each in told.values()), told
-            assert len(told["ann"]) == (3 if keys else MOST_PASSWORDS + 1), told
+            assert len(told["ann"]) == (3 if keys else MAX_PASSWORDS + 1), told
 
     for _ in range(MEASURED):
         asyncio.run(measure())
         # The least is what it takes when nothing else has the processor: other work only ever adds.
         least = {kind: min(took[user]) for user, kind in USERS.items()}
-        if max(least.values()) < MOST_RATIO * min(least.values()):
+        if max(least.values()) < MAX_RATIO * min(least.values()):
             return
     raise AssertionError({kind: f"{value * 1000:.2f} ms" for kind, value in least.items()})

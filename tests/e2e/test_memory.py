@@ -8,11 +8,11 @@ import pytest
 
 from bench.memory import measure
 
-MOST_MIB = 150
+MAX_MIB = 150
 
 
 @pytest.mark.slow
 @pytest.mark.e2e
 def test_eight_large_files_at_once_keep_a_worker_small(tmp_path: Path) -> None:
     for row in measure(tmp_path, files=8, mib=96, limit_mib=0):
-        assert row["worker_mib"] < MOST_MIB, row  # type: ignore[operator]
+        assert row["worker_mib"] < MAX_MIB, row  # type: ignore[operator]

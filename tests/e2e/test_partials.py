@@ -1,4 +1,6 @@
-"""Contract 3, what an interrupted upload leaves and who may go on with it, where nodes are killed and stopped."""
+"""Promise 3 of docs/contract.md: what an interrupted upload leaves and who may go on with it, where nodes are killed
+and stopped.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +9,6 @@ import json
 import os
 import signal
 import time
-from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
@@ -15,22 +16,13 @@ import asyncssh
 import pytest
 
 from raftmft.sftp import packets as p
-from tests.e2e.harness import Cluster, process_is_alive
+from tests.e2e.harness import Cluster, wait_for
 from tests.e2e.test_real_clients import connect
 from tests.sftp.raw_client import PUT, RESUME, RawSftp, Status, s
 
 pytestmark = pytest.mark.slow
 MIB = 1 << 20
 LOST = (asyncssh.Error, asyncio.IncompleteReadError, OSError)
-
-
-@pytest.fixture
-def whole(mortal_cluster: Cluster) -> Iterator[Cluster]:
-    """The cluster, with all its nodes again afterwards."""
-    yield mortal_cluster
-    dead = [name for name in mortal_cluster.names if not process_is_alive(mortal_cluster.pid(name))]
-    mortal_cluster.restart(*dead)
-    mortal_cluster.wait_ready()
 
 
 def member_of(cluster: Cluster, sftp: RawSftp) -> str:
@@ -51,38 +43,42 @@ async def content(cluster: Cluster, node: str, name: str) -> bytes:
 async def served_by_two(cluster: Cluster) -> list[tuple[str, RawSftp]]:
     """Two sessions of one user that different members serve, neither of them relayed by another member."""
     found: dict[str, RawSftp] = {}
-    for node in cluster.names * 4:
-        sftp = await connect(cluster, node)
-        if member_of(cluster, sftp) == node:
-            found[node] = sftp
-        if len(found) == 2:
-            return list(found.items())
+    deadline = time.monotonic() + 60  # doors go by loads that are some tenths of a second old
+    while time.monotonic() < deadline:
+        for node in set(cluster.names) - set(found):
+            sftp = await connect(cluster, node)
+            if member_of(cluster, sftp) == node:
+                found[node] = sftp
+            else:
+                await sftp.close()
+            if len(found) == 2:
+                return list(found.items())
     raise AssertionError("all sessions went to one member")
 
 
-def test_what_was_fsynced_is_there_when_its_node_is_killed(whole: Cluster) -> None:
+def test_what_was_checkpointed_is_there_when_its_node_is_killed(cluster: Cluster) -> None:
     """To the byte; of a published file that is written anew nothing is there but the old version."""
     data = os.urandom(5 * MIB + 777)
 
     async def run() -> None:
-        sftp = await connect(whole, whole.names[0])
+        sftp = await connect(cluster, cluster.names[0])
         await sftp.put("anew", b"old version")
-        victim = member_of(whole, sftp)
-        for name in ("anew", "fsynced"):
+        victim = member_of(cluster, sftp)
+        for name in ("anew", "begun"):
             handle = await sftp.open_file(name, PUT)
             await sftp.write(handle, 0, data[: 3 * MIB + 99])
-            await sftp.fsync(handle)
-        whole.kill(victim)  # at once: before a checkpoint comes by itself
+            await sftp.checkpoint(name)
+        cluster.kill(victim)  # at once: before a checkpoint comes by itself
         sftp.connection.abort()
-        one, two = [name for name in whole.names if name != victim]
-        other = await connect(whole, one)
-        assert (await other.stat("fsynced")).size == 3 * MIB + 99
+        one, two = [name for name in cluster.names if name != victim]
+        other = await connect(cluster, one)
+        assert (await other.stat("begun")).size == 3 * MIB + 99
         assert (await other.stat("anew")).size == 11
-        handle = await other.open_file("fsynced", RESUME | p.FXF_APPEND)
+        handle = await other.open_file("begun", RESUME | p.FXF_APPEND)
         await other.write(handle, 3 * MIB + 99, data[3 * MIB + 99 :])
         await other.close_handle(handle)
-        assert await content(whole, two, "fsynced") == data
-        assert await content(whole, two, "anew") == b"old version"
+        assert await content(cluster, two, "begun") == data
+        assert await content(cluster, two, "anew") == b"old version"
         await other.rename("anew", "renamed")
         with pytest.raises(Status, match="2:"):
             await other.stat("anew")  # a partial would stay, and show now
@@ -91,18 +87,18 @@ def test_what_was_fsynced_is_there_when_its_node_is_killed(whole: Cluster) -> No
 
 
 @pytest.mark.parametrize("pause_s", [0.0, 6.0])
-def test_who_was_paused_cannot_publish_what_was_taken_over(whole: Cluster, pause_s: float) -> None:
+def test_who_was_paused_cannot_publish_what_was_taken_over(cluster: Cluster, pause_s: float) -> None:
     """The node that serves the old session stands still while another goes on with the upload, for a moment, or for so
     long that it is held for dead. Its worker lives and goes on to take WRITEs.
     """
     data, late, name = os.urandom(4 * MIB), os.urandom(4 * MIB), f"paused{pause_s:g}"
 
     async def run() -> None:
-        (member, old), (_, other) = await served_by_two(whole)
+        (member, old), (_, other) = await served_by_two(cluster)
         handle = await old.open_file(name, PUT)
         await old.write(handle, 0, data[: 2 * MIB])
-        await old.fsync(handle)
-        pid = whole.pid(member)
+        await old.checkpoint(name)
+        pid = cluster.pid(member)
         os.kill(pid, signal.SIGSTOP)
         begun = time.monotonic()
         try:
@@ -127,9 +123,9 @@ def test_who_was_paused_cannot_publish_what_was_taken_over(whole: Cluster, pause
             assert pause_s, "a session that was never held for dead was cut off"
         for sftp in (old, other):
             sftp.connection.abort()
-        whole.wait_ready()
-        for node in whole.names:
-            assert await content(whole, node, name) == data
+        cluster.wait_ready()
+        for node in cluster.names:
+            assert await content(cluster, node, name) == data
     asyncio.run(run())
 
 
@@ -157,11 +153,11 @@ def test_a_poisoned_upload_leaves_a_partial_that_counts(shared_cluster: Cluster,
         sftp = await connect(shared_cluster, one, "tight")
         handle = await sftp.open_file("poisoned", PUT)
         await sftp.write(handle, 0, data[: 9 * MIB])
-        await sftp.fsync(handle)
+        await sftp.checkpoint("poisoned")
         assert used() == 9 * MIB
         with pytest.raises(Status, match="quota"):
             await sftp.write(handle, 9 * MIB, data[9 * MIB :])
-            await sftp.fsync(handle)
+            await sftp.checkpoint("poisoned")
         for work in (sftp.write(handle, 0, b"x"), sftp.fsync(handle), sftp.close_handle(handle)):
             with pytest.raises(Status, match="quota"):
                 await work
@@ -176,5 +172,6 @@ def test_a_poisoned_upload_leaves_a_partial_that_counts(shared_cluster: Cluster,
         for each in (sftp, other):
             await each.close()
     asyncio.run(run())
+    wait_for("the end of the read", lambda: shared_cluster.audit("--kind", "read_end", "--path", "/poisoned"))
     kinds = [record["kind"] for record in shared_cluster.audit("--user", "tight", "--path", "/poisoned")]
     assert kinds == ["open", "partial", "open", "publish", "open", "read_end"], kinds

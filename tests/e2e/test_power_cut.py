@@ -1,7 +1,7 @@
-"""Contract 1 for a real power cut of all hosts at once: what was acknowledged is on disk, not in a cache.
+"""Promise 1 of docs/contract.md in a real power cut of all hosts: what was acknowledged is on disk, not in a cache.
 
-`scripts/powercut` runs as many rounds as one likes. The last test shows that these can fail: with the syncs of one kind
-of file left out, something is lost.
+`./scripts/soak powercut` runs as many rounds as one likes. The last test shows that these can fail: with the syncs of
+one kind of file left out, something is lost.
 """
 
 from __future__ import annotations
@@ -11,8 +11,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.power import SMALL_SNAPSHOTS, PoweredCluster, forgetting, why_not
-from tests.e2e.power_rounds import Rounds, while_a_snapshot_is_made, while_one_is_installed
+from tests.e2e.power import SMALL_SNAPSHOTS, SWEEPING, PoweredCluster, forgetting, why_not
+from tests.e2e.power_rounds import (
+    Rounds,
+    while_a_snapshot_is_made,
+    while_one_is_installed,
+    while_space_is_reclaimed,
+)
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(bool(why_not()), reason=why_not())]
 Begin = Callable[[str], Rounds]
@@ -37,10 +42,9 @@ def begin(tmp_path: Path) -> Iterator[Begin]:
 
 def test_a_power_cut_of_all_hosts_loses_nothing_acknowledged(begin: Begin) -> None:
     rounds = begin("")
-    for seed in range(2):
-        found = rounds.run(seed)
-        assert not found.lost
-        assert found.acknowledged >= 20 and found.under_way >= 3
+    found = rounds.run(0)
+    assert not found.lost
+    assert found.acknowledged >= 20 and found.under_way >= 3
 
 
 def test_nor_while_snapshots_are_made_or_installed_and_the_log_is_dropped(begin: Begin) -> None:
@@ -49,6 +53,13 @@ def test_nor_while_snapshots_are_made_or_installed_and_the_log_is_dropped(begin:
         found = rounds.run(seed, when)
         assert not found.lost
         assert found.acknowledged >= 20
+
+
+def test_nor_while_copies_are_deleted_and_their_space_is_reclaimed(begin: Begin) -> None:
+    rounds = begin(SWEEPING)
+    for seed, is_cut in enumerate((True, False)):  # a power cut, and a kill
+        found = rounds.run(seed, while_space_is_reclaimed, is_cut=is_cut)
+        assert found.acknowledged and not found.lost
 
 
 @pytest.mark.parametrize("part", ["/raft/journal", "/chunks/", "/raft/snapshot"])

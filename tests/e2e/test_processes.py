@@ -1,4 +1,5 @@
-"""Processes as surface.md has them: workers die with their node and are restarted; dev, SIGTERM, pid files, locks."""
+"""Processes as docs/surface.md has them: workers die with their node and are restarted; dev, SIGTERM, pid files, locks.
+"""
 
 from __future__ import annotations
 
@@ -56,6 +57,7 @@ def test_a_crashed_worker_is_restarted_and_ends_only_its_own_sessions(cluster: C
 
 
 @pytest.mark.slow
+@pytest.mark.fresh
 def test_sigterm_stops_a_node_cleanly_and_it_comes_back(cluster: Cluster, tmp_path: Path) -> None:
     one, two, _ = cluster.names
     source = tmp_path / "s"
@@ -131,6 +133,7 @@ def test_bad_data_directories_settings_and_ports_get_one_line(cluster: Cluster, 
     assert "in use" in one_line(node(data_dir))
     assert "raftmft.toml" in one_line(node(tmp_path))
     assert "init" in one_line(node(tmp_path / "nowhere"))
+    (tmp_path / "something").touch()
     done = subprocess.run([*RAFTMFT, "dev", "--dir", str(tmp_path)], capture_output=True, timeout=30)
     assert "not empty" in one_line(done)
     cluster.kill(name)
@@ -150,7 +153,7 @@ def test_bad_data_directories_settings_and_ports_get_one_line(cluster: Cluster, 
     mine = cluster.node(name)["sftp"].rsplit(":", 1)[1]
     settings.write_text(good.replace(f"sftp_port = {mine}", f"sftp_port = {other}"))
     assert other in one_line(node(data_dir)), "the port in use is named"
-    settings.write_text(good)
+    settings.write_text(good + "heal = false\n")
     os.chmod(data_dir, 0o755)
     assert "chmod 700" in one_line(node(data_dir))
     os.chmod(data_dir, 0o700)
@@ -164,6 +167,7 @@ def test_bad_data_directories_settings_and_ports_get_one_line(cluster: Cluster, 
     assert str(journal) in one_line(node(data_dir))
     assert journal.read_bytes() == bytes(middle), "a damaged journal was changed"
     journal.write_bytes(whole)
+    settings.write_text(good)
     cluster.restart(name)
     cluster.wait_ready(name)
 
@@ -233,7 +237,7 @@ def test_cli_errors_are_one_line_with_the_right_exit_code(shared_cluster: Cluste
         (("user", "add", "bad/name"), 1, "name"),
         (("user", "set", "demo"), 2, "nothing to set"),
         (("user", "add", "x", "--quota", "many"), 2, "50GiB"),
-        (("audit", "query", "--since", "soon"), 1, "2026"),
+        (("audit", "query", "--since", "soon"), 2, "2027-03-01"),
         (("status", "--data-dir", str(tmp_path)), 5, "node"),
         (("user", "key", "add", "demo", "/etc/passwd"), 2, "key"),
         (("frobnicate",), 2, "frobnicate"),

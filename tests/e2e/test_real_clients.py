@@ -1,6 +1,6 @@
-"""Contract 3 with the clients that people use: each is cut off in the middle of an upload through one node, and goes on
-through another: OpenSSH's `put -a` (`reput` is in test_resume.py), lftp's `put -c` and `mirror -c`, WinSCP's requests.
-rclone never resumes; it begins again, and leaves nothing behind.
+"""Promise 3 of docs/contract.md with the clients that people use: each is cut off in the middle of an upload through
+one node, and goes on through another: OpenSSH's `put -a` (`reput` is in test_resume.py), lftp's `put -c` and `mirror
+-c`, WinSCP's requests. rclone never resumes; it begins again, and leaves nothing behind.
 """
 
 from __future__ import annotations

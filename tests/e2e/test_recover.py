@@ -1,4 +1,4 @@
-"""A majority is lost for good: one survivor goes on, and nobody of before is believed. On real processes."""
+"""A majority is lost for good: one survivor goes on, and no former member is believed. On real processes."""
 
 from __future__ import annotations
 

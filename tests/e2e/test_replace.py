@@ -17,7 +17,7 @@ from tests.e2e.test_recover import get, names, put, recover, sftp_port, three
 
 pytestmark = pytest.mark.slow
 GAP_S = 3.0
-"""What the contract grants for a leader's death."""
+"""What docs/contract.md grants for a leader's death."""
 
 
 def member_id(host: Host) -> str:
@@ -90,15 +90,18 @@ def test_lost_and_damaged_files_name_the_one_command_that_helps(hosts: Hosts) ->
     hosts.start(c)  # the state alone is made again from the journal
     hosts.wait_ready(c)
     hosts.end(c)
+    with open(c.data_dir / "raftmft.toml", "a") as settings:
+        settings.write("heal = false\n")
     whole = c.data_dir.with_name("whole")
     shutil.copytree(c.data_dir, whole)
     for what in ("raft", "raft state", "journal", "keys"):
         shutil.rmtree(c.data_dir)
         shutil.copytree(whole, c.data_dir)
         if what == "journal":
-            damage(max((c.data_dir / "raft").glob("journal.*"), key=lambda file: file.stat().st_size))
+            damage(max((c.data_dir / "raft").glob("journal.*[0-9]"), key=lambda file: file.stat().st_size))
         elif what == "keys":
-            damage(c.data_dir / "keys" / "cluster.key")
+            for file in (c.data_dir / "keys").iterdir():
+                damage(file)
         else:
             for folder in what.split():
                 shutil.rmtree(c.data_dir / folder)

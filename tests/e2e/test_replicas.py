@@ -19,7 +19,7 @@ from tests.e2e.harness import Cluster, process_is_alive, wait_for
 
 pytestmark = pytest.mark.slow
 MIB = 1 << 20
-MOST_GROWTH_MIB = 110
+MAX_GROWTH_MIB = 110
 """Of a node with its workers: what replication may hold (16 MiB a member, 32 MiB of its links' budget and 32 MiB that
 are passed on) and what one session may (16 MiB), with some air. The file is larger."""
 
@@ -64,6 +64,7 @@ def forget_peak(pid: int) -> None:
 
 def test_a_hung_owner_is_routed_around_and_gets_its_copies_although_every_node_is_killed(
         cluster: Cluster, tmp_path: Path) -> None:
+    cluster.store_plain()
     content = os.urandom(40 * MIB + 12345)
     (tmp_path / "s").write_bytes(content)
     client, member = begun(cluster, cluster.names[0], f"put {tmp_path}/s s", "s", 10)
@@ -72,8 +73,8 @@ def test_a_hung_owner_is_routed_around_and_gets_its_copies_although_every_node_i
     stopped = time.monotonic()
     finished(client, 30)
     assert time.monotonic() - stopped < 12, "4 s at this speed"
-    status = cluster.status(member)
-    assert status["under_replicated"] >= 41 and status["verdict"] == "degraded", status
+    wait_for("what is owed", lambda: cluster.status(member)["under_replicated"] >= 41)
+    assert cluster.status(member)["verdict"] == "degraded"
     cluster.kill(*cluster.names)
     cluster.restart(*cluster.names)
     cluster.wait_ready()
@@ -122,7 +123,7 @@ def test_a_slow_owner_slows_the_client_and_fills_no_memory(cluster: Cluster, tmp
         took = time.monotonic() - began
     grown = {name: memory_mib(cluster.pid(name)) - before[name] for name in others}
     assert took > quick + 1, f"{took:.1f} s with a slow owner, {quick:.1f} s without"
-    assert max(grown.values()) < MOST_GROWTH_MIB, grown
+    assert max(grown.values()) < MAX_GROWTH_MIB, grown
     cluster.wait_ready()
     wait_for("nothing is owed", lambda: cluster.status(others[0])["under_replicated"] == 0)
     cluster.sftp(slow, f"get slow {tmp_path}/back\n")

@@ -1,5 +1,6 @@
-"""Contract 2 and 3: the node that serves an upload is killed at a random byte, and the upload goes on through another,
-while sessions of the same user look at the name through every node. `scripts/resume` does as many rounds as one likes.
+"""Promises 2 and 3 of docs/contract.md: the node that serves an upload is killed at a random byte, and the upload goes
+on through another, while sessions of the same user look at the name through every node. `scripts/resume` does as many
+rounds as one likes.
 """
 
 from __future__ import annotations
@@ -11,14 +12,13 @@ import pytest
 from tests.e2e.harness import Cluster
 from tests.e2e.resume_rounds import MIB, Found, Rounds, line_of, report
 
-pytestmark = pytest.mark.slow
 SIZE = 32 * MIB
 
 
 @pytest.fixture(scope="module")
-def rounds(mortal_cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Rounds]:
+def rounds(mortals: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Rounds]:
     """All rounds of this module, one after another."""
-    made = Rounds(mortal_cluster, tmp_path_factory.mktemp("resume"), SIZE)
+    made = Rounds(mortals, tmp_path_factory.mktemp("resume"), SIZE)
     yield made
     made.close()
 
@@ -31,7 +31,7 @@ def check(found: Found) -> None:
     assert found.sights.get("get new"), "nobody saw the whole file"
 
 
-@pytest.mark.parametrize("seed", [1, 2])
+@pytest.mark.parametrize("seed", [1, pytest.param(2, marks=pytest.mark.slow)])
 def test_an_upload_goes_on_through_another_node(rounds: Rounds, seed: int) -> None:
     found = rounds.run(seed, "new")
     check(found)
@@ -39,12 +39,14 @@ def test_an_upload_goes_on_through_another_node(rounds: Rounds, seed: int) -> No
     assert found.sights.get("stat old", 0) + found.sights.get("stat partial", 0) > 0, "nobody looked while it was sent"
 
 
+@pytest.mark.slow
 def test_an_interrupted_overwrite_leaves_the_old_file(rounds: Rounds) -> None:
     found = rounds.run(1, "over")
     check(found)
     assert found.sights.get("get old") and found.sights.get("pinned old"), "nobody saw the old file"
 
 
+@pytest.mark.slow
 def test_what_a_slow_client_was_told_is_kept_but_for_two_seconds(rounds: Rounds) -> None:
     found = rounds.run(1, "slow")
     check(found)

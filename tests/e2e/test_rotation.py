@@ -6,8 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from raftmft.cli.main import REMOVED
 from raftmft.cluster.keyring import KeyRing
-from raftmft.node.datadir import DataDir
+from raftmft.node.host.datadir import DataDir
 from tests.e2e.harness import Cluster, wait_for
 from tests.e2e.hosts import Hosts
 
@@ -62,7 +63,7 @@ def test_a_host_that_joins_after_a_rotation_knows_the_new_key_only(tmp_path: Pat
         hosts.start(second)
         refusal = f"{DataDir(first.data_dir).read_seed().me} refused the link: your certificate is not listed"
         wait_for("it to say so, whichever of the two was to dial", lambda: refusal in second.log.read_text())
-        assert second.process is not None and second.process.wait(20) == 1, "it stops, as it was removed"
+        assert second.process is not None and second.process.wait(20) == REMOVED, "it stops, as it was removed"
         term = hosts.json(first, "status")["term"]
         assert [m["name"] for m in hosts.members(first)] == ["h1", "h3"]
         hosts.end(second)

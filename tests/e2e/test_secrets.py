@@ -35,8 +35,9 @@ from raftmft.cluster.keyring import FIRST, KeyRing
 from raftmft.cluster.relay import PrefaceGuard
 from raftmft.cluster.succession import succeed
 from raftmft.core.membership import Kind, Message
-from raftmft.node.datadir import DataDir
-from raftmft.node.genesis import AUTHORITY_KEY, HOST_KEY
+from raftmft.node.host.datadir import DataDir
+from raftmft.node.keys.sshkeys import split_keys
+from raftmft.node.keys.vault import AUTHORITY_KEY, HOST_KEY
 from raftmft.wire import peer
 from raftmft.wire.gossip import MAX_DATAGRAM, GossipCodec
 from raftmft.wire.token import decode_token
@@ -182,8 +183,9 @@ def test_a_stolen_host_can_do_nothing_and_no_secret_is_on_disk(four: Cluster, tm
     four.kill(stolen)
     thief = Thief(four, stolen, tmp_path / "stolen")
     sealed = thief.seed
-    host_key = serialization.load_ssh_private_key(
-        unseal(thief.key, HOST_KEY, bytes.fromhex(sealed.sealed_host_key)), None)
+    host_key = serialization.load_ssh_private_key(next(
+        key for line, key in split_keys(unseal(thief.key, HOST_KEY, bytes.fromhex(sealed.sealed_host_key))).items()
+        if line.startswith("ssh-ed25519")), None)
     ca_key = serialization.load_pem_private_key(
         unseal(thief.key, AUTHORITY_KEY, bytes.fromhex(sealed.sealed_ca_key)), None)
     assert isinstance(host_key, Ed25519PrivateKey) and isinstance(ca_key, EllipticCurvePrivateKey)
@@ -205,6 +207,7 @@ def test_a_stolen_host_can_do_nothing_and_no_secret_is_on_disk(four: Cluster, tm
         assert "not listed" in thief.link(name), "the removed member's certificate"
         assert "not listed" in thief.link(name, thief.successor()), "one that it vouches for"
     four.sftp(stay[1], f"get a {tmp_path}/a")
+    assert (tmp_path / "a").read_bytes() == Path(__file__).read_bytes(), "what was encrypted with an older key"
     new = {key.key for ring in rings for key in KeyRing.load(ring).keys()}
     four.stop()
 
@@ -220,7 +223,7 @@ def test_a_stolen_host_can_do_nothing_and_no_secret_is_on_disk(four: Cluster, tm
     for name in stay:
         node_key = serialization.load_pem_private_key((members[name] / "keys" / "node.key").read_bytes(), None)
         assert isinstance(node_key, EllipticCurvePrivateKey)
-        assert where(four.folder, scalar(node_key)) == {f"{name}/keys/node.key"}
+        assert where(four.folder, scalar(node_key)) == {f"{name}/keys/node.key", f"{name}/keys/spare"}
     token = (four.folder / "admin.token").read_bytes().strip()
     assert where(four.folder, token) == {"admin.token", *(f"{name}/admin.token" for name in stay)}
     for what, secret in {
@@ -228,6 +231,7 @@ def test_a_stolen_host_can_do_nothing_and_no_secret_is_on_disk(four: Cluster, tm
         "the old cluster key": thief.key,
         "a user's password": password.encode(), "an admin token": admin_token.encode(),
         "a join token": join_token.encode(), "a join token's secret": decode_token(join_token).secret,
+        "a file's content": Path(__file__).read_bytes()[:200],
     }.items():
         assert where(four.folder, secret) == set(), what
     check_modes(four.folder, members)

@@ -1,4 +1,4 @@
-"""The contract's table "What each session sees of a name", cell by cell, through two nodes.
+"""The table "What each session sees of a name" of docs/contract.md, cell by cell, through two nodes.
 
 Two sessions of one user, `w` (the writing one) and `o` (any other), served by different members; `u` is another user's.
 A cell is a row of the table and a column: each is an async function here, and its docstring says what the cell does.
@@ -42,7 +42,7 @@ class Views:
         sftp = by or self.w
         handle = await sftp.open_file(self.name, flags)
         await sftp.write(handle, 0, data)
-        await sftp.fsync(handle)
+        await sftp.checkpoint(self.name)
         return handle
 
     async def published(self, data: bytes) -> None:
@@ -56,6 +56,7 @@ class Sessions:
     def __init__(self, cluster: Cluster) -> None:
         self.cluster, self.loop = cluster, asyncio.new_event_loop()
         self.all: list[Any] = []
+        cluster.wait_risen()
         cluster.run("user", "add", "stranger", "--key", cluster.about["users"][0]["key"] + ".pub")
         self.w, self.o = self.loop.run_until_complete(self._two())
         self.u = self.loop.run_until_complete(self.connect(cluster.names[0], "stranger"))
@@ -142,9 +143,9 @@ async def readdir_other(v: Views) -> None:
     await v.o.call(p.MKDIR, s(v.name))
     await v.o.put(f"{v.name}/over", b"1234")
     new, over = await v.w.open_file(f"{v.name}/new", PUT), await v.w.open_file(f"{v.name}/over", PUT)
-    for handle in (new, over):
+    for handle, name in ((new, "new"), (over, "over")):
         await v.w.write(handle, 0, b"x" * 70)
-        await v.w.fsync(handle)
+        await v.w.checkpoint(f"{v.name}/{name}")
     assert {n: a.size for n, a in (await v.o.names(v.name)).items()} == {b"over": 4}
     await v.w.close_handle(new)
     assert {n: a.size for n, a in (await v.o.names(v.name)).items()} == {b"over": 4, b"new": 70}
@@ -199,7 +200,7 @@ async def stat_other(v: Views) -> None:
     for sftp in (v.o, v.u):
         await fails(NO_SUCH_FILE, sftp.stat(v.name))
     await v.w.write(writing, 0, b"x" * 33)
-    await v.w.fsync(writing)
+    await v.w.checkpoint(v.name)
     await v.w.write(writing, 33, b"x")
     for ask in (v.o.stat, v.o.lstat):
         assert (await ask(v.name)).size in (33, 34), "34 if a checkpoint came by itself"
@@ -225,6 +226,28 @@ async def open_new_other(v: Views) -> None:
         assert await v.o.read_all(v.name) == one
         if flags == PUT:
             await v.o.remove(v.name)
+
+
+async def open_exclusive_writer(v: Views) -> None:
+    """CREAT with EXCL where it is writing already: FAILURE."""
+    writing = await v.writing(b"mine")
+    await fails(FAILURE, v.w.open_file(v.name, RESUME | p.FXF_EXCL))
+    await v.w.close_handle(writing)
+    assert await v.o.read_all(v.name) == b"mine"
+
+
+async def open_exclusive_other(v: Views) -> None:
+    """It holds the name while nobody sees it; whoever does not ask for EXCL is not held off."""
+    holding = await v.w.open_file(v.name, PUT | p.FXF_EXCL)
+    for work in (v.o.open_file(v.name, PUT | p.FXF_EXCL), v.o.call(p.MKDIR, s(v.name)), v.o.symlink("x", v.name)):
+        await fails(FAILURE, work)
+    await fails(NO_SUCH_FILE, v.o.stat(v.name))
+    await v.w.remove(v.name)
+    again = await v.o.open_file(v.name, PUT | p.FXF_EXCL)
+    await fails(NO_SUCH_FILE, v.w.close_handle(holding))
+    await v.w.put(v.name, b"plain")
+    await fails(FAILURE, v.o.close_handle(again))
+    assert await v.o.read_all(v.name) == b"plain"
 
 
 async def open_partial_writer(v: Views) -> None:
@@ -373,10 +396,10 @@ async def partial_prefix(v: Views) -> None:
     """Only contiguous bytes count as prefix."""
     writing = await v.writing(b"x" * 100)
     await v.w.write(writing, 200, b"y" * 100)
-    await v.w.fsync(writing)
+    await v.w.checkpoint(v.name)
     assert (await v.o.stat(v.name)).size == 100 and (await v.w.stat(v.name)).size == 300
     await v.w.write(writing, 100, b"z" * 100)
-    await v.w.fsync(writing)
+    await v.w.checkpoint(v.name)
     assert (await v.o.stat(v.name)).size == 300
 
 
@@ -406,13 +429,39 @@ async def interrupted_overwrite(v: Views) -> None:
     await fails(NO_SUCH_FILE, v.o.stat(v.name))
 
 
-async def fsync_never_publishes(v: Views) -> None:
-    """fsync is a checkpoint, of an overwrite too, and publishes nothing."""
+async def fsync_publishes(v: Views) -> None:
+    """fsync publishes what was written so far, and the handle goes on; what came later is lost with the connection."""
     await v.published(b"old")
-    writing = await v.writing(b"new")
-    assert await v.o.read_all(v.name) == b"old"
-    await v.w.close_handle(writing)
-    assert await v.o.read_all(v.name) == b"new"
+    third = await RawSftp.open(None, await v.sessions.connect(v.sessions.cluster.names[2]))
+    for name in (v.name, v.name + ".new"):
+        handle = await third.open_file(name, RW_CREAT)
+        await third.write(handle, 0, b"new")
+        if name == v.name:
+            assert await v.o.read_all(name) == b"old"
+        await third.fsync(handle)
+        for sftp in (v.w, v.o):
+            assert await sftp.read_all(name) == b"new"
+        await third.write(handle, 3, b"er")
+    third.connection.abort()
+    await third.connection.wait_closed()
+    for name in (v.name, v.name + ".new"):
+        assert await v.w.read_all(name) == b"new" and name.encode() in await v.o.names("")
+
+
+async def fsync_of_a_changed_base(v: Views) -> None:
+    """It fails as CLOSE does; appended lines come behind the newer version."""
+    await v.published(b"base\n")
+    in_place, appending = await v.w.open_file(v.name, R_PLUS), await v.o.open_file(v.name, APPEND)
+    await v.w.write(in_place, 0, b"B")
+    for number in range(2):
+        await v.o.write(appending, 0, b"%d\n" % number)
+        await v.o.fsync(appending)
+    await fails(FAILURE, v.w.fsync(in_place), "changed by another session")
+    await fails(FAILURE, v.w.close_handle(in_place), "changed by another session")
+    await v.w.put(v.name, b"newer\n")
+    await v.o.write(appending, 0, b"2\n")
+    await v.o.fsync(appending)
+    assert await v.w.read_all(v.name) == b"newer\n2\n"
 
 
 async def parent_gone(v: Views) -> None:
@@ -420,9 +469,9 @@ async def parent_gone(v: Views) -> None:
     await v.o.call(p.MKDIR, s(v.name))
     await v.o.call(p.MKDIR, s(v.name + ".moving"))
     gone, moved = await v.w.open_file(f"{v.name}/x", PUT), await v.w.open_file(f"{v.name}.moving/x", PUT)
-    for handle in (gone, moved):
+    for handle, name in ((gone, v.name), (moved, v.name + ".moving")):
         await v.w.write(handle, 0, b"data")
-        await v.w.fsync(handle)
+        await v.w.checkpoint(f"{name}/x")
     await v.o.call(p.RMDIR, s(v.name))
     await v.o.rename(v.name + ".moving", v.name + ".moved")
     assert list(await v.w.names(v.name + ".moved")) == [b"x"] and await v.w.read_all(v.name + ".moved/x") == b"data"
@@ -452,13 +501,14 @@ CELLS = {
     "OPEN to read": [open_read_writer, open_read_other],
     "STAT, LSTAT": [stat_writer, stat_other],
     "OPEN to write, TRUNC or CREAT on nothing": [open_new_other],
+    "OPEN to write with CREAT and EXCL on nothing": [open_exclusive_writer, open_exclusive_other],
     "OPEN to write without TRUNC on a partial": [open_partial_writer, open_partial_other],
     "OPEN to write without TRUNC on a published file": [open_published_writer, open_published_other,
                                                         open_published_many],
     "REMOVE": [remove_writer, remove_other],
     "RENAME": [rename_writer, rename_other],
-    "below the table": [partial_append_offset, partial_prefix, interrupted_overwrite, fsync_never_publishes,
-                        parent_gone, truncated],
+    "below the table": [partial_append_offset, partial_prefix, interrupted_overwrite, fsync_publishes,
+                        fsync_of_a_changed_base, parent_gone, truncated],
 }
 
 

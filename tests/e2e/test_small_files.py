@@ -5,15 +5,18 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 import asyncssh
 import pytest
 
+from raftmft.core.schema import open_reader
+from raftmft.node.host.datadir import DataDir
 from raftmft.sftp import packets as p
 from tests.e2e.harness import Cluster, wait_for
-from tests.sftp.raw_client import RawSftp
+from tests.sftp.raw_client import PUT, RawSftp
 
 FILES = 20
 QUIET_S = 0.7
@@ -57,19 +60,20 @@ def opens_of(cluster: Cluster, path: str, node: str | None = None) -> list[dict[
             if r["outcome"] != "ok, to write"]
 
 
-async def costs(cluster: Cluster, prefix: str) -> tuple[float, float]:
-    """Entries of the log for each put, and for each get, of one session."""
+async def costs(cluster: Cluster, prefix: str) -> tuple[float, float, float]:
+    """Entries of the log for FILES puts, and for as many gets, of one session, and how long the gets took."""
     sftp = await connect(cluster, cluster.names[0])
     try:
         begun = settled(cluster)
         for number in range(FILES):
             await sftp.put(f"{prefix}-{number}", b"%d" % number * 100)
-        put = settled(cluster)
+        put, began = settled(cluster), time.monotonic()
         for number in range(FILES):
             handle = await sftp.open_file(f"{prefix}-{number}", p.FXF_READ)
             assert await sftp.read(handle, 0, 4096) == b"%d" % number * 100
             await sftp.close_handle(handle)
-        return (put - begun) / FILES, (settled(cluster) - put) / FILES
+        took_s = time.monotonic() - began
+        return put - begun, settled(cluster) - put, took_s
     finally:
         await sftp.close()
 
@@ -79,9 +83,9 @@ def test_a_put_is_two_entries_and_a_get_is_one_beside_its_share_of_a_batch(share
     """OPEN to write and CLOSE are acknowledged, and audited, each on its own; so is an OPEN to read. The ends of reads
     go together, at most four times a second.
     """
-    put, get = asyncio.run(costs(shared_cluster, "cost"))
-    assert put == 2.0
-    assert 1.0 < get <= 1.5
+    put, get, took_s = asyncio.run(costs(shared_cluster, "cost"))
+    assert put == 2 * FILES
+    assert FILES < get <= FILES + 2 + 4 * took_s
 
 
 @pytest.mark.slow
@@ -103,7 +107,8 @@ def test_relaxed_opens_are_recorded_within_a_second_and_survive_their_reader(rel
         wait_for("the record everywhere", lambda name=name: opens_of(relaxed, "/relaxed-1", name), 5)  # type: ignore[misc]
     (record,) = opens_of(relaxed, "/relaxed-1")
     assert record["outcome"].startswith("ok, as of index ") and record["size"] == 7
-    (end,) = [r for r in relaxed.audit("--kind", "read_end") if r["path"] == "/relaxed-1"]
+    (end,) = wait_for("the end of the read", lambda: [
+        r for r in relaxed.audit("--kind", "read_end") if r["path"] == "/relaxed-1"])
     assert end["outcome"] == "ok" and end["index"] >= record["index"]
 
 
@@ -173,3 +178,20 @@ def test_a_killed_node_loses_no_more_than_its_last_second(cluster: Cluster, tmp_
 def _serves(cluster: Cluster, name: str) -> bool:
     """Whether the node has a live session."""
     return any(m["name"] == name and m["sessions"] for m in cluster.status(name)["members"])
+
+
+def test_files_that_were_synced_and_closed_do_not_stay_open_in_the_state(shared_cluster: Cluster) -> None:
+    """Else a long session would come to its limit of open files."""
+    def still_open() -> int:
+        with closing(open_reader(str(DataDir(shared_cluster.node("n1")["data_dir"]).state))) as state:
+            return state.execute("SELECT count(*) FROM uploads WHERE name = ?", (b"released",)).fetchone()[0]
+
+    async def main() -> None:
+        sftp = await connect(shared_cluster, "n1")
+        handle = await sftp.open_file("released", PUT)
+        await sftp.fsync(handle)
+        await asyncio.to_thread(wait_for, "the upload", still_open)
+        await sftp.close_handle(handle)
+        await asyncio.to_thread(wait_for, "its end", lambda: not still_open())
+        await sftp.close()
+    asyncio.run(main())

@@ -41,7 +41,7 @@ def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Cluster
 def segments(cluster: Cluster, name: str) -> list[int]:
     """The numbers of a node's journal segments."""
     folder = Path(cluster.node(name)["data_dir"]) / "raft"
-    return sorted(int(path.suffix[1:]) for path in folder.glob("journal.*"))
+    return sorted(int(path.suffix[1:]) for path in folder.glob("journal.*[0-9]"))
 
 
 def put_many(cluster: Cluster, name: str, source: Path, first: int, count: int) -> None:
@@ -58,6 +58,7 @@ def log_of(cluster: Cluster, name: str) -> str:
 
 
 @pytest.mark.slow
+@pytest.mark.fresh
 def test_the_log_is_dropped_and_nobody_loses_anything(cluster: Cluster, tmp_path: Path) -> None:
     source = tmp_path / "content"
     source.write_bytes(os.urandom(5000))
@@ -96,7 +97,7 @@ def test_the_log_is_dropped_and_nobody_loses_anything(cluster: Cluster, tmp_path
 
 
 def snapshots(host: Host) -> list[Path]:
-    return sorted((host.data_dir / "raft").glob("snapshot.*"))
+    return sorted((host.data_dir / "raft").glob("snapshot.*[0-9]"))
 
 
 def damage(file: Path) -> None:
@@ -114,13 +115,13 @@ def test_damaged_snapshots(hosts: Hosts, tmp_path: Path, monkeypatch: pytest.Mon
 
     def made(count: int) -> bool:
         put(a, f"more{count}", b"more")
-        log = {file.name for file in (c.data_dir / "raft").glob("journal.*")}
-        return len(snapshots(c)) == 2 and not any(file.suffix == ".new" for file in snapshots(c)) and not log & first
+        log = {file.name for file in (c.data_dir / "raft").glob("journal.*[0-9]")}
+        return len(snapshots(c)) == 2 and not log & first
 
-    first = {file.name for file in (c.data_dir / "raft").glob("journal.*")}
+    first = {file.name for file in (c.data_dir / "raft").glob("journal.*[0-9]")}
     wait_for("two snapshots and a log that begins behind them", lambda count=iter(range(10_000)): made(next(count)), 60)
     hosts.end(c, signal.SIGKILL)
-    older, newer = snapshots(c)
+    *_, newer = snapshots(c)
     damage(newer)
     damaged = newer.read_bytes()
     hosts.start(c)  # the older one and the log behind it are enough, and the damaged one is offered to nobody
@@ -132,6 +133,8 @@ def test_damaged_snapshots(hosts: Hosts, tmp_path: Path, monkeypatch: pytest.Mon
     for file in snapshots(c):
         damage(file)
     hosts.end(b)
+    with (c.data_dir / "raftmft.toml").open("a") as settings:
+        settings.write("heal = false\n")
     hosts.start(c)
     assert c.process is not None and c.process.wait(30) == 1
     line = c.log.read_text().splitlines()[-1]

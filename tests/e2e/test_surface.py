@@ -1,4 +1,4 @@
-"""The commands of surface.md as an operator types them, against real nodes."""
+"""The commands of docs/surface.md as an operator types them, against real nodes."""
 
 from __future__ import annotations
 
@@ -192,6 +192,8 @@ def test_metrics_and_the_api_document_are_served(shared_cluster: Cluster) -> Non
         text = answer.read().decode()
         assert answer.headers["content-type"].startswith("text/plain")
     assert "\nraftmft_members 3.0\n" in text and "raftmft_raft_term" in text
+    for name in ("copying_bytes", "unsynced_bytes", "dropped_raft_messages_total"):
+        assert f"\nraftmft_{name} " in text, name
     token = Path(cluster.about["admin_token_file"]).read_text().strip()
     request = urllib.request.Request(f"{admin}/api/v1/openapi.json", headers={"authorization": f"Bearer {token}"})
     with urllib.request.urlopen(request, timeout=10) as answer:
@@ -213,9 +215,9 @@ def test_every_verb_of_user_is_true_on_every_node_at_once(shared_cluster: Cluste
     assert b"cannot log in yet" in done.stderr, "made, with neither password nor key"
     assert may("") == {False}
     cluster.run("user", "set", "verbs", "--password-stdin", input=b"se cret\n\n", node=two)
-    assert may("se cret\n") == {False}, "sent by a client without the newline that was kept"
-    cluster.run("user", "set", "verbs", "--password-stdin", input=b"se cret\n")
-    assert may("se cret") == {True}, "one trailing newline is cut"
+    assert may("se cret") == {True} and may("secret") == {False}, "blank lines are no part of it, blanks are"
+    cluster.run("user", "set", "verbs", "--password-stdin", input=b"\xef\xbb\xbfse cret\r\n")
+    assert may("se cret") == {True}, "as Windows' editor saves it"
     cluster.run("user", "disable", "verbs")
     assert may("se cret") == {False} and show()["enabled"] is False
     cluster.run("user", "enable", "verbs", node=two)

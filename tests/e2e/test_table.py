@@ -1,4 +1,4 @@
-"""The contract's table under random operations, over SSH, through the members of a real cluster.
+"""The table of docs/contract.md under random operations, over SSH, through the members of a real cluster.
 
 `./scripts/table --cluster --seeds 20 --steps 500` starts a cluster and runs more of them.
 """

@@ -1,4 +1,4 @@
-"""The README's section "Three hosts", run as it stands on three machines; one is cut off, one thrown out."""
+"""docs/install.md, run as it stands on three machines; one is cut off, one thrown out, one serves port 22."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.docs.fences import labelled_blocks
 from tests.e2e.harness import wait_for
 from tests.e2e.machines import CHECKOUT, Machine, Machines, why_not
 
@@ -22,7 +23,7 @@ THIEF = """
 import sys, trio
 from raftmft.cluster.certificates import client_context, server_context
 from raftmft.cluster.hello import Self, dial
-from raftmft.node.datadir import DataDir
+from raftmft.node.host.datadir import DataDir
 from raftmft.wire.peer import BULK
 data_dir = DataDir(sys.argv[1])
 seed, files = data_dir.read_seed(), data_dir.certificates
@@ -41,15 +42,14 @@ for name, address in zip(sys.argv[2::2], sys.argv[3::2]):
 """Dials members with the certificate that lies in a data directory, and prints how each answers."""
 
 
-def readme_blocks() -> dict[str, str]:
-    """The marked blocks of the section, by what stands beside `sh`."""
-    section = (CHECKOUT / "README.md").read_text().split("\n## Three hosts\n", 1)[1].split("\n## ", 1)[0]
-    return dict(re.findall(r"^```sh (.+)\n((?:.*\n)*?)```$", section, re.MULTILINE))
+def page_blocks() -> dict[str, str]:
+    """The page's blocks, by what stands beside `sh`."""
+    return {label: block.text for label, block in labelled_blocks("docs/install.md").items()}
 
 
 @pytest.fixture
 def machines(tmp_path: Path) -> Iterator[Machines]:
-    machines = Machines(tmp_path, readme_blocks()["every host"])
+    machines = Machines(tmp_path, page_blocks()["every host"])
     try:
         machines.open()
         yield machines
@@ -57,21 +57,23 @@ def machines(tmp_path: Path) -> Iterator[Machines]:
         machines.close()
 
 
-def follow_readme(machines: Machines, tmp_path: Path) -> tuple[Machine, Machine, Machine, Machine]:
-    """A cluster of three and a client, by the README's lines alone; a person would only carry the files."""
-    blocks = readme_blocks()
-    assert list(blocks) == ["every host", "every host, install", "host A", "host B", "host C", "host B, later",
-                            "client"]
+def follow_the_page(machines: Machines, tmp_path: Path) -> tuple[Machine, Machine, Machine, Machine]:
+    """A cluster of three and a client, by the page's lines alone; a person would only carry the files."""
+    blocks = page_blocks()
+    assert list(blocks) == ["every host", "every host, install", "host A", "host A, tokens", "host B", "host C",
+                            "client, key", "host B, later", "client", "every host, port 22",
+                            "host A, a token for a witness"], "each is run below"
     a = machines.add("a", 1)
     checkout = tmp_path / "checkout"
     shutil.copytree(CHECKOUT, checkout, ignore=shutil.ignore_patterns(".*", "build", "*.egg-info", "__pycache__"))
     a.run(blocks["every host, install"], network=False, cwd=checkout, timeout_s=300)
     b, c, client = machines.add("b", 2, like=a), machines.add("c", 3, like=a), machines.add("client", 100, like=a)
     a.run(blocks["host A"])
+    a.run(blocks["host A, tokens"])
     for host in (b, c):
         shutil.copy(a.home / f"{host.name}.token", host.home)
         host.run(blocks[f"host {host.name.upper()}"])
-    client.run("ssh-keygen -q -t ed25519 -N '' -f acme.key")
+    client.run(blocks["client, key"])
     shutil.copy(client.home / "acme.key.pub", b.home)
     b.run(blocks["host B, later"])
     (client.home / "report.csv").write_bytes(secrets.token_bytes(3_000_000))
@@ -83,7 +85,7 @@ def follow_readme(machines: Machines, tmp_path: Path) -> tuple[Machine, Machine,
 def sftp(client: Machine, host: Machine, batch: str) -> bool:
     """Whether the batch went well through that host."""
     return client.run(f"echo '{batch}' | sftp -b - -P 2222 -i acme.key -o UserKnownHostsFile=known_hosts "
-                      f"-o ConnectTimeout=3 acme@{host.address}", check=False).returncode == 0
+                      f"-o HostKeyAlias=files -o ConnectTimeout=3 acme@{host.address}", check=False).returncode == 0
 
 
 def is_whole(host: Machine, names: list[str]) -> bool:
@@ -92,8 +94,8 @@ def is_whole(host: Machine, names: list[str]) -> bool:
             and all(m["state"] == "alive" and m["role"] in ("leader", "follower") for m in document["members"]))
 
 
-def test_three_hosts_by_the_readme(machines: Machines, tmp_path: Path) -> None:
-    a, b, c, client = follow_readme(machines, tmp_path)
+def test_three_hosts_by_the_page(machines: Machines, tmp_path: Path) -> None:
+    a, b, c, client = follow_the_page(machines, tmp_path)
     hosts = {host.name: host for host in (a, b, c)}
     for host in hosts.values():
         wait_for(f"all three as {host.name} sees it", lambda host=host: is_whole(host, ["a", "b", "c"]), 40)  # type: ignore[misc]
@@ -123,19 +125,21 @@ def test_three_hosts_by_the_readme(machines: Machines, tmp_path: Path) -> None:
     # C is stolen: its disk was copied, and it runs while it is removed.
     c.run("cp -a /var/lib/raftmft /var/lib/stolen")
     steal = f"python - /var/lib/stolen a $A b $B <<'END'\n{THIEF}\nEND"
+    since = time.monotonic()
     assert c.run(steal).stdout == b"a LINKED\nb LINKED\n", "until it is removed, its certificate is good"
+    dialling_s = time.monotonic() - since  # what the thief's program takes on this machine, now
     a.run("raftmft member remove c --force")
     since = time.monotonic()
     wait_for("no link with it", lambda: not any(
         host.run(f"ss -Htn state established dst {c.address} '( sport = 7400 or dport = 7400 )'").stdout
-        for host in (a, b)), CUT_OFF_LIMIT_S)
+        for host in (a, b)), CUT_OFF_LIMIT_S + dialling_s)
     links_s = time.monotonic() - since
     told = c.run(steal).stdout.decode()
     assert re.fullmatch(r"a .*not listed.*\nb .*not listed.*\n", told), told
     refused_s = time.monotonic() - since
     assert not sftp(client, c, "ls"), "it serves nobody"
-    assert refused_s < CUT_OFF_LIMIT_S, refused_s
-    wait_for("the end of its node", lambda: c.run("systemctl is-active raftmft", check=False).returncode != 0)
+    assert refused_s < CUT_OFF_LIMIT_S + 2 * dialling_s, (refused_s, dialling_s)
+    wait_for("its end, for good", lambda: c.run("systemctl is-active raftmft", check=False).stdout == b"failed\n")
     print(f"c was removed: no link {links_s:.1f} s after, certificate refused everywhere by {refused_s:.1f} s, "
           f"node ended by {time.monotonic() - since:.1f} s")
     assert "was removed from its cluster" in c.log
@@ -156,3 +160,10 @@ def test_three_hosts_by_the_readme(machines: Machines, tmp_path: Path) -> None:
         document = host.json("raftmft status")
         assert [m["name"] for m in document["members"]] == ["a", "b"] and document["term"] == term, json.dumps(document)
     assert sftp(client, b, "put report.csv after.csv") and sftp(client, a, "get after.csv after.csv")
+
+    # B serves port 22 from now on, as the service's user; what else the page names is tried here, too.
+    b.run(page_blocks()["every host, port 22"])
+    assert client.run(f"ssh-keyscan -t ed25519 -p 22 {b.address}").stdout
+    assert client.run(f"ssh-keyscan -t ed25519 -p 2222 {b.address}", check=False).stdout == b""
+    a.run(page_blocks()["host A, a token for a witness"])
+    assert (a.home / "witness.token").stat().st_size > 100

@@ -22,7 +22,7 @@ from cryptography.hazmat.primitives.hashes import SHA1
 from cryptography.hazmat.primitives.twofactor.totp import TOTP
 
 from raftmft.cluster.keyring import KeyRing
-from raftmft.node.totp import seed_of
+from raftmft.node.services.totp import seed_of
 from tests.e2e.harness import Cluster, wait_for
 from tests.e2e.hosts import Host, Hosts, port_options
 from tests.e2e.test_recover import recover, sftp_port
@@ -132,8 +132,8 @@ def test_people_are_asked_for_a_code_that_is_good_once(shared_cluster: Cluster) 
     logins = [record["target"].split()[0] for user in ("totp-anna", "totp-bert")
               for record in cluster.audit("--kind", "login", "--user", user)]
     assert logins == ["password+totp", "password", "publickey+totp"]
-    reasons = [record["outcome"] for record in cluster.audit("--user", "totp-anna", "--kind", "login_refused")]
-    assert "one-time code used before" in reasons
+    wait_for("the refusal's record", lambda: "one-time code used before" in [
+        record["outcome"] for record in cluster.audit("--user", "totp-anna", "--kind", "login_refused")])
 
 
 def test_one_code_at_two_nodes_at_the_same_moment_lets_in_one(shared_cluster: Cluster) -> None:
@@ -154,7 +154,9 @@ def test_one_code_at_two_nodes_at_the_same_moment_lets_in_one(shared_cluster: Cl
         assert len(cluster.audit("--user", user, "--kind", "login")) == 1
         wait_for("the other one in the audit log", lambda user=user: [  # type: ignore[misc]
             record["outcome"] for record in cluster.audit("--user", user, "--kind", "login_refused")])
-    assert where(cluster.folder, seed_of(secret)) == set(), "the seed is nowhere in the clear"
+    for node in cluster.about["nodes"]:
+        for part in ("state", "raft", "keys"):  # chunks hold what clients sent, and gigabytes of it
+            assert where(Path(node["data_dir"]) / part, seed_of(secret)) == set(), "the seed is nowhere in the clear"
     for log in (cluster.folder.with_suffix(".log"), *cluster.folder.rglob("*.log")):
         assert secret not in log.read_text() and PASSWORD not in log.read_text()
 
@@ -216,7 +218,7 @@ def test_codes_outlive_cluster_keys_recovery_and_restore(hosts: Hosts, tmp_path:
     assert get_in(kept, "cid", secrets["cid"])
     hosts.end(kept)
     made = hosts.run(*words, "--data-dir", str(tmp_path / "s"), "--name", "s", *port_options(), "--new-host-key")
-    assert b"3 users log in with one-time codes" in made.stdout
+    assert b"3 users with one-time codes cannot log in" in made.stdout
     lost = hosts._made("s", made)
     hosts.start(lost)
     hosts.wait_ready(lost)

@@ -24,8 +24,10 @@ from tests.e2e.harness import RAFTMFT, Cluster, wait_for
 from tests.next_level import FEATURES, NEXT, VERSION
 
 ROOT = Path(__file__).parents[2]
-MOST_PAUSE_S = 3.0
-"""Contract 6: for so long writes may pause. An upgrade hands leadership over, and should need much less."""
+MAX_PAUSE_S = 3.0
+"""Promise 6 of docs/contract.md: for so long writes may pause. An upgrade hands leadership over, and should need much
+less.
+"""
 BEFORE = NEXT - 1
 LINE = f"the cluster is at feature level {NEXT} and this program knows level {BEFORE} only"
 
@@ -141,7 +143,9 @@ def cluster(tmp_path: Path) -> Iterator[Upgradable]:
     """Three nodes of this version."""
     cluster = Upgradable(tmp_path / "c")
     try:
-        yield cluster.start()  # type: ignore[misc]
+        cluster.start()
+        cluster.wait_risen()
+        yield cluster
     finally:
         cluster.stop()
 
@@ -191,7 +195,7 @@ def test_members_are_upgraded_one_by_one_under_load(
     usual_s = sorted(b - a for a, b in zip(load.times, load.times[1:], strict=False))[len(load.times) // 2]
     print(f"{len(load.times)} uploads, one every {usual_s:.2f} s, longest pause {pause_s:.2f} s; "
           f"the machine stood still for up to {stalled_s:.2f} s")
-    assert pause_s < MOST_PAUSE_S + 2 * max(usual_s, 1.0) + 2 * stalled_s, "what one client needs comes to it"
+    assert pause_s < MAX_PAUSE_S + 2 * max(usual_s, 1.0) + 2 * stalled_s, "what one client needs comes to it"
 
     # What the level brings is used from now on, through every node, and all states are the same.
     assert not cluster.query(cluster.names[0], "SELECT * FROM marks")

@@ -1,6 +1,6 @@
 """The other two troubles that `raftmft recover` ends: every certificate has expired, every address is another one.
 
-Both as README's "When the worst happens" tells it, on real processes and through the command line alone.
+Both as docs/recovery.md tells it, on real processes and through the command line alone.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from raftmft.cluster.certificates import NODE_DAYS, expires_at
-from raftmft.node.datadir import DataDir
+from raftmft.node.host.datadir import DataDir
 from tests.e2e.harness import wait_for
 from tests.e2e.hosts import Host, Hosts
 from tests.e2e.test_recover import add_user, get, names, put, recover, three
@@ -53,7 +53,7 @@ def replaced(hosts: Hosts, by: Host, host: Host) -> None:
 
 
 def come_back(hosts: Hosts, survivor: Host, *others: Host) -> None:
-    """What README says: one goes on alone, the others join it again. No node runs before, all do afterwards."""
+    """What docs/recovery.md says: one goes on alone, the others join it again. No node runs before; all do after."""
     recover(hosts, survivor)
     hosts.start(survivor)
     hosts.wait_ready(survivor)

@@ -16,7 +16,7 @@ from typing import NamedTuple
 from tests.fuzz.targets import TARGETS
 
 FOLDER = Path(".fuzz")
-MOST_GROWTH_MIB, MOST_GROWTH, MOST_MORE_FDS = 50, 1.3, 20
+MAX_GROWTH_MIB, MAX_GROWTH, MAX_MORE_FDS = 50, 1.3, 20
 
 
 class Result(NamedTuple):
@@ -109,8 +109,8 @@ def fuzz(name: str, seconds: int) -> Result:
     again = subprocess.run([*soak, "repeat", name, str(corpus)], capture_output=True, check=True)
     growth = json.loads(again.stdout)
     before, after = growth["before"], growth["after"]
-    if after["mib"] > min(before["mib"] * MOST_GROWTH, before["mib"] + MOST_GROWTH_MIB) or (
-            after["fds"] > before["fds"] + MOST_MORE_FDS):
+    if after["mib"] > min(before["mib"] * MAX_GROWTH, before["mib"] + MAX_GROWTH_MIB) or (
+            after["fds"] > before["fds"] + MAX_MORE_FDS):
         kinds.append("growth")
     told = (f"{before['mib']:.0f} -> {after['mib']:.0f} MiB, {before['fds']:.0f} -> {after['fds']:.0f} fds in "
             f"{growth['inputs']:,} more")

@@ -10,7 +10,7 @@ from raftmft.core.errors import ConfigError
 from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.raft import configuration
 from raftmft.raft.configuration import Configuration
-from raftmft.wire import commands, digests, token
+from raftmft.wire import commands, digests, leases, token
 from raftmft.wire.frames import FrameError
 from raftmft.wire.token import JoinToken
 from tests.fuzz.target import Target, chosen, comes_back, for_choice, refused
@@ -72,7 +72,21 @@ def token_seeds() -> Sequence[bytes]:
     return [for_choice(0, text.encode()), for_choice(1, body)]
 
 
+def run_leases(data: bytes) -> None:
+    """FrameError for what is no note of bandwidth."""
+    note = refused(lambda: leases.decode(data), FrameError)
+    if note is not None:
+        comes_back(note._replace(asked_s=0.0), leases.encode, leases.decode)  # NaN equals nothing
+
+
+def lease_seeds() -> Sequence[bytes]:
+    """One note."""
+    amounts = [leases.Amount(1, "anna", leases.DOWN, 70_000)]
+    return [leases.encode(leases.Note("w", 1.5, amounts, amounts))]
+
+
 TARGETS = [
+    Target("leases", "wants and leases of bandwidth", run_leases, lease_seeds),
     Target("commands", "commands, outcomes, configurations and digests", run_commands, command_seeds),
     Target("token", "join tokens, with a right checksum and without", run_token, token_seeds),
 ]

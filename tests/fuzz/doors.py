@@ -51,7 +51,7 @@ def _header(pieces: Sequence[bytes]) -> tuple[ProxyHeader | None, int] | None:
         taken += used
         if reader.header is not None:
             break
-    assert taken <= proxy_header.MOST_BYTES, "more is taken than a header may have"
+    assert taken <= proxy_header.MAX_BYTES, "more is taken than a header may have"
     return reader.header, taken
 
 

@@ -66,9 +66,10 @@ def _snapshot_header(body: bytes) -> None:
 
 def _snapshot_file(content: bytes) -> None:
     path = _file(content)
-    found = refused(lambda: snapshots.read_file(path), FrameError, CorruptFile)
-    if found is not None:
-        refused(lambda: snapshots.unpack_to(path, found, path + ".out"), CorruptFile)
+    with open(path, "rb") as source:
+        found = refused(lambda: snapshots.read_open(source, path), FrameError, CorruptFile)
+        if found is not None:
+            refused(lambda: snapshots.unpack_to(source, path, found, path + ".out"), CorruptFile)
 
 
 def _snapshot_of_block(block: bytes) -> None:
@@ -95,7 +96,7 @@ def _chunks(content: bytes) -> None:
     path = _file(format.pack_segment_header(STORE_SALT) + content)
     fd = os.open(path, os.O_RDONLY)
     try:
-        found = scan.scan(fd, "s", STORE_SALT)
+        found = scan.scan(fd, STORE_SALT)
         entries = bytes(found.hint.entries)
         assert len(entries) % format.HINT_ENTRY == 0
         for at in range(0, len(entries), format.HINT_ENTRY):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import shutil
+import socket
 import tempfile
 from collections.abc import Sequence
 from functools import cache
@@ -13,15 +14,17 @@ from typing import Any
 
 import msgpack
 import trio
-import trio.testing
 
 from raftmft.core import commands as c
 from raftmft.core.commands import Envelope
 from raftmft.core.outcome import Code, Outcome
-from raftmft.node.chunks import _id, _location
-from raftmft.node.dispatch import Dispatch
-from raftmft.node.files import Files
-from raftmft.node.link import Link, value_of
+from raftmft.node.chunks.chunks import _id, _location
+from raftmft.node.chunks.inuse import InUse
+from raftmft.node.errors import value_of
+from raftmft.node.services.bandwidth import Bandwidth
+from raftmft.node.services.dispatch import Dispatch
+from raftmft.node.services.files import Files
+from raftmft.node.workers.link import Link
 from raftmft.sftp.link import Link as WorkerLink
 from raftmft.wire import frames
 from raftmft.wire import link as wire
@@ -31,8 +34,8 @@ from tests.core.machine_world import World
 from tests.fuzz.target import Target, chosen, comes_back, cut, for_choice, refused
 
 SESSION, UPLOAD = 4, 5
-MOST_MESSAGES = 8
-MOST_COMMANDS = 1000
+MAX_MESSAGES = 8
+MAX_COMMANDS = 1000
 """Then the machine is made anew, so that an input finds nearly what the first one found."""
 
 
@@ -52,7 +55,7 @@ def _messages(body: bytes) -> list[bytes]:
     values = msgpack.Unpacker(strict_map_key=False, max_buffer_size=len(body) or 1)
     values.feed(body)
     edges = [0]
-    while len(edges) <= MOST_MESSAGES and edges[-1] < len(body):
+    while len(edges) <= MAX_MESSAGES and edges[-1] < len(body):
         try:
             values.skip()
         except Exception:  # msgpack's own and ValueError: no value begins here
@@ -101,15 +104,18 @@ class Node:
         self.session = self.world.login("anna")
         assert (self.session, self.world.begin(self.session, "up")["upload"]) == (SESSION, UPLOAD), "as the seeds say"
         self.commands = 0
+        self.in_use = InUse(lambda upload: True, lambda file, version: True, None)  # type: ignore[arg-type]
         state: Any = SimpleNamespace(machine=self.world.machine, subscribe=lambda _: None)
         me: Any = self
         self.files = Files(state, me, me, me)
-        self.dispatch = Dispatch(me, me, self.files, me, lambda _: {})
+        alone: Any = SimpleNamespace(on_message=lambda *_: None, status=lambda: SimpleNamespace(leader=None))
+        bandwidth = Bandwidth("m", alone, alone, lambda user: (), list)
+        self.dispatch = Dispatch(me, me, self.files, me, bandwidth, lambda _: {}, trio.lowlevel.checkpoint)
 
     def worker(self) -> Any:
         """A worker with one session."""
         return SimpleNamespace(sessions={self.session: "anna"}, addresses={self.session: "192.0.2.1"}, half_open={},
-                               about=lambda session: {"session": session}, number=0)
+                               about=lambda session: {"session": session}, number=0, name="w")
 
     # Epoch
     async def execute(self, command: c.Command, timeout_s: float = 0) -> Outcome:
@@ -154,9 +160,9 @@ class Node:
     def disk_bytes(self) -> tuple[int, int]:
         return 1 << 30, 1 << 29
 
-    def begin(self, upload: int, worker: Any, placement: int) -> None: ...
+    def begin(self, upload: int, worker: Any, placement: int, content: Any) -> None: ...
 
-    def inherits(self, upload: int, placement: int = 0) -> None: ...
+    def inherits(self, upload: int, placement: int = 0, content: Any = None) -> None: ...
 
     def end(self, upload: int) -> None: ...
 
@@ -164,7 +170,7 @@ class Node:
 
     def worker_of(self, upload: int) -> None: ...
 
-    async def covered(self, upload: int, manifest: Any) -> int:
+    async def covered(self, upload: int, manifest: Any, is_prefix: bool) -> int:
         return self.world.placement
 
     async def put(self, worker: Any, args: dict[str, Any]) -> Any:
@@ -172,6 +178,8 @@ class Node:
 
     async def offer(self, worker: Any, args: dict[str, Any]) -> Any:
         return _id(args["id"]) and {}
+
+    pass_on = offer
 
     async def locate_request(self, args: dict[str, Any]) -> Any:
         return {"locations": self.locate([_id(i) for i in args["ids"]])}
@@ -196,7 +204,7 @@ _nodes: list[Node] = []
 
 
 def _node() -> Node:
-    if not _nodes or _nodes[0].commands > MOST_COMMANDS:
+    if not _nodes or _nodes[0].commands > MAX_COMMANDS:
         for old in _nodes:
             old.world.machine.close()
             shutil.rmtree(Path(old.world.file).parent)
@@ -207,13 +215,14 @@ def _node() -> Node:
 async def _node_hears(messages: list[bytes]) -> None:
     """The link answers each request once, or ends; it never raises, as that would end the node."""
     node = _node()
-    here, there = trio.testing.memory_stream_pair()
-    link, worker = Link(here), node.worker()  # type: ignore[arg-type]
+    here, other = socket.socketpair()
+    there = trio.SocketStream(trio.socket.from_stdlib_socket(other))
+    link, worker = Link(here), node.worker()
 
     async def handle(op: str, args: dict[str, Any]) -> Any:
         return await node.dispatch.handle(worker, op, args)
 
-    async with trio.open_nursery() as nursery:
+    async with there, trio.open_nursery() as nursery:
         nursery.start_soon(link.run, handle)
         for frame in messages:
             message = refused(lambda frame=frame: wire.parse(  # type: ignore[misc]
@@ -223,7 +232,10 @@ async def _node_hears(messages: list[bytes]) -> None:
                 assert not await there.receive_some(), "the link goes on after garbage"
                 return
             if isinstance(message, wire.Request):
-                answer = wire.parse(frames.FrameReader().feed(await there.receive_some())[0])
+                reader = frames.FrameReader()
+                while not (values := reader.feed(data := await there.receive_some())):
+                    assert data, "the link ends without an answer"
+                answer = wire.parse(values[0])
                 assert isinstance(answer, wire.Reply) and answer.id == message.id
                 assert answer.status != wire.REJECTED or answer.value["code"] != Code.INTERNAL, "apply raised"
         await there.aclose()
@@ -272,7 +284,7 @@ def seeds() -> Sequence[bytes]:
         ("auth.login", {"user": "anna", "address": "a", "method": "publickey", "credential": 1, "connection": 1}),
         ("auth.refused", {"user": "anna", "address": "a", "reason": "no key"}),
         ("session.end", {**home, "reason": "closed"}),
-        ("fs.stat", {**home, "path": name, "follow": True, "own": True}),
+        ("fs.stat", {**home, "path": name, "follow": True, "own": [UPLOAD]}),
         ("fs.list", {**home, "path": [], "after": None, "limit": 500, "own": True}),
         ("fs.list", {**home, "path": [], "after": b"a", "limit": 500}),
         ("fs.open", {**home, "path": name}),
@@ -281,6 +293,7 @@ def seeds() -> Sequence[bytes]:
         ("fs.checkpoint", {**home, "upload": UPLOAD, **manifest}),
         ("fs.publish", {**home, "upload": UPLOAD, **manifest, "digest": "d", "attrs": {"mode": 1}, "base": 0}),
         ("fs.end", {**home, "upload": UPLOAD, "keep": True}), ("fs.mkdir", {**home, "path": name, "mode": 0o755}),
+        ("fs.release", {**home, "upload": UPLOAD}),
         ("fs.rmdir", {**home, "path": name}), ("fs.remove", {**home, "path": name}),
         ("fs.rename", {**home, "source": name, "target": [b"b"], "replace": True}),
         ("fs.setstat", {**home, "path": name, "file": 0, "attrs": {"mtime": 5, "atime": 5}, "follow": True}),

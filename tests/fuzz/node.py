@@ -26,9 +26,9 @@ from tests.e2e.memory import processes, resident_mib
 from tests.fuzz import doors, peers, streams
 from tests.fuzz.mutate import changed, replanted
 from tests.fuzz.sftp import stream_of
-from tests.sftp.raw_client import RW_CREAT, RawSftp, s
+from tests.sftp.raw_client import RW_CREAT, RawSftp, Status, s
 
-MOST_GROWTH, MOST_MORE_MIB, MOST_MORE_FDS = 1.3, 50, 20
+MAX_GROWTH, MAX_MORE_MIB, MAX_MORE_FDS = 1.3, 50, 20
 AT_ONCE, CHANNELS_AT_ONCE = 40, 4
 ANSWER_S = 10
 SETTLE_S = 60
@@ -87,7 +87,7 @@ class Siege:
                         await kinds[kind]()
                 except TimeoutError:
                     self.unanswered[kind] += 1
-                except (OSError, asyncio.IncompleteReadError, asyncssh.Error):
+                except (OSError, asyncio.IncompleteReadError, asyncssh.Error, Status):  # channels fight over one name
                     self.cut[kind] += 1
                 self.sent[kind] += kind != "session"
 
@@ -208,9 +208,9 @@ def grown(before: dict[str, Usage], after: dict[str, Usage]) -> list[str]:
     lines = [f"{name} died" for name in before.keys() ^ after.keys()]
     for name in before.keys() & after.keys():
         (mib, fds), (mib_now, fds_now) = before[name], after[name]
-        if mib_now > min(mib * MOST_GROWTH, mib + MOST_MORE_MIB):
+        if mib_now > min(mib * MAX_GROWTH, mib + MAX_MORE_MIB):
             lines.append(f"{name}: {mib:.0f} MiB became {mib_now:.0f}")
-        if fds_now > fds + MOST_MORE_FDS:
+        if fds_now > fds + MAX_MORE_FDS:
             lines.append(f"{name}: {fds} descriptors became {fds_now}")
     return lines
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from raftmft.node import roster
+from raftmft.node.members import roster
 from raftmft.raft import messages as raft
 from raftmft.raft.configuration import Configuration
 from raftmft.wire import frames, joining, peer
@@ -44,7 +44,7 @@ def _bulk(data: bytes) -> None:
     lengths = refused(lambda: peer.bulk_lengths(data[:8].ljust(8, b"\0")), FrameError)
     if lengths is None:
         return
-    assert 0 < lengths[0] <= peer.BULK_HEADER_LIMIT and lengths[1] <= peer.BULK_BODY_LIMIT
+    assert 0 < lengths[0] <= peer.MAX_BULK_HEADER and lengths[1] <= peer.MAX_BULK_BODY
     message = refused(lambda: peer.decode_bulk(memoryview(data)[8:], lengths[1]), FrameError)
     if message is not None and not isinstance(message, peer.Unknown):
         comes_back(message, lambda m: peer.encode_bulk(m, lengths[1]), lambda d: peer.decode_bulk(d[8:], lengths[1]))
@@ -56,7 +56,8 @@ def _request(body: bytes) -> None:
     if request is None:
         return
     kind, table = request
-    decode = joining.decode_join if kind == joining.JOIN else joining.decode_renew
+    decode: Callable[[dict[str, Any]], joining.Request] = {
+        joining.JOIN: joining.decode_join, joining.RETURN: joining.decode_return}.get(kind, joining.decode_renew)
     value = refused(lambda: decode(table), FrameError)
     if value is not None:
         comes_back(value, lambda v: joining.encode_request(kind, v),
@@ -96,6 +97,7 @@ def seeds() -> Sequence[bytes]:
                                 [member])
     join = joining.JoinRequest(b"s" * 32, "n2", "host", 7400, 7400, 2222, b"pem", 5, "0.1.0", 1)
     renew = joining.RenewRequest("m", b"pem", b"pem", 5, b"signature")
+    back = joining.ReturnRequest("m", b"pem", b"pem", "f" * 64, "h", 1, 2, 3, 5, "0.1.0", 2, b"signature", b"proof")
     entry = Configuration(("a", "b")).encode()
     talk: list[raft.Message] = [
         raft.AppendEntries(3, 4, 5, 2, [(b"\0one", 6, 2), (b"\0two", 7, 3), (entry, 8, 3)]),
@@ -112,6 +114,7 @@ def seeds() -> Sequence[bytes]:
         (6, joining.encode_knock(joining.Knock("a" * 64, b"n" * 32))),
         (7, joining.encode_greeting(joining.Greeting(1, "c", b"pem", 5, b"p" * 32))),
         (8, joining.encode_request(joining.JOIN, join)), (8, joining.encode_request(joining.RENEW, renew)),
+        (8, joining.encode_request(joining.RETURN, back)),
         (9, joining.encode_answer(joining.OK, admitted)), (9, joining.encode_answer(joining.REFUSED, "no"))]
     bare = [(3, peer.encode_ask(1, "key", {"a": 1})), (4, peer.encode_answer(1, peer.OK, {"a": [1, b"x"]})),
             (4, peer.encode_answer(1, peer.BUSY, "later")), *((5, peer.encode_bulk(*message)) for message in bulk),

@@ -6,8 +6,8 @@ import asyncio
 import random
 import struct
 import tempfile
-from collections.abc import Callable, Coroutine, Sequence
-from contextlib import ExitStack
+from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
+from contextlib import ExitStack, asynccontextmanager
 from functools import cache
 from pathlib import Path
 from types import SimpleNamespace
@@ -18,17 +18,20 @@ from raftmft.core.errors import NoQuorum
 from raftmft.sftp import copying, files, operations, slots, status, upload
 from raftmft.sftp import extended as x
 from raftmft.sftp import packets as p
-from raftmft.sftp.engine import Engine, Traffic
+from raftmft.sftp.command_line import Command, parse_command
+from raftmft.sftp.engine import Engine
 from raftmft.sftp.files import Session
 from raftmft.sftp.names import BadPath
 from raftmft.sftp.operations import Buffers
-from tests.fuzz.streams import SEPARATOR, Channel, Played, asked, check, examples, play, stream_of
+from raftmft.sftp.pacing import Pacer
+from raftmft.sftp.traffic import Traffic
+from tests.fuzz.streams import ANSWER_LIMIT_S, SEPARATOR, Channel, Played, asked, check, examples, play, stream_of
 from tests.fuzz.target import Target, chosen, cut, for_choice
 from tests.table.world import TwoNodes
 
-MOST_CUTS = 20
-MOST_FILE_BYTES = 8 << 20
-MOST_SESSIONS = 400
+MAX_CUTS = 20
+MAX_FILE_BYTES = 8 << 20
+MAX_SESSIONS = 400
 """Then the two nodes are made anew."""
 
 
@@ -68,6 +71,15 @@ class Echo:
     async def end(self) -> None: ...
 
 
+class PlainChannel(Channel):
+    """One whose stream is no row of packets."""
+
+    def write(self, data: bytes) -> None:
+        self.sent += data
+
+    write_stderr = write
+
+
 def run_engine(data: bytes) -> None:
     """The same replies however the stream is cut."""
     stream = _stream(data)
@@ -78,7 +90,8 @@ def run_engine(data: bytes) -> None:
         want = asked(stream)
 
         def engine(channel: Channel) -> Engine:
-            return Engine(channel, Echo(), Traffic(), is_clear)  # type: ignore[arg-type]
+            paces = Pacer(lambda op, args: None).paces(1)
+            return Engine(channel, Echo(), Traffic(), is_clear, paces)  # type: ignore[arg-type]
 
         whole = await play(engine, [stream], len(want.ids))
         pieces = await play(engine, _pieces(stream, data), len(want.ids))
@@ -111,7 +124,7 @@ def _stream(data: bytes) -> bytes:
 def _pieces(stream: bytes, data: bytes) -> list[bytes]:
     """Cut anywhere, as the first byte says."""
     rng = random.Random(data[0] if data else 0)
-    return cut(stream, [rng.randrange(len(stream) + 1) for _ in range(MOST_CUTS)])
+    return cut(stream, [rng.randrange(len(stream) + 1) for _ in range(MAX_CUTS)])
 
 
 def seeds() -> Sequence[bytes]:
@@ -123,7 +136,7 @@ def seeds() -> Sequence[bytes]:
 SETTLED = [
     mock.patch.object(files, "secrets", SimpleNamespace(token_bytes=bytes)),
     mock.patch.object(upload, "time", SimpleNamespace(time=lambda: 1_700_000_000.0)),
-    *(mock.patch.object(module, "MAX_FILE_SIZE", MOST_FILE_BYTES) for module in (slots, copying, operations))]
+    *(mock.patch.object(module, "MAX_FILE_SIZE", MAX_FILE_BYTES) for module in (slots, copying, operations))]
 """Handles and times are the same in every session; and no file is so large that to check it takes minutes."""
 
 
@@ -138,34 +151,63 @@ class House:
         self._nodes: TwoNodes | None = None
         self._count = 0
 
-    def play(self, pieces: Sequence[bytes], count: int) -> Played:
-        """A new user's session."""
-        if self._nodes is None or self._count % MOST_SESSIONS == 0:
+    def _next(self) -> tuple[TwoNodes, str]:
+        if self._nodes is None or self._count % MAX_SESSIONS == 0:
             self.close()
             self._folder = tempfile.TemporaryDirectory(
                 prefix="raftmft-fuzz", dir="/dev/shm" if Path("/dev/shm").is_dir() else None)
             self._nodes = TwoNodes(Path(self._folder.name), ["first"])  # whose uid stands in the seeds
         self._count += 1
-        return self.loop.run_until_complete(self._play(self._nodes, f"u{self._count:09}", pieces, count))
+        return self._nodes, f"u{self._count:09}"
+
+    def play(self, pieces: Sequence[bytes], count: int) -> Played:
+        """A new user's SFTP session."""
+        nodes, user = self._next()
+        return self.loop.run_until_complete(self._play(nodes, user, pieces, count))
+
+    def copy(self, command: Command, pieces: Sequence[bytes]) -> tuple[bytes, int | None]:
+        """A new user's scp command: what is answered, and the exit status."""
+        nodes, user = self._next()
+        return self.loop.run_until_complete(self._copy(nodes, user, command, pieces))
+
+    async def _copy(self, nodes: TwoNodes, user: str, command: Command, pieces: Sequence[bytes],
+                    ) -> tuple[bytes, int | None]:
+        channel = PlainChannel()
+        async with self._session(nodes, user) as (session, is_clear), asyncio.timeout(ANSWER_LIMIT_S):
+            copier = nodes.nodes[0].connections.copier(session, channel, is_clear, command)
+            for piece in pieces:
+                await channel.may_feed.wait()
+                copier.feed(piece)
+                await asyncio.sleep(0)
+            copier.eof()
+            await copier.task
+        return bytes(channel.sent), channel.exit_status
 
     async def _play(self, nodes: TwoNodes, user: str, pieces: Sequence[bytes], count: int) -> Played:
+        async with self._session(nodes, user) as (session, is_clear):
+            played = await play(lambda channel: nodes.nodes[0].connections.engine(session, channel, is_clear), pieces,
+                                count)
+        own = struct.pack(">II", session.uid, session.uid)
+        return Played([(n, body.replace(own, b"uid, gid") if body[0] in (p.NAME, p.ATTRS) else body)
+                       for n, body in played.replies], played.exit_status)
+
+    @asynccontextmanager
+    async def _session(self, nodes: TwoNodes, user: str) -> AsyncIterator[tuple[Session, asyncio.Event]]:
+        """Nothing is open when it ends."""
         uid = nodes.world.user(user)
         node = nodes.nodes[0]
         number = nodes.world.login(user, f"id-{node.name}")
-        session = Session(number, user, uid, "192.0.2.1:5000", node.rooms.memory.budget())
-        session.user_bytes = b"user"
+        session = Session(number, user, uid, "192.0.2.1:5000", node.connections.memory.budget())
+        session.user_bytes = session.owner_bytes = b"user"
         node.worker.sessions[number] = user
         is_clear = asyncio.Event()
         is_clear.set()
         with ExitStack() as stack:
             for patch in SETTLED:
                 stack.enter_context(patch)
-            played = await play(lambda channel: node.rooms.engine(session, channel, is_clear), pieces, count)
+            yield session, is_clear
         assert session.handle_count == 0 and not session.uploads(), "something is left open"
         await node.serve("session.end", {"session": number, "reason": "closed"})
-        own = struct.pack(">II", uid, uid)
-        return Played([(n, body.replace(own, b"uid, gid") if body[0] in (p.NAME, p.ATTRS) else body)
-                       for n, body in played.replies], played.exit_status)
 
     def close(self) -> None:
         """Ends both nodes."""
@@ -191,7 +233,26 @@ def run_session(data: bytes) -> None:
     compare(whole, pieces)
 
 
+def run_scp(data: bytes) -> None:
+    """A command line, then what the client sends: the same answers however that is cut, and no internal error."""
+    line, _, stream = data[1:].partition(SEPARATOR)
+    command = parse_command(line.decode("utf-8", "surrogateescape"))
+    if command is not None:
+        whole = HOUSE.copy(command, [stream])
+        assert b"internal error" not in whole[0], "a command raised what nobody expects"
+        assert whole == HOUSE.copy(command, _pieces(stream, data)), "other answers when the stream comes in pieces"
+
+
+def scp_seeds() -> Sequence[bytes]:
+    """Commands as clients send them."""
+    return [for_choice(at, line + SEPARATOR + stream) for at, (line, stream) in enumerate([
+        (b"scp -r -p -t .", b"T15 0 14 0\nD0755 0 d\nC0644 2 x\nhi\0E\nC0600 0 y\n\0"),
+        (b"scp -d -t -- 'a b'", b"C0644 2 x\nhi\0"), (b"scp -t x", b"\x01scp: no\nC0644 3 x\nabc\x01scp: I/O error\n"),
+        (b"/usr/bin/scp -v -rpf ~ \"a b\" c\\ d *", bytes(20)), (b"scp -f [!a]?*/b", b"\0\x01no\n\x02\n")])]
+
+
 TARGETS = [
     Target("sftp", "SFTP packets and engine, in one piece and in many", run_engine, seeds),
     Target("session", "the same over real operations, chunks and the state machine", run_session, seeds),
+    Target("scp", "command lines and streams of scp over the same", run_scp, scp_seeds),
 ]

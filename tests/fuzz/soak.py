@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any
 
 HANG_S = 20
-MOST_RSS_MIB = 1024
+MAX_RSS_MIB = 1024
 GROWTH_INPUTS = 100_000
 GROWTH_S = 180
 """The slow ones stop sooner."""
@@ -33,7 +33,7 @@ def hunt(name: str, seconds: int, corpus: str, found: str) -> None:
     with atheris.instrument_imports(include=["raftmft"], enable_loader_override=False):
         from tests.fuzz.targets import TARGETS
     from tests.fuzz.mutate import replanted
-    from tests.fuzz.target import MOST_BYTES, MOST_CPU_S
+    from tests.fuzz.target import MAX_BYTES, MAX_CPU_S
 
     target, kinds = TARGETS[name], set[str]()
 
@@ -43,7 +43,7 @@ def hunt(name: str, seconds: int, corpus: str, found: str) -> None:
             target.run(data)
         except Exception as error:
             _note(Path(found), kinds, data, traceback.format_exc(), _kind(error))
-        if time.process_time() - began > MOST_CPU_S:
+        if time.process_time() - began > MAX_CPU_S:
             _note(Path(found), kinds, data, f"slow: {time.process_time() - began:.1f} s", "slow")
 
     def mutate(data: bytes, most_bytes: int, seed: int) -> bytes:
@@ -53,8 +53,8 @@ def hunt(name: str, seconds: int, corpus: str, found: str) -> None:
 
     for number, seed in enumerate(target.seeds()):
         (Path(corpus) / f"seed-{number}").write_bytes(seed)
-    atheris.Setup([sys.argv[0], corpus, f"-max_total_time={seconds}", f"-max_len={MOST_BYTES}", f"-timeout={HANG_S}",
-                   f"-rss_limit_mb={MOST_RSS_MIB}", "-print_final_stats=1", f"-artifact_prefix={found}/"],
+    atheris.Setup([sys.argv[0], corpus, f"-max_total_time={seconds}", f"-max_len={MAX_BYTES}", f"-timeout={HANG_S}",
+                   f"-rss_limit_mb={MAX_RSS_MIB}", "-print_final_stats=1", f"-artifact_prefix={found}/"],
                   one, custom_mutator=mutate)
     atheris.Fuzz()
 

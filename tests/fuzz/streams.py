@@ -80,6 +80,9 @@ class Channel:
             self.replies.append((0 if body[0] == p.VERSION_REPLY else struct.unpack_from(">I", body, 1)[0], body))
         self.heard.set()
 
+    def write_stderr(self, data: bytes) -> None:
+        raise AssertionError("SFTP has nothing to say beside its stream")
+
     def pause_reading(self) -> None:
         self.may_feed.clear()
 
@@ -124,10 +127,10 @@ async def play(engine_of: Callable[[Channel], Engine], pieces: Sequence[bytes], 
 
 def check_bounds(engine: Engine, fed_bytes: int) -> None:
     """What an engine keeps is bounded, but for what one more piece brings."""
-    assert len(engine._queue) <= e.MOST_QUEUED + 1 + fed_bytes // LEAST_REQUEST_BYTES
-    assert engine._queued_bytes <= e.MOST_QUEUED_BYTES + p.MAX_PACKET + fed_bytes
-    assert engine._unsent_bytes <= e.MOST_UNSENT_BYTES + p.MAX_PACKET
-    assert len(engine._asides) <= e.MOST_ASIDE
+    assert len(engine._queue) <= e.MAX_QUEUED + 1 + fed_bytes // LEAST_REQUEST_BYTES
+    assert engine._queued_bytes <= e.MAX_QUEUED_BYTES + p.MAX_PACKET + fed_bytes
+    assert engine._unsent_bytes <= e.MAX_UNSENT_BYTES + p.MAX_PACKET
+    assert len(engine._asides) <= e.MAX_ASIDE
 
 
 def check(want: Asked, played: Played) -> None:
@@ -145,7 +148,7 @@ def check(want: Asked, played: Played) -> None:
 
 
 def handle(number: int) -> bytes:
-    """The name of a channel's n-th handle, when they are not random (session.py)."""
+    """The name of a channel's n-th handle, when they are not random."""
     return number.to_bytes(4, "big") + bytes(4)
 
 

@@ -12,9 +12,9 @@ from typing import Any, TypeVar
 
 T = TypeVar("T")
 
-MOST_CPU_S = 1.0
-"""No input of MOST_BYTES may take longer; the slowest found took a tenth of it, with coverage counted."""
-MOST_BYTES = 4096
+MAX_CPU_S = 1.0
+"""No input of MAX_BYTES may take longer; the slowest found took a tenth of it, with coverage counted."""
+MAX_BYTES = 4096
 
 
 @dataclass(frozen=True, slots=True)

@@ -16,12 +16,12 @@ from tests.fuzz.links import SESSION, UPLOAD
 from tests.fuzz.mutate import mutants
 from tests.fuzz.sftp import HOUSE
 from tests.fuzz.soak import usage
-from tests.fuzz.target import MOST_CPU_S, Target, for_choice
+from tests.fuzz.target import MAX_CPU_S, Target, for_choice
 from tests.fuzz.targets import TARGETS
 
-COUNTS = {"session": 150, "link": 800, "sftp": 800}
+COUNTS = {"session": 150, "scp": 150, "link": 800, "sftp": 800}
 """These do more for each input than the others, which get 4000."""
-MOST_GROWTH_MIB = 30
+MAX_GROWTH_MIB = 30
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -45,8 +45,8 @@ def test_no_input_breaks_its_contract(target: Target) -> None:
             raise AssertionError(f"{target.name} {data!r}") from error
         slowest_s = max(slowest_s, time.process_time() - began)
     after = usage()
-    assert slowest_s < MOST_CPU_S
-    assert after["mib"] < before["mib"] + MOST_GROWTH_MIB and after["fds"] <= before["fds"] + 5
+    assert slowest_s < MAX_CPU_S
+    assert after["mib"] < before["mib"] + MAX_GROWTH_MIB and after["fds"] <= before["fds"] + 5
 
 
 INFINITY = float("inf")

@@ -12,9 +12,9 @@ from urllib.parse import quote, urlencode
 from raftmft.core import commands as c
 from raftmft.core.machine import Entry, Machine
 from raftmft.core.outcome import Outcome
-from raftmft.node.admin import App, Authenticate, Guard
-from raftmft.node.api import Caller, Operation, build
-from raftmft.node.link import value_of
+from raftmft.node.admin.api import Caller, Operation, build
+from raftmft.node.admin.guard import App, Authenticate, Guard
+from raftmft.node.errors import value_of
 from raftmft.node.state import ReplicatedState
 from raftmft.wire.commands import decode_envelope, decode_outcome, encode_envelope, encode_outcome
 

@@ -9,13 +9,14 @@ import pytest
 from api_world import Answer, Client, World, bearer
 
 from raftmft.core.errors import NoQuorum, NotApplied, OutcomeUnknown, RaftmftError
-from raftmft.node.admin import LOCAL
-from raftmft.node.api import ADMIN, OPERATOR, ROLES, VIEWER, Call, Operation, build
-from raftmft.node.api_audit import AuditApi, iso
-from raftmft.node.api_config import ConfigApi
-from raftmft.node.api_fields import BadRequest, Field
-from raftmft.node.api_users import UsersApi
-from raftmft.node.link import Rejected
+from raftmft.node.admin.api import ADMIN, OPERATOR, ROLES, VIEWER, Call, Operation, build
+from raftmft.node.admin.audit import AuditApi, iso
+from raftmft.node.admin.config import ConfigApi
+from raftmft.node.admin.fields import Field
+from raftmft.node.admin.guard import LOCAL
+from raftmft.node.admin.users import UsersApi
+from raftmft.node.errors import BadRequest, Rejected
+from raftmft.node.evidence.reading import AuditReader
 
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA me@here"
 
@@ -126,9 +127,9 @@ def test_whoever_may_look_may_change_nothing() -> None:
 
 async def test_without_a_token_nothing_is_to_be_had() -> None:
     client = Client([ECHO], bearer(ADMIN))
-    for token in ("", "wrong", "secret "):
+    for token in ("", "wrong", "se cret"):
         client.token = token
-        for path in ("/api/v1/echo/7", "/api/v1/nothing", "/"):
+        for path in ("/api/v1/echo/7", "/api/v1/nothing", "/other"):
             assert (await client.refused("POST", path))[0] == 401
 
 
@@ -182,7 +183,8 @@ async def test_audit(tmp_path: Path) -> None:
     for name in ("ann", "bob"):
         await users.do("POST", "/api/v1/users", {"name": name})
     world.login("ann")
-    client = Client(AuditApi(world.state, world).operations())  # type: ignore[arg-type]
+    reader = AuditReader(world.machine.path, None)  # type: ignore[arg-type]
+    client = Client(AuditApi(world.state, world, reader).operations())  # type: ignore[arg-type]
     records = (await client.get("/api/v1/audit"))["records"]
     assert [r["kind"] for r in records] == ["admin"] * 4 + ["login"]
     assert records[-1]["member"] == "n1" and records[-1]["time"] == "2023-11-14T22:13:20.000Z"

@@ -15,14 +15,15 @@ from api_world import MEMBERS, Client, World
 from raftmft.core import commands as c
 from raftmft.core.errors import NoQuorum, RaftmftError
 from raftmft.core.manifest import CHUNK_SIZE, IDS_PER_INDEX, Manifest
-from raftmft.node.api import ADMIN, Caller, Operation
-from raftmft.node.api_config import ConfigApi
-from raftmft.node.api_files import FilesApi, Placing
-from raftmft.node.api_sessions import SessionsApi
-from raftmft.node.api_tokens import TokensApi
-from raftmft.node.api_users import UsersApi
-from raftmft.node.openapi import document, shape, with_document
-from raftmft.node.tokens import Tokens, make_secret, render
+from raftmft.core.placement import Storing
+from raftmft.node.admin.admin_tokens import TokensApi
+from raftmft.node.admin.api import ADMIN, Caller, Operation
+from raftmft.node.admin.config import ConfigApi
+from raftmft.node.admin.files import FilesApi, Placing
+from raftmft.node.admin.openapi import document, shape, with_document
+from raftmft.node.admin.sessions import SessionsApi
+from raftmft.node.admin.tokens import Tokens, make_secret, render
+from raftmft.node.admin.users import UsersApi
 
 IDS = [bytes([n]) * 32 for n in range(1, 200)]
 ALL = ["id-n1", "id-n2", "id-n3"]
@@ -56,7 +57,8 @@ class Files:
     """The files' routes over made-up holders."""
 
     def __init__(self, world: World, holders: dict[bytes, list[str]], silent: Sequence[str] = (),
-                 index: dict[bytes, bytes] | None = None, replicas: int = 2, storing: Sequence[str] = ALL) -> None:
+                 index: dict[bytes, bytes] | None = None, replicas: int = 2, storing: Sequence[str] = ALL,
+                 full: Sequence[str] = ()) -> None:
         async def who(ids: Sequence[bytes], members: Sequence[str]) -> dict[str, list[bool] | None]:
             return {m: None if m in silent else [m in holders.get(i, ()) for i in ids] for m in members}
 
@@ -65,7 +67,7 @@ class Files:
                 raise RaftmftError("nobody has it")
             return index[chunk_id]
 
-        placing = Placing(MEMBERS, [(member, 100) for member in storing], replicas)
+        placing = Placing(MEMBERS, [Storing(member, 100) for member in storing], replicas, frozenset(full))
         self.client = Client(FilesApi(world.state, world, lambda: placing, who, read).operations())  # type: ignore[arg-type]
 
     async def show(self, path: str = "/ann/f", **query: Any) -> Any:
@@ -79,16 +81,26 @@ def put(world: World, manifest: Manifest) -> None:
     world.ok(c.Publish(session, upload, manifest, world.machine.settings.placement, "d1"))
 
 
+OWNED = [i for i in IDS if "id-n3" not in Placing(MEMBERS, [Storing(member, 100) for member in ALL], 2).owners(i)][:2]
+"""Two chunks that belong to n1 and n2."""
+
+
 @pytest.mark.parametrize(("held", "silent", "health"), [
-    ([ALL[:2], ALL[1:]], [], "ok"), ([ALL, ALL[:1]], [], "degraded"), ([ALL, []], [], "lost"),
-    ([ALL, []], ["id-n3"], "unknown"), ([ALL[:2], ALL[:2]], ["id-n3"], "ok"), ([ALL[1:], ALL], ["id-n3"], "degraded")])
-async def test_a_files_health(world: World, held: list[list[str]], silent: list[str], health: str) -> None:
-    put(world, Manifest(CHUNK_SIZE + 5, 0, b"".join(IDS[:2])))
-    value = await Files(world, dict(zip(IDS, held, strict=False)), silent).show()
+    (ALL[:2], [], "ok"), (ALL[:1], [], "degraded"), (ALL[1:], [], "degraded"), ([], [], "lost"),
+    ([], ["id-n3"], "unknown"), (ALL[:2], ["id-n3"], "ok"), (ALL[1:], ["id-n3"], "degraded")])
+async def test_a_files_health(world: World, held: list[str], silent: list[str], health: str) -> None:
+    put(world, Manifest(CHUNK_SIZE + 5, 0, b"".join(OWNED)))
+    value = await Files(world, {OWNED[0]: ALL, OWNED[1]: held}, silent).show()
     assert value["health"] == health and value["silent"] == (["n3"] if silent else [])
     assert (value["size"], value["digest"], value["depth"], value["chunk_count"]) == (CHUNK_SIZE + 5, "d1", 0, 2)
     assert [chunk["size"] for chunk in value["chunks"]] == [CHUNK_SIZE, 5]
-    assert all(len(chunk["owners"]) == 2 for chunk in value["chunks"])
+    assert all(sorted(chunk["owners"]) == ["n1", "n2"] for chunk in value["chunks"])
+
+
+async def test_an_owner_whose_disk_is_full_is_excused_while_another_member_stands_in(world: World) -> None:
+    put(world, Manifest(5, 0, OWNED[0]))
+    for held, health in ((ALL[1:], "ok"), (ALL[2:], "degraded")):
+        assert (await Files(world, {OWNED[0]: held}, full=ALL[:1]).show())["health"] == health
 
 
 @pytest.mark.parametrize(("held", "silent", "health"), [

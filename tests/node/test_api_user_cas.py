@@ -7,10 +7,10 @@ from pathlib import Path
 from api_world import NOW_MS, Client, World
 
 from raftmft.core.keys import parse_key
-from raftmft.node.admin import LOCAL
-from raftmft.node.api_audit import iso
-from raftmft.node.api_user_cas import UserCasApi
-from raftmft.node.api_users import UsersApi
+from raftmft.node.admin.audit import iso
+from raftmft.node.admin.guard import LOCAL
+from raftmft.node.admin.user_cas import UserCasApi
+from raftmft.node.admin.users import UsersApi
 
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA me@here"
 
@@ -21,13 +21,17 @@ async def test_keys_are_given_limits_and_shown_with_them(tmp_path: Path) -> None
     await client.do("POST", "/api/v1/users", {"name": "ann"})
     keys = "/api/v1/users/ann/keys"
     for body, says in (({"from": "gate.example.com"}, "host names"), ({"expires": "2001-01-01"}, "expired already"),
-                       ({"expires": "soon"}, "a time like"), ({"from": '::1",restrict,from="::2'}, "")):
+                       ({"expires": "soon"}, "a time like"), ({"from": '::1",restrict,from="::2'}, ""),
+                       *(({"from": nothing}, "from is empty") for nothing in ("", " ", ",", " ; "))):
         status, line = await client.refused("POST", keys, {"key": KEY, **body})
         assert status == 400 and says in line
-    await client.do("POST", keys, {"key": f"no-pty {KEY}", "from": "192.0.2.0/24,!192.0.2.7", "expires": "2027-03-01"})
+        assert (await client.get(keys))["keys"] == [], "an empty limit must not be none"
+    await client.do("POST", keys, {"key": f"no-pty {KEY}", "from": "[192.0.2.0/24]; !192.0.2.7",
+                                   "expires": "2027-03-01"})
     (key,) = (await client.get(keys))["keys"]
     assert key == {"fingerprint": parse_key(KEY)[1], "key": KEY, "from": ["192.0.2.0/24", "!192.0.2.7/32"],
-                   "expires": "2027-03-01T00:00:00.000Z"}
+                   "expires": "2027-03-01T00:00:00.000Z", "type": "ED25519", "bits": 256,
+                   "comment": "".join(KEY.split(" ", 2)[2:])}
 
 
 async def test_authorities_are_added_listed_revoked_and_removed(tmp_path: Path) -> None:

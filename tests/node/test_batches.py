@@ -6,7 +6,7 @@ import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
 from raftmft.core.errors import NoQuorum
-from raftmft.node.batches import Batcher
+from raftmft.node.services.batches import Batcher
 
 
 async def test_items_go_out_in_order_and_in_batches(autojump_clock: MockClock) -> None:

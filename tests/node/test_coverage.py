@@ -14,13 +14,14 @@ from raftmft.cluster.hello import PeerUnreachable
 from raftmft.core import placement
 from raftmft.core.errors import RaftmftError
 from raftmft.core.manifest import CHUNK_SIZE, IDS_PER_INDEX, Manifest
-from raftmft.node.chunks import Chunks
-from raftmft.node.coverage import MOST_IDS, Coverage
+from raftmft.node.chunks.chunks import Chunks
+from raftmft.node.chunks.coverage import MAX_IDS, Coverage
+from raftmft.node.chunks.inuse import InUse
 from raftmft.store.disk import SegmentStore
 from raftmft.store.writer import SegmentWriter
 
 IDS = [bytes([n]) * 32 for n in range(1, 9)]
-STORING = [("a", 100), ("b", 100), ("c", 100), ("d", 100)]
+STORING = [placement.Storing(member, 100) for member in "abcd"]
 
 
 def manifest(ids: list[bytes]) -> Manifest:
@@ -31,7 +32,7 @@ class Cluster:
     """`a` asks; `held` says which member durably holds which chunk; `down` members do not answer."""
 
     def __init__(self) -> None:
-        self.held: dict[str, set[bytes]] = {member: set() for member, _ in STORING}
+        self.held: dict[str, set[bytes]] = {member: set() for member, *_ in STORING}
         self.down: set[str] = set()
         self.puts: list[tuple[bytes, tuple[str, ...], int]] = []
         self.asked: list[list[bytes]] = []
@@ -134,7 +135,7 @@ async def test_a_chunk_that_nobody_has_fails_it() -> None:
         await cluster.coverage.ensure(manifest(IDS[:1]))
 
 
-@pytest.mark.parametrize("ids", [None, [b"short"], [IDS[0]] * (MOST_IDS + 1), ["x" * 32]])
+@pytest.mark.parametrize("ids", [None, [b"short"], [IDS[0]] * (MAX_IDS + 1), ["x" * 32]])
 async def test_a_malformed_question_is_refused(ids: Any) -> None:
     with pytest.raises(ValueError):
         await Cluster().answer("b", {"ids": ids})  # type: ignore[attr-defined]
@@ -142,7 +143,8 @@ async def test_a_malformed_question_is_refused(ids: Any) -> None:
 
 async def test_an_upload_is_covered_again_when_members_changed_and_only_then() -> None:
     cluster = Cluster()
-    chunks = Chunks("a", None, None, None, None, lambda: STORING, lambda: 3, cluster.coverage, lambda: 2, None)  # type: ignore[arg-type]
+    chunks = Chunks("a", None, None, None, None, lambda: STORING, lambda: 3, cluster.coverage, lambda: 2, None,  # type: ignore[arg-type]
+                    InUse(lambda upload: True, lambda file, version: True, None))  # type: ignore[arg-type]
     asked: list[Manifest] = []
     real = cluster.coverage.ensure
 
@@ -191,7 +193,8 @@ async def test_a_put_whose_copies_were_under_way_when_members_changed_is_acknowl
     cluster.request = request  # type: ignore[method-assign]
     cluster.coverage._links.request = request  # type: ignore[method-assign]
     chunks = Chunks("a", store, SimpleNamespace(put=put), None, None, lambda: STORING, lambda: 3,  # type: ignore[arg-type]
-                    cluster.coverage, lambda: 2, None)  # type: ignore[arg-type]
+                    cluster.coverage, lambda: 2, None,  # type: ignore[arg-type]
+                    InUse(lambda upload: True, lambda file, version: True, None))  # type: ignore[arg-type]
     chunks.begin(1, worker, 7)  # type: ignore[arg-type]
     content = Manifest(len(data), 0, chunk_id)
     async with trio.open_nursery() as nursery:

@@ -12,9 +12,9 @@ import pytest
 
 from raftmft.cluster.keyring import FIRST, KeyRing
 from raftmft.core.errors import ConfigError
-from raftmft.node.datadir import DataDir
-from raftmft.node.genesis import FirstMember, bootstrap_command, make_cluster
-from raftmft.node.settings import Settings, load
+from raftmft.node.host.datadir import DataDir
+from raftmft.node.host.settings import Settings, load
+from raftmft.node.offline.genesis import FirstMember, bootstrap_command, make_cluster
 
 
 def make(path: Path) -> DataDir:
@@ -86,13 +86,11 @@ def test_a_second_member_in_a_directory_is_told_how_to_run_the_first(tmp_path: P
         make(tmp_path / "d")
 
 
-def test_another_users_directory_is_not_filled(tmp_path: Path) -> None:
-    if os.geteuid() != 0:
-        tmp_path = Path("/")  # root's own, for everybody else
-    else:
-        os.chown(tmp_path, 12345, 0)
-    with pytest.raises(ConfigError, match="belongs to user"):
+def test_another_users_directory_is_not_filled(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(os, "geteuid", lambda: os.getuid() + 1)
+    with pytest.raises(ConfigError, match="belongs to"):
         make(tmp_path)
+    assert not list(tmp_path.iterdir())
 
 
 def test_who_joined_is_no_founder(tmp_path: Path) -> None:
@@ -132,7 +130,8 @@ def test_one_process_has_it_at_a_time(tmp_path: Path) -> None:
     data_dir.lock()
     data_dir.pid_file.write_text("4711")
     again = subprocess.run(
-        [sys.executable, "-c", f"from raftmft.node.datadir import DataDir; DataDir({str(data_dir.path)!r}).lock()"],
+        [sys.executable, "-c",
+         f"from raftmft.node.host.datadir import DataDir; DataDir({str(data_dir.path)!r}).lock()"],
         capture_output=True,
         text=True,
     )

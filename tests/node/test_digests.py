@@ -8,26 +8,26 @@ from typing import Any
 
 import pytest
 
-from raftmft.node import digests
-from raftmft.node.digests import MOST_ALGORITHMS, Digests
-from raftmft.node.files import Files
-from raftmft.node.link import Rejected
+from raftmft.node.errors import Rejected
+from raftmft.node.services import digests
+from raftmft.node.services.digests import MAX_ALGORITHMS, Digests
+from raftmft.node.services.files import Files
 from tests.core.machine_world import World
 
 MD5 = "00" * 16
 
 
 def test_what_was_asked_for_last_is_kept(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(digests, "MOST_FILES", 3)
+    monkeypatch.setattr(digests, "MAX_FILES", 3)
     kept = Digests()
     for file in range(3):
         kept.told(file, 1, "md5", MD5)
     assert kept.known(0, 1) == {"md5": MD5} and kept.known(0, 2) == {}
     kept.told(3, 1, "md5", MD5)
     assert [bool(kept.known(file, 1)) for file in range(4)] == [True, False, True, True]
-    for number in range(MOST_ALGORITHMS + 5):
+    for number in range(MAX_ALGORITHMS + 5):
         kept.told(3, 1, f"x{number}", MD5)
-    assert len(kept.known(3, 1)) == MOST_ALGORITHMS
+    assert len(kept.known(3, 1)) == MAX_ALGORITHMS
 
 
 @pytest.mark.parametrize(("algorithm", "digest"), [

@@ -12,7 +12,7 @@ import trio.testing
 from raftmft.core.commands import BanAdd, Command, Envelope, SessionKill, UserRemove, UserSet
 from raftmft.core.machine import Entry
 from raftmft.core.outcome import Code, Outcome, Rejection
-from raftmft.node.evictions import LOOK_AGAIN_S, LOOKS, Evictions
+from raftmft.node.workers.evictions import LOOK_AGAIN_S, LOOKS, Evictions
 
 
 class FakeWorkers:

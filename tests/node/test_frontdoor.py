@@ -1,7 +1,10 @@
-"""The front door: who is it, may it try, who serves it; it refuses in SSH's own words, and never hangs."""
+"""The front door: which client it is, whether it may try, which member serves it; it refuses in SSH's own words, and
+never hangs.
+"""
 
 from __future__ import annotations
 
+import errno
 import socket
 import struct
 from collections.abc import Callable
@@ -14,8 +17,8 @@ import trio.testing
 
 from raftmft.core.bans import Address, Network, covers, parse_network
 from raftmft.core.options import Startups
-from raftmft.node import crowd, frontdoor, throttle
-from raftmft.node.frontdoor import FrontDoor, format_address
+from raftmft.node.door import early_drop, frontdoor, throttle
+from raftmft.node.door.frontdoor import FrontDoor, format_address
 from raftmft.wire.proxy_header import V2_SIGNATURE
 
 
@@ -69,7 +72,7 @@ class FakeRules:
 LOOPBACK = parse_network("127.0.0.0/8")
 
 
-def make(workers: Any, choose: Any = lambda: "me", relay: Any = None, draw: Any = lambda: 0.5,
+def make(workers: Any, choose: Any = lambda _: "me", relay: Any = None, draw: Any = lambda: 0.5,
          **rules: Any) -> FrontDoor:
     return FrontDoor("me", workers, FakeRules(**rules), choose, relay or no_relay, draw)
 
@@ -111,6 +114,29 @@ async def test_a_connection_for_us_goes_to_a_worker_with_the_clients_address() -
     assert workers.got == b"SSH-2.0-client\r\n" and 29 < workers.limits[0] <= 30
 
 
+async def test_a_network_that_is_gone_for_a_moment_does_not_end_the_door() -> None:
+    listening = trio.socket.socket()
+    await listening.bind(("127.0.0.1", 0))
+    listening.listen(5)
+    errors = [errno.ENETUNREACH, errno.EHOSTDOWN, errno.ENOPROTOOPT, errno.EMFILE]
+
+    class Flaky:
+        async def accept(self) -> Any:
+            if errors:
+                raise OSError(errors.pop(), "it is gone")
+            return await listening.accept()
+
+    workers = FakeWorkers()
+    door = make(workers)
+    with trio.fail_after(10):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(door.run, Flaky())
+            assert await everything(await trio.open_tcp_stream(*listening.getsockname())) == b""
+            nursery.cancel_scope.cancel()
+    assert not errors and len(workers.taken) == door.accepted == 1
+    listening.close()
+
+
 async def test_a_relay_that_fails_before_the_first_byte_is_served_here() -> None:
     workers = FakeWorkers()
     asked: list[str] = []
@@ -119,9 +145,9 @@ async def test_a_relay_that_fails_before_the_first_byte_is_served_here() -> None
         asked.append(target)
         raise ConnectionRefusedError("gone")
 
-    door = make(workers, lambda: "other", relay)
+    door = make(workers, lambda tried: next(m for m in ("other", "third", "me") if m not in tried), relay)
     await knock(door, everything)
-    assert asked == ["other"] and len(workers.taken) == 1 and door.relayed == 0
+    assert asked == ["other", "third"] and len(workers.taken) == 1 and door.relayed == 0
 
 
 async def test_a_relayed_client_keeps_the_time_it_has_used_and_is_not_cut_here() -> None:
@@ -134,7 +160,7 @@ async def test_a_relayed_client_keeps_the_time_it_has_used_and_is_not_cut_here()
         assert session.cancelled_caught, "a session that outlasts the limit is cut"
         connection.close()
 
-    door = make(FakeWorkers(), lambda: answers.pop(0), relay, limit=0.4)
+    door = make(FakeWorkers(), lambda _: answers.pop(0), relay, limit=0.4)
 
     async def talk(stream: trio.SocketStream) -> bytes:
         return bytes(await stream.receive_some(10))
@@ -150,7 +176,7 @@ async def test_a_relay_that_does_not_come_to_be_counts_in_the_limit() -> None:
         finally:
             connection.close()
 
-    door = make(FakeWorkers(), lambda: "other", relay, limit=0.2)
+    door = make(FakeWorkers(), lambda _: "other", relay, limit=0.2)
 
     async def talk(stream: trio.SocketStream) -> bytes:
         return bytes(await stream.receive_some(10))
@@ -174,14 +200,14 @@ async def test_who_was_relayed_here_has_what_is_left_but_never_more_than_the_lim
 async def test_an_election_is_waited_out(monkeypatch: Any) -> None:
     answers = [None, None, "me"]
     workers = FakeWorkers()
-    door = make(workers, lambda: answers.pop(0))
+    door = make(workers, lambda _: answers.pop(0))
     await knock(door, everything)
     assert len(workers.taken) == 1 and door.refused == 0
 
 
 async def test_without_a_quorum_the_client_is_told_before_authentication(monkeypatch: Any) -> None:
     monkeypatch.setattr(frontdoor, "PATIENCE_S", 0.1)
-    door = make(FakeWorkers(), lambda: None)
+    door = make(FakeWorkers(), lambda _: None)
     answer = await knock(door, everything)
     assert answer.startswith(b"SSH-2.0-raftmft_") and b"no quorum" in answer and door.refused == 1
 
@@ -189,7 +215,7 @@ async def test_without_a_quorum_the_client_is_told_before_authentication(monkeyp
 async def test_a_client_that_never_reads_nor_closes_is_dropped(monkeypatch: Any) -> None:
     monkeypatch.setattr(frontdoor, "PATIENCE_S", 0.1)
     monkeypatch.setattr(frontdoor, "REFUSAL_LIMIT_S", 0.2)
-    door = make(FakeWorkers(), lambda: None)
+    door = make(FakeWorkers(), lambda _: None)
 
     async def silent(stream: trio.SocketStream) -> bytes:
         data = b""
@@ -200,12 +226,25 @@ async def test_a_client_that_never_reads_nor_closes_is_dropped(monkeypatch: Any)
     assert b"no quorum" in await knock(door, silent)
 
 
-async def test_a_draining_door_refuses_what_is_relayed_to_it() -> None:
+async def test_a_closed_door_says_no_word_to_what_is_relayed_so_that_another_is_tried() -> None:
     workers = FakeWorkers()
     door = make(workers)
-    door.close()
-    assert b"SSH-2.0-raftmft_" in await knock(door, everything)
-    assert not workers.taken
+    await door.close()
+    near, far = socket.socketpair()
+    with near:
+        await door.arrived(far, ("203.0.113.8", 4711), 30)
+        assert near.recv(10) == b"" and not workers.taken
+
+
+async def test_while_the_port_closes_nobody_is_let_connect_and_then_all_are_refused(nursery: trio.Nursery) -> None:
+    door, listening = make(FakeWorkers()), socket.create_server(("127.0.0.1", 0))
+    address = listening.getsockname()
+    nursery.start_soon(door.run, trio.socket.from_stdlib_socket(listening))
+    await trio.testing.wait_all_tasks_blocked()
+    nursery.start_soon(door.close)
+    await trio.testing.wait_all_tasks_blocked()
+    with trio.socket.socket() as late, pytest.raises(ConnectionRefusedError):
+        await late.connect(address)
 
 
 # --- PROXY protocol ----------------------------------------------------------------------------------------------
@@ -281,7 +320,7 @@ async def test_what_the_balancer_said_counts_for_bans_rates_and_relays() -> None
     async def relay(connection: socket.socket, address: str, target: str, left_s: Any) -> None:
         relayed.append(address)
 
-    door = make(FakeWorkers(), lambda: "other", relay, networks=(LOOPBACK,))
+    door = make(FakeWorkers(), lambda _: "other", relay, networks=(LOOPBACK,))
     await knock(door, saying(header))
     assert relayed == ["203.0.113.9:4711"]
     assert len(door._rates) == 1 and door._rates.take(client[9], 1, trio.current_time()) == 0
@@ -317,7 +356,7 @@ async def test_a_new_ban_cuts_what_is_held_and_relayed_for_its_addresses() -> No
         finally:
             connection.close()
 
-    door = make(FakeWorkers(), lambda: "other", relay)
+    door = make(FakeWorkers(), lambda _: "other", relay)
 
     async def talk(stream: trio.SocketStream) -> bytes:
         while not door.relayed:
@@ -336,7 +375,7 @@ async def test_a_new_ban_cuts_what_is_held_and_relayed_for_its_addresses() -> No
 # --- how many ----------------------------------------------------------------------------------------------------
 async def test_an_address_over_its_rate_waits_and_then_is_refused(monkeypatch: Any) -> None:
     monkeypatch.setattr(throttle, "BURST_S", 0.1)
-    monkeypatch.setattr(throttle, "MOST_DELAY_S", 0.3)
+    monkeypatch.setattr(throttle, "MAX_DELAY_S", 0.3)
     workers = FakeWorkers()
     door = make(workers, rate=20)
 
@@ -356,7 +395,7 @@ async def test_an_address_over_its_rate_waits_and_then_is_refused(monkeypatch: A
 
 async def test_while_too_many_have_not_logged_in_and_all_are_fresh_further_ones_are_dropped_and_told(
         monkeypatch: Any) -> None:
-    monkeypatch.setattr(crowd, "FRESH_S", 0.05)
+    monkeypatch.setattr(early_drop, "FRESH_S", 0.05)
     workers = FakeWorkers()
     workers.live = {0: SimpleNamespace(waiting=200, half_open={})}
     for draw, is_dropped in ((0.64, True), (0.66, False)):
@@ -400,11 +439,11 @@ async def test_who_has_been_at_it_longest_of_the_address_with_the_most_makes_roo
     for each in (one, two):
         each.half_open = {n: ("203.0.113.9:4", trio.current_time() + 29.5) for n in range(5)}
     assert not await door._has_place(), "all are fresh"
-    assert await door._has_place(crowd.FRESH_S) and door.counts["dropped"] == 3
+    assert await door._has_place(early_drop.FRESH_S) and door.counts["dropped"] == 3
 
 
 async def test_a_connection_that_only_holds_the_door_is_cut_in_time(monkeypatch: Any) -> None:
-    door = make(FakeWorkers(), lambda: None, limit=0.2)
+    door = make(FakeWorkers(), lambda _: None, limit=0.2)
 
     async def talk(stream: trio.SocketStream) -> bytes:
         return bytes(await stream.receive_some(10))

@@ -14,10 +14,12 @@ from raftmft.cluster.hello import PeerUnreachable
 from raftmft.core import commands as c
 from raftmft.core.errors import RaftmftError
 from raftmft.core.manifest import CHUNK_SIZE, IDS_PER_INDEX, Manifest
+from raftmft.core.placement import Storing
 from raftmft.core.references import LEAST_OFFERED
-from raftmft.node.chunks import Chunks
-from raftmft.node.hits import MOST_IDS, OPERATION, Hits
-from raftmft.node.homes import LOAD_LIMIT_S, SLICE, Homes
+from raftmft.node.chunks.chunks import Chunks
+from raftmft.node.chunks.hits import MAX_IDS, OPERATION, Hits
+from raftmft.node.chunks.homes import LOAD_LIMIT_S, SLICE, Homes
+from raftmft.node.chunks.inuse import InUse
 from tests.core.machine_world import World, content
 
 MIB = CHUNK_SIZE
@@ -187,7 +189,7 @@ async def test_who_is_asked_touches_and_says_what_it_holds(cluster: Cluster) -> 
     cluster.down = {"a"}
     with pytest.raises(RaftmftError, match="the disk failed"):
         await cluster.answer("b", {"ids": ids})  # type: ignore[attr-defined]
-    for wrong in (None, [b"short"], [ids[0]] * (MOST_IDS + 1), ["x" * 32]):
+    for wrong in (None, [b"short"], [ids[0]] * (MAX_IDS + 1), ["x" * 32]):
         with pytest.raises(ValueError, match="chunk ids"):
             await cluster.answer("b", {"ids": wrong})  # type: ignore[attr-defined]
 
@@ -196,8 +198,9 @@ async def test_an_offer_counts_under_its_placement_and_less_than_the_full_quorum
         cluster: Cluster) -> None:
     quorum, epoch = 2, 7
     coverage = SimpleNamespace(epoch=lambda: epoch)
-    chunks = Chunks("a", None, None, None, None, lambda: [(o, 1) for o in OWNERS], lambda: 3, coverage,  # type: ignore[arg-type]
-                    lambda: quorum, cluster.hits)
+    chunks = Chunks("a", None, None, None, None, lambda: [Storing(o, 1) for o in OWNERS], lambda: 3, coverage,  # type: ignore[arg-type]
+                    lambda: quorum, cluster.hits,
+                    InUse(lambda upload: True, lambda file, version: True, None))  # type: ignore[arg-type]
     cluster.world.put(cluster.world.login("ann"), "file", MIB)
     (chunk_id,) = ids_of(MIB, 1)
     cluster.held["a"].add(chunk_id)
@@ -312,7 +315,7 @@ async def test_an_upload_waits_for_its_set_and_others_share_the_reading(
 
 async def test_manifests_are_read_in_pages_and_small_files_left_out(
         state: World, cluster: Cluster, nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raftmft.node.homes.PAGE", 3)
+    monkeypatch.setattr("raftmft.node.chunks.homes.PAGE", 3)
     session = state.login("ann")
     for seed in range(1, 9):
         state.put(session, f"file{seed}", LEAST_OFFERED + 2 * MIB, seed=seed)

@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from raftmft.cluster.hello import PeerUnreachable
-from raftmft.node.holders import ASK_LIMIT_S, MOST_IDS, Holders
+from raftmft.node.chunks.holders import ASK_LIMIT_S, MAX_IDS, Holders
 
 IDS = [bytes([n]) * 32 for n in range(3)]
 
@@ -48,6 +48,6 @@ async def test_what_peers_may_ask() -> None:
     Holders("a", links, lambda chunk_id: chunk_id == IDS[1])  # type: ignore[arg-type]
     assert await links.handler("b", {"ids": IDS}) == [False, True, False]
     assert await links.handler("b", {"ids": []}) == []
-    for wrong in ({}, {"ids": 5}, {"ids": [b"short"]}, {"ids": ["x" * 32]}, {"ids": [IDS[0]] * (MOST_IDS + 1)}):
+    for wrong in ({}, {"ids": 5}, {"ids": [b"short"]}, {"ids": ["x" * 32]}, {"ids": [IDS[0]] * (MAX_IDS + 1)}):
         with pytest.raises(ValueError, match="ids must be"):
             await links.handler("b", wrong)

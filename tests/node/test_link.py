@@ -9,16 +9,14 @@ import pytest
 import trio
 
 from raftmft.core.errors import NoQuorum, OutcomeUnknown, RaftmftError
-from raftmft.node.link import MOST_FRAME_BYTES, Link, Rejected
+from raftmft.node.errors import Rejected
+from raftmft.node.workers.link import MAX_FRAME_BYTES, Link
 from raftmft.wire import frames
 
 
 def pair() -> tuple[Link, trio.SocketStream]:
     here, there = socket.socketpair()
-    return (
-        Link(trio.SocketStream(trio.socket.from_stdlib_socket(here))),
-        trio.SocketStream(trio.socket.from_stdlib_socket(there)),
-    )
+    return Link(here), trio.SocketStream(trio.socket.from_stdlib_socket(there))
 
 
 async def answers(stream: trio.SocketStream, count: int) -> list[Any]:
@@ -76,7 +74,7 @@ async def test_notifications_are_served_in_order_before_later_requests() -> None
 
 @pytest.mark.parametrize(
     "garbage", [b"\xff" * 8, frames.encode([9, 9]), frames.encode({"a": 1}), frames.encode([0, "x", 1, {}]),
-                (MOST_FRAME_BYTES + 1).to_bytes(4, "big")]
+                (MAX_FRAME_BYTES + 1).to_bytes(4, "big")]
 )
 async def test_garbage_ends_the_link_and_nothing_else(garbage: bytes) -> None:
     link, worker = pair()
@@ -110,3 +108,22 @@ async def test_a_request_to_a_worker_that_dies_ends() -> None:
                 await link.request("drain", {})
         with pytest.raises(trio.BrokenResourceError):
             await link.request("drain", {})
+
+
+@pytest.mark.parametrize("reads", [True, False])
+async def test_what_the_kernel_does_not_take_waits_but_not_for_ever(reads: bool, monkeypatch) -> None:
+    monkeypatch.setattr("raftmft.node.workers.link.DEAF_AFTER_S", 30 if reads else 0.01)
+    link, worker = pair()
+
+    async def handler(op: str, args: dict[str, Any]) -> Any:
+        return bytes([args["n"]]) * (1 << 20)
+
+    with trio.fail_after(30):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(link.run, handler)
+            await worker.send_all(b"".join(frames.encode([0, n, "chunk.fetch", {"n": n}]) for n in (1, 2, 3)))
+            if reads:
+                assert await answers(worker, 3) == [[1, n, "ok", bytes([n]) * (1 << 20)] for n in (1, 2, 3)]
+                await worker.aclose()
+    with pytest.raises(trio.BrokenResourceError):
+        await link.request("drain", {})

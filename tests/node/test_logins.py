@@ -11,11 +11,13 @@ import trio.testing
 
 from raftmft.core.commands import Login, LoginRefused
 from raftmft.core.errors import NoQuorum, OutcomeUnknown
+from raftmft.core.machine import Machine
 from raftmft.core.outcome import Code, Outcome
 from raftmft.core.proofs import Verdict
-from raftmft.node import logins
-from raftmft.node.link import Rejected
-from raftmft.node.logins import DUMMY_HASH, HASHER, Logins, hash_password, verify
+from raftmft.node.errors import Rejected
+from raftmft.node.services import logins
+from raftmft.node.services.logins import DUMMY_HASH, HASHER, Logins, hash_password, verify
+from raftmft.wire.commands import decode_outcome, encode_outcome
 
 HASH = hash_password("right")
 
@@ -58,7 +60,8 @@ def make(users: dict[str, Any]) -> tuple[Logins, FakeEpoch]:
     epoch = FakeEpoch()
     table = SimpleNamespace(get=users.get, keys=lambda name: [SimpleNamespace(line="ssh-ed25519 AAAA")])
     codes = SimpleNamespace(get=lambda name: None, is_used=False)  # test_one_time_codes.py has those who need codes
-    state = SimpleNamespace(machine=SimpleNamespace(users=table, totp=codes))
+    state = SimpleNamespace(machine=Machine(":memory:", encode_outcome=encode_outcome, decode_outcome=decode_outcome))
+    state.machine.users, state.machine.totp = table, codes
     return Logins(state, epoch, "m1", lambda: b""), epoch  # type: ignore[arg-type]
 
 
@@ -114,7 +117,7 @@ async def test_refusals_are_folded_and_bounded_and_survive_a_lost_quorum() -> No
     [command] = epoch.commands
     counts = {record[:3]: record[3] for record in command.refusals}
     assert counts["1.2.3.4", "root", "unknown user"] == 1000
-    assert len(counts) == logins.MOST_REFUSALS_A_SECOND + 1 and sum(counts.values()) == 1500
+    assert len(counts) == logins.MAX_REFUSALS_A_SECOND + 1 and sum(counts.values()) == 1500
 
 
 async def test_too_many_at_once_are_refused_and_not_queued(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -135,19 +138,19 @@ async def test_too_many_at_once_are_refused_and_not_queued(monkeypatch: pytest.M
         codes.append(refusal.value.code)
 
     async with trio.open_nursery() as nursery:
-        for _ in range(logins.MOST_WAITING):
+        for _ in range(logins.MAX_WAITING):
             nursery.start_soon(attempt, "192.0.2.1:1")
         await trio.testing.wait_all_tasks_blocked()
         await attempt("192.0.2.1:2")
         assert codes == [Code.LIMIT]
-        for number in range(logins.MOST_WAITING, logins.MOST_ADDRESSES_WAITING):
+        for number in range(logins.MAX_WAITING, logins.MAX_ADDRESSES_WAITING):
             nursery.start_soon(attempt, f"[2001:db8::{number}]:1")
         await trio.testing.wait_all_tasks_blocked()
         assert codes == [Code.LIMIT], "who guesses from one address keeps others out"
         await attempt("192.0.2.2:1")
         assert codes == [Code.LIMIT] * 2, "there is a bound for all"
         release.set()
-    assert codes[2:] == [Code.PERMISSION] * logins.MOST_ADDRESSES_WAITING and not service._waiting
+    assert codes[2:] == [Code.PERMISSION] * logins.MAX_ADDRESSES_WAITING and not service._waiting
 
 
 def test_who_has_no_password_is_checked_at_the_same_cost() -> None:
@@ -159,6 +162,36 @@ def test_long_and_odd_passwords_are_only_wrong() -> None:
         assert not verify(HASH, password)
     assert verify(HASH, "right") and not verify("not a hash", "right")
     assert HASH.startswith("$argon2id$v=19$m=19456,t=2,p=1$")
+
+
+@pytest.mark.parametrize(("stored", "typed"), [
+    ("Ju\u0308rgen", "Jürgen"), ("Jürgen", "Ju\u0308rgen"), ("a b", "a\u00a0b"), ("gehµeim", "gehµeim"), ("😀", "😀")])
+def test_a_password_is_right_however_it_is_typed(stored: str, typed: str) -> None:
+    assert verify(hash_password(stored), typed)
+    assert not verify(hash_password(stored), typed + "x")
+
+
+@pytest.mark.parametrize(("stored", "typed"), [
+    ("gehµeim", "gehµeim"), ("geh\u03bceim", "gehµeim"), ("Ju\u0308rgen", "Ju\u0308rgen"), ("qm2x", "qm²x")])
+def test_hashes_from_before_there_was_one_form_go_on(stored: str, typed: str) -> None:
+    """They are of what was given; of what was typed to log in, one method of two had made something else."""
+    assert verify(HASHER.hash(stored), typed)
+
+
+def test_how_many_hashes_a_password_costs_does_not_depend_on_the_user(monkeypatch: pytest.MonkeyPatch) -> None:
+    tried: list[str] = []
+
+    monkeypatch.setattr(logins, "fits", lambda stored, form: tried.append(form) or form == stored)
+    for stored in ("gehµeim", "geh\u03bceim", "another", DUMMY_HASH):
+        tried.clear()
+        verify(stored, "gehµeim")
+        assert tried == ["gehµeim", "geh\u03bceim"]
+
+
+def test_a_name_kept_as_it_was_typed_is_found() -> None:
+    service, _ = make({"Ju\u0308rgen": user(), "René": user(), "Rene\u0301": user()})
+    assert service.known_as("Jürgen") == "Ju\u0308rgen"
+    assert service.known_as("anna") == "anna" and service.known_as("Zoë") == "Zoë"
 
 
 async def test_refusals_whose_commit_is_unknown_are_not_recorded_twice() -> None:

@@ -8,7 +8,7 @@ import os
 import pytest
 
 from raftmft.core.errors import ConfigError
-from raftmft.node.logs import LogFile, set_up
+from raftmft.node.host.logs import LogFile, set_up
 
 
 @pytest.fixture(autouse=True)

@@ -5,8 +5,8 @@ from __future__ import annotations
 from api_world import Client
 from prometheus_client.parser import text_string_to_metric_families
 
-from raftmft.node.api import build
-from raftmft.node.metrics import COUNTERS, GAUGES, Metrics
+from raftmft.node.admin.api import build
+from raftmft.node.admin.metrics import COUNTERS, GAUGES, Metrics
 
 
 async def test_every_number_is_told_as_of_now_and_without_a_token() -> None:
@@ -15,12 +15,12 @@ async def test_every_number_is_told_as_of_now_and_without_a_token() -> None:
     async def nobody(_: bytes) -> None:
         return None
 
-    client = Client(build([], Metrics(lambda: values).open_routes()), nobody)
+    client = Client(build([], Metrics(lambda: values, "files", "a").open_routes()), nobody)
     for _ in range(2):
         answer = await client.ask("GET", "/metrics")
         assert answer.status == 200 and answer.headers["content-type"].startswith("text/plain")
         told = {sample.name: sample.value for family in text_string_to_metric_families(answer.body.decode())
                 for sample in family.samples}
-        assert told == {**{f"raftmft_{name}": values[name] for name in GAUGES},
-                        **{f"raftmft_{name}_total": values[name] for name in COUNTERS}}
+        assert {name: told[f"raftmft_{name}" + "_total" * (name in COUNTERS)] for name in values} == values
+        assert told["raftmft_build_info"] == 1 and told["process_open_fds"] > 0
         values["sessions"] += 5

@@ -17,11 +17,11 @@ from raftmft.cluster.keyring import KeyMissing
 from raftmft.core import commands as c
 from raftmft.core.errors import ConfigError, RaftmftError
 from raftmft.core.hostkeys import ADD
-from raftmft.node.api_hostkeys import HostKeysApi
-from raftmft.node.genesis import HOST_KEY
-from raftmft.node.hostkeys import LOOK_EVERY_S, HostKeys
-from raftmft.node.sshkeys import join_keys, make_ssh_key, read_ssh_key, split_keys
-from raftmft.node.sshsettings import SshSettings
+from raftmft.node.admin.hostkeys import HostKeysApi
+from raftmft.node.keys.hostkeys import LOOK_EVERY_S, HostKeys
+from raftmft.node.keys.sshkeys import join_keys, make_host_keys, make_ssh_key, read_ssh_key, split_keys
+from raftmft.node.keys.vault import HOST_KEY
+from raftmft.node.workers.briefing import Briefing
 
 CLUSTER_KEY = b"k" * 32
 PASSPHRASE = "open sesame"
@@ -112,7 +112,8 @@ async def test_the_api_rotates_and_only_keys_in_use_stay_sealed(cluster: Cluster
     (first,) = (await client.get("/api/v1/hostkeys"))["host_keys"]
     assert (first["line"], first["state"], first["current_from"]) == (cluster.first, "current", None)
     await client.do("POST", "/api/v1/hostkeys", {"type": "ecdsa"})
-    assert "rotate" in (await client.refused("POST", "/api/v1/hostkeys", {"type": "ecdsa"}))[1]
+    before = await client.get("/api/v1/hostkeys")
+    assert await client.do("POST", "/api/v1/hostkeys", {"type": "ecdsa"}) == before, "there is one"
     keys = (await client.do("POST", "/api/v1/hostkeys/rotation", {"overlap_s": 60}))["host_keys"]
     assert sorted(key["state"] for key in keys) == ["current", "current", "next", "next"]
     assert set(cluster.host_keys()) == {key["line"] for key in keys}
@@ -132,6 +133,29 @@ async def test_two_changes_at_once_lose_no_key(cluster: Cluster) -> None:
     await cluster.keys.change(ADD, [make_ssh_key("ecdsa-sha2-nistp256")])
     assert {line.split()[0] for line in cluster.host_keys()} == {
         "ssh-ed25519", "ecdsa-sha2-nistp256", "ecdsa-sha2-nistp384"}
+
+
+async def test_the_leader_lists_what_the_cluster_was_made_with(cluster: Cluster, autojump_clock: Any) -> None:
+    """The first entry names one key; those sealed beside it are in use and shown from the start."""
+    keys = make_host_keys()
+    cluster.machine._db.execute("UPDATE host_keys SET line = ?", (keys[0][1],))
+    cluster.machine._db.execute("UPDATE settings SET value = ? WHERE key = 'sealed_host_key'",
+                                (seal(CLUSTER_KEY, HOST_KEY, join_keys(private for private, _ in keys)),))
+    lines, listed = [line for _, line in keys], cluster.machine.host_keys.list
+    assert [key.line for key in cluster.keys.list()] == lines and len(listed()) == 1
+    ssh = Briefing(cluster.state, cluster.host_keys, list, SimpleNamespace(live={}))  # type: ignore[arg-type]
+    greeting = ssh.greet(Worker())  # type: ignore[arg-type]
+    assert greeting["host_keys"] == [private for private, _ in keys] and not greeting["next_host_keys"]
+    cluster.role = "follower"
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(cluster.keys.run)
+        await trio.sleep(3 * LOOK_EVERY_S)
+        assert len(listed()) == 1
+        cluster.role = "leader"
+        await trio.sleep(3 * LOOK_EVERY_S)
+        assert {(key.line, key.state) for key in listed()} == {(line, "current") for line in lines}
+        assert set(cluster.host_keys()) == set(lines)
+        nursery.cancel_scope.cancel()
 
 
 async def test_the_leader_ends_the_overlap(cluster: Cluster, autojump_clock: Any) -> None:
@@ -155,11 +179,11 @@ class Worker:
     """Remembers what it was told; `trouble` of them fail first."""
 
     def __init__(self, trouble: int = 0) -> None:
-        self.number, self.ssh_version, self.trouble, self.told, self.link = 1, -1, trouble, list[Any](), self
+        self.number, self.briefing, self.trouble, self.told, self.link = 1, -1, trouble, list[Any](), self
 
     async def request(self, op: str, args: dict[str, Any]) -> None:
         await trio.lowlevel.checkpoint()
-        assert op == "ssh.settings"
+        assert op == "settings"
         if self.trouble:
             self.trouble -= 1
             raise RaftmftError("the worker is not ready")
@@ -176,7 +200,7 @@ async def test_every_worker_hears_of_each_change(cluster: Cluster, autojump_cloc
             raise KeyMissing("not here yet")
         return cluster.host_keys()
 
-    ssh = SshSettings(cluster.state, private, workers)  # type: ignore[arg-type]
+    ssh = Briefing(cluster.state, private, list, workers)  # type: ignore[arg-type]
     greeted = Worker()
     assert ssh.greet(greeted)["host_keys"] == list(cluster.host_keys().values())  # type: ignore[arg-type]
     workers.live[3] = greeted

@@ -13,7 +13,7 @@ import trio
 from raftmft.core import commands as c
 from raftmft.core import machine
 from raftmft.core.machine import Entry, Machine
-from raftmft.node.divergence import DIGESTS, Diverged, Divergence
+from raftmft.node.members.divergence import DIGESTS, Diverged, Divergence
 from raftmft.node.state import ReplicatedState
 from raftmft.raft.configuration import Configuration
 from raftmft.raft.replica import RaftStatus

@@ -13,15 +13,14 @@ from cryptography.hazmat.primitives.twofactor.totp import TOTP
 
 from raftmft.cluster.certificates import SealBroken, seal, unseal
 from raftmft.core import commands as c
-from raftmft.core.totp import MOST_TRIES, STEP_MS
-from raftmft.node import logins, totp
-from raftmft.node.api import VIEWER
-from raftmft.node.api_fields import BadRequest
-from raftmft.node.api_totp import TotpApi
-from raftmft.node.link import Rejected
-from raftmft.node.logins import Logins, hash_password
-from raftmft.node.totp import seed_of, step_of
-from raftmft.node.vault import VAULT, sealed_anew
+from raftmft.core.totp import MAX_TRIES, STEP_MS
+from raftmft.node.admin.api import VIEWER
+from raftmft.node.admin.totp import TotpApi
+from raftmft.node.errors import BadRequest, Rejected
+from raftmft.node.keys.vault import VAULT, sealed_anew
+from raftmft.node.services import logins, totp
+from raftmft.node.services.logins import Logins, hash_password
+from raftmft.node.services.totp import seed_of, step_of
 
 OLD, NEW = bytes(32), b"n" * 32
 RFC_SEED = b"12345678901234567890"
@@ -93,6 +92,19 @@ def test_seeds_are_taken_as_people_and_programs_write_them() -> None:
             seed_of(wrong)
 
 
+def test_seeds_in_the_uri_that_apps_read() -> None:
+    secret = "".join(RFC_SECRET.split())
+    plain = f"otpauth://totp/files:ann?secret={secret}&issuer=files"
+    for text in (plain, f"{plain}&algorithm=sha1&digits=6&period=30\n", f"'{plain}'\n{secret}\n",
+                 totp.uri("my files", "ann", secret)):
+        assert seed_of(text) == RFC_SEED
+    for other in ("algorithm=SHA256", "digits=8", "period=60"):
+        with pytest.raises(BadRequest, match="of another kind"):
+            seed_of(f"{plain}&{other}")
+    with pytest.raises(BadRequest, match="of another kind"):
+        seed_of(plain.replace("totp", "hotp"))
+
+
 async def test_a_code_beside_the_first_factor_gets_in_once(member: Member, codes: dict[int, str]) -> None:
     await member.codes_on()
     row = member.world.machine.users.get("ann")
@@ -149,10 +161,10 @@ async def test_wrong_codes_run_out_but_not_for_strangers_nor_for_typing_nothing(
     await member.codes_on()
     row = member.world.machine.users.get("ann")
     assert row is not None
-    for _ in range(2 * MOST_TRIES):
+    for _ in range(2 * MAX_TRIES):
         await member.refused("ann", 0, "000000")
         await member.refused("ann", row.credential, "12345")
-    for _ in range(MOST_TRIES):
+    for _ in range(MAX_TRIES):
         assert await member.refused("ann", row.credential, "000000") == "wrong one-time code"
     assert "too many" in await member.refused("ann", row.credential, codes[0]), "a right one is not looked at either"
 

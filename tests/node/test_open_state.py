@@ -9,8 +9,8 @@ import pytest
 
 from raftmft.core import commands as c
 from raftmft.core.errors import ProgramTooOld
-from raftmft.node.datadir import DataDir
-from raftmft.node.state import open_state
+from raftmft.node.host.datadir import DataDir
+from raftmft.node.state import close_state, open_state
 from raftmft.raft.configuration import Configuration
 from raftmft.raft.snapshots import SnapshotFolder
 from raftmft.wire.commands import decode_outcome, encode_outcome
@@ -62,3 +62,28 @@ def test_a_snapshot_from_which_the_state_is_made_again(tmp_path: Path) -> None:
             open_state(data_dir, JOURNAL, snapshots)  # type: ignore[arg-type]
         left = files(data_dir)
         assert left == {name: before[name] for name in before if name != str(data_dir.state)}
+
+
+def test_a_state_with_flipped_bits_is_made_again(tmp_path: Path) -> None:
+    """SQLite would not notice them, and this member would tell other things than the rest."""
+    data_dir = DataDir(tmp_path / "d")
+    for folder in (data_dir.state.parent, data_dir.snapshots.parent):
+        folder.mkdir(parents=True)
+    snapshots = SnapshotFolder(str(data_dir.snapshots))
+    world = World(data_dir.state)
+    world.user("ann")
+    index = world.machine.copy_to(str(tmp_path / "copy"))
+    snapshots.adopt(snapshots.make(str(tmp_path / "copy"), index, 1, Configuration(("a",)).encode()))
+    world.machine.close()
+    data_dir.leave_clean_mark()
+    whole = data_dir.state.read_bytes()
+    assert whole.count(b"ann") >= 1
+    data_dir.state.write_bytes(whole.replace(b"ann", b"anm"))
+    state = open_state(data_dir, JOURNAL, snapshots)  # type: ignore[arg-type]
+    assert [user.name for user in state.machine.users.list()] == ["ann"]
+    assert len(list(data_dir.damaged.iterdir())) == 1
+    close_state(state, data_dir)
+    state = open_state(data_dir, JOURNAL, snapshots)  # type: ignore[arg-type]
+    assert len(list(data_dir.damaged.iterdir())) == 1, "nothing is wrong with this one"
+    close_state(state, data_dir, journal_is_whole=False)
+    assert not data_dir.clean_mark.exists()

@@ -11,7 +11,7 @@ import trio
 from raftmft.core.errors import NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.core.outcome import Code
 from raftmft.node import oplog
-from raftmft.node.link import Rejected
+from raftmft.node.errors import Rejected
 
 ARGS = {"op": "7f3a.12", "session": 41, "path": [b"a", b"b\n"], "password": "secret", "attrs": {"mode": 1}}
 
@@ -70,7 +70,7 @@ async def test_two_at_once_do_not_take_each_others_index(caplog):
 async def test_a_worker_that_sends_nonsense_hurts_nothing(args, caplog):
     caplog.set_level(logging.INFO)
     await told(apply(1), args)
-    assert len(caplog.records) == 1 and len(str(caplog.records[0].fields.get("op", ""))) <= oplog.MOST_ID_CHARS
+    assert len(caplog.records) == 1 and len(str(caplog.records[0].fields.get("op", ""))) <= oplog.MAX_ID_CHARS
 
 
 def test_nothing_is_told_below_the_level_nor_of_reads_and_bytes(caplog):

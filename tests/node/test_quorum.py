@@ -5,7 +5,7 @@ from __future__ import annotations
 import trio
 from trio.testing import MockClock
 
-from raftmft.node.quorum import QuorumWatch
+from raftmft.node.members.quorum import QuorumWatch
 
 
 class FakeEpoch:

@@ -13,9 +13,9 @@ import trio.testing
 from raftmft.core import commands as c
 from raftmft.core.errors import NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.core.outcome import Code, Outcome
-from raftmft.node import reads as module
-from raftmft.node.link import Rejected, value_of
-from raftmft.node.reads import Reads
+from raftmft.node.errors import Rejected, value_of
+from raftmft.node.services import reads as module
+from raftmft.node.services.reads import Reads
 from tests.core.machine_world import World, path
 
 ME = "id-n1"
@@ -150,7 +150,7 @@ async def test_what_cannot_be_recorded_waits_and_is_recorded_once(
 
 async def test_beyond_the_bound_opens_are_strict_and_none_is_dropped(log: Log, reads: Reads,
                                                                      monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "MOST_WAITING", 2)
+    monkeypatch.setattr(module, "MAX_WAITING", 2)
     relax(log)
     session = log.world.login()
     ids = [(await reads.open(session, path("f")))["open"] for _ in range(3)]

@@ -19,10 +19,10 @@ from raftmft.cluster.succession import chain_of, objection
 from raftmft.core import commands as c
 from raftmft.core.errors import RaftmftError
 from raftmft.core.machine import Entry
-from raftmft.node.admitting import Admitting
-from raftmft.node.genesis import AUTHORITY_KEY
-from raftmft.node.link import value_of
-from raftmft.node.renewal import Renewal
+from raftmft.node.errors import value_of
+from raftmft.node.keys.vault import AUTHORITY_KEY
+from raftmft.node.members.admitting import Admitting
+from raftmft.node.members.renewal import Renewal
 from raftmft.node.state import ReplicatedState
 from raftmft.wire import joining
 from tests.core.machine_world import open_machine
@@ -91,7 +91,8 @@ class World:
             raise AssertionError("only the join door is knocked at")
 
         listener = PeerListener(me, lambda: {}, on_control=nobody, on_bulk=nobody, on_relay=nobody,
-                                join_door=JoinDoor(CLUSTER, files, {joining.RENEW: admitting.renew}, lambda: KEY))
+                                join_door=JoinDoor(CLUSTER, files, {
+                                    joining.RENEW: admitting.renew, joining.RETURN: admitting.take_back}, lambda: KEY))
         listening = open_port("127.0.0.1", 0)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(listener.serve, listening)

@@ -13,8 +13,8 @@ from raftmft.cluster import certificates as certs
 from raftmft.cluster.succession import WAS_REMOVED, chain_of, succeed
 from raftmft.core import commands as c
 from raftmft.core.machine import Entry
-from raftmft.node.datadir import Seed
-from raftmft.node.roster import Roster
+from raftmft.node.host.datadir import Seed
+from raftmft.node.members.roster import Roster
 from raftmft.node.state import ReplicatedState
 from raftmft.wire.frames import FrameError
 from tests.core.machine_world import BOOTSTRAP, HOUR_MS, MEMBERS, open_machine

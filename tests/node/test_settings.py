@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from raftmft.core.errors import ConfigError
-from raftmft.node.settings import Settings, parse, render
+from raftmft.node.host.settings import FILE_NAME, Settings, load, parse, render
 
 GOOD = 'name = "a"\nadvertise = "10.0.0.1"\n'
 
@@ -55,3 +57,20 @@ def test_what_is_rendered_is_read_back(name: str, port: int) -> None:
         port += 1
     settings = Settings(name=name, advertise="h", sftp_port=port)
     assert parse(render(settings), "f") == settings
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_the_file_may_be_saved_by_any_editor(tmp_path: Path, encoding: str) -> None:
+    (tmp_path / FILE_NAME).write_text('name = "Zürich"\nadvertise = "10.0.0.1"\n', encoding=encoding, newline="\r\n")
+    assert load(tmp_path).name == "Zürich"
+
+
+def test_another_code_page_is_told_by_its_line(tmp_path: Path) -> None:
+    (tmp_path / FILE_NAME).write_bytes(b'advertise = "10.0.0.1"\nname = "Z\xfcrich"\n')
+    with pytest.raises(ConfigError, match=f"{FILE_NAME}: line 2 is no UTF-8 text; save it as UTF-8"):
+        load(tmp_path)
+
+
+def test_spellings_that_can_mean_one_thing_only() -> None:
+    settings = parse(GOOD.replace(" =", "\u00a0=") + 'log_level = "INFO"\nlog_format = "JSON"\n', "f")
+    assert (settings.log_level, settings.log_format) == ("info", "json")

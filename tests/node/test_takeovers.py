@@ -10,7 +10,7 @@ import trio.testing
 from raftmft.core import commands as c
 from raftmft.core.machine import Entry
 from raftmft.core.outcome import Code, Outcome, Rejection
-from raftmft.node.takeovers import Takeovers
+from raftmft.node.services.takeovers import Takeovers
 
 
 class FakeWorker:

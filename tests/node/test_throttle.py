@@ -9,8 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from raftmft.core.options import OPTIONS, Startups
-from raftmft.node import throttle
-from raftmft.node.throttle import AddressRates, drop_chance
+from raftmft.node.door import throttle
+from raftmft.node.door.throttle import AddressRates, drop_chance
 
 ONE, TWO = ipaddress.ip_address("192.0.2.1"), ipaddress.ip_address("192.0.2.2")
 
@@ -44,7 +44,7 @@ def test_never_more_than_burst_and_rate_go_on(gaps, rate):
         now += gap
         wait = rates.take(ONE, rate, now)
         if wait is not None:
-            assert 0 <= wait <= throttle.MOST_DELAY_S
+            assert 0 <= wait <= throttle.MAX_DELAY_S
             gone.append(now + wait)
     for i, first in enumerate(gone):
         for j in range(i, len(gone)):
@@ -64,7 +64,7 @@ def test_defaults_never_hinder_ordinary_use():
 
 
 def test_memory_is_bounded_and_quiet_addresses_are_forgotten(monkeypatch):
-    monkeypatch.setattr(throttle, "MOST_ADDRESSES", 100)
+    monkeypatch.setattr(throttle, "MAX_ADDRESSES", 100)
     rates = AddressRates()
     for i in range(1000):
         rates.take(ipaddress.IPv4Address(i), 1, 0.0)

@@ -5,8 +5,10 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any
 
+import trio
+
 from raftmft.core.errors import RaftmftError
-from raftmft.node.workers import Workers
+from raftmft.node.workers.workers import Worker, Workers
 
 
 async def never(*_: Any) -> None:
@@ -30,3 +32,24 @@ async def test_a_stop_is_clean_though_a_worker_is_not_ready_yet() -> None:
         workers.live[number] = SimpleNamespace(link=Link(refusal))  # type: ignore[assignment]
     await workers.drain(20)
     assert asked == ["drain", "drain"]
+
+
+async def test_what_was_moved_counts_on_when_workers_end() -> None:
+    seen: list[tuple[int, int]] = []
+
+    async def handle(worker: Worker, op: str, _: dict[str, Any]) -> None:
+        seen.append(workers.moved)
+        worker.bytes_in, worker.bytes_out = 1000, 10
+        seen.append(workers.moved)
+        worker.process.kill()
+
+    async def gone(_: Worker) -> None:
+        seen.append(workers.moved)
+        if len(seen) == 6:
+            nursery.cancel_scope.cancel()
+
+    workers = Workers(1, handle, gone, lambda starts: f"w{starts}", ())
+    with trio.fail_after(60):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(workers.run)
+    assert seen == [(0, 0), (1000, 10), (1000, 10), (1000, 10), (2000, 20), (2000, 20)]

@@ -9,13 +9,13 @@ import pytest
 
 from raftmft.core.members import MemberRow
 from raftmft.core.placement import least_holders
-from raftmft.node.view import ClusterView
+from raftmft.node.members.view import ClusterView
 
 
-def view(modes: str, away: str = "", quorum: bool = True) -> Any:
-    """Members a, b, c... with modes by letter (s stores, w witness, l learner); those in `away` are gone."""
+def view(modes: str, away: str = "", quorum: bool = True, zones: str = "") -> Any:
+    """Members a, b, c... with modes by letter (s stores, w witness, l learner), and zones; those in `away` are gone."""
     rows = [MemberRow(chr(97 + i), chr(97 + i), "h", 1, 1, 1, "f", "witness" if mode == "w" else "active",
-                      joined=int(mode != "l")) for i, mode in enumerate(modes)]
+                      joined=int(mode != "l"), zone=zones[i:i + 1]) for i, mode in enumerate(modes)]
     voters = tuple(row.id for row in rows if row.joined)
     machine = SimpleNamespace(is_bootstrapped=True, options={"replicas": 3})
     status = SimpleNamespace(has_quorum=quorum, leader="a", configuration=SimpleNamespace(voters=voters))
@@ -40,6 +40,20 @@ def test_only_where_witnesses_vote_may_fewer_than_a_quorum_keep_a_chunk(
 def test_who_stores_nothing_any_more_is_asked_last_for_a_chunk() -> None:
     made = view("sswsw")
     assert made.places(b"x" * 32) == (*made.ranking(b"x" * 32), "c", "e") and len(made.ranking(b"x" * 32)) == 3
+
+
+@pytest.mark.parametrize(("away", "full"), [("b", ""), ("", "b"), ("", "")])
+def test_for_an_owner_that_is_away_or_full_one_of_its_zone_stands_in(away: str, full: str) -> None:
+    made = view("ssssss", away, zones="xxyyzz")
+    for number in range(50):
+        chunk_id = number.to_bytes(32, "big")
+        order = made.takers(chunk_id, lambda member: member != full)
+        assert sorted(order) == list("abcdef")
+        if away or full:
+            assert order[-1] == "b" and "a" in order[:3]
+            assert {*order[:3]} - {"a"} == {*made.ranking(chunk_id)[:3]} - {"a", "b"}, "the other zones' owners stay"
+        else:
+            assert order == made.ranking(chunk_id)
 
 
 def test_a_link_that_talks_is_believed_when_gossip_is_not() -> None:

@@ -56,6 +56,7 @@ class Host:
                 folder.restore(snapshot, str(self.path) + "-state")
                 self.machine.load(str(self.path) + "-state")
                 break
+        self.began_with = self.machine.applied
         try:
             replica = Replica(self.name, cluster.names, journal, self.machine, timing=QUICK, rng=Random(),
                               snapshots=folder.held)

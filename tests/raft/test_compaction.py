@@ -1,4 +1,6 @@
-"""Members whose log was dropped: who is too far behind gets the state, and nothing that was acknowledged is lost."""
+"""Members whose log was dropped: a follower that is too far behind gets the state, and nothing that was acknowledged is
+lost.
+"""
 
 from __future__ import annotations
 
@@ -202,8 +204,7 @@ async def test_of_two_snapshots_the_older_one_stands_in_for_a_damaged_one(cluste
         content[30] ^= 1
         newest.write_bytes(content)
         await leader.start()
-        applied = leader.machine.applied
-        assert held.held[0].index <= applied < held.held[1].index
+        assert held.held[0].index <= leader.began_with < held.held[1].index
         older = Path(held.name(held.held[0]))
         older.write_bytes(older.read_bytes()[:-9])
         await leader.stop()

@@ -6,6 +6,7 @@ import os
 import struct
 import subprocess
 import sys
+import zlib
 from pathlib import Path
 from random import Random
 
@@ -13,7 +14,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftmft.core.errors import ConfigError, CorruptFile
+from raftmft.core.errors import ConfigError, CorruptFile, PromisesLost
 from raftmft.raft import journal as journal_module
 from raftmft.raft import segment
 from raftmft.raft.configuration import Configuration
@@ -154,6 +155,7 @@ def test_an_unknown_version_is_refused_with_both_versions_named(tmp_path: Path) 
     path = tmp_path / f"j{FIRST}"
     content = bytearray(path.read_bytes())
     struct.pack_into("<I", content, 16, 9)
+    struct.pack_into("<I", content, 28, zlib.crc32(content[:28]))
     path.write_bytes(content)
     with pytest.raises(CorruptFile, match="format 9 .* format 2"):
         Journal(str(tmp_path / "j"))
@@ -454,3 +456,54 @@ def _model(steps: list[tuple[str, int]], rng: Random) -> None:
                 all(entry == saved.get(entry[1]) for entry in all_entries(journal))) else model
             saved = dict(model)
         check(journal, model)
+
+
+def test_a_full_disk_is_waited_for_and_leaves_nothing_of_what_it_refused() -> None:
+    disk = SimDisk()
+    journal = Journal("j", disk=disk)
+    journal.add(b"first", 1, 1)
+    save(journal)
+    file, asked = disk.last("j"), list[bool]()
+
+    def await_room(refused: bool) -> bool:
+        asked.append(refused)
+        if refused:
+            assert bytes(file.content) == file.durable, "half of a batch is left"
+            file.fail_append = len(asked) < 5
+        return True
+
+    journal.await_room = await_room
+    file.fail_append = True
+    journal.add(b"second", 2, 1)
+    save(journal)
+    assert asked == [False, True, True, True, True]
+    disk.lose_power(Random(1))
+    assert [entry[0] for entry in log(Journal("j", disk=disk))] == [b"first", b"second"]
+
+
+def test_a_full_disk_that_nobody_waits_for_fails_the_journal() -> None:
+    disk = SimDisk()
+    journal = Journal("j", disk=disk)
+    disk.last("j").fail_append = True
+    journal.add(b"first", 1, 1)
+    with pytest.raises(JournalFailed, match="full: free space"):
+        save(journal)
+    disk.last("j").fail_append = False
+    batch = journal._under_way
+    assert batch is not None
+    with pytest.raises(JournalFailed):
+        journal.put(batch)
+
+
+def test_behind_a_clean_close_no_tail_is_torn(tmp_path: Path) -> None:
+    """A vote may stand in the last batch: cut off, it would be forgotten."""
+    journal = filled(tmp_path / "j")
+    journal.close()
+    assert journal.closed_whole
+    path = tmp_path / f"j{FIRST}"
+    whole = path.read_bytes()
+    Journal(str(tmp_path / "j"), was_closed=True).close()
+    path.write_bytes(whole[:-1] + bytes([whole[-1] ^ 1]))
+    with pytest.raises(PromisesLost, match="it was closed whole"):
+        Journal(str(tmp_path / "j"), was_closed=True)
+    Journal(str(tmp_path / "j")).close()

@@ -243,7 +243,7 @@ def test_a_stall_of_ten_seconds_of_the_leaders_disk_moves_it_away(world: Virtual
     assert not leader.leads and any(world.members[name].leads for name in rest)
     for name in rest:
         first = min(at for at in world.written[name] if at > began + 1)
-        assert 5.0 <= first - began < 5.5, "the others write again as soon as it has handed over"
+        assert 3.5 <= first - began < 4.0, "the others write again as soon as it has handed over"
     leader.hangs = False
     quiet(world, 0.2, 0, world.names)
     assert not leader.leads and leader.replica.engine.applied() > 100

@@ -122,6 +122,17 @@ def test_a_new_leader_answers_nothing_before_an_entry_of_its_term_is_committed()
         assert bench.tell("a", Confirmed(term, question.round)) == [("c", ReadIndexReply(term, 7, 2))]
 
 
+def test_of_three_voters_the_one_that_asks_makes_the_majority() -> None:
+    bench = Bench()
+    with patches.use_clock(lambda: bench.now):
+        bench.start().lead()
+        term, commit = bench.engine.term(), bench.engine.commit_index()
+        assert bench.tell("c", ReadIndexRequest(term, 7)) == [("c", ReadIndexReply(term, 7, commit))]
+        assert not of(Confirm, bench.tick())
+        assert bench.tell("c", ReadIndexRequest(term - 1, 8)) == [("c", ReadIndexReply(term, 8, 0))]
+        assert not bench.tell("learner", ReadIndexRequest(term, 9))
+
+
 def test_a_leader_that_is_deposed_answers_nobody(leader: Bench) -> None:
     term = leader.engine.term()
     leader.tell("c", ReadIndexRequest(term, 7))

@@ -1,4 +1,4 @@
-"""Every defect of pysyncobj 0.3.17 that was found before the first line: it is there still, and where it is shown gone.
+"""Every known defect of stock pysyncobj 0.3.17: that it is there still, and which tests show that it is not here.
 
 The left column is what tests/raft/stock_defects.py shows on the stock library, the right one the tests of what stands
 in its place (module and name; a test below checks that they exist, so that this table cannot rot).

@@ -3,12 +3,20 @@
 from __future__ import annotations
 
 import os
+import signal
 import threading
+from collections.abc import Callable
 
 import pytest
 import trio
 
+from raftmft.core.errors import RaftmftError
 from raftmft.raft.syncing import SyncThread
+
+
+async def run(thread: SyncThread, step: Callable[[], object]) -> None:
+    thread.begin(step)
+    await thread.wait()
 
 
 async def test_the_loop_goes_on_while_a_step_blocks() -> None:
@@ -16,7 +24,7 @@ async def test_the_loop_goes_on_while_a_step_blocks() -> None:
     done = trio.Event()
 
     async def wait_for_it() -> None:
-        await thread.run(lambda: gate.wait(30))
+        await run(thread, lambda: gate.wait(30))
         done.set()
 
     try:
@@ -34,20 +42,15 @@ async def test_the_loop_goes_on_while_a_step_blocks() -> None:
         thread.close()
 
 
-async def test_a_long_step_leaves_time_for_what_is_due_meanwhile() -> None:
-    thread, gate, calls = SyncThread(), threading.Event(), 0
-
-    def due() -> None:
-        nonlocal calls
-        calls += 1
-        if calls == 5:
-            gate.set()
-
+async def test_a_wait_that_was_cancelled_can_be_taken_up_again() -> None:
+    thread, gate = SyncThread(), threading.Event()
     try:
+        with trio.move_on_after(0.001) as first:
+            await run(thread, lambda: gate.wait(30))
+        assert first.cancelled_caught
+        gate.set()
         with trio.fail_after(30):
-            await thread.run(lambda: gate.wait(30), every_s=0.001, meanwhile=due)
-        assert calls >= 5 and gate.is_set()
-        await thread.run(lambda: None, every_s=30, meanwhile=due)
+            await thread.wait()
     finally:
         gate.set()
         thread.close()
@@ -63,8 +66,8 @@ async def test_steps_run_in_one_thread_that_is_not_the_loops_and_their_errors_co
     try:
         for _ in range(2):
             with pytest.raises(OSError, match="the disk is gone"):
-                await thread.run(fails)
-        await thread.run(lambda: ran.append(threading.get_ident()))
+                await run(thread, fails)
+        await run(thread, lambda: ran.append(threading.get_ident()))
         assert len(ran) == 3 and set(ran) == {ran[0]} and ran[0] != threading.get_ident()
     finally:
         thread.close()
@@ -74,7 +77,7 @@ async def test_closing_ends_the_thread_and_frees_its_descriptors() -> None:
     before = set(os.listdir("/proc/self/fd")), threading.active_count()
     thread = SyncThread()
     assert len(os.listdir("/proc/self/fd")) == len(before[0]) + 2
-    await thread.run(lambda: None)
+    await run(thread, lambda: None)
     thread.close()
     thread.close()
     assert (set(os.listdir("/proc/self/fd")), threading.active_count()) == before
@@ -83,7 +86,42 @@ async def test_closing_ends_the_thread_and_frees_its_descriptors() -> None:
 async def test_what_was_broken_off_does_not_hold_up_the_end() -> None:
     thread, gate = SyncThread(), threading.Event()
     with trio.move_on_after(0.01):
-        await thread.run(lambda: gate.wait(30))
+        await run(thread, lambda: gate.wait(30))
     thread.close()  # returns though the step is stuck
     assert thread._thread.is_alive()
     gate.set()
+
+
+async def test_a_signal_in_the_thread_changes_nothing() -> None:
+    before = signal.signal(signal.SIGUSR1, lambda *_: None)
+    thread = SyncThread()
+    try:
+        for _ in range(20):
+            assert thread._thread.ident is not None
+            signal.pthread_kill(thread._thread.ident, signal.SIGUSR1)  # while it waits for a step
+            with trio.fail_after(30):
+                await run(thread, lambda: None)
+    finally:
+        thread.close()
+        signal.signal(signal.SIGUSR1, before)
+
+
+@pytest.mark.filterwarnings("ignore::pytest.PytestUnhandledThreadExceptionWarning")
+async def test_a_thread_that_died_is_an_error_and_no_endless_wait(monkeypatch: pytest.MonkeyPatch) -> None:
+    thread = SyncThread()
+    monkeypatch.setattr(os, "write", broken_for(thread._done, os.write))  # the thread cannot say that it is done
+    thread.begin(lambda: None)
+    thread._thread.join(30)
+    with pytest.raises(RaftmftError, match="sync thread has died"):
+        thread.check()
+    thread.close()
+
+
+def broken_for(bad: int, write: Callable[[int, bytes], int]) -> Callable[[int, bytes], int]:
+    """os.write that fails for one descriptor."""
+    def writes(fd: int, data: bytes) -> int:
+        if fd == bad:
+            raise OSError(5, "as if broken")
+        return write(fd, data)
+
+    return writes

@@ -22,12 +22,15 @@ from typing import Any, TypeVar
 import asyncssh
 import msgpack
 
-from raftmft.core.manifest import EMPTY, Manifest
+from raftmft.core.manifest import CHUNK_SIZE, EMPTY, Manifest
+from raftmft.core.namespace import ROW
+from raftmft.store.contentkeys import ContentKeys
 from raftmft.store.segments import Location, SegmentReader
 from raftmft.wire import frames
 from raftmft.wire import link as wire
 
 T = TypeVar("T")
+CONTENT_KEYS = [b"k" * 32]
 Key = tuple[bytes, ...]
 
 
@@ -72,7 +75,9 @@ class FakeNode:
     Python that the worker's process does first: to make its constants smaller.
     """
 
-    def __init__(self, folder: Path, *, window_chunks: int = 8, login_timeout_s: int = 30, changes: str = "") -> None:
+    def __init__(self, folder: Path, *, window_chunks: int = 8, login_timeout_s: int = 30, keepalive_s: float = 0,
+                 changes: str = "") -> None:
+        self.keepalive_s = keepalive_s
         self.folder, self.window_chunks, self.login_timeout_s = folder, window_chunks, login_timeout_s
         self.log: list[tuple[str, dict[str, Any]]] = []
         self.notes: list[tuple[str, dict[str, Any]]] = []
@@ -136,7 +141,8 @@ class FakeNode:
                      algorithms: str = "modern") -> dict[str, Any]:
         """As a node gives them; by default this node's one host key."""
         return {"algorithms": algorithms, "host_keys": [key.export_private_key() for key in keys or (self.host_key,)],
-                "next_host_keys": [key.export_private_key() for key in announced]}
+                "next_host_keys": [key.export_private_key() for key in announced], "keepalive_s": self.keepalive_s,
+                "content_keys": CONTENT_KEYS, "encrypts": True}
 
     def ops(self, op: str) -> list[dict[str, Any]]:
         """The arguments of all requests of this operation."""
@@ -154,7 +160,11 @@ class FakeNode:
         reader = SegmentReader(self.store)
         joined = b"".join(reader.read(self.places[i], i) for i in manifest.index_ids())
         ids = [joined[i : i + 32] for i in range(0, len(joined), 32)] + manifest.data_ids()
-        data = b"".join(reader.read(self.places[i], i) for i in ids)
+        keys = ContentKeys()
+        keys.go_by(CONTENT_KEYS, encrypts=True)
+        data = b"".join(keys.decrypt(reader.read(self.places[chunk_id], chunk_id),
+                                     min(CHUNK_SIZE, manifest.size - number * CHUNK_SIZE))
+                        for number, chunk_id in enumerate(ids))
         reader.close()
         assert len(data) == manifest.size
         return data
@@ -175,6 +185,12 @@ class FakeNode:
     def ask(self, op: str, args: dict[str, Any], timeout_s: float = 15) -> Any:
         """Asks the worker."""
         return asyncio.run_coroutine_threadsafe(self._ask(op, args), self._loop).result(timeout_s)
+
+    def tell(self, op: str, args: dict[str, Any]) -> None:
+        """Notifies the worker, and returns when it has heard."""
+        sending = self._loop.sock_sendall(self.link, wire.notification(op, args))
+        asyncio.run_coroutine_threadsafe(sending, self._loop).result(15)
+        self.ask("upload.revoked", {"upload": 0})
 
     def sftp(self, batch: str, *options: str, check: bool = True, timeout_s: float = 60, user: str = "anna",
              ) -> subprocess.CompletedProcess[bytes]:
@@ -225,6 +241,8 @@ class FakeNode:
                 message = wire.parse(value)
                 if isinstance(message, wire.Notification):
                     self.notes.append((message.op, message.args))
+                    if message.op == "fs.release":
+                        self.uploads.pop(message.args["upload"], None)
                 elif isinstance(message, wire.Reply):
                     self._answers.pop(message.id).set_result((message.status, message.value))
                 else:
@@ -263,7 +281,7 @@ class FakeNode:
     # --- operations ------------------------------------------------------------------------------
     def _hello(self, pid: int) -> Any:
         assert pid == self.process.pid
-        return {"member": "m1", "name": "n1", "ssh": self.ssh_settings(),
+        return {"member": "m1", "name": "n1", "settings": self.ssh_settings(),
                 "store_dir": str(self.store), "writer": "w0", "segment_bytes": 64 << 20,
                 "window_chunks": self.window_chunks,
                 "banner_version": "raftmft_test"}
@@ -326,11 +344,13 @@ class FakeNode:
             raise Refuse("not_a_directory")
         names = sorted(key[-1] for key in self._tree(session)
                        if len(key) == len(path) + 1 and list(key[:-1]) == path and key[-1] > (after or b""))
-        return {"entries": [{**self._found(session, [*path, name]).entry(), "name": name} for name in names[:limit]],
+
+        def row(name: bytes, at: list[bytes]) -> list[Any]:
+            return [name, *map(self._found(session, at).entry().get, ROW[1:])]
+
+        return {"entries": [row(name, [*path, name]) for name in names[:limit]],
                 "more": len(names) > limit,
-                "dots": [] if after is not None else [
-                    {**self._found(session, at).entry(), "name": dot}
-                    for dot, at in ((b".", path), (b"..", path[:-1]))],
+                "dots": [] if after is not None else [row(b".", path), row(b"..", path[:-1])],
                 "uploads": [[about["key"][-1], n] for n, about in sorted(self.uploads.items())
                             if own and about["session"] == session and list(about["key"][:-1]) == path]}
 
@@ -493,6 +513,9 @@ class FakeNode:
 
     def _chunk_offer(self, upload: int, id: bytes) -> Any:
         return {"held": id in self.known}
+
+    def _worker_settle(self) -> Any:
+        return {}
 
     def _chunk_locate(self, ids: list[bytes]) -> Any:
         return {"locations": [self.places.get(i) for i in ids]}

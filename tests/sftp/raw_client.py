@@ -159,8 +159,8 @@ class RawSftp:
         return await self.call(p.LSTAT, s(path))
 
     async def symlink(self, target: str, link: str) -> None:
-        """SYMLINK, in OpenSSH's order."""
-        await self.call(p.SYMLINK, s(target), s(link))
+        """SYMLINK, in the order in which asyncssh's clients send it."""
+        await self.call(p.SYMLINK, s(link), s(target))
 
     async def readlink(self, path: str) -> bytes:
         """READLINK."""
@@ -194,6 +194,26 @@ class RawSftp:
     async def fsync(self, handle: bytes) -> None:
         """fsync@openssh.com."""
         await self.call(p.EXTENDED, s("fsync@openssh.com"), s(handle))
+
+    async def checkpoint(self, path: str) -> None:
+        """Has what this session writes at a path checkpointed now, and not published: that is what the fsync of another
+        channel comes to, which is refused. Raises Status if the checkpoint fails.
+        """
+        other = await RawSftp.open(None, self.connection)
+        try:
+            await other.checkpoint_by(await other.open_file(path, p.FXF_READ))
+        finally:
+            other.channel.close()
+
+    async def checkpoint_by(self, handle: bytes) -> None:
+        """The same through this channel's handle, which reads what another one writes."""
+        try:
+            await self.fsync(handle)
+        except Status as refusal:
+            if "another channel writes it" in refusal.text:
+                return
+            raise
+        raise AssertionError("this channel published it")
 
 
 def s(text: str | bytes) -> bytes:

@@ -11,6 +11,7 @@ import asyncio
 import socket
 import subprocess
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 import asyncssh
@@ -131,12 +132,23 @@ def test_cve_2018_7749_no_channel_without_a_login(node: FakeNode) -> None:
     is_refused(node, "before authentication", sending(MSG_USERAUTH_REQUEST, inject, strict=True))
 
 
-def test_cve_2026_54591_there_is_no_scp_by_exec(node: FakeNode) -> None:
+def test_cve_2026_54591_scp_stays_in_the_home(node: FakeNode) -> None:
     done = subprocess.run(
         ["scp", "-O", "-P", str(node.port), "-F", "/dev/null", "-i", str(node.key_file), "-o", "BatchMode=yes", "-o",
          f"UserKnownHostsFile={node.known_hosts}", "/etc/hostname", "anna@127.0.0.1:../../climbed"],
         capture_output=True, timeout=20)
-    assert done.returncode != 0 and b"exec request failed" in done.stderr, done.stderr
+    assert done.returncode == 0, done.stderr
+    assert node.content("climbed") == Path("/etc/hostname").read_bytes()
+
+    async def main() -> None:
+        async with await node.connect() as connection:
+            for name in (b"../fell", b"/fell", b".."):
+                async with connection.create_process("scp -t .", encoding=None) as process:
+                    assert await process.stdout.readexactly(1) == b"\0"
+                    process.stdin.write(b"C0644 1 %s\n" % name)
+                    assert await process.stdout.readexactly(1) in (b"\1", b"\2"), name
+    asyncio.run(main())
+    assert not node.has("fell")
 
 
 def test_ghsa_qr67_a_user_name_is_no_path(node: FakeNode) -> None:

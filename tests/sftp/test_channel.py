@@ -8,7 +8,7 @@ from typing import Any
 import asyncssh
 import pytest
 
-from raftmft.sftp.channel import PIECE_BYTES, WindowedChannel
+from raftmft.sftp.ssh.channel import PIECE_BYTES, WindowedChannel
 
 WINDOW = 256 << 10
 SENT = 16 * WINDOW

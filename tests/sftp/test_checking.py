@@ -16,8 +16,8 @@ from blake3 import blake3
 from raftmft.core.manifest import CHUNK_SIZE
 from raftmft.sftp import packets as p
 from raftmft.sftp.attrs import FileAttrs
-from raftmft.sftp.checking import ALGORITHMS, LEAST_BLOCK, MOST_REPLY
-from raftmft.sftp.engine import MOST_ASIDE
+from raftmft.sftp.checking import ALGORITHMS, LEAST_BLOCK, MAX_REPLY
+from raftmft.sftp.engine import MAX_ASIDE
 from raftmft.sftp.extended import OFFERED
 from tests.sftp.fake_node import FakeNode, wait_for
 from tests.sftp.raw_client import PUT, RW_CREAT, RawSftp, s
@@ -101,7 +101,7 @@ def test_ranges_and_blocks(node: FakeNode, offset: int, length: int, block: int)
     async def test(sftp: RawSftp) -> None:
         handle = await sftp.open_file("data", p.FXF_READ)
         expected = b"".join(hashlib.sha256(each).digest() for each in blocks)
-        if len(expected) > MOST_REPLY:
+        if len(expected) > MAX_REPLY:
             await expect(4, "larger blocks", check(sftp, handle, "sha256", offset, length, block))
         else:
             assert await check(sftp, handle, "sha256", offset, length, block) == ("sha256", expected)
@@ -192,7 +192,7 @@ def test_others_are_served_meanwhile_and_a_bounded_number_is_under_way(own_node:
         handle = await sftp.open_file("data", p.FXF_READ)
         node.gate("chunk.locate")
         checks = [sftp.send(p.EXTENDED, s("check-file-handle"), s(handle), *fields("md5", number))
-                  for number in range(MOST_ASIDE)]
+                  for number in range(MAX_ASIDE)]
         assert (await sftp.stat("data")).size == len(DATA)
         await sftp.put("small", b"x")
         await sftp.close_handle(handle)
@@ -200,10 +200,10 @@ def test_others_are_served_meanwhile_and_a_bounded_number_is_under_way(own_node:
         more = [sftp.send(p.EXTENDED, s("check-file-name"), s("data"), *fields("sha1")),
                 sftp.send(p.STAT, s("data"))]
         stats = len(node.ops("fs.stat"))
-        await asyncio.to_thread(wait_for, "the checks", lambda: len(node.ops("chunk.locate")) >= MOST_ASIDE)
+        await asyncio.to_thread(wait_for, "the checks", lambda: len(node.ops("chunk.locate")) >= MAX_ASIDE)
         assert len(node.ops("fs.stat")) == stats, "one more waits, and what comes behind it"
         node.open_gate("chunk.locate")
-        answers = [await _any(sftp) for _ in range(MOST_ASIDE + 2)]
+        answers = [await _any(sftp) for _ in range(MAX_ASIDE + 2)]
         assert sorted(number for number, _ in answers) == [*checks, *more]
         found = dict(answers)
         for number, sent in enumerate(checks):

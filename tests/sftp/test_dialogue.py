@@ -9,8 +9,8 @@ from typing import Any
 import asyncssh
 import pytest
 
-from raftmft.sftp.dialogue import Dialogue
-from raftmft.sftp.server import MOST_PASSWORDS, Server
+from raftmft.sftp.ssh.dialogue import Dialogue
+from raftmft.sftp.ssh.server import MAX_PASSWORDS, Server
 from tests.sftp.fake_node import FakeNode
 
 ASKED = {"Password: ": False, "One-time code: ": False}
@@ -81,14 +81,14 @@ def test_a_key_is_half_a_login(own_node: FakeNode) -> None:
 def test_guesses_on_one_connection_end(own_node: FakeNode, answers: tuple[str, ...]) -> None:
     own_node.codes["bert"] = "123456"
     assert not connect(own_node, Person(*(answers * 50)))
-    assert len(own_node.ops("auth.check")) <= MOST_PASSWORDS
+    assert len(own_node.ops("auth.check")) <= MAX_PASSWORDS
 
 
 def test_who_leaves_the_question_open_has_guessed_too() -> None:
     """A client may ask to begin again instead of answering, and so never hear of a failure."""
     server = Server(SimpleNamespace())  # type: ignore[arg-type]
-    begun = [bool(server.get_kbdint_challenge("anna", "", "")) for _ in range(MOST_PASSWORDS + 2)]
-    assert begun == [True] * MOST_PASSWORDS + [False] * 2
+    begun = [bool(server.get_kbdint_challenge("anna", "", "")) for _ in range(MAX_PASSWORDS + 2)]
+    assert begun == [True] * MAX_PASSWORDS + [False] * 2
 
 
 def test_an_answer_that_nobody_asked_for_is_a_refusal() -> None:

@@ -6,17 +6,20 @@ import asyncio
 import os
 import random
 import struct
+from pathlib import Path
 
+import asyncssh
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from raftmft.core.manifest import EMPTY
 from raftmft.sftp import packets as p
 from raftmft.sftp.attrs import FileAttrs, encode_attrs
 from raftmft.sftp.extended import OFFERED
-from raftmft.sftp.files import MOST_HANDLES
-from tests.sftp.fake_node import FakeNode, rss_kib, wait_for
-from tests.sftp.raw_client import PUT, RW_CREAT, RawSftp, Status, s
+from raftmft.sftp.files import MAX_HANDLES
+from tests.sftp.fake_node import FakeNode, File, rss_kib, wait_for
+from tests.sftp.raw_client import PUT, RW_CREAT, RawSftp, Status, _names, s
 from tests.sftp.test_uploads import expect, run
 
 MIB = 1 << 20
@@ -27,7 +30,7 @@ def test_the_extensions_that_are_announced(node: FakeNode) -> None:
         for name, version in OFFERED:
             assert s(name) + s(version) in sftp.extensions
         limits = await sftp.call(p.EXTENDED, s("limits@openssh.com"))
-        assert struct.unpack(">QQQQ", limits) == (256 << 10, 261120, 261120, MOST_HANDLES)
+        assert struct.unpack(">QQQQ", limits) == (256 << 10, 261120, 261120, MAX_HANDLES)
         await expect(8, "unsupported", sftp.call(p.EXTENDED, s("no-such@extension"), s("/")))
         await expect(8, "unsupported", sftp.call(77))
     run(node, test)
@@ -82,12 +85,86 @@ def test_handles_belong_to_their_channel(node: FakeNode) -> None:
     run(node, test)
 
 
-def test_open_handles_are_bounded(node: FakeNode) -> None:
+def test_hundreds_of_files_may_be_open(node: FakeNode) -> None:
     async def test(sftp: RawSftp) -> None:
-        handles = [await sftp.call(p.OPENDIR, s("/")) for _ in range(MOST_HANDLES)]
-        await expect(4, "at most", sftp.call(p.OPENDIR, s("/")))
+        await sftp.put("one of many", b"12345")
+        readers = [await sftp.open_file("one of many", p.FXF_READ) for _ in range(200)]
+        writers = [await sftp.open_file(f"many {number}", PUT) for number in range(100)]
+        assert {await sftp.read(handle, 0, 9) for handle in readers} == {b"12345"}
+        await sftp.write(writers[-1], 0, b"last")
+        for handle in (*readers, *writers):
+            await sftp.close_handle(handle)
+    run(node, test)
+    assert node.content("many 99") == b"last"
+
+
+def test_open_handles_are_bounded(tmp_path: Path) -> None:
+    """Of a session, and of a worker: there a session may always have some."""
+    node = FakeNode(tmp_path, changes="from raftmft.sftp import buffers, files; files.MAX_HANDLES = 20; "
+                                      "buffers.WORKER_HANDLES, buffers.LEAST_HANDLES = 25, 10")
+
+    async def opened(sftp: RawSftp, count: int) -> None:
+        handles = [await sftp.call(p.OPENDIR, s("/")) for _ in range(count)]
+        await expect(4, "handles are open", sftp.call(p.OPENDIR, s("/")))
         await sftp.close_handle(handles[0])
-        await sftp.close_handle(await sftp.call(p.OPENDIR, s("/")))
+        await sftp.call(p.OPENDIR, s("/"))
+
+    async def test(sftp: RawSftp) -> None:
+        await opened(sftp, 20)
+        other = await RawSftp.open(node)
+        await opened(other, 10)
+        await sftp.close()
+        wait_for("the first session's end", lambda: node.ended)
+        await opened(other, 10)
+        await other.close()
+    try:
+        run(node, test)
+    finally:
+        node.close()
+
+
+def test_ten_channels_of_a_connection(node: FakeNode) -> None:
+    async def test(sftp: RawSftp) -> None:
+        others = [await RawSftp.open(node, connection=sftp.connection) for _ in range(9)]
+        assert (await others[-1].stat("/")).mode
+        with pytest.raises(asyncssh.ChannelOpenError):
+            await RawSftp.open(node, connection=sftp.connection)
+    run(node, test)
+
+
+def test_an_owner_with_a_blank_shifts_no_column(node: FakeNode) -> None:
+    node.files["anna maria"] = {(): File(3, None, 0o755), (b"file",): File(4, EMPTY, 0o644)}
+    for how in ("ls -l", "ls -ln"):  # by the names that the client asks for, and by the server's own line
+        done = node.sftp(f"{how}\n", user="anna maria")
+        (line,) = [line.split() for line in done.stdout.decode().splitlines() if line.endswith("file")]
+        assert len(line) == 9, line
+    assert b"anna_maria" in node.sftp("ls -l\n", user="anna maria").stdout
+
+
+def test_a_reply_holds_a_hundred_names_and_34000_bytes(node: FakeNode) -> None:
+    """Longer ones end ssh2 1.2 and 1.3 of node.js. Names of files that are being written are told in the same way."""
+    async def test(sftp: RawSftp) -> None:
+        await sftp.call(p.MKDIR, s("names"), encode_attrs(FileAttrs()))
+        expected = [b".", b".."]
+        for number in range(120):
+            await sftp.close_handle(await sftp.open_file(f"names/{number:03}", PUT))
+            expected.append(b"%03d" % number)
+        for number in range(60):
+            await sftp.close_handle(await sftp.open_file(f"names/{number:0250}", PUT))
+            await sftp.open_file(f"names/w{number:0250}", PUT)
+            expected += [b"%0250d" % number, b"w%0250d" % number]
+        handle, told, counts = await sftp.call(p.OPENDIR, s("names")), list[bytes](), []
+        while True:
+            sftp.send(p.READDIR, s(handle))
+            kind, body = await sftp._packet()
+            if kind == p.STATUS:
+                break
+            assert 1 + len(body) <= 34_000
+            names = _names(body[4:])  # without the request's number
+            counts.append(len(names))
+            told += names
+        assert sorted(told) == sorted(expected)
+        assert max(counts) == 100
     run(node, test)
 
 

@@ -62,7 +62,7 @@ def test_expand_path(node: FakeNode, path: str, expected: bytes) -> None:
 
 
 # --- links -------------------------------------------------------------------------------------------------------
-def test_symlinks_in_opensshs_order(node: FakeNode) -> None:
+def test_symbolic_and_other_links(node: FakeNode) -> None:
     async def test(sftp: RawSftp) -> None:
         await sftp.put("real", b"12345")
         await sftp.symlink("real", "link")
@@ -114,7 +114,7 @@ def copied(node: FakeNode, before: bytes, offset: int, length: int, to: int, fla
     async def test(sftp: RawSftp) -> int:
         read, write = await sftp.open_file("source", p.FXF_READ), await sftp.open_file("copy", flags)
         await sftp.write(write, 0, before)
-        await sftp.fsync(write)
+        await sftp.checkpoint("copy")
         count = len(node.ops("chunk.put"))
         await sftp.copy(read, write, offset, length, to)
         await sftp.close_handle(read)
@@ -301,7 +301,7 @@ def test_an_interrupted_copy_leaves_a_partial(node: FakeNode, source: bytes) -> 
     async def test(sftp: RawSftp) -> None:
         read, write = await sftp.open_file("source", p.FXF_READ), await sftp.open_file("cut", PUT)
         await sftp.copy(read, write)
-        await sftp.fsync(write)
+        await sftp.checkpoint("cut")
         assert node.partials["anna", (b"cut",)].size == len(DATA)
     run(node, test)
 

@@ -21,27 +21,27 @@ from asyncssh.constants import (
 from asyncssh.packet import Boolean, SSHPacket, String
 
 from raftmft.sftp import packets as p
-from raftmft.sftp.channel import EARLY_BYTES
-from raftmft.sftp.files import MOST_HANDLES
-from raftmft.sftp.guard import (
+from raftmft.sftp.buffers import MAX_LISTINGS
+from raftmft.sftp.ssh.channel import EARLY_BYTES
+from raftmft.sftp.ssh.guard import (
     LEAST_PACKET_BYTES,
-    MOST_DEFERRED,
-    MOST_LOGIN_REQUESTS,
-    MOST_UNPARSED_BYTES,
+    MAX_DEFERRED,
+    MAX_LOGIN_REQUESTS,
+    MAX_UNPARSED_BYTES,
     GuardedConnection,
 )
-from raftmft.sftp.server import MOST_CHANNELS, MOST_PASSWORDS
+from raftmft.sftp.ssh.server import MAX_CHANNELS, MAX_PASSWORDS
 from tests.sftp.fake_node import FakeNode, File, rss_kib, wait_for
 from tests.sftp.raw_client import RawSftp, s
 
 MIB = 1 << 20
-MOST_WAIT_S = 3.0
+MAX_WAIT_S = 3.0
 """For an answer to another session: milliseconds if all is well, and a busy machine's seconds."""
-MOST_GROWTH_KIB = 64 << 10
+MAX_GROWTH_KIB = 64 << 10
 Attack = Callable[[FakeNode], Awaitable[None]]
 
 
-def withstands(node: FakeNode, attack: Attack, most_growth_kib: int = MOST_GROWTH_KIB) -> None:
+def withstands(node: FakeNode, attack: Attack, most_growth_kib: int = MAX_GROWTH_KIB) -> None:
     """Another session is served during the attack, and afterwards; the worker's memory stays in bounds."""
     async def main() -> None:
         good = await RawSftp.open(node)
@@ -51,12 +51,12 @@ def withstands(node: FakeNode, attack: Attack, most_growth_kib: int = MOST_GROWT
         waits = []
         while not attacking.done() or len(waits) < 3:
             begun = time.monotonic()
-            await asyncio.wait_for(good.stat("/"), 10 * MOST_WAIT_S)
+            await asyncio.wait_for(good.stat("/"), 10 * MAX_WAIT_S)
             waits.append(time.monotonic() - begun)
             most = max(most, rss_kib(node.process.pid))
             await asyncio.sleep(0.005)
         await attacking
-        assert max(waits) < MOST_WAIT_S, f"another session waited for {max(waits):.1f} s"
+        assert max(waits) < MAX_WAIT_S, f"another session waited for {max(waits):.1f} s"
         assert most - before < most_growth_kib, f"{(most - before) >> 10} MiB more"
         await good.close()
     asyncio.run(main())
@@ -116,7 +116,7 @@ def test_abandoned_passwords_cost_no_more_than_refused_ones(node: FakeNode) -> N
         with pytest.raises((asyncssh.Error, OSError)):
             await asyncio.wait_for(task, 10)
     asyncio.run(main())
-    assert len(node.ops("auth.password")) - before <= MOST_PASSWORDS
+    assert len(node.ops("auth.password")) - before <= MAX_PASSWORDS
     node.open_gate("auth.password")
 
 
@@ -136,17 +136,19 @@ def test_what_comes_while_a_packet_waits_for_its_answer_is_not_all_taken_in() ->
     async def main() -> None:
         loop = asyncio.get_running_loop()
         server = GuardedConnection(loop, asyncssh.SSHServerConnectionOptions(
-            server_factory=Slow, server_host_keys=[asyncssh.generate_private_key("ssh-ed25519")]))
+            server_factory=Slow, server_host_keys=[asyncssh.generate_private_key("ssh-ed25519")],
+            encryption_algs=["aes128-ctr"], mac_algs=["hmac-sha2-256"]))
         listener = await loop.create_server(lambda: server, "127.0.0.1", 0)
         connecting = asyncio.ensure_future(asyncssh.connect(
             *listener.sockets[0].getsockname(), known_hosts=None, config=None, client_keys=None, client_factory=Client))
         while not server._login_requests:
+            assert not connecting.done(), connecting.exception()
             await asyncio.sleep(0.001)
         for _ in range(1000):
             made[0].send_packet(MSG_IGNORE, String(bytes(30_000)))
         for _ in range(200):
             await asyncio.sleep(0.001)
-        assert MOST_UNPARSED_BYTES < len(server._inpbuf) < 2 * MOST_UNPARSED_BYTES
+        assert MAX_UNPARSED_BYTES < len(server._inpbuf) < 2 * MAX_UNPARSED_BYTES
         for connection in (server, made[0]):
             connection.abort()
         await asyncio.wait([connecting])
@@ -168,7 +170,7 @@ def test_names_are_not_tried_without_an_end(node: FakeNode) -> None:
         with pytest.raises((asyncssh.Error, OSError)):
             await asyncio.wait_for(task, 10)
     asyncio.run(main())
-    assert 6 < len(node.ops("auth.key")) - before <= MOST_LOGIN_REQUESTS
+    assert 6 < len(node.ops("auth.key")) - before <= MAX_LOGIN_REQUESTS
     node.open_gate("auth.key")
 
 
@@ -193,7 +195,7 @@ def test_requests_during_a_key_exchange_that_never_ends(node: FakeNode) -> None:
         connection._send_kexinit()
         connection._recv_handler = lambda: False  # and goes no further
         connection._kex_complete, connection._rekey_bytes = True, 1 << 60
-        for _ in range(4 * MOST_DEFERRED):
+        for _ in range(4 * MAX_DEFERRED):
             connection.send_packet(MSG_GLOBAL_REQUEST, String("any"), Boolean(True))
         await until_cut(connection)
     withstands(node, attack)
@@ -213,7 +215,7 @@ def test_downloads_that_are_never_read(node: FakeNode) -> None:
         first = await RawSftp.open(node)
         await first.put("unread", bytes(12 * MIB))
         readers = [await channel(first.connection, window=1 << 30, max_pktsize=1 << 18)
-                   for _ in range(MOST_CHANNELS - 1)]
+                   for _ in range(MAX_CHANNELS - 1)]
         handles = [await sftp.open_file("unread", p.FXF_READ) for sftp in readers]
         first.connection._transport.pause_reading()
         for number in range(0, 12 * MIB, 200_000):
@@ -316,7 +318,7 @@ def test_listings_of_many_names_in_many_handles(node: FakeNode) -> None:
 
     async def attack(node: FakeNode) -> None:
         sftp = await RawSftp.open(node)
-        handles = [await sftp.call(p.OPENDIR, s("many")) for _ in range(MOST_HANDLES)]
+        handles = [await sftp.call(p.OPENDIR, s("many")) for _ in range(4 * MAX_LISTINGS)]
         for handle in (handles[0], handles[-1]):  # with its names kept, and without
             names: list[bytes] = []
             while True:
@@ -334,7 +336,7 @@ def test_what_all_channels_may_send_unread_is_bounded(node: FakeNode) -> None:
     async def attack(node: FakeNode) -> None:
         connections = [await node.connect() for _ in range(20)]
         windows = [(await channel(connection)).channel._send_window
-                   for connection in connections for _ in range(MOST_CHANNELS)]
+                   for connection in connections for _ in range(MAX_CHANNELS)]
         assert windows[0] > 3 * MIB and sum(windows) < 300 * MIB and min(windows) > 100_000, (sum(windows), windows)
         for connection in connections:
             connection.close()

@@ -1,6 +1,5 @@
-"""Who vanished is noticed, and what was uploaded stays; who is only slow is not taken for one.
-
-The worker's time between two questions is KEEPALIVE_S here instead of 30 s; what follows from it is the same.
+"""Keepalives (`session.keepalive_s`): a client that is gone is noticed, and what it uploaded stays. One that is only
+slow lives, and so does one that answers nothing and asks for something now and then.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ import asyncssh
 import pytest
 
 from raftmft.sftp import packets as p
-from raftmft.sftp.sshoptions import KEEPALIVES_MISSED
+from raftmft.sftp.ssh.options import KEEPALIVES_MISSED
 from tests.sftp.fake_node import FakeNode, key_of, random_file, wait_for
 from tests.sftp.raw_client import RawSftp, s
 from tests.sftp.test_hostile import channel
@@ -32,8 +31,7 @@ MIB = 1 << 20
 @pytest.fixture(scope="module")
 def hasty(tmp_path_factory: pytest.TempPathFactory) -> Iterator[FakeNode]:
     """A worker that asks often."""
-    node = FakeNode(tmp_path_factory.mktemp("hasty"), changes=(
-        f"import raftmft.sftp.sshoptions as options; options.KEEPALIVE_S = {KEEPALIVE_S}"))
+    node = FakeNode(tmp_path_factory.mktemp("hasty"), keepalive_s=KEEPALIVE_S)
     yield node
     node.close()
 
@@ -94,4 +92,25 @@ def test_a_client_that_reads_slowly_lives(hasty: FakeNode) -> None:
             assert len(await asyncio.wait_for(sftp.answer(number), 20)) == 200_000
         connection.abort()
         line.close()
+    asyncio.run(main())
+
+
+def test_a_client_that_answers_nothing_lives_as_long_as_it_asks(hasty: FakeNode) -> None:
+    """As SSH.NET before 2025."""
+    async def main() -> None:
+        sftp = await RawSftp.open(hasty)
+        asked: list[bool] = []
+
+        def keep_silent(result: bool) -> None:
+            sftp.connection._global_request_queue.pop(0)
+            asked.append(result)
+
+        sftp.connection._report_global_response = keep_silent
+        while len(asked) < 3 * KEEPALIVES_MISSED:
+            count = len(asked)
+            async with asyncio.timeout(20):
+                while len(asked) < count + 2:
+                    await asyncio.sleep(KEEPALIVE_S / 20)
+            assert (await sftp.stat("/")).mode
+        await asyncio.wait_for(sftp.connection.wait_closed(), 20)  # once it says nothing at all
     asyncio.run(main())

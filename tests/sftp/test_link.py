@@ -11,7 +11,7 @@ import pytest
 
 from raftmft.core.errors import NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.core.outcome import Code
-from raftmft.sftp.link import MOST_REQUESTS, Link, LinkLost, Refused
+from raftmft.sftp.link import MAX_REQUESTS, Link, LinkLost, Refused
 from raftmft.wire import frames
 from raftmft.wire import link as wire
 
@@ -93,8 +93,8 @@ def test_a_cancelled_request_is_forgotten() -> None:
 
 def test_requests_under_way_are_bounded() -> None:
     async def test(link: Link, node: Node, lost: list[str]) -> None:
-        asked = [asyncio.create_task(link.request("op", {})) for _ in range(MOST_REQUESTS + 10)]
-        requests = [await node.next() for _ in range(MOST_REQUESTS)]
+        asked = [asyncio.create_task(link.request("op", {})) for _ in range(MAX_REQUESTS + 10)]
+        requests = [await node.next() for _ in range(MAX_REQUESTS)]
         with pytest.raises(TimeoutError):
             await asyncio.wait_for(node.next(), 0.1)
         for request in requests[:10]:

@@ -10,7 +10,7 @@ from pathlib import Path
 import asyncssh
 import pytest
 
-from raftmft.sftp.server import MOST_PASSWORDS, assert_patched_names
+from raftmft.sftp.ssh.server import MAX_PASSWORDS, assert_patched_names
 from tests.sftp.fake_node import FakeNode, wait_for
 from tests.sftp.raw_client import RawSftp
 
@@ -87,7 +87,7 @@ def test_guessing_passwords_ends_the_connection(own_node: FakeNode) -> None:
         with pytest.raises(asyncssh.Error):
             await asyncio.wait_for(own_node.connect(client_factory=Guesser, **{**PASSWORD, "password": None}), 10)
     asyncio.run(main())
-    assert len(own_node.ops("auth.password")) == MOST_PASSWORDS
+    assert len(own_node.ops("auth.password")) == MAX_PASSWORDS
 
 
 @pytest.mark.slow
@@ -99,7 +99,7 @@ def test_no_success_without_a_committed_login(own_node: FakeNode, options: dict[
     own_node.trouble["auth.login"] = own_node.trouble["auth.password"] = status
 
     async def main() -> None:
-        with pytest.raises(asyncssh.PermissionDenied):
+        with pytest.raises(asyncssh.PermissionDenied if status[0] == "rejected" else asyncssh.ServiceNotAvailable):
             await own_node.connect(**options)
     asyncio.run(main())
 
@@ -169,3 +169,15 @@ def _connections(node: FakeNode) -> int:
     own = {os.readlink(link) for link in Path(f"/proc/{node.process.pid}/fd").iterdir() if link.is_symlink()}
     rows = [line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:]]
     return sum(f"socket:[{row[9]}]" in own for row in rows)
+
+
+@pytest.mark.parametrize(("asked", "options"), [
+    ("auth.key", {}), ("auth.login", {}), ("auth.password", PASSWORD),
+    ("auth.check", PASSWORD | {"preferred_auth": "keyboard-interactive"})])
+def test_a_login_that_cannot_be_judged_is_not_called_wrong(node: FakeNode, asked: str, options: dict) -> None:
+    node.trouble[asked] = "no_quorum", "no quorum"
+    try:
+        with pytest.raises(asyncssh.ServiceNotAvailable, match="try again"):
+            asyncio.run(RawSftp.open(node, **options))
+    finally:
+        del node.trouble[asked]

@@ -1,4 +1,4 @@
-"""What is on disk, and on how many members, when a checkpoint or publish is asked for (contract, promise 1).
+"""What is on disk, and on how many members, when a checkpoint or publish is asked for (docs/contract.md, promise 1).
 
 The upload runs in this process against a link and a store that keep account: a chunk counts as durable once a sync that
 began after its append has returned, and as held once its chunk.put was answered. Both take their time, at random.
@@ -38,7 +38,9 @@ class Account:
         self.held: set[bytes] = set()
         self.places: dict[bytes, Location] = {}
         self.committed: list[tuple[str, Manifest]] = []
+        self.elsewhere: dict[bytes, bytes] = {}
         self.full_after: int | None = None
+        self.others_are_full = False
         self.breaks = False
 
     # the segments
@@ -71,7 +73,17 @@ class Account:
             with self.lock:
                 return {"held": args["id"] in self.durable & self.held}
         elif op == "chunk.locate":
-            return {"locations": [self.places[i] for i in args["ids"]]}
+            return {"locations": [self.places.get(i) for i in args["ids"]]}
+        elif op == "chunk.pass":
+            if self.others_are_full:
+                raise RaftmftError("No space left: no other member could keep a chunk")
+            await asyncio.sleep(self.rng.random() * 0.003)
+            self.elsewhere[args["id"]] = bytes(args["data"])
+            with self.lock:
+                self.durable.add(args["id"])
+            self.held.add(args["id"])
+        elif op == "chunk.fetch":
+            return {"data": self.elsewhere[args["id"]]}
         elif op in ("fs.publish", "fs.checkpoint"):
             manifest = Manifest(args["size"], args["depth"], args["ids"])
             assert manifest.problem() is None, manifest.problem()
@@ -93,6 +105,8 @@ class Account:
         return [joined[i : i + 32] for i in range(0, len(joined), 32)] + manifest.data_ids()
 
     def read(self, chunk_id: bytes) -> bytes:
+        if chunk_id in self.elsewhere:
+            return self.elsewhere[chunk_id]
         reader = SegmentReader(self.folder)
         data = reader.read(self.places[chunk_id], chunk_id)
         reader.close()
@@ -162,15 +176,35 @@ def test_index_chunks_count_too(tmp_path: Path) -> None:
     asyncio.run(main())
 
 
-def test_a_full_disk_fails_the_writes_and_the_close(tmp_path: Path) -> None:
+def test_what_a_full_disk_does_not_take_is_kept_by_others(tmp_path: Path) -> None:
     async def main() -> None:
-        account = Account(tmp_path, random.Random(1))
+        account, model = Account(tmp_path, random.Random(1)), bytearray()
         account.full_after = 3
         upload = make(account, tmp_path, [])
-        with pytest.raises(StoreFull):
+        while upload.size < 70 * MIB:  # with an index chunk
+            piece = random.Random(upload.size).randbytes(261_120)
+            await upload.write(upload.size, memoryview(piece))
+            model += piece
+        await upload.write(5, memoryview(b"changed"))  # in a slot that has to come back
+        model[5:12] = b"changed"
+        assert await upload.read(0, 100) == model[:100]
+        await upload.publish()
+        op, manifest = account.committed[-1]
+        assert op == "fs.publish" and manifest.depth and account.content(manifest) == model
+        assert len(account.appended) == 3 and len(account.elsewhere) > 60
+
+    asyncio.run(main())
+
+
+def test_when_all_disks_are_full_writes_and_close_fail(tmp_path: Path) -> None:
+    async def main() -> None:
+        account = Account(tmp_path, random.Random(1))
+        account.full_after, account.others_are_full = 3, True
+        upload = make(account, tmp_path, [])
+        with pytest.raises(RaftmftError, match="No space left"):
             while upload.size < 10 * MIB:
                 await upload.write(upload.size, memoryview(random.Random(upload.size).randbytes(261_120)))
-        with pytest.raises(StoreFull):
+        with pytest.raises(RaftmftError, match="No space left"):
             await upload.publish()
         assert all(op != "fs.publish" for op, _ in account.committed)
 

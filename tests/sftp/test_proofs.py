@@ -79,5 +79,6 @@ def test_the_reason_that_tells_most_is_told(own_node: FakeNode) -> None:
 
 def test_a_node_that_does_not_answer_lets_nobody_in(own_node: FakeNode) -> None:
     own_node.trouble["auth.key"] = ("no_quorum", "no majority")
-    assert not connects(own_node)
+    with pytest.raises(asyncssh.ServiceNotAvailable):
+        connects(own_node)
     assert reason(own_node) == "no answer"

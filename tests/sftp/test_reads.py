@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
+from contextlib import closing
 from typing import Any
+
+import pytest
 
 from raftmft.sftp import packets as p
 from raftmft.sftp.content import ChunkCache
-from raftmft.store.segments import Location, SegmentWriter
+from raftmft.store.segments import Location, SegmentReader, SegmentWriter
 from tests.sftp.fake_node import FakeNode, wait_for
 from tests.sftp.raw_client import PUT, RawSftp
 from tests.sftp.test_uploads import expect, run
@@ -60,7 +64,8 @@ def test_a_damaged_or_missing_chunk_is_fetched_from_elsewhere(own_node: FakeNode
     async def test(sftp: RawSftp) -> None:
         await put(sftp, "repaired", data)
         ids = chunk_ids(own_node, "repaired")
-        moved = {i: copies.append(i, data[n * MIB : (n + 1) * MIB]) for n, i in enumerate(ids)}
+        with closing(SegmentReader(own_node.store)) as reader:
+            moved = {i: copies.append(i, reader.read(own_node.places[i], i)) for i in ids}
         damage(own_node, own_node.places[ids[1]])
         del own_node.places[ids[2]]
         own_node._chunk_fetch = lambda id: {"location": list(moved[id])}  # type: ignore[method-assign]
@@ -69,6 +74,24 @@ def test_a_damaged_or_missing_chunk_is_fetched_from_elsewhere(own_node: FakeNode
         assert {args["id"] for args in own_node.ops("chunk.fetch")} == {ids[1], ids[2]}
     run(own_node, test)
     copies.close()
+
+
+def test_a_key_of_which_only_others_have_heard_is_waited_for(own_node: FakeNode) -> None:
+    data, settings = os.urandom(3000), own_node.ssh_settings()
+    without = {**settings, "content_keys": [b"o" * 32]}
+
+    async def test(sftp: RawSftp) -> None:
+        await put(sftp, "new", data)
+        await asyncio.to_thread(own_node.ask, "settings", without)
+        with pytest.raises(AssertionError, match="encrypted with a key that this cluster does not have"):
+            await sftp.read_all("new")
+        own_node.gate("worker.settle")
+        reading = asyncio.create_task(sftp.read_all("new"))
+        await asyncio.to_thread(wait_for, "its question", lambda: len(own_node.ops("worker.settle")) == 2)
+        await asyncio.to_thread(own_node.ask, "settings", settings)
+        own_node.open_gate("worker.settle")
+        assert await reading == data
+    run(own_node, test)
 
 
 def test_reads_end_where_the_file_does(node: FakeNode) -> None:

@@ -8,7 +8,7 @@ from blake3 import blake3
 
 from raftmft.core.manifest import CHUNK_SIZE
 from raftmft.sftp import packets as p
-from raftmft.sftp.repeats import LEAST_OFFERED, MOST_REPEATS, PATIENCE, PROBE_EVERY, Repeats
+from raftmft.sftp.repeats import LEAST_OFFERED, MAX_REPEATS, PATIENCE, PROBE_EVERY, Repeats
 from tests.sftp.fake_node import FakeNode
 from tests.sftp.raw_client import RawSftp
 from tests.sftp.test_uploads import run
@@ -35,7 +35,7 @@ def test_offers_go_on_while_they_are_not_in_vain_and_become_rare_when_they_are()
 
 def test_only_the_latest_repeats_are_remembered() -> None:
     repeats = Repeats()
-    ids = [number.to_bytes(32, "big") for number in range(MOST_REPEATS + 1)]
+    ids = [number.to_bytes(32, "big") for number in range(MAX_REPEATS + 1)]
     for chunk_id in ids:
         repeats.acknowledged(chunk_id)
     assert ids[0] not in repeats and all(chunk_id in repeats for chunk_id in ids[1:])

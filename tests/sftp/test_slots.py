@@ -22,7 +22,7 @@ from raftmft.core.manifest import (
     split_ids,
 )
 from raftmft.sftp.buffers import Prefix, Slot
-from raftmft.sftp.content import Content
+from raftmft.sftp.content import ChunkCache, Content
 from raftmft.sftp.slots import SlotTable
 
 ZERO = blake3(bytes(CHUNK_SIZE)).digest()
@@ -35,9 +35,8 @@ def id_of(text: str) -> bytes:
 class IndexStore:
     """Keeps index chunks, and gives them to a Content as a ChunkReader would."""
 
-    cache: Any = None
-
     def __init__(self) -> None:
+        self.cache = ChunkCache()
         self.chunks: dict[bytes, bytes] = {}
         self.stored = 0
 
@@ -115,7 +114,7 @@ def test_manifests_are_those_of_pack_ids(seed: int) -> None:
             if prefix == len(ids) and rng.random() < 0.5:  # goes on from the checkpoint, as after a lost session
                 table = SlotTable(Content(store, made))  # type: ignore[arg-type]
             for slot in {*rng.sample(range(len(ids)), min(5, len(ids))), *range(max(0, len(ids) - 2), len(ids))}:
-                assert (await table.id_of(slot) or ZERO) == ids[slot]
+                assert ((await table.stored(slot))[0] or ZERO) == ids[slot]
 
     asyncio.run(main())
 

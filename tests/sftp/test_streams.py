@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from raftmft.sftp import packets as p
 from raftmft.sftp import status
 from raftmft.sftp.attrs import FileAttrs, encode_attrs
-from raftmft.sftp.engine import MOST_QUEUED
+from raftmft.sftp.engine import MAX_QUEUED
 from raftmft.sftp.extended import OFFERED
 from tests.fuzz.sftp import HOUSE, compare
 from tests.fuzz.streams import INIT, asked, check, examples, handle, request, stream_of
@@ -124,5 +124,5 @@ def test_what_was_asked_before_junk_is_done_however_it_comes(junk: bytes) -> Non
 def test_more_requests_than_are_queued_are_answered_all_the_same() -> None:
     """The channel is not read meanwhile, and goes on."""
     stream = stream_of([INIT, *(packet for _ in range(8) for session in examples() for packet in session[1:])])
-    assert len(asked(stream).ids) > 5 * MOST_QUEUED
+    assert len(asked(stream).ids) > 5 * MAX_QUEUED
     both_ways(stream, list(range(0, len(stream), 500)))

@@ -1,4 +1,6 @@
-"""What is published, what is kept, and what each session sees meanwhile (contract, promises 1 to 3 and the table)."""
+"""What is published, what is kept, and what each session sees meanwhile (docs/contract.md, promises 1 to 3 and the
+table).
+"""
 
 from __future__ import annotations
 
@@ -160,25 +162,25 @@ def test_a_failed_checkpoint_poisons_the_handle(own_node: FakeNode) -> None:
     async def test(sftp: RawSftp) -> None:
         handle = await sftp.open_file("poison", PUT)
         await sftp.write(handle, 0, b"data")
-        await expect(4, "no quorum", sftp.fsync(handle))
+        await expect(4, "no quorum", sftp.checkpoint("poison"))
         await expect(4, "no quorum", sftp.write(handle, 4, b"more"))
         await expect(4, "no quorum", sftp.close_handle(handle))
     run(own_node, test)
     assert not own_node.has("poison")
 
 
-def test_fsync_checkpoints_and_never_publishes(node: FakeNode) -> None:
+def test_a_checkpoint_does_not_publish(node: FakeNode) -> None:
     async def test(sftp: RawSftp) -> None:
-        handle = await sftp.open_file("fsync", PUT)
+        handle = await sftp.open_file("kept", PUT)
         await sftp.write(handle, 0, b"a" * 1_500_000)
-        await sftp.fsync(handle)
-        assert node.bytes_of(node.partials["anna", key_of("fsync")]) == b"a" * 1_500_000
-        assert not node.has("fsync")
+        await sftp.checkpoint("kept")
+        assert node.bytes_of(node.partials["anna", key_of("kept")]) == b"a" * 1_500_000
+        assert not node.has("kept")
         await sftp.write(handle, 1_500_000, b"b" * 1_500_000)
         await sftp.close_handle(handle)
     run(node, test)
-    assert node.content("fsync") == b"a" * 1_500_000 + b"b" * 1_500_000
-    assert node.files["anna"][key_of("fsync")].digest, "a checkpoint in the middle does not cost the digest"
+    assert node.content("kept") == b"a" * 1_500_000 + b"b" * 1_500_000
+    assert node.files["anna"][key_of("kept")].digest, "a checkpoint in the middle does not cost the digest"
 
 
 def test_checkpoints_follow_the_stream_closely(own_node: FakeNode) -> None:
@@ -426,7 +428,7 @@ def test_a_large_file_has_index_chunks_and_can_be_continued(own_node: FakeNode) 
     async def test(sftp: RawSftp) -> None:
         handle = await sftp.open_file("large", PUT)
         await sftp.write(handle, 0, data[:-MIB])
-        await sftp.fsync(handle)
+        await sftp.checkpoint("large")
         assert own_node.partials["anna", key_of("large")].depth == 2
         sftp.connection.abort()
 
@@ -451,7 +453,7 @@ def test_an_upload_that_was_taken_over_fails_at_once_and_is_seen_no_more(node: F
     async def test(sftp: RawSftp) -> None:
         handle = await sftp.open_file("taken", PUT)
         await sftp.write(handle, 0, b"x" * 100)
-        await sftp.fsync(handle)
+        await sftp.checkpoint("taken")
         (number,) = [number for number, about in node.uploads.items() if about["key"] == (b"taken",)]
         await asyncio.to_thread(node.ask, "upload.revoked", {"upload": number})
         await expect(4, "taken over", sftp.write(handle, 100, b"late"))
@@ -472,15 +474,15 @@ def test_a_prefix_that_ends_inside_a_longer_chunk_does_not_shrink(node: FakeNode
     async def test(sftp: RawSftp) -> None:
         handle = await sftp.open_file("gap", PUT)
         await sftp.write(handle, 0, data[: MIB + 100])
-        await sftp.fsync(handle)
+        await sftp.checkpoint("gap")
         await sftp.write(handle, MIB + 500, data[MIB + 500 : MIB + 900])
-        await sftp.fsync(handle)
+        await sftp.checkpoint("gap")
         assert kept() == data[: MIB + 100]
         await sftp.write(handle, 50, b"changed")
-        await sftp.fsync(handle)
+        await sftp.checkpoint("gap")
         assert kept() == data[:50] + b"changed" + data[57 : MIB + 100]
         await sftp.write(handle, MIB + 100, data[MIB + 100 : MIB + 500])
-        await sftp.fsync(handle)
+        await sftp.checkpoint("gap")
         assert kept() == data[:50] + b"changed" + data[57 : MIB + 900]
         await sftp.close_handle(handle)
     run(node, test)

@@ -7,12 +7,12 @@ from collections.abc import Callable
 from raftmft.core.commands import Command, CommandId
 from raftmft.core.errors import NotApplied, RaftmftError
 from raftmft.core.outcome import Outcome
+from raftmft.drill.linearizable import NEVER, Operation, violation
 from tests.sim.cluster import Cluster
-from tests.sim.linearizable import NEVER, Operation, violation
 from tests.sim.machine import KEYS
 from tests.sim.member import Member
 
-MOST_NAMES = 16
+MAX_NAMES = 16
 """Members that the state knows, whether they ever run or not."""
 THINK_S = 0.25
 WRITES = 0.55
@@ -38,7 +38,7 @@ class Clients:
 
     def begin(self) -> None:
         """Makes what the registers need, then lets the clients loose."""
-        self._set_up(self.cluster.make_state.setup([f"n{i}" for i in range(MOST_NAMES)]), [])
+        self._set_up(self.cluster.make_state.setup([f"n{i}" for i in range(MAX_NAMES)]), [])
 
     def _set_up(self, commands: list[Command], done: list[Command]) -> None:
         """Proposes the next one until some attempt was applied: then `done` has it."""

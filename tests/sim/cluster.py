@@ -15,6 +15,7 @@ from raftmft.core.machine import Entry
 from raftmft.core.outcome import Outcome
 from raftmft.raft.base import LEADER
 from raftmft.raft.configuration import Configuration, decode
+from raftmft.raft.messages import Confirmed
 from raftmft.raft.messages import decode as decode_message
 from raftmft.raft.proposals import Proposal
 from raftmft.raft.timing import Timing
@@ -37,6 +38,8 @@ class Cluster(World):
         self.late, self.late_by_s = 0.05, 0.4
         self.is_healed = False
         self.on_tick: Callable[[Member], None] | None = None
+        self.confirms_late = False
+        """Rounds for reads take so long that writes are committed meanwhile."""
         self.lateness: Callable[[bytes], float] | None = None
         self.timing, self.make_state = timing or Timing(), machine
         self.founders = [f"n{i}" for i in range(size)]
@@ -72,6 +75,8 @@ class Cluster(World):
         for _ in range(2 if self.rng.random() < self.repeat else 1):
             late = self.rng.random() < self.late
             delay = self.rng.uniform(0.01, self.late_by_s) if late else self.rng.uniform(0.0001, 0.002)
+            if self.confirms_late and isinstance(decode_message(body), Confirmed):
+                delay += self.rng.uniform(0.0, 0.1)
             if self.lateness is not None:
                 delay += self.lateness(body)
             self.after(delay, lambda: self._deliver(source, target, body))
@@ -91,9 +96,11 @@ class Cluster(World):
         self.saw(body)
         if self.verbose:
             self.note(f"{source} -> {target} {decode_message(body)}"[:300])
-        member.replica.receive(source, body)
+        is_round_due = member.replica.receive(source, body)
         assert member.replica._dropped == 0, "an honest message was dropped"
-        member.wake()
+        if is_round_due:
+            member.wake()
+        member.hurry()
 
     def break_link(self, one: str, other: str, for_s: float) -> None:
         """Both ends see their link go, and another one come."""

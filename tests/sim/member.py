@@ -235,6 +235,14 @@ class Member:
         self.stall_s = 0.0
         cluster.after(delay, lambda: self._synced(life, work))
 
+    def hurry(self) -> None:
+        """What needs no round, also beside a sync."""
+        replica, life = self.replica, self.life
+        if replica is not None and replica.can_apply():
+            self._apply_all(replica)
+        if replica is not None and life == self.life:
+            self._release(replica.hurry())
+
     def _lead(self, replica: Replica, listed: set[str]) -> None:
         """As LeaderDuties does."""
         if replica.engine.state() != LEADER:

@@ -20,7 +20,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
 FOLDER = Path(__file__).parent / "mutants"
-MOST_SEEDS = 400
+MAX_SEEDS = 400
 LIMIT_S = 600.0
 _FAILED = re.compile(r"^seed (\d+) failed: (.*)$", re.MULTILINE)
 
@@ -57,7 +57,7 @@ def apply(name: str, tree: Path) -> None:
     assert done.returncode == 0, f"the mutant {name} does not fit the source any more: {done.stderr.strip()}"
 
 
-def hunt(name: str, seeds: int = MOST_SEEDS, first: int = 0) -> Verdict:
+def hunt(name: str, seeds: int = MAX_SEEDS, first: int = 0) -> Verdict:
     """Runs seeds on the broken tree until one fails."""
     started = time.monotonic()
     with tempfile.TemporaryDirectory(prefix="raftmft-mutant-") as folder:
@@ -79,7 +79,7 @@ def main() -> int:
     """0 if all were caught."""
     parser = argparse.ArgumentParser(prog="scripts/mutants", description="Is every broken rule caught by some seed?")
     parser.add_argument("names", nargs="*", metavar="MUTANT", help=", ".join(names()))
-    parser.add_argument("--seeds", type=int, default=MOST_SEEDS, help="how many each mutant may survive")
+    parser.add_argument("--seeds", type=int, default=MAX_SEEDS, help="how many each mutant may survive")
     options = parser.parse_args()
     survived: list[str] = []
     for name in options.names or names():

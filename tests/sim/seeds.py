@@ -18,7 +18,7 @@ from tests.sim.machine import MemoryState, SqliteState
 from tests.sim.nemesis import Nemesis
 
 SECONDS, COMMANDS, FAULTS = 60.0, 500, 10
-MOST_SECONDS = 240.0
+MAX_SECONDS = 240.0
 SMALL = {(dedup, "MAX_KEPT"): 16, (journal, "SEGMENT_BYTES"): 4 << 10, (journal, "MEMORY_BYTES"): 16 << 10,
          (compaction, "SNAPSHOT_ENTRIES"): 60, (compaction, "KEEP_BYTES"): 4 << 10}
 """Bounds that are small here, so that they are met: outcomes kept, bytes of a segment, of the log in memory, entries
@@ -51,7 +51,7 @@ def run_seed(seed: int, seconds: float = SECONDS, *, verbose: bool = False) -> R
     timing = Timing(tick_s=taste.choice((0.02, 0.05)), election_max_s=0.6 if narrow else 1.0)
     cluster = Cluster(seed, taste.choice((3, 3, 5)), joiners=taste.choice((1, 2)), timing=timing,
                       machine=SqliteState if real else MemoryState)
-    cluster.verbose = verbose
+    cluster.verbose, cluster.confirms_late = verbose, seed % 5 == 1
     clients = Clients(cluster)
     nemesis = Nemesis(cluster, clients)
     report = Report(seed)
@@ -88,7 +88,7 @@ def _play(cluster: Cluster, clients: Clients, nemesis: Nemesis, seconds: float) 
     clients.begin()
     nemesis.begin()
     cluster.run(seconds)
-    cluster.run(MOST_SECONDS - seconds, lambda: clients.writes >= COMMANDS and nemesis.done.total() >= FAULTS)
+    cluster.run(MAX_SECONDS - seconds, lambda: clients.writes >= COMMANDS and nemesis.done.total() >= FAULTS)
     nemesis.stopped = True
     assert clients.writes >= COMMANDS and nemesis.done.total() >= FAULTS, (
         f"too little happened: {clients.writes} commands, {nemesis.done.total()} faults")

@@ -7,8 +7,8 @@ from random import Random
 
 import pytest
 
-from tests.sim import linearizable
-from tests.sim.linearizable import NEVER, Operation, Undecided, violation
+from raftmft.drill import linearizable
+from raftmft.drill.linearizable import NEVER, Operation, Undecided, violation
 
 
 def write(value: int, called: float, returned: float, key: int = 0) -> Operation:

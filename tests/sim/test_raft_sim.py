@@ -25,26 +25,17 @@ SEEDS = [int(os.environ["RAFTMFT_SEED"])] if "RAFTMFT_SEED" in os.environ else l
 ROOT = Path(__file__).parents[2]
 
 
-def _all_hold(seeds: range) -> None:
-    """Runs seeds on all cores, each at full length, and asks that together they met what they should."""
+@pytest.mark.slow
+def test_twenty_seeds_hold() -> None:
+    """On all cores, each at full length; together they met what they should. `./scripts/soak sim` does more of them."""
     reports = []
-    for report in run_many(seeds):
+    for report in run_many(range(20)):
         trace = "\n".join(report.trace[-60:])
         assert not report.failure, f"{trace}\nseed {report.seed}: {report.failure} (./scripts/sim --seed {report.seed})"
         assert report.seconds >= SECONDS and report.commands >= COMMANDS and report.faults.total() >= FAULTS
         reports.append(report)
     print(summary(reports))
     assert not uncovered(reports)
-
-
-@pytest.mark.slow
-def test_twenty_seeds_hold() -> None:
-    _all_hold(range(20))
-
-
-@pytest.mark.slow
-def test_two_hundred_seeds_hold() -> None:
-    _all_hold(range(20, 200))
 
 
 def test_calm_seeds_pass_hardly_a_term() -> None:
@@ -67,11 +58,11 @@ def test_a_whole_seed_is_the_same_in_every_process() -> None:
 
 def test_a_failing_seed_is_shown_with_its_last_events() -> None:
     """The script, with disks that never sync."""
-    code = ("import sys, tests.sim.disk as d; d.SimFile.sync = lambda self: None; sys.argv[1:] = ['--seed', '3'];"
+    code = ("import sys, tests.sim.disk as d; d.SimFile.sync = lambda self: None; sys.argv[1:] = ['--seed', '0'];"
             "from tests.sim.__main__ import main; sys.exit(main())")
     ended = subprocess.run([sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, timeout=60)
     assert ended.returncode == 1, ended.stderr
-    for text in ("seed 3 failed", "loses power", "./scripts/sim --seed 3"):
+    for text in ("seed 0 failed", "loses power", "./scripts/sim --seed 0"):
         assert text in ended.stdout
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import errno
+import os
 import shutil
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -17,7 +19,7 @@ from raftmft.store.format import Location
 from raftmft.store.index import ChunkIndex
 from raftmft.store.reader import SegmentReader
 from raftmft.store.writer import SegmentWriter
-from tests.store.contract import chunk
+from tests.store.test_contract import chunk
 
 SYNCED, UNSYNCED = 6, 5
 SIZES = (1, 100, 3000, 17, 4096, 9000, 8, 5000, 60, 2500, 1)
@@ -170,11 +172,11 @@ def test_content_that_looks_like_records_is_not_taken_for_one(tmp_path):
 
 
 @settings(max_examples=60, deadline=None)
-@given(position=st.floats(0, 1), bit=st.integers(0, 7), sealed=st.booleans())
-def test_any_flipped_bit_is_noticed_before_a_chunk_is_served(left, position, bit, sealed):
+@given(position=st.floats(0, 1), bit=st.integers(0, 7), finished=st.booleans())
+def test_any_flipped_bit_is_noticed_before_a_chunk_is_served(left, position, bit, finished):
     directory, where, _ = left
     with copy_of(directory) as copied:
-        if sealed:
+        if finished:
             ChunkIndex(copied)
         end = where[-1].offset + where[-1].length
         path = Path(copied) / where[0].segment
@@ -192,3 +194,51 @@ def test_any_flipped_bit_is_noticed_before_a_chunk_is_served(left, position, bit
                 wrong += 1
         assert wrong <= 1
         reader.close()
+
+
+@pytest.mark.parametrize("bad", ["a record's header", "a record's data", "the segment's header", "the hint"])
+def test_what_the_disk_cannot_read_is_lost_and_nothing_else(left, monkeypatch, bad):
+    directory, where, _ = left
+    pread, lost = os.pread, {"a record's header": where[1].offset - 5, "a record's data": where[-2].offset + 1,
+                             "the segment's header": 3}.get(bad, -1)
+    losses = []
+
+    def failing(fd, length, offset):
+        if offset <= lost < offset + length:
+            raise OSError(errno.EIO, "Input/output error")
+        return pread(fd, length, offset)
+
+    with copy_of(directory) as copied:
+        if bad == "the hint":
+            ChunkIndex(copied)
+            monkeypatch.setattr(format, "parse_hint", lambda data: (_ for _ in ()).throw(OSError(errno.EIO, "bad")))
+        monkeypatch.setattr(os, "pread", failing)
+        index = ChunkIndex(copied, on_lost=lambda: losses.append(list(Path(copied).glob("*.hint"))))
+    held = {n for n, (chunk_id, _) in enumerate(CHUNKS) if chunk_id in index}
+    if bad == "the segment's header":
+        assert not held and losses == [[]]
+    elif bad == "a record's header":
+        # Its page has other records' headers and data, which cannot be read either.
+        page = range(lost // 4096 * 4096, lost // 4096 * 4096 + 4096)
+        assert 1 not in held and {n for n, w in enumerate(where) if w.offset - 60 > page.stop} <= held
+        assert losses == [[]] and index.problems, "told before the segment is finished"
+    elif bad == "a record's data":
+        assert set(range(SYNCED)) <= held and len(CHUNKS) - 2 not in held
+        assert losses == [[]] and not index.problems, "nothing tells whether it was synced"
+    else:
+        assert held == set(range(len(CHUNKS))) and not losses and len(index.problems) == 1
+
+
+@pytest.mark.parametrize("victim, at", [(-3, -20), (-1, -20), (-3, 0), (-1, 0), (None, 0)])
+def test_what_is_broken_behind_the_last_mark_may_have_been_promised(left, victim, at):
+    """Only a later record tells of a sync, so the last one is known to nobody: damage there looks like a torn write."""
+    directory, where, _ = left
+    losses = []
+    with copy_of(directory) as copied:
+        if victim is not None:
+            path = Path(copied) / where[0].segment
+            content = bytearray(path.read_bytes())
+            content[where[victim].offset + at] ^= 16
+            path.write_bytes(content)
+        index = ChunkIndex(copied, on_lost=lambda: losses.append(1))
+    assert len(losses) == len(CHUNKS) - len(index) == (victim is not None)

@@ -1,9 +1,10 @@
-"""Opening, sealing and adopting; and the table that keeps a chunk in less than 64 bytes."""
+"""Opening, finishing and adopting; and the table that keeps a chunk in less than 64 bytes."""
 
 from __future__ import annotations
 
 import os
 import random
+import zlib
 
 import pytest
 from hypothesis import given, settings
@@ -17,7 +18,7 @@ from raftmft.store.index import ChunkIndex
 from raftmft.store.reader import SegmentReader
 from raftmft.store.table import ChunkTable
 from raftmft.store.writer import SegmentWriter
-from tests.store.contract import chunk
+from tests.store.test_contract import chunk
 
 CHUNKS = [chunk(i, 500 + i) for i in range(20)]
 
@@ -38,7 +39,7 @@ def abandon(writer: SegmentWriter) -> None:
     writer._closed = True
 
 
-def test_a_sealed_segment_opens_by_its_hint_without_a_look_at_the_records(tmp_path, monkeypatch):
+def test_a_finished_segment_opens_by_its_hint_without_a_look_at_the_records(tmp_path, monkeypatch):
     _, where = written(tmp_path)
     monkeypatch.setattr("raftmft.store.index.scan", None)
     index = ChunkIndex(tmp_path)
@@ -75,6 +76,7 @@ def test_another_format_version_is_named_with_both_versions(tmp_path):
     path = tmp_path / where[0].segment
     content = bytearray(path.read_bytes())
     content[8:12] = (7).to_bytes(4, "big")
+    content[28:32] = zlib.crc32(content[:28]).to_bytes(4, "big")
     path.write_bytes(content)
     with pytest.raises(CorruptFile, match=rf"{where[0].segment}.* 7.* {format.VERSION}"):
         ChunkIndex(tmp_path)
@@ -228,7 +230,7 @@ def test_ids_that_differ_in_their_first_bits_alone_are_different_chunks():
 
 
 def test_loading_leaves_only_so_much_to_the_first_look_ups(monkeypatch):
-    monkeypatch.setattr("raftmft.store.table.HEAPED_MAX", 1000)
+    monkeypatch.setattr("raftmft.store.table.MAX_HEAPED", 1000)
     table, chance = ChunkTable(), random.Random(1)
     ids = [chance.randbytes(32) for _ in range(5000)]
     for number in range(50):
@@ -236,11 +238,14 @@ def test_loading_leaves_only_so_much_to_the_first_look_ups(monkeypatch):
         table.load(f"a-{number:06d}.seg", b"".join(format.pack_entry(i, 80, 100) for i in some))
         assert sum(map(len, table._heaps)) <= 1000 * 41
     assert len(table) == 5000 and set(table.ids()) == set(ids)
+    firsts = [chunk_id[0] for chunk_id in table.ids(200)]
+    assert len(firsts) == 5000 and firsts == [*filter(lambda first: first >= 200, sorted(firsts)),
+                                              *filter(lambda first: first < 200, sorted(firsts))]
     assert all(table.get(i) == Location(f"a-{n // 100:06d}.seg", 80, 100) for n, i in enumerate(ids))
 
 
 def test_look_ups_need_not_wait_until_all_heaps_are_spread(monkeypatch):
-    monkeypatch.setattr("raftmft.store.table.HEAPED_MAX", 1000)
+    monkeypatch.setattr("raftmft.store.table.MAX_HEAPED", 1000)
     table, chance, held = ChunkTable(), random.Random(1), []
     lock, spread = table._lock, table._spread
 
@@ -262,11 +267,11 @@ def test_look_ups_need_not_wait_until_all_heaps_are_spread(monkeypatch):
     assert not any(table._heaps) and max(held) == 1
 
 
-def test_a_failed_seal_leaves_a_segment_that_is_scanned(tmp_path, monkeypatch):
+def test_a_failed_finish_leaves_a_segment_that_is_scanned(tmp_path, monkeypatch):
     def no_room(*args):
         raise OSError(28, "No space left on device")
 
-    monkeypatch.setattr(files, "seal", no_room)
+    monkeypatch.setattr(files, "finish", no_room)
     _, where = written(tmp_path)
     monkeypatch.undo()
     assert not list(tmp_path.glob("*.hint"))

@@ -14,13 +14,13 @@ from raftmft.store.disk import SegmentStore
 from raftmft.store.errors import StoreFull
 from raftmft.store.index import ChunkIndex
 from raftmft.store.reader import SegmentReader
-from tests.store.contract import chunk
+from tests.store.test_contract import chunk
 
 ROOT = Path(__file__).parents[2]
 WRITER = """
 import sys
 from raftmft.store.writer import SegmentWriter
-from tests.store.contract import chunk
+from tests.store.test_contract import chunk
 writer, n = SegmentWriter(sys.argv[1], "w", 200_000, reserve_bytes=0), 0
 while True:
     for _ in range(7):
@@ -51,6 +51,55 @@ def test_killed_at_any_moment_everything_acknowledged_is_there(tmp_path, acknowl
         assert reader.read(location, chunk_id) == data
     assert all(reader.read(index.get(i), i) for i in index.ids())
     reader.close()
+
+
+CHURNER = """
+import sys
+from raftmft.store.disk import SegmentStore
+from tests.store.test_contract import chunk
+store, n = SegmentStore(sys.argv[1], sys.argv[2], 300_000, reserve_bytes=0, punches=sys.argv[3] == "True"), 0
+while True:
+    for _ in range(60):
+        store.append(*chunk(n, 1 + n * 131 % 20_000))
+        n += 1
+    store.tidy(finish=True)
+    print(n, flush=True)
+    for old in range(max(0, n - 120), n - 60):
+        if old % 5:
+            chunk_id, _ = chunk(old, 1 + old * 131 % 20_000)
+            store.drop(chunk_id, store.find(chunk_id))
+    while store.reclaim():
+        pass
+"""
+
+
+@pytest.mark.parametrize("punches", [True, False])
+def test_killed_while_it_reclaims_a_store_has_all_that_was_kept(tmp_path, punches):
+    for number, acknowledgements in enumerate((2, 3, 5, 9)):
+        folder = tmp_path / str(number)
+        process = subprocess.Popen([sys.executable, "-c", CHURNER, str(folder), "w", str(punches)],
+                                   stdout=subprocess.PIPE, cwd=ROOT, env={**os.environ, "PYTHONPATH": str(ROOT)})
+        assert process.stdout is not None
+        said = [int(process.stdout.readline()) for _ in range(acknowledgements)]
+        process.send_signal(signal.SIGKILL)
+        process.wait()
+        said += [int(line) for line in process.stdout.read().split()]
+        process.stdout.close()
+        store = SegmentStore(folder, "next", 300_000, reserve_bytes=0, punches=punches)
+        assert not store.index.problems
+        for _ in range(2):
+            for n in range(said[-1]):
+                chunk_id, data = chunk(n, 1 + n * 131 % 20_000)
+                places = store.index.all(chunk_id)
+                assert places or (n % 5 and n < said[-1] - 60), f"chunk {n} of {said[-1]}"
+                assert all(store.read(place, chunk_id) == data for place in places)
+                for further in places[1:]:  # it was killed between the copy and the end of the old segment
+                    store.drop(chunk_id, further)
+            while store.reclaim():
+                pass
+        usage = store.usage()
+        assert usage.on_disk <= 1.25 * usage.live + (64 << 10)
+        store.close()
 
 
 @pytest.fixture

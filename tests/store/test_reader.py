@@ -10,10 +10,10 @@ import pytest
 
 from raftmft.store import files, format
 from raftmft.store.errors import ChunkCorrupt, StoreBroken
-from raftmft.store.reader import ONE_READ_MAX, SegmentReader
+from raftmft.store.reader import MAX_ONE_READ, SegmentReader
 from raftmft.store.writer import SegmentWriter
 from tests.store.conftest import make
-from tests.store.contract import chunk
+from tests.store.test_contract import chunk
 
 
 def open_segments() -> int:
@@ -114,11 +114,11 @@ def test_another_processs_appends_are_made_durable_with_their_directory_entry(tm
     disk.fail = None
     writer.close()
     reader.sync([where.segment])
-    assert open_segments() == before - 2, "the writer's, and once it is sealed the reader's"
+    assert open_segments() == before - 2, "the writer's, and once it is finished the reader's"
     reader.close()
 
 
-@pytest.mark.parametrize("length", [1, ONE_READ_MAX - 1, ONE_READ_MAX, ONE_READ_MAX + 1, 1 << 20])
+@pytest.mark.parametrize("length", [1, MAX_ONE_READ - 1, MAX_ONE_READ, MAX_ONE_READ + 1, 1 << 20])
 @pytest.mark.parametrize("harm", ["header", "first byte", "last byte", "cut"])
 def test_neither_way_to_read_a_record_gives_out_what_is_damaged(tmp_path, length, harm):
     wanted = chunk(length, length)

@@ -17,7 +17,7 @@ from raftmft.store.index import ChunkIndex
 from raftmft.store.reader import SegmentReader
 from raftmft.store.writer import SegmentWriter
 from tests.store.conftest import make
-from tests.store.contract import chunk
+from tests.store.test_contract import chunk
 
 
 def test_the_first_sync_makes_the_directory_entry_durable_too(tmp_path, disk):
@@ -41,7 +41,7 @@ def test_a_sync_covers_segments_rolled_since_the_last_one(tmp_path, disk):
     writer.sync()
     data = [line for line in disk.log if line.startswith("fdatasync")]
     assert sorted(data) == [f"fdatasync {name}" for name in names]
-    assert disk.log.index(f"fsync {tmp_path.name}") == 4, "the directory, before anything is sealed"
+    assert disk.log.index(f"fsync {tmp_path.name}") == 4, "the directory, before anything is finished"
     assert [(tmp_path / format.hint_name(name)).exists() for name in names] == [True, True, True, False]
     writer.close()
     assert (tmp_path / format.hint_name(names[-1])).exists()
@@ -107,7 +107,7 @@ def test_a_failed_fdatasync_breaks_the_writer_for_ever(tmp_path, disk):
         with pytest.raises(StoreBroken):
             attempt()
     writer.close()
-    assert not (tmp_path / format.hint_name(bad.segment)).exists(), "a broken segment is never sealed by its writer"
+    assert not (tmp_path / format.hint_name(bad.segment)).exists(), "a broken segment is never finished by its writer"
     assert good[0] in ChunkIndex(tmp_path), "and its lock is free"
 
 
@@ -227,6 +227,35 @@ def test_space_is_taken_in_steps_and_given_back(tmp_path, monkeypatch):
     assert path.stat().st_size > first
     writer.close()
     assert path.stat().st_size <= first + 20_000
+
+
+def test_what_was_allocated_ahead_can_be_given_back_at_any_time(tmp_path):
+    writer = make(tmp_path, 32 << 20)
+    chunks = [chunk(n, 5000) for n in range(3)]
+    where = []
+    for c in chunks:
+        where.append(writer.append(*c))
+        writer.trim()
+        writer.trim()
+        path = tmp_path / where[-1].segment
+        assert path.stat().st_size == format.aligned(where[-1].offset + 5000)
+    assert len({w.segment for w in where}) == 1
+    writer.close()
+    reader = SegmentReader(tmp_path)
+    assert [reader.read(w, c[0]) for w, c in zip(where, chunks, strict=True)] == [data for _, data in chunks]
+
+
+def test_a_rolled_segment_is_finished_by_the_next_sync_though_all_was_durable(tmp_path):
+    writer = make(tmp_path)
+    writer.roll()
+    first = writer.append(*chunk(1))
+    writer.sync()
+    writer.roll()
+    writer.sync()
+    assert (tmp_path / format.hint_name(first.segment)).exists()
+    assert writer.append(*chunk(2)).segment != first.segment
+    writer.close()
+    assert len(ChunkIndex(tmp_path)) == 2
 
 
 def test_a_segment_never_takes_more_than_a_sixteenth_of_the_disk(tmp_path, monkeypatch):

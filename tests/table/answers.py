@@ -10,7 +10,7 @@ from raftmft.sftp.attrs import FileAttrs
 from tests.sftp.raw_client import RawSftp, Status
 from tests.table import things as m
 
-MOST_READ = min(CHUNK_SIZE, p.MAX_DATA)
+MAX_READ = min(CHUNK_SIZE, p.MAX_DATA)
 """The product's largest READ touches two chunks; one that touches more than are kept would never come to its end."""
 
 
@@ -39,7 +39,7 @@ async def read(sftp: RawSftp, handle: m.Handle, offset: int, count: int) -> byte
 async def look(sftp: RawSftp, path: str) -> bytes:
     """OPEN, READ of everything, CLOSE."""
     handle, data = m.Handle(m.Session(""), real=await sftp.open_file(path, m.READ)), bytearray()
-    while piece := await read(sftp, handle, len(data), MOST_READ):
+    while piece := await read(sftp, handle, len(data), MAX_READ):
         data += piece
     await sftp.close_handle(handle.real)
     return bytes(data)

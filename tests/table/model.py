@@ -1,4 +1,4 @@
-"""The contract's table "What each session sees of a name" as a program that is small enough to be read.
+"""The table "What each session sees of a name" of docs/contract.md, as a program that is small enough to be read.
 
 No chunks, no log, no processes: files are byte strings, a directory is a dict (things.py, names.py). What a request
 must be answered is returned; a status other than OK is raised as `Denied`. Where the contract leaves a choice, the
@@ -128,8 +128,8 @@ class Model(Names):
             data = b"" if flags & TRUNC else file.data
         else:
             partial = self.partials.get(key)
-            if flags & CREAT and flags & EXCL and self.own(session, spot) is not None:
-                raise Denied(FAILURE, "the session is writing it")
+            if flags & CREAT and flags & EXCL and self.writing(spot):
+                raise Denied(FAILURE, "a session is writing it")
             if partial is None and not flags & CREAT and self.own(session, spot) is None:
                 raise Denied(NO_SUCH_FILE, "nothing to continue")
             if partial is not None and not flags & TRUNC and not (flags & CREAT and flags & EXCL):
@@ -241,10 +241,22 @@ class Model(Names):
         upload.attrs.update(attrs)
 
     def fsync(self, handle: Handle) -> None:
-        """fsync@openssh.com: a checkpoint, never a publish."""
-        if handle.upload is not None:
-            _check(handle.upload)
-            self._checkpoint(handle.upload)
+        """fsync@openssh.com: publishes what all handles wrote so far, and they go on. What has no name is kept by its
+        session alone.
+        """
+        upload = handle.upload
+        if upload is None:
+            return
+        _check(upload)
+        if upload.is_removed or upload.is_closed or not upload.is_changed:
+            return
+        self._publish_and_go_on(upload, [other for other in self.handles if other.upload is upload and other.is_owner])
+
+    def checkpoint(self, handle: Handle) -> None:
+        """What comes by itself: the prefix of a new file is kept."""
+        assert handle.upload is not None
+        _check(handle.upload)
+        self._checkpoint(handle.upload)
 
     def _try_checkpoint(self, upload: Upload) -> None:
         try:
@@ -291,7 +303,7 @@ class Model(Names):
         if upload is None or not handle.is_owner:
             return
         if others := [other for other in self.handles if other.upload is upload and other.is_owner]:
-            self._publish_and_go_on(handle, upload, others)
+            self._close_one(handle, upload, others)
             return
         upload.is_closed = True
         try:
@@ -301,13 +313,17 @@ class Model(Names):
         finally:
             self._ended(upload)
 
-    def _publish_and_go_on(self, handle: Handle, upload: Upload, others: list[Handle]) -> None:
+    def _close_one(self, handle: Handle, upload: Upload, others: list[Handle]) -> None:
         _check(upload)
         if handle.written < 0 or not upload.is_changed:
             return
         since = 0 if upload.file is not None else handle.opened  # what is unpublished is continued
         if any(other.written >= since for other in others):
             raise Denied(FAILURE, "another handle has written to it, too, and is not closed")
+        self._publish_and_go_on(upload, others)
+
+    def _publish_and_go_on(self, upload: Upload, handles: list[Handle]) -> None:
+        """The upload is the file's present version from here on, as if it had been opened again without TRUNC."""
         try:
             file = self._publish(upload)
         except Denied as denied:
@@ -316,9 +332,10 @@ class Model(Names):
         self.uploads.append(upload)
         upload.is_live, upload.is_changed, upload.attrs = True, False, {}
         upload.file, upload.base, upload.mode = file, file.version, file.mode
-        upload.flags &= ~(APPEND | CREAT | TRUNC | EXCL)
-        for other in others:
-            other.written = -1
+        upload.flags &= ~(CREAT | TRUNC | EXCL | (APPEND if upload.joins else 0))
+        upload.data, upload.appended_from = bytearray(file.data), len(file.data) if upload.appends else None
+        for handle in handles:
+            handle.written = -1
 
     def _publish(self, upload: Upload) -> File:
         if upload.is_removed:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from tests.table.things import (
     BAD_MESSAGE,
+    CREAT,
+    EXCL,
     FAILURE,
     NO_SUCH_FILE,
     PERMISSION_DENIED,
@@ -59,10 +61,18 @@ class Names:
             or (u.file is not None and u.file is spot.node))]
         return max(found, key=lambda u: u.number, default=None)
 
+    def writing(self, spot: Spot) -> list[Upload]:
+        """What all sessions write to a name at which nothing is published."""
+        return [u for u in self.uploads if u.file is None and (u.directory, u.name) == (spot.directory, spot.name)]
+
+    def is_held(self, spot: Spot) -> bool:
+        """Whether a session created it exclusively and is not done: then it is not free, though nobody sees it."""
+        return any(u.flags & CREAT and u.flags & EXCL for u in self.writing(spot))
+
     def mkdir(self, session: Session, path: str) -> None:
         """MKDIR. A partial of the name goes."""
         spot = self.find(session, path)
-        if spot.node is not None:
+        if spot.node is not None or self.is_held(spot):
             raise Denied(FAILURE, "exists")
         self._put(spot, Dir())
 
@@ -97,11 +107,11 @@ class Names:
         """RENAME (nothing may stand at the target), or posix-rename."""
         one, two = self.find(session, source), self.find(session, target)
         if one.node is None:
-            self._rename_partial(session, one, two)
+            self._rename_partial(session, one, two, replace)
             return
         if replace and one.node is two.node:
             return
-        if two.node is not None and not replace:
+        if (two.node is not None or self.is_held(two)) and not replace:
             raise Denied(FAILURE, "exists")
         if one.node in two.chain:
             raise Denied(BAD_MESSAGE, "into itself")
@@ -117,7 +127,7 @@ class Names:
         del one.directory.names[one.name]
         self._put(two, one.node)
 
-    def _rename_partial(self, session: Session, one: Spot, two: Spot) -> None:
+    def _rename_partial(self, session: Session, one: Spot, two: Spot, replace: bool) -> None:
         mine = [u for u in self.uploads if u.session is session and u.file is None
                 and (u.directory, u.name) == (one.directory, one.name)]
         if not mine:
@@ -126,6 +136,8 @@ class Names:
             return
         if two.node is not None:
             raise Denied(FAILURE, "a partial takes no file's place")
+        if self.is_held(two) and not replace:
+            raise Denied(FAILURE, "another session created it exclusively")
         partial = self.partials.get((one.directory, one.name))
         if partial is not None and partial.owner in mine:
             self.partials[two.directory, two.name] = self.partials.pop((one.directory, one.name))
@@ -138,7 +150,7 @@ class Names:
         if one.node is None:
             raise Denied(NO_SUCH_FILE, "not published")
         two = self.find(session, target)
-        if two.node is not None:
+        if two.node is not None or self.is_held(two):
             raise Denied(FAILURE, "exists")
         if isinstance(one.node, Dir):
             raise Denied(PERMISSION_DENIED, "a directory")

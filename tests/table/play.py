@@ -17,7 +17,7 @@ from raftmft.sftp import packets as p
 from tests.sftp.raw_client import RawSftp, Status, s
 from tests.table import things as m
 from tests.table.answers import (
-    MOST_READ,
+    MAX_READ,
     file_attrs,
     flags_text,
     is_doomed,
@@ -33,7 +33,7 @@ from tests.table.model import Model
 
 NAMES = ("a", "b", "c", "d/a", "d/b", "e/a")
 DIRECTORIES = ("d", "e", "d/e")
-MOST_HANDLES = 12
+MAX_HANDLES = 12
 FLAGS = (m.READ, m.READ, m.WRITE | m.CREAT | m.TRUNC, m.READ | m.WRITE | m.CREAT | m.TRUNC, m.WRITE | m.CREAT,
          m.READ | m.WRITE, m.WRITE | m.APPEND | m.CREAT, m.READ | m.WRITE | m.CREAT, m.WRITE, m.WRITE | m.APPEND,
          m.WRITE | m.CREAT | m.EXCL, m.APPEND | m.CREAT, m.READ | m.CREAT, m.READ | m.TRUNC, m.WRITE | m.TRUNC,
@@ -47,7 +47,7 @@ NEEDS_NO_SYNC = {"write", "burst", "copy", "read", "fstat", "fsync", "fsetstat",
 
 
 class Synced(Enum):
-    """How much of what is written is checkpointed by fsync, where checkpoints also come by themselves when they like.
+    """How much of what is written is checkpointed on purpose, where checkpoints also come by themselves when they like.
     Only what those change could not be told otherwise.
     """
 
@@ -71,6 +71,13 @@ class Actor:
 
     async def again(self) -> None:
         """Breaks the connection, waits until its session has ended, and logs in again."""
+        raise NotImplementedError
+
+    async def writes(self, handle: m.Handle, path: str) -> None:
+        """A handle to write was opened at this path."""
+
+    async def checkpoint(self, handle: m.Handle) -> None:
+        """What the handle writes is checkpointed now. Raises Status if that fails."""
         raise NotImplementedError
 
 
@@ -145,7 +152,7 @@ class Play:
 
     # --- operations ------------------------------------------------------------------------------
     async def _open(self, actor: Actor) -> None:
-        if sum(h.session is actor.session for h in self.model.handles) >= MOST_HANDLES:
+        if sum(h.session is actor.session for h in self.model.handles) >= MAX_HANDLES:
             return
         path, flags = self._path(actor), self.random.choice(FLAGS)
         if flags == m.READ and self.model.is_directory(actor.session, path):
@@ -155,6 +162,8 @@ class Play:
                                   actor.sftp.open_file(path, flags))
         if opened is not None:
             opened[0].real = opened[1]
+            if opened[0].is_owner:
+                await actor.writes(opened[0], path)
 
     async def _write(self, actor: Actor) -> None:
         handle = self._handle(actor, lambda h: h.upload is not None and h.can_write)
@@ -208,7 +217,7 @@ class Play:
         if handle is None:
             return
         size = self.model.fstat(handle).size or 0
-        offset, count = self._size(size), min(self.random.choice((1, 100, CHUNK_SIZE // 3, MOST_READ)), MOST_READ)
+        offset, count = self._size(size), min(self.random.choice((1, 100, CHUNK_SIZE // 3, MAX_READ)), MAX_READ)
         await self._both(actor, f"read {name_of(handle)} at {offset} {count} bytes",
                          lambda: self.model.read(handle, offset, count), read(actor.sftp, handle, offset, count),
                          lambda want, got: want == got,
@@ -306,12 +315,12 @@ class Play:
         await self._both(actor, "lose", lambda: self.model.lose(actor.session), actor.again())
 
     async def _save(self, which: Callable[[m.Handle], bool]) -> None:
-        """fsync on the handles of unfinished new files."""
+        """Checkpoints of unfinished new files."""
         for handle in list(self.model.handles):
             if handle.is_owner and handle.upload.file is None and not handle.upload.is_removed and which(handle):
                 actor = next(a for a in self.actors if a.session is handle.session)
-                await self._both(actor, f"fsync {name_of(handle)}", lambda h=handle: self.model.fsync(h),
-                                 actor.sftp.fsync(handle.real))
+                await self._both(actor, f"checkpoint {name_of(handle)}", lambda h=handle: self.model.checkpoint(h),
+                                 actor.checkpoint(handle))
                 handle.upload.is_unsaved, handle.upload.is_told = False, True
 
     # --- drawing ---------------------------------------------------------------------------------

@@ -15,15 +15,16 @@ from tests.sftp.raw_client import RawSftp
 from tests.table.model import Model
 from tests.table.play import Actor, Play, Synced
 from tests.table.seeds import Report
-from tests.table.things import Session
+from tests.table.things import READ, Handle, Session
 
-MOST_BYTES, LARGEST_WRITE = 3 * CHUNK_SIZE, 250_000
+MAX_BYTES, LARGEST_WRITE = 3 * CHUNK_SIZE, 250_000
 LOGIN_TRIES = 12
 END_LIMIT_S = 20.0
 
 
 def run_seed_on(cluster: Cluster, seed: int, steps: int) -> Report:
     """Two new users, three sessions: two of one user, through different members."""
+    cluster.wait_risen()
     key = cluster.about["users"][0]["key"] + ".pub"
     users = [f"{name}{seed}x{time.monotonic_ns() % 1_000_000}" for name in ("ann", "bob")]
     for user in users:
@@ -35,7 +36,7 @@ async def _run(cluster: Cluster, users: list[str], seed: int, steps: int) -> Rep
     actors = [RealActor(cluster, name, Session(user)) for name, user in zip("wou", (users[0], *users), strict=True)]
     actors[0].apart_from, actors[1].apart_from = actors[1], actors[0]
     model = Model(users)
-    play = Play(seed, model, list(actors), most_bytes=MOST_BYTES, largest_write=LARGEST_WRITE, synced=Synced.ALWAYS)
+    play = Play(seed, model, list(actors), most_bytes=MAX_BYTES, largest_write=LARGEST_WRITE, synced=Synced.ALWAYS)
     report = Report(seed, trace=play.trace, seen=play.seen)
     try:
         for actor in actors:
@@ -58,6 +59,9 @@ class RealActor(Actor):
         self._cluster, self.apart_from = cluster, self
         self.member = self._address = ""
         self._connection: Any = None
+        self._beside: RawSftp
+        self._seen: dict[Any, bytes] = {}
+        """Handles of another channel that read what this one writes: their fsync is a checkpoint."""
 
     async def log_in(self) -> None:
         """A new connection, through one node after the other until the right member serves it."""
@@ -70,10 +74,16 @@ class RealActor(Actor):
             self._address = "{}:{}".format(*self._connection.get_extra_info("sockname")[:2])
             self.member = (await self._sessions())[self._address]
             if self.member != self.apart_from.member or self.apart_from is self:
-                self.sftp = await RawSftp.open(None, self._connection)
+                self.sftp, self._beside = [await RawSftp.open(None, self._connection) for _ in range(2)]
                 return
             await self._break()
         raise AssertionError(f"{LOGIN_TRIES} sessions all went to {self.member}")
+
+    async def writes(self, handle: Handle, path: str) -> None:
+        self._seen[handle.upload] = await self._beside.open_file(path, READ)
+
+    async def checkpoint(self, handle: Handle) -> None:
+        await self._beside.checkpoint_by(self._seen[handle.upload])
 
     async def again(self) -> None:
         await self._break()

@@ -11,18 +11,19 @@ from pathlib import Path
 from unittest import mock
 
 from raftmft.core.manifest import CHUNK_SIZE
-from raftmft.sftp import checkpoint, rooms
+from raftmft.sftp import checkpoint
 from raftmft.sftp.extended import MAX_DATA
+from raftmft.sftp.ssh import connections
 from tests.table.model import Model
 from tests.table.play import Actor, Play, Synced
-from tests.table.things import Session
+from tests.table.things import Handle, Session
 from tests.table.world import Client, TwoNodes
 
 WHO = (("w", "ann", 0), ("o", "ann", 1), ("u", "bob", 1))
 """The three sessions: name, user, node. w and o are of one user."""
 
-NEVER = {"EVERY_BYTES": 1 << 62, "MOST_BEHIND_BYTES": 1 << 62}
-EAGER = {"EVERY_BYTES": 2 * CHUNK_SIZE, "MOST_BEHIND_BYTES": 4 * CHUNK_SIZE + MAX_DATA, "EVERY_S": 0.004}
+NEVER = {"EVERY_BYTES": 1 << 62, "MAX_BEHIND_BYTES": 1 << 62}
+EAGER = {"EVERY_BYTES": 2 * CHUNK_SIZE, "MAX_BEHIND_BYTES": 4 * CHUNK_SIZE + MAX_DATA, "EVERY_S": 0.004}
 
 
 @dataclass
@@ -38,7 +39,8 @@ class Report:
 def run_seed(seed: int, steps: int) -> Report:
     """Runs a seed from an empty cluster; in odd ones checkpoints come by themselves, and often."""
     folder = Path(tempfile.mkdtemp(prefix="table"))
-    with mock.patch.multiple(checkpoint, **(EAGER if seed % 2 else NEVER)), mock.patch.object(rooms, "TICK_S", 0.002):
+    pace = EAGER if seed % 2 else NEVER
+    with mock.patch.multiple(checkpoint, **pace), mock.patch.object(connections, "TICK_S", 0.002):
         try:
             return asyncio.run(_run(seed, steps, folder))
         finally:
@@ -51,7 +53,7 @@ async def _run(seed: int, steps: int, folder: Path) -> Report:
     for name, user, node in WHO:
         actors.append(_Actor(name, Session(user), cluster, node, await cluster.login(user, node)))
     lazily = seed % 2 == 1
-    tasks = [asyncio.create_task(node.rooms.tick()) for node in cluster.nodes] if lazily else []
+    tasks = [asyncio.create_task(node.connections.tick()) for node in cluster.nodes] if lazily else []
     large = CHUNK_SIZE < 1 << 20
     play = Play(seed, model, actors, most_bytes=(70 if large else 5) * CHUNK_SIZE,
                 largest_write=min(3 * CHUNK_SIZE, 250_000), synced=Synced.LAZILY if lazily else Synced.NEVER)
@@ -72,6 +74,9 @@ class _Actor(Actor):
     def __init__(self, name: str, session: Session, cluster: TwoNodes, node: int, client: Client) -> None:
         super().__init__(name, session, client)
         self._cluster, self._node, self._client = cluster, node, client
+
+    async def checkpoint(self, handle: Handle) -> None:
+        await self._client.checkpoint_of(handle.real)
 
     async def again(self) -> None:
         await self._client.lose()

@@ -2,8 +2,9 @@
 what is published is whole.
 
 Every file is made of one pattern, again and again: the byte at an offset is the same whoever writes it. Uploads,
-resumed partials, appended bytes and changes in place all keep to it, and a CLOSE is only sent for whole patterns. So
-whoever reads a file in which a byte is wrong, or whose size is no multiple of the pattern's, has seen something torn.
+resumed partials, appended bytes and changes in place all keep to it, and CLOSE and fsync are only sent for whole
+patterns. So whoever reads a file in which a byte is wrong, or whose size is no multiple of the pattern's, has seen
+something torn.
 """
 
 from __future__ import annotations
@@ -16,9 +17,10 @@ from pathlib import Path
 from unittest import mock
 
 from raftmft.core.manifest import CHUNK_SIZE
-from raftmft.sftp import checkpoint, rooms
+from raftmft.sftp import checkpoint
 from raftmft.sftp import packets as p
 from raftmft.sftp.attrs import FileAttrs
+from raftmft.sftp.ssh import connections
 from tests.sftp.raw_client import Status, s
 from tests.table.seeds import EAGER, Report
 from tests.table.world import Client, TwoNodes
@@ -36,7 +38,7 @@ SAYS_NO_MORE = ("internal", "malformed", "damaged", "wrong length", "cannot be f
 def run_storm(seed: int, operations: int) -> Report:
     """So many operations of each session."""
     folder = Path(tempfile.mkdtemp(prefix="table"))
-    with mock.patch.multiple(checkpoint, **EAGER), mock.patch.object(rooms, "TICK_S", 0.002):
+    with mock.patch.multiple(checkpoint, **EAGER), mock.patch.object(connections, "TICK_S", 0.002):
         try:
             return asyncio.run(_run(seed, operations, folder))
         finally:
@@ -46,7 +48,7 @@ def run_storm(seed: int, operations: int) -> Report:
 async def _run(seed: int, operations: int, folder: Path) -> Report:
     cluster, report = TwoNodes(folder, ["ann"]), Report(seed)
     cluster.delays = random.Random(seed)
-    ticks = [asyncio.create_task(node.rooms.tick()) for node in cluster.nodes]
+    ticks = [asyncio.create_task(node.connections.tick()) for node in cluster.nodes]
     try:
         async with asyncio.timeout(120), asyncio.TaskGroup() as group:
             for number in range(SESSIONS):
@@ -111,8 +113,8 @@ class _Guest:
                 count = min(self._random.choice((1, 100, CHUNK_SIZE, LARGEST)), (stop or end) - at)
                 await sftp.write(handle, at, _pattern(at, count))
                 at += count
-                if self._random.random() < 0.1:
-                    await sftp.fsync(handle)
+                if self._random.random() < 0.2:
+                    await (sftp.checkpoint_of(handle) if at % N else sftp.fsync(handle))
         except Status:
             stop = at  # never closed as if it were whole
             raise

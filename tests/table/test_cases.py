@@ -64,20 +64,20 @@ def test_a_checkpoint_while_the_file_is_cut(tmp_path: Path) -> None:
             handle = await w.open_file("f", PUT)
             data = bytes(range(256)) * (10 * C // 1024)
             await w.write(handle, 0, data)
-            await w.fsync(handle)
+            await w.checkpoint_of(handle)
             upload, is_loading, may_go_on = upload_of(w), asyncio.Event(), asyncio.Event()
             await upload.truncate(len(data) - 1)  # the slots leave memory as others need it
             for number in list(upload.slots):
                 while not upload.let_go(number):
-                    await upload.seals.changed.wait()
-            await upload.seals.acknowledged()
-            load = w.node.reader.load
+                    await upload.saves.changed.wait()
+            await upload.saves.acknowledged()
+            load = w.node.reader.content
 
             async def slow(*args: Any) -> bytes:
                 is_loading.set()
                 await may_go_on.wait()
                 return await load(*args)
-            w.node.reader.load = slow  # type: ignore[method-assign]
+            w.node.reader.content = slow  # type: ignore[method-assign]
             number = w.send(p.FSETSTAT, s(handle), b"\0\0\0\1" + (100).to_bytes(8, "big"))
             await is_loading.wait()
             begin_checkpoint(upload)
@@ -85,7 +85,7 @@ def test_a_checkpoint_while_the_file_is_cut(tmp_path: Path) -> None:
                 await asyncio.sleep(0)
             may_go_on.set()
             await w.answer(number)
-            await w.fsync(handle)
+            await w.checkpoint_of(handle)
             assert (await o.stat("f")).size == 100
             await w.close_handle(handle)
             assert await o.read_all("f") == data[:100]
@@ -97,13 +97,13 @@ def test_a_cut_that_fails_poisons(tmp_path: Path) -> None:
     async def main() -> None:
         async with two_nodes(tmp_path) as (_, w, o):
             await o.put("f", b"x" * (2 * C))
-            handle, load = await w.open_file("f", R_PLUS), w.node.reader.load
+            handle, load = await w.open_file("f", R_PLUS), w.node.reader.content
 
             async def fail(*args: Any) -> Any:
                 raise RaftmftError("no good copy came")
-            w.node.reader.load = fail  # type: ignore[method-assign]
+            w.node.reader.content = fail  # type: ignore[method-assign]
             await fails(FAILURE, w.fsetstat(handle, FileAttrs(size=100)))
-            w.node.reader.load = load  # type: ignore[method-assign]
+            w.node.reader.content = load  # type: ignore[method-assign]
             await fails(FAILURE, w.write(handle, 0, b"y"))
             await fails(FAILURE, w.close_handle(handle))
             assert (await o.stat("f")).size == 2 * C
@@ -121,7 +121,7 @@ def test_a_checkpoint_while_the_next_chunk_is_begun(tmp_path: Path) -> None:
             await w.write(handle, C - 10, b"b" * 110)
             w.node.gates.pop("chunk.put").set()
             await upload_of(w).checkpoints._idle()
-            await w.fsync(handle)
+            await w.checkpoint_of(handle)
             assert (await o.stat("f")).size == C + 100
             await w.close_handle(handle)
             assert await o.read_all("f") == b"a" * (C - 10) + b"b" * 110
@@ -131,29 +131,29 @@ def test_a_checkpoint_while_the_next_chunk_is_begun(tmp_path: Path) -> None:
 def test_bytes_that_cannot_be_stored_for_whatever_reason_are_no_hole(tmp_path: Path) -> None:
     async def main() -> None:
         async with two_nodes(tmp_path) as (_, w, o):
-            handle, append = await w.open_file("f", PUT), w.node.writer.append_new
+            handle, append = await w.open_file("f", PUT), w.node.writer.append
 
             async def fail_once(*args: Any) -> Any:
-                w.node.writer.append_new = append  # type: ignore[method-assign]
+                w.node.writer.append = append  # type: ignore[method-assign]
                 raise MemoryError
-            w.node.writer.append_new = fail_once  # type: ignore[method-assign]
+            w.node.writer.append = fail_once  # type: ignore[method-assign]
             await w.write(handle, 0, b"bytes")
             await fails(FAILURE, w.close_handle(handle))
             await fails(NO_SUCH_FILE, o.stat("f"))
     asyncio.run(main())
 
 
-def test_fsync_commits_a_prefix_though_it_stands(tmp_path: Path) -> None:
+def test_a_checkpoint_that_is_asked_for_commits_a_prefix_though_it_stands(tmp_path: Path) -> None:
     """Another session's file may have come and gone at its place, and the partial with it."""
     async def main() -> None:
         async with two_nodes(tmp_path) as (_, w, o):
             handle = await w.open_file("f", PUT)
             await w.write(handle, 0, b"data")
-            await w.fsync(handle)
+            await w.checkpoint_of(handle)
             await o.put("f", b"theirs")
             await o.remove("f")
             await fails(NO_SUCH_FILE, o.stat("f"))
-            await w.fsync(handle)
+            await w.checkpoint_of(handle)
             assert (await o.stat("f")).size == 4
     asyncio.run(main())
 

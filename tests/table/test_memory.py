@@ -11,7 +11,7 @@ import pytest
 from raftmft.core.manifest import CHUNK_SIZE
 from raftmft.sftp import packets as p
 from raftmft.sftp.attrs import FileAttrs
-from raftmft.sftp.buffers import LEAST_SLOTS, MOST_SLOTS, Budget, Slot, WorkerBudget
+from raftmft.sftp.buffers import LEAST_SLOTS, MAX_SLOTS, Budget, Slot, WorkerBudget
 from raftmft.sftp.upload import Upload
 from tests.table.world import Client, TwoNodes
 
@@ -76,7 +76,7 @@ def test_a_random_writer_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPa
             assert await sftp.read_all(name) == content[name]
         await cluster.close()
     asyncio.run(main())
-    assert 4 < watch.slots <= MOST_SLOTS and watch.bytes <= MOST_SLOTS * CHUNK_SIZE
+    assert 4 < watch.slots <= MAX_SLOTS and watch.bytes <= MAX_SLOTS * CHUNK_SIZE
 
 
 @pytest.mark.slow
@@ -100,7 +100,7 @@ def test_all_sessions_of_a_worker_are_bounded_and_none_waits_for_ever(tmp_path: 
 
     async def main() -> None:
         cluster = TwoNodes(tmp_path, ["ann"])
-        cluster.nodes[0].rooms.memory = budget
+        cluster.nodes[0].connections.memory = budget
         clients = [await cluster.login("ann", 0) for _ in range(sessions)]
         async with asyncio.timeout(60):
             await asyncio.gather(*(upload(sftp, f"f{n}") for n, sftp in enumerate(clients)))

@@ -1,4 +1,4 @@
-"""The contract's table under random operations: two users, three sessions, two nodes, every answer the model's.
+"""The table of docs/contract.md under random operations: two users, three sessions, two nodes, all answers the model's.
 
 `./scripts/table --seeds 500` runs more of them, `--seed N` the one that failed; `--storm` has sessions at odds at once.
 """
@@ -19,7 +19,7 @@ from raftmft.core.namespace import Namespace
 from raftmft.core.partials import Partials
 from raftmft.core.publish import Publisher
 from raftmft.core.uploads import Uploads
-from raftmft.node.files import Files
+from raftmft.node.services.files import Files
 from raftmft.sftp import closing, operations
 from raftmft.sftp.buffers import Prefix
 from raftmft.sftp.upload import Upload
@@ -27,7 +27,7 @@ from tests.table.seeds import run_seed
 from tests.table.storm import run_storm
 
 ROOT = Path(__file__).parents[2]
-SEEDS, STEPS, MOST_SEEDS = 12, 400, 40
+SEEDS, STEPS, MAX_SEEDS = 12, 400, 40
 STORMS, STORM_STEPS = 4, 40
 
 
@@ -61,16 +61,16 @@ def publish_at_eof(patch: pytest.MonkeyPatch) -> None:
 
 
 def partials_are_listed(patch: pytest.MonkeyPatch) -> None:
-    listing = Namespace._list
+    listing = Namespace.rows
 
     def with_partials(self: Namespace, user: str, path: c.Path, after: bytes | None, limit: int) -> Any:
         entries = listing(self, user, path, after, limit)
+        if not isinstance(entries, list):
+            return entries
         rows = self._state.db.execute("SELECT name, size, mode, touched_ms / 1000 FROM partials WHERE parent = ?",
                                       (self.find(self.home_of(user), path).inode,))
-        return entries + [{"id": 0, "kind": "file", "size": size, "mode": mode | 0o100000, "uid": 0, "gid": 0,
-                           "atime": when, "mtime": when, "nlink": 1, "version": 0, "name": name}
-                          for name, size, mode, when in rows]
-    patch.setattr(Namespace, "_list", with_partials)
+        return entries + [(name, size, 0, 0, mode | 0o100000, when, when, 1) for name, size, mode, when in rows]
+    patch.setattr(Namespace, "rows", with_partials)
 
 
 def no_base_version_check(patch: pytest.MonkeyPatch) -> None:
@@ -122,6 +122,7 @@ def rebase_forgets_where_bytes_were_appended(patch: pytest.MonkeyPatch) -> None:
         upload.appended_from = (upload.appended_from or 0) + 1
         return await rebase(lookup, upload)
     patch.setattr(closing, "_rebase", wrong)
+    patch.setattr("tests.table.storm.OPERATIONS", ("put", "append", "append", "append", "look"))  # they must meet
 
 
 @pytest.mark.slow
@@ -130,21 +131,22 @@ def rebase_forgets_where_bytes_were_appended(patch: pytest.MonkeyPatch) -> None:
 def test_a_broken_rule_is_seen_in_a_storm(
         break_it: Callable[[pytest.MonkeyPatch], None], monkeypatch: pytest.MonkeyPatch) -> None:
     break_it(monkeypatch)
-    for seed in range(MOST_SEEDS):
+    for seed in range(MAX_SEEDS):
         failure = run_storm(seed, STORM_STEPS).failure
         if failure:
             assert "torn" in failure, failure
             return
-    raise AssertionError(f"{MOST_SEEDS} storms did not see it")
+    raise AssertionError(f"{MAX_SEEDS} storms did not see it")
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("break_it", [pytest.param(b, id=b.__name__) for b in BREAKS])
 def test_a_broken_rule_is_seen(break_it: Callable[[pytest.MonkeyPatch], None], monkeypatch: pytest.MonkeyPatch) -> None:
     break_it(monkeypatch)
-    for seed in range(MOST_SEEDS):
+    for seed in range(MAX_SEEDS):
         failure = run_seed(seed, STEPS).failure
         if failure:
-            assert failure.startswith("Mismatch"), failure
+            # An answer that is not the model's, or what the two nodes check of every manifest (world.py).
+            assert failure.startswith(("Mismatch", "AssertionError: not whole")), failure
             return
-    raise AssertionError(f"{MOST_SEEDS} seeds did not see it")
+    raise AssertionError(f"{MAX_SEEDS} seeds did not see it")

@@ -1,5 +1,5 @@
-"""Two nodes in one process and one loop: the real SFTP engines, chunk writers and readers, `node/files.py`, and the
-real state machine, without SSH, sockets, other processes and Raft. Clients are `RawSftp`, packet by packet.
+"""Two nodes in one process and one loop: the real SFTP engines, chunk writers and readers, `node/services/files.py`,
+and the real state machine, without SSH, sockets, other processes and Raft. Clients are `RawSftp`, packet by packet.
 
 The nodes share one machine, as linearizable nodes do; each has a chunk directory of its own, and fetches from the other
 one what it lacks. What a node promises is checked where it is promised: no manifest is committed before its chunks are
@@ -15,18 +15,22 @@ from types import SimpleNamespace
 from typing import Any
 
 from raftmft.core import commands as c
-from raftmft.core.manifest import Manifest, chunk_count, split_ids
-from raftmft.node.files import Files
-from raftmft.node.link import Rejected, value_of
+from raftmft.core.errors import RaftmftError
+from raftmft.core.manifest import CHUNK_SIZE, ENCRYPTION_BYTES, Manifest, split_ids
+from raftmft.node.chunks.inuse import InUse
+from raftmft.node.errors import Rejected, value_of
+from raftmft.node.services.files import Files
 from raftmft.sftp.chunks import ChunkWriter
 from raftmft.sftp.content import ChunkReader
 from raftmft.sftp.engine import Engine
 from raftmft.sftp.files import Session
 from raftmft.sftp.link import Refused
-from raftmft.sftp.rooms import Rooms
+from raftmft.sftp.ssh.connections import Connections
+from raftmft.sftp.status import status_of
+from raftmft.store.contentkeys import ContentKeys
 from raftmft.store.segments import Location, SegmentReader
 from tests.core.machine_world import World
-from tests.sftp.raw_client import RawSftp
+from tests.sftp.raw_client import RawSftp, Status
 
 SEGMENT_BYTES = 64 << 20
 
@@ -36,6 +40,7 @@ class TwoNodes:
 
     def __init__(self, folder: Path, users: list[str]) -> None:
         self.world = World(folder / "state.db")
+        self.world.rise()
         for user in users:
             self.world.user(user)
         self.delays: random.Random | None = None
@@ -51,7 +56,7 @@ class TwoNodes:
         outcome = self.world.apply(command)
         if outcome.rejection is None and "revoked" in outcome.value:
             for node in self.nodes:
-                node.rooms.revoked(int(outcome.value["revoked"]))
+                node.connections.revoked(int(outcome.value["revoked"]))
         return value_of(outcome)
 
     async def login(self, user: str, node: int) -> Client:
@@ -85,23 +90,25 @@ class Node:
         epoch = _Epoch(cluster)
         self.files = Files(state, epoch, _Chunks(self), _Reads(epoch))  # type: ignore[arg-type]
         link: Any = _Link(self)
-        self.writer = ChunkWriter(link, str(self.store), "w0", SEGMENT_BYTES, _broken)
-        self.reader = ChunkReader(link, str(self.store))
-        self.rooms = Rooms(link, self.writer, self.reader, 8)
+        keys = ContentKeys()
+        keys.go_by([b"k" * 32], encrypts=name == "n1")  # what one stores encrypted and the other plain, both read
+        self.writer = ChunkWriter(link, str(self.store), "w0", SEGMENT_BYTES, _broken, keys)
+        self.reader = ChunkReader(link, str(self.store), keys)
+        self.connections = Connections(link, self.writer, self.reader, 8)
 
     async def login(self, user: str) -> Client:
         """A session, with one SFTP channel."""
         number = self.cluster.world.login(user, f"id-{self.name}")
-        session = Session(number, user, 1000, "192.0.2.1:5000", self.rooms.memory.budget())
+        session = Session(number, user, 1000, "192.0.2.1:5000", self.connections.memory.budget())
         self.worker.sessions[number] = user
         server: Any = _Server(session)
-        self.rooms.came(server)
-        self.rooms.entered(server)
+        self.connections.came(server)
+        self.connections.entered(server)
         self.servers.add(server)
         channel = _Channel()
         is_clear = asyncio.Event()
         is_clear.set()
-        channel.engine = self.rooms.engine(session, channel, is_clear)
+        channel.engine = self.connections.engine(session, channel, is_clear)
         server.engines.append(channel.engine)
         client = Client(None, _Stdin(channel), channel.reader, channel)
         client.node, client.server = self, server
@@ -112,7 +119,7 @@ class Node:
         self.servers.discard(server)
         for engine in server.engines:
             engine.lost()
-        self.rooms.left(server, [engine.task for engine in server.engines])
+        self.connections.left(server, [engine.task for engine in server.engines])
         await server.session.ended.wait()
 
     async def serve(self, op: str, args: dict[str, Any]) -> Any:
@@ -142,8 +149,10 @@ class Node:
                 reader = SegmentReader(other.store)
                 data = reader.read(other.places[chunk_id], chunk_id)
                 reader.close()
-                self.places[chunk_id] = await self.writer.append(data, chunk_id)
-                return self.places[chunk_id]
+                _, place = await self.writer.append(data, is_index=True)  # as it is
+                assert place is not None
+                self.places[chunk_id] = place
+                return place
         return None
 
 
@@ -159,13 +168,21 @@ class Client(RawSftp):
         await self._packet()
         return self
 
+    async def checkpoint_of(self, handle: bytes) -> None:
+        """What a handle writes is checkpointed now. Raises Status if that fails."""
+        written = self.channel.engine._operations._handles.known(handle)
+        try:
+            await written.upload.checkpoints.now()
+        except RaftmftError as trouble:
+            raise Status(*status_of(trouble)) from None
+
     async def lose(self) -> None:
         """The connection breaks."""
         await self.node.lose(self.server)
 
 
 class _Server:
-    """What Rooms needs of a connection."""
+    """What Connections needs of a connection."""
 
     def __init__(self, session: Session) -> None:
         self.session, self.engines = session, list[Engine]()
@@ -226,6 +243,7 @@ class _Link:
     def notify(self, op: str, args: dict[str, Any]) -> None:
         if op == "read.end":
             self._node.cluster.apply(c.ReadEnd(((args["session"], args["open"], args["bytes"], args["ok"]),)))
+        # fs.release is passed over: no client may notice how late such an upload ends.
         assert op != "chunk.bad", "a chunk is damaged"
 
 
@@ -261,14 +279,15 @@ class _Chunks:
 
     def __init__(self, node: Node) -> None:
         self._node = node
+        self.in_use = InUse(lambda upload: True, lambda file, version: True, None)  # type: ignore[arg-type]
 
     def locate(self, ids: list[bytes]) -> list[Any]:
         return [self._node.places.get(i) for i in ids]
 
-    def begin(self, upload: int, worker: Any, placement: int) -> None:
+    def begin(self, upload: int, worker: Any, placement: int, content: Manifest) -> None:
         """Nothing to note."""
 
-    def inherits(self, upload: int, placement: int = 0) -> None:
+    def inherits(self, upload: int, placement: int = 0, content: Manifest | None = None) -> None:
         """Nothing to note."""
 
     def end(self, upload: int) -> None:
@@ -284,12 +303,15 @@ class _Chunks:
         """Of a small disk, half full."""
         return 1 << 30, 1 << 29
 
-    async def covered(self, upload: int, manifest: Manifest) -> int:
+    async def covered(self, upload: int, manifest: Manifest, is_prefix: bool) -> int:
         assert manifest.problem() is None, manifest.problem()
         ids = [i for index in manifest.index_ids() for i in split_ids(self._read(index))]
         assert len(ids) == manifest.indexed
         lengths = [self._length(i) for i in ids + manifest.data_ids()]
-        assert sum(lengths) == manifest.size and len(lengths) == chunk_count(manifest.size), "not whole"
+        full, tail = divmod(manifest.size, CHUNK_SIZE)
+        wanted = full * [CHUNK_SIZE] + [tail] * bool(tail)
+        assert len(lengths) == len(wanted) and all(
+            length - size in (0, ENCRYPTION_BYTES) for length, size in zip(lengths, wanted, strict=True)), "not whole"
         return self._node.cluster.world.placement
 
     def _length(self, chunk_id: bytes) -> int:

@@ -11,7 +11,7 @@ from blake3 import blake3
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftmft.core.membership import MAX_INCARNATION, Kind, Load, Message, Rumour, State
+from raftmft.core.membership import MAX_INCARNATION, Disk, Kind, Load, Message, Rumour, State
 from raftmft.wire import gossip
 from raftmft.wire.gossip import MAX_DATAGRAM, GossipCodec
 
@@ -193,7 +193,7 @@ def test_what_is_kept_of_a_peer_is_bounded():
         net.now += 1
         net.at["b"].decode(net.at["a"].encode("b", PING), MEMBERS, net.now)
     assert len(net.at["b"]._peers) == 1
-    assert len(net.at["b"]._peers["a"].pending) <= gossip.PENDING_MAX
+    assert len(net.at["b"]._peers["a"].pending) <= gossip.MAX_PENDING
 
 
 # --- forgery and nonsense --------------------------------------------------------------------------
@@ -329,7 +329,7 @@ def test_a_sequence_from_far_away_costs_nothing():
 texts = st.text(max_size=20)
 loads = st.builds(Load, st.integers(0, 1 << 30), st.integers(0, 1 << 50), st.floats(0, 1), st.integers(0, 1 << 60),
                   st.sampled_from(["active", "draining"]), st.integers(0, 1 << 62), st.integers(0, 1 << 40),
-                  st.text(max_size=10), st.booleans())
+                  st.text(max_size=10), st.booleans(), st.sampled_from(Disk), *[st.integers(0, (1 << 32) - 1)] * 5)
 messages = st.builds(
     Message, st.sampled_from(Kind), st.integers(0, (1 << 63) - 1), texts,
     st.lists(st.builds(Rumour, st.text("abc", min_size=1, max_size=20), st.sampled_from(State),
@@ -346,7 +346,7 @@ def test_every_message_survives_the_trip(message):
 def test_the_largest_message_fits():
     name = "\N{LATIN SMALL LETTER A WITH DIAERESIS}" * 20 + "x" * 24
     most = (1 << 63) - 1
-    full = Load(most, most, 1 / 3, most, "w" * 16, most, most, "v" * 32, True)
+    full = Load(most, most, 1 / 3, most, "w" * 16, most, most, "v" * 32, True, Disk.STUCK, most, most, most, most, most)
     message = Message(Kind.PING, (1 << 63) - 1, "x" * 64,
                       tuple(Rumour("x" * 63 + str(n), State.DEAD, MAX_INCARNATION, (1 << 62), full) for n in range(5)))
     codec = GossipCodec("a" * 64, KEY)
@@ -371,3 +371,14 @@ def test_an_odd_load_is_sent_as_a_valid_one():
     odd = Load(-5, 1 << 80, math.nan, -1, "m" * 99, 3.7, 0, "v" * 99, True)  # type: ignore[arg-type]
     ((_, _, got),) = net.send("a", "b", Message(Kind.PING, 1, "b", (Rumour("a", State.ALIVE, 1, 1, odd),)))
     assert got.rumours[0].load == Load(0, (1 << 63) - 1, 1.0, 0, "m" * 16, 3, 0, "v" * 32, True)
+
+
+def test_members_of_the_first_version_say_nothing_of_their_disks() -> None:
+    load = [3, 5, 0.5, 7, "active", 9, 0, "0.1.0", True]
+    wanted = Load(3, 5, 0.5, 7, "active", 9, 0, "0.1.0", True)
+    assert gossip._load_in(load) == wanted
+    assert gossip._load_in([*load, 2, 10, 4, 3, 1, 60]) == gossip._load_in([*load, 2, 10, 4, 3, 1, 60, "later"])
+    assert gossip._load_in([*load, 2, 10, 4, 3, 1, 60]).disk is Disk.FULL
+    assert gossip._load_in([*load, 99, 10, 4, 3, 1, 60]).disk is Disk.STUCK, "worse than any that is known"
+    for nonsense in ([-1, 1, 1, 1, 1, 1], [2], [2, 10, 4, 3, 1, "x"]):
+        assert gossip._load_in([*load, *nonsense]) == wanted

@@ -10,7 +10,7 @@ import sys
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftmft.wire.loglines import MOST_EVENT_CHARS, LineFormatter
+from raftmft.wire.loglines import MAX_EVENT_CHARS, LineFormatter
 
 
 def record(text: str, failure: str = "") -> logging.LogRecord:
@@ -36,7 +36,7 @@ def test_any_text_is_one_line_without_raw_control_characters(text, failure):
 def test_a_name_cannot_forge_a_line_and_lines_are_bounded():
     line = LineFormatter("node").format(record("a\n2026-01-01T00:00:00.000Z error node x: forged\x1b[2J"))
     assert "\n" not in line and "\\u000a2026" in line and "\x1b" not in line
-    assert len(LineFormatter("node").format(record("x" * 100_000))) < MOST_EVENT_CHARS + 200
+    assert len(LineFormatter("node").format(record("x" * 100_000))) < MAX_EVENT_CHARS + 200
 
 
 @given(st.text(st.characters(), max_size=30), st.text(st.characters(), max_size=30))

@@ -67,7 +67,7 @@ def test_the_magic_is_neither_tls_nor_text():
 
 def test_an_endless_preface_is_refused_by_its_head():
     with pytest.raises(FrameError):
-        rest_length(preface._HEAD.pack(MAGIC, 1, preface.BODY_LIMIT + 1))
+        rest_length(preface._HEAD.pack(MAGIC, 1, preface.MAX_BODY + 1))
     with pytest.raises(FrameError):
         rest_length(preface._HEAD.pack(MAGIC, 2, 100))
     with pytest.raises(ValueError):

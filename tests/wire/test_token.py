@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from raftmft.core.errors import ConfigError
-from raftmft.wire.token import JoinToken, decode_token, encode_token
+from raftmft.wire.token import JoinToken, decode_token, encode_token, find_token
 
 TOKEN = JoinToken("c0ffee", "ab" * 32, bytes(range(32)), 1_700_000_000_000, ("10.0.0.1:7400", "[::1]:7400"))
 
@@ -31,3 +33,22 @@ def test_every_truncation_and_every_changed_character_is_refused() -> None:
 def test_what_is_no_token(text: str) -> None:
     with pytest.raises(ConfigError, match="token"):
         decode_token(text)
+
+
+@pytest.mark.parametrize("form", [
+    "{}", "\n{}\r\n\r\n", "'{}'", "For one host, until then:\n{}\n", "Hi,\nthe token: {} .\nRegards,\nBob", "<{}>",
+    'raftmft join --token "{}" --advertise b'])
+@pytest.mark.parametrize("folded", ["", "\n", "\n> ", "=\n", " ", "\r\n>> "])
+def test_a_mail_may_have_folded_and_quoted_it(form: str, folded: str) -> None:
+    text = encode_token(TOKEN)
+    parts = [text[at : at + 70] for at in range(0, len(text), 70)] if folded else [text]
+    assert find_token(form.format(folded.join(parts))) == TOKEN
+
+
+def test_the_last_of_several_counts_and_a_broken_one_is_told() -> None:
+    text, other = encode_token(TOKEN), encode_token(replace(TOKEN, cluster_id="other"))
+    assert find_token(f"{other}\n{text}\n") == TOKEN
+    with pytest.raises(ConfigError, match="cut off or changed"):
+        find_token(f"the token: {text[:-9]}\nRegards")
+    with pytest.raises(ConfigError, match="no join token"):
+        find_token("hello\n")

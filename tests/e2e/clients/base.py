@@ -22,8 +22,14 @@ class Door:
     key: Path
     known_hosts: Path
     fingerprint: str
+    """Of the Ed25519 host key."""
+    ecdsa_fingerprint: str
     folder: Path
     host: str = "127.0.0.1"
+
+    def key_of(self, kind: str) -> Path:
+        """The user's key of that kind: ed25519, or in PEM, for clients that know no other, ecdsa or rsa."""
+        return self.key if kind == "ed25519" else self.key.with_name(f"{kind}.pem")
 
     def ssh_options(self) -> list[str]:
         """For OpenSSH: this key, this host key, nothing of the machine's own settings."""

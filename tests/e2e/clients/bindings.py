@@ -147,5 +147,5 @@ class Libssh(Binding):
 
 
 def check(host_key: bytes, door: Door) -> None:
-    """AssertionError unless it is the cluster's."""
-    assert base64.b64encode(hashlib.sha256(host_key).digest()).decode() == door.fingerprint
+    """AssertionError unless it is the cluster's. libssh prefers Ed25519, libssh2 ECDSA."""
+    assert base64.b64encode(hashlib.sha256(host_key).digest()).decode() in (door.fingerprint, door.ecdsa_fingerprint)

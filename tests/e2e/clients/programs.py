@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
+from typing import ClassVar
 from urllib.parse import quote
 
 from tests.e2e.clients.base import Client, Door, quoted
@@ -89,28 +91,45 @@ class Scp(Client):
     """OpenSSH's scp, which speaks SFTP."""
 
     programs, package, keeps_times, keeps_modes = ("scp",), "openssh-client", True, True
+    protocol: ClassVar[tuple[str, ...]] = ()
+
+    def _at(self, door: Door, path: str, pattern: str = "") -> str:
+        return f"{door.user}@{door.host}:{path}{pattern}"
 
     def _copy(self, door: Door, source: str, target: str, *options: str) -> None:
-        self.run(["scp", "-q", "-p", "-P", str(door.port), *door.ssh_options(), *options, source, target])
+        self.run(["scp", *self.protocol, "-q", "-p", "-P", str(door.port), *door.ssh_options(), *options,
+                  source, target])
 
     def get_matching(self, door: Door, folder: str, pattern: str, local: Path) -> None:
-        self._copy(door, f"{door.user}@{door.host}:{folder}/{pattern}", str(local))
+        self._copy(door, self._at(door, f"{folder}/", pattern), str(local))
 
     def login(self, door: Door) -> None:
-        self.run(["scp", "-q", "-P", str(door.port), *door.password_options(), str(door.known_hosts),
+        self.run(["scp", *self.protocol, "-q", "-P", str(door.port), *door.password_options(), str(door.known_hosts),
                   f"{door.user}@{door.host}:scp-logged-in"], **door.askpass())
 
     def put(self, door: Door, local: Path, remote: str) -> None:
-        self._copy(door, str(local), f"{door.user}@{door.host}:{remote}")
+        self._copy(door, str(local), self._at(door, remote))
 
     def get(self, door: Door, remote: str, local: Path) -> None:
-        self._copy(door, f"{door.user}@{door.host}:{remote}", str(local))
+        self._copy(door, self._at(door, remote), str(local))
 
     def put_tree(self, door: Door, local: Path, remote: str) -> None:
-        self._copy(door, str(local), f"{door.user}@{door.host}:{remote}", "-r")
+        self._copy(door, str(local), self._at(door, remote), "-r")
 
     def get_tree(self, door: Door, remote: str, local: Path) -> None:
-        self._copy(door, f"{door.user}@{door.host}:{remote}", str(local), "-r")
+        self._copy(door, self._at(door, remote), str(local), "-r")
+
+
+class OldScp(Scp):
+    """The same as before version 9: its own protocol, and a shell is to read the paths. It compares what comes with
+    them, and knows backslashes there, but no quotes.
+    """
+
+    name, protocol = "scp -O", ("-O",)
+
+    def _at(self, door: Door, path: str, pattern: str = "") -> str:
+        escaped = re.sub(r"([^\w/.-])", r"\\\1", path)
+        return f"{door.user}@{door.host}:{escaped}{pattern}"
 
 
 class Lftp(Client):
@@ -233,7 +252,7 @@ class Curl(Client):
     programs, package = ("curl",), "curl"
 
     def _do(self, door: Door, path: str, *lines: str) -> str:
-        settings = [f'user = "{door.user}:{door.password}"', f'hostpubsha256 = "{door.fingerprint}"', "silent",
+        settings = [f'user = "{door.user}:{door.password}"', f'hostpubsha256 = "{door.ecdsa_fingerprint}"', "silent",
                     "show-error", "fail", f"url = {quoted(f'sftp://{door.host}:{door.port}{quote(path)}')}"]
         return self.run(["curl", "--config", "-"], "".join(f"{line}\n" for line in [*settings, *lines]))
 

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import shlex
 from pathlib import Path
+from typing import ClassVar
 
 from tests.e2e.clients.base import Client, Door
 
@@ -83,30 +85,43 @@ class Pscp(Putty):
     """PuTTY's pscp; a tree it puts only into a directory that is there, as with OpenSSH's server."""
 
     programs, keeps_times = ("pscp", "psftp"), True
+    protocol: ClassVar[str] = "-sftp"
+
+    def _at(self, door: Door, path: str, pattern: str = "") -> str:
+        return f"{door.user}@{door.host}:{path}{pattern}"
 
     def _copy(self, door: Door, source: str, target: str, *options: str) -> str:
-        return self.run(["pscp", "-q", "-p", "-sftp", *self._options(door), *options, source, target],
+        return self.run(["pscp", "-q", "-p", self.protocol, *self._options(door), *options, source, target],
                         HOME=str(door.folder))
 
     def put(self, door: Door, local: Path, remote: str) -> None:
-        self._copy(door, str(local), f"{door.user}@{door.host}:{remote}")
+        self._copy(door, str(local), self._at(door, remote))
 
     def get(self, door: Door, remote: str, local: Path) -> None:
-        self._copy(door, f"{door.user}@{door.host}:{remote}", str(local), "-unsafe")
+        self._copy(door, self._at(door, remote), str(local), "-unsafe")
 
     def put_tree(self, door: Door, local: Path, remote: str) -> None:
         Psftp().make(door, remote)
         for path in sorted(local.iterdir()):
-            self._copy(door, str(path), f"{door.user}@{door.host}:{remote}", "-r")
+            self._copy(door, str(path), self._at(door, remote), "-r")
 
     def get_tree(self, door: Door, remote: str, local: Path) -> None:
-        self._copy(door, f"{door.user}@{door.host}:{remote}", str(local), "-r", "-unsafe")
+        self._copy(door, self._at(door, remote), str(local), "-r", "-unsafe")
 
     def get_matching(self, door: Door, folder: str, pattern: str, local: Path) -> None:
-        self._copy(door, f"{door.user}@{door.host}:{folder}/{pattern}", str(local), "-unsafe")
+        self._copy(door, self._at(door, f"{folder}/", pattern), str(local), "-unsafe")
 
     def login(self, door: Door) -> None:
-        self._copy(door, str(self._password_file(door)), f"{door.user}@{door.host}:pscp-logged-in")
+        self._copy(door, str(self._password_file(door)), self._at(door, "pscp-logged-in"))
+
+
+class OldPscp(Pscp):
+    """The same with scp's own protocol, which it speaks to servers without SFTP; a shell is to read the paths."""
+
+    name, protocol = "pscp -scp", "-scp"
+
+    def _at(self, door: Door, path: str, pattern: str = "") -> str:
+        return f"{door.user}@{door.host}:{shlex.quote(path)}{pattern}"
 
 
 def _doubled(text: object) -> str:

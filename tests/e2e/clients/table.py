@@ -11,9 +11,9 @@ import tempfile
 from pathlib import Path
 from xml.etree import ElementTree
 
-from tests.e2e.test_clients import CLIENTS, SCENARIOS
+from tests.e2e.test_clients import CLIENTS, LIBRARIES, SCENARIOS
 
-LIMIT_S, LONG_LIMIT_S = 900, 7200
+LIMIT_S, LONG_LIMIT_S = 1800, 7200
 OTHERS = ("ways", "mounts", "backups")
 
 
@@ -36,12 +36,13 @@ def main() -> int:
         report = Path(folder) / "report.xml"
         done = subprocess.run([sys.executable, "-m", "pytest", "-q", f"--junitxml={report}", *files],
                               stdout=sys.stderr, timeout=LONG_LIMIT_S if is_long else LIMIT_S, check=False,
-                              env={**os.environ, **({"RAFTMFT_LONG": "1"} if is_long else {})})
+                              env={**os.environ, "RAFTMFT_ALL_CLIENTS": "1",
+                                   **({"RAFTMFT_LONG": "1"} if is_long else {})})
         cells = {case.get("name", ""): outcome(case) for case in ElementTree.parse(report).iter("testcase")}
     scenarios = [scenario.__name__ for scenario in SCENARIOS]
     print("| client | " + " | ".join(scenarios) + " |")
     print("|---" * (len(scenarios) + 1) + "|")
-    for client in CLIENTS:
+    for client in (*CLIENTS, *LIBRARIES):
         row = [cells.pop(f"test_client[{client.name}-{scenario}]", "not run") for scenario in scenarios]
         print(f"| {client.name} | " + " | ".join(row) + " |")
     print("\n| and | |\n|---|---|")

@@ -1,0 +1,140 @@
+"""What a long audit log costs: state, snapshot, queries and proofs, packed and not. One line of JSON for each.
+
+One process, no network. Records are written by the real AuditWriter without the commands that would cause them, and
+packed by the real `draft` and AuditPack into a real chunk store; reads come from the page cache. The log is measured
+unpacked on its way, so that no record is made twice. Sessions of 1000 users each put two files of new names and
+digests, and get one.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import random
+import tempfile
+import time
+from collections.abc import Callable
+from contextlib import closing
+from statistics import median
+from typing import Any
+
+from blake3 import blake3
+
+from raftmft.core.audit import AuditLog, AuditWriter
+from raftmft.core.audit_tree import draft, prove
+from raftmft.core.evidence.formats import json_line
+from raftmft.core.evidence.packs import fitting
+from raftmft.core.evidence.wanted import Wanted
+from raftmft.core.evidence_commands import AuditPack
+from raftmft.core.manifest import Manifest
+from raftmft.core.options import KEEP_RECORDS_KEY, OPTIONS
+from raftmft.node.evidence.access import who_did
+from raftmft.raft.snapshots import SnapshotFolder
+from raftmft.store.disk import SegmentStore
+from tests.core.machine_world import HOUR_MS, World
+
+USERS, FOLDERS, SESSIONS_AT_ONCE, ROUNDS, ENOUGH_MS = 1000, 100, 100, 5, 500
+
+
+class Log:
+    """A state and its packs."""
+
+    def __init__(self, folder: str, store: SegmentStore) -> None:
+        self.folder, self.store, self.world = folder, store, World(f"{folder}/state.db")
+        self.world.rise()
+        self.state, self.random, self.packing_s = self.world.machine._state, random.Random(1), 0.0
+        self.audit = AuditLog(self.state.db, lambda chunk_id: store.read(store.index.get(chunk_id), chunk_id))
+
+    def grow(self, records: int, keep: int) -> None:
+        state = self.state
+        while state.audit_count < records:
+            state.db.execute("BEGIN")
+            for _ in range(SESSIONS_AT_ONCE):
+                self._session(AuditWriter(state))
+            state.save()
+            state.db.execute("COMMIT")
+            self.world.index = state.index
+            while keep and state.audit_count - (packed := self.audit.packed()[0]) >= keep + fitting(packed, keep):
+                self.packing_s += once_ms(lambda: self._pack(keep)) / 1000
+
+    def _session(self, writer: AuditWriter) -> None:
+        state, pick = self.state, self.random.randrange
+        user = pick(USERS)
+        who = {"user": f"partner{user}", "member": f"5f3a9c0e7b21d84{pick(3)}", "session": state.index,
+               "address": f"10.0.{user >> 8}.{user & 255}:{pick(32768, 61000)}"}
+        a, b, c = ({"path": f"/orders/order-{pick(10**9)}.csv", "size": pick(1 << 24),
+                    "digest": self.random.randbytes(32).hex()} for _ in range(3))
+        opened = {**c, "target": f"/:folder{user % FOLDERS}{c['path']}"}
+        for kind, more in ("login", {}), ("publish", a), ("publish", b), ("open", opened), ("read_end", c), (
+                "logout", {}):
+            state.index += 1
+            state.now_ms += pick(6000)
+            writer.record(kind, **who, **more)
+
+    def _pack(self, keep: int) -> None:
+        made = draft(self.audit, keep)
+        content = Manifest(len(made.data), 0, blake3(made.data).digest())
+        self.store.append(content.ids, made.data)
+        self.world.ok(AuditPack(made.records, made.head, made.root, made.bloom, content, self.world.placement))
+
+    def measure(self, verifies: bool) -> dict[str, Any]:
+        audit, now, copy = self.audit, self.state.now_ms, f"{self.folder}/copy.db"
+        self.store.sync()
+        began = time.perf_counter()
+        snapshot = SnapshotFolder(f"{self.folder}/snapshot").make(copy, self.world.machine.copy_to(copy), 1, b"")
+        snapshot_ms = round(1000 * (time.perf_counter() - began))
+        (old,) = audit.query(kind="publish", after_index=audit.last_index // 3, limit=1)
+        proofs: list[Any] = []
+        asked: dict[str, Callable[[], object]] = {
+            "newest 1000": lambda: audit.query(newest=True),
+            "last hour": lambda: audit.query(since_ms=now - HOUR_MS, newest=True),
+            "an old hour": lambda: audit.query(since_ms=old["time"], until_ms=old["time"] + HOUR_MS, newest=True),
+            "1000 after an old index": lambda: audit.query(after_index=old["index"]),
+            "an old path": lambda: audit.query(path=old["path"], newest=True),
+            "newest 1000 of a user": lambda: audit.query(user=old["user"], newest=True),
+            "an unknown user": lambda: audit.query(user="nobody", newest=True),
+            "a step of a search": lambda: audit.search(contains="nowhere"),
+            "a folder's readers, 30 days": lambda: who_did(
+                audit, Wanted(kind="open", folder="folder1", since=now - 720 * HOUR_MS)),
+            "prove": lambda: proofs.extend(prove(audit, audit.count, old["index"])[1]),
+            **({"verify": audit.verify} if verifies else {})}
+        return {"records": audit.count, "packs": len(audit.packs()), "state, bytes": os.path.getsize(copy),
+                "packs, bytes": sum(pack.size for pack in audit.packs()), "packing, s": round(self.packing_s, 1),
+                "snapshot, bytes": snapshot.size_bytes, "snapshot, ms": snapshot_ms,
+                **{f"{name}, ms": usual_ms(work) for name, work in asked.items()},
+                "proof without checkpoint, bytes": len(json_line(proofs[0]))}
+
+
+def once_ms(work: Callable[[], object]) -> float:
+    began = time.perf_counter()
+    work()
+    return 1000 * (time.perf_counter() - began)
+
+
+def usual_ms(work: Callable[[], object]) -> float:
+    times: list[float] = []
+    while len(times) < ROUNDS and sum(times) < ENOUGH_MS:
+        times.append(once_ms(work))
+    return round(median(times), 1)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--records", type=int, default=10_000_000)
+    parser.add_argument("--unpacked", type=int, default=1_000_000)
+    parser.add_argument("--keep", type=int, default=int(OPTIONS[KEEP_RECORDS_KEY].default))
+    parser.add_argument("--verify", action="store_true", help="also time the check of the whole chain")
+    parser.add_argument("--dir")
+    args = parser.parse_args()
+    with tempfile.TemporaryDirectory(dir=args.dir) as folder:
+        os.mkdir(f"{folder}/chunks")
+        with closing(SegmentStore(f"{folder}/chunks")) as store:
+            log = Log(folder, store)
+            for records, keep in (args.unpacked, 0), (args.records, args.keep):
+                log.grow(records, keep)
+                print(json.dumps(log.measure(args.verify)), flush=True)
+
+
+if __name__ == "__main__":
+    main()

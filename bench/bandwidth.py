@@ -1,0 +1,166 @@
+"""Do limits of bandwidth hold for the sum through all nodes?
+
+    python -m bench.bandwidth --dir DISK [--rate 6000000] [--seconds 30] [--only WORD...]
+
+Three nodes of two workers each, and six of OpenSSH's clients that move as much as they may: of one user, or of two
+under the limit of a group or the cluster. Bytes are counted at the clients, by how far each has come in its local file.
+A fault begins after a quarter of the time; clients that it ends stay away. Each row has the mean, and the least and
+most in any two seconds, in percent of the limit. Prints JSON.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from raftmft.cli.client import Client, Conflict
+from tests.e2e.harness import Cluster, wait_for
+
+CLIENTS, USERS = 6, ("anna", "bert")
+WARM_S, SAMPLE_S, WINDOW_SAMPLES, PARTITION_S = 2.0, 0.1, 20, 10
+CASES = (("user", "steady"), ("group", "steady"), ("cluster", "steady"), ("user", "scp -O"), ("user", "short sessions"),
+         ("group", "leader hands over"), ("cluster", "leader killed"), ("user", "follower cut off"),
+         ("group", "leader cut off"))
+
+
+class Transfer:
+    """One client. It moves the file `name` once."""
+
+    def __init__(self, cluster: Cluster, number: int, user: str, way: str, name: str, is_scp: bool) -> None:
+        self._way, self._moved = way, 0
+        self._local = cluster.folder.parent / (name if way == "upload" else f"got{number}")
+        host, remote = f"{user}@{cluster.names[number % 3]}", f"put{number}" if way == "upload" else name
+        ends = [str(self._local), f"{host}:{remote}"]
+        if way == "download":
+            self._local.write_bytes(b"")
+            ends.reverse()
+        # Few and small requests, so that an upload has read little more than was acknowledged.
+        protocol = ["-O"] if is_scp else ["-X", "nrequests=8", "-X", "buffer=32768"]
+        self.process = subprocess.Popen(["scp", "-q", "-F", str(cluster.folder / "ssh_config"), *protocol, *ends],
+                                        stdin=subprocess.DEVNULL, stderr=subprocess.DEVNULL, start_new_session=True)
+
+    def moved(self) -> int:
+        """Bytes so far."""
+        if self.process.poll() == 0 or self._way == "download":
+            return self._local.stat().st_size
+        with suppress(OSError, IndexError):
+            for fd in Path(f"/proc/{self.process.pid}/fd").iterdir():
+                if fd.readlink() == self._local:
+                    self._moved = int((fd.parents[1] / "fdinfo" / fd.name).read_text().split()[1])
+        return self._moved
+
+    def end(self) -> None:
+        if self.process.poll() is None:
+            os.killpg(self.process.pid, signal.SIGKILL)
+        self.process.wait()
+
+
+def set_limit(cluster: Cluster, scope: str, way: str, rate: int) -> None:
+    if scope == "cluster":
+        cluster.run("config", "set", f"limit.{way}_rate", str(rate))
+    else:
+        cluster.run(scope, "set", USERS[0] if scope == "user" else "both", f"--{way}-rate", str(rate))
+
+
+def disturb(cluster: Cluster, case: str, after_s: float) -> None:
+    leader = cluster.leader()
+    follower = next(name for name in cluster.names if name != leader)
+    time.sleep(after_s)
+    if case == "leader hands over":
+        cluster.run("member", "transfer-leader", follower)
+    elif case == "leader killed":
+        cluster.kill(leader)
+    elif case.endswith("cut off"):
+        name = leader if case.startswith("leader") else follower
+
+        def is_begun() -> bool:
+            with suppress(Conflict):  # while a member still fetches something
+                Client(cluster.node(name)["data_dir"], None).call(
+                    "POST", f"/api/v1/members/{name}/fault", {"kind": "partition", "seconds": PARTITION_S})
+                return True
+            return False
+        wait_for("the partition", is_begun, after_s)
+        time.sleep(PARTITION_S + 1)
+    assert not case.startswith("leader") or cluster.leader() != leader
+
+
+def measure(cluster: Cluster, scope: str, case: str, way: str, rate: int, seconds: float) -> dict[str, Any]:
+    is_short = case == "short sessions"
+
+    def begin(number: int) -> Transfer:
+        user = USERS[0 if scope == "user" else number % 2]
+        return Transfer(cluster, number, user, way, "small" if is_short else "large", case == "scp -O")
+
+    set_limit(cluster, scope, way, rate)
+    transfers, done, samples = [begin(number) for number in range(CLIENTS)], 0, []
+    try:
+        wait_for("all clients", lambda: all(transfer.moved() for transfer in transfers))
+        nodes = {session["member"] for session in json.loads(cluster.run("sessions", "list", "-o", "json").stdout)}
+        began_s = time.monotonic() + WARM_S
+        with ThreadPoolExecutor() as pool:
+            fault = pool.submit(disturb, cluster, case, WARM_S + seconds / 4)
+            while time.monotonic() < began_s + seconds:
+                for number, transfer in enumerate(transfers):
+                    if is_short and transfer.process.poll() is not None:
+                        done += transfer.moved()
+                        transfers[number] = begin(number)
+                if time.monotonic() >= began_s:
+                    samples.append((time.monotonic(), done + sum(transfer.moved() for transfer in transfers)))
+                time.sleep(SAMPLE_S)
+            fault.result()
+    finally:
+        for transfer in transfers:
+            transfer.end()
+    cluster.heal()
+    set_limit(cluster, scope, way, 0)
+
+    def percent(first: tuple[float, int], last: tuple[float, int]) -> float:
+        return round(100 * (last[1] - first[1]) / (last[0] - first[0]) / rate, 1)
+
+    mean, windows = percent(samples[0], samples[-1]), list(map(percent, samples, samples[WINDOW_SAMPLES:]))
+    return {"limit": scope, "case": case, "way": way, "nodes": len(nodes), "mean": mean,
+            "least": min(windows, default=mean), "most": max(windows, default=mean)}
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--dir", type=Path, help="where the members' data lie (default: the temporary folder)")
+    parser.add_argument("--rate", type=int, default=6_000_000, help="bytes a second")
+    parser.add_argument("--seconds", type=float, default=30, help="of each row")
+    parser.add_argument("--only", nargs="+", default=[""], metavar="WORD", help='rows like "user steady upload"')
+    options, rows = parser.parse_args(), []
+    with tempfile.TemporaryDirectory(dir=options.dir) as name:
+        folder = Path(name).resolve()
+        (folder / "large").write_bytes(os.urandom(int(options.rate * (options.seconds + 10) / 2) + (8 << 20)))
+        (folder / "small").write_bytes(os.urandom(options.rate // CLIENTS))
+        cluster = Cluster(folder / "c", 3, "--workers", "2")
+        try:
+            cluster.start().wait_risen()
+            cluster.run("group", "add", "both")
+            for user in USERS:
+                cluster.run("user", "add", user, "--key", cluster.about["users"][0]["key"] + ".pub")
+                cluster.run("group", "member", "add", "both", user)
+                cluster.sftp(cluster.names[0], f"put {folder}/large\nput {folder}/small\n", user=user)
+            for scope, case in CASES:
+                for way in ("upload", "download"):
+                    if any(word in f"{scope} {case} {way}" for word in options.only):
+                        rows.append(measure(cluster, scope, case, way, options.rate, options.seconds))
+                        print("{limit:8}{case:18}{way:9}{mean:6} % ({least} to {most}) on {nodes} nodes".format(
+                            **rows[-1]), file=sys.stderr)
+        finally:
+            cluster.stop()
+    print(json.dumps({"rate": options.rate, "rows": rows}))
+
+
+if __name__ == "__main__":
+    main()

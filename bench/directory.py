@@ -1,0 +1,89 @@
+"""How long does a login by LDAP take with its server well, slow, gone and back? python -m bench.directory
+
+Whole runs of OpenSSH's sftp by password, through each of three nodes, against slapd over TLS. A local user logs in
+at the same node while the other one waits, or right after it.
+"""
+
+from __future__ import annotations
+
+import json
+import signal
+import statistics
+import sys
+import tempfile
+import time
+from concurrent.futures import ThreadPoolExecutor, wait
+from pathlib import Path
+from typing import Any
+
+from tests.directory.slapd import HOST, Slapd, slowed
+from tests.e2e.harness import Cluster
+
+DELAY_S, HEAD_START_S = 0.5, 1.0
+
+
+def measure(cluster: Cluster, case: str) -> dict[str, Any]:
+    """Medians of the three nodes."""
+    def log_in(node: str, user: str) -> tuple[float, str]:
+        began_s = time.monotonic()
+        done = cluster.sftp_with_password(node, "ls\n", "the right one", user, "-v")
+        told = "in" if not done.returncode else "try again later" if b"try again later" in done.stderr else "denied"
+        return time.monotonic() - began_s, told
+
+    with ThreadPoolExecutor(1) as pool:
+        pairs = []
+        for node in cluster.names:
+            waiting = pool.submit(log_in, node, "anna")
+            wait([waiting], HEAD_START_S)
+            local = log_in(node, "local")
+            pairs.append((waiting.result(), local))
+    row: dict[str, Any] = {"case": case}
+    for who, runs in zip(("directory", "local"), zip(*pairs, strict=True), strict=True):
+        row |= {who: ", ".join({told for _, told in runs}), f"{who}_s": round(statistics.median(s for s, _ in runs), 2)}
+    print("{case:<28} {directory:<16} {directory_s:5.2f} s   local user: {local} {local_s:.2f} s".format(**row),
+          file=sys.stderr)
+    return row
+
+
+def cases(cluster: Cluster, slapd: Slapd) -> list[dict[str, Any]]:
+    """One after the other, in one cluster."""
+    def case(name: str, *options: str) -> None:
+        if options:
+            cluster.run("directory", "set", "corp", *options)
+        rows.append(measure(cluster, name))
+
+    rows: list[dict[str, Any]] = []
+    slapd.person("anna", "the right one")
+    cluster.run("user", "add", "local", "--password-stdin", input=b"the right one")
+    slapd.add_to(cluster, "corp")
+    case("first login at a node", "--cache", "0s", "--timeout", "5s")
+    case("well")
+    with slowed(slapd.tls_port, DELAY_S) as port:
+        case("slow", "--server", f"ldaps://{HOST}:{port}")
+    with slowed(slapd.tls_port, 6.0) as port:
+        case("first of two hangs", "--server", f"ldaps://{HOST}:{port}", "--server", slapd.ldaps)
+        case("the login after that")
+    slapd.process.send_signal(signal.SIGSTOP)
+    case("hangs", "--server", slapd.ldaps)
+    slapd.stop()
+    case("gone", "--cache", "60s")
+    slapd.start()
+    case("back")
+    slapd.stop()
+    case("gone, cached")
+    return rows
+
+
+def main() -> None:
+    """Prints the figures."""
+    with tempfile.TemporaryDirectory() as folder, Slapd(Path(folder)) as slapd:
+        cluster = Cluster(Path(folder, "c"))
+        try:
+            cluster.start().wait_risen()
+            print(json.dumps({"rows": cases(cluster, slapd)}))
+        finally:
+            cluster.stop()
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,91 @@
+"""Gossip in virtual time: how soon all know of a death, whether anybody is wrongly held for dead, and what it costs.
+
+The members are core/membership.py, ticked as nodes tick it, each with a load that changes all the time. Datagrams take
+1 to 20 ms, and the given share is lost. The links that real nodes fall back on are left out.
+"""
+
+from __future__ import annotations
+
+import heapq
+import itertools
+import random
+import statistics
+from dataclasses import replace
+from typing import Any
+
+from raftmft.cluster.gossip import TICK_S
+from raftmft.core.membership import Load, Membership, Message, Outgoing
+from raftmft.wire.gossip import BOOT_SIZE, TOKEN_SIZE, GossipCodec
+
+LOAD = Load(70, 40 << 20, 0.3, 1 << 40, "active", 10**7, 0, "0.1.0", True, disk_mib=2 << 20, room_mib=1 << 20)
+LOAD_EVERY_S, SETTLE_S, GIVE_UP_S = 0.25, 10.0, 30.0
+WEIGHED_EVERY = 97
+AROUND_BYTES = 28 + BOOT_SIZE + 2 * TOKEN_SIZE
+"""IP and UDP, and what members that know each other add."""
+
+
+class Network:
+    """`sessions` is what each member reports from now on."""
+
+    def __init__(self, count: int, loss: float, seed: int) -> None:
+        self.chance, self._loss, self.now = random.Random(seed), loss, 0.0
+        self.names = [f"{number:016x}" for number in range(count)]
+        self.members: dict[str, Membership] = {}
+        self.sessions = dict.fromkeys(self.names, 0)
+        self.sent = self.bytes = self.false_deaths = 0
+        self._reported = dict.fromkeys(self.names, 0.0)
+        self._due: list[tuple[float, int, str, str, Message | None]] = []
+        self._order, self._codec = itertools.count(), GossipCodec(self.names[0], b"")
+        for name in self.names:
+            self.start(name)
+            heapq.heappush(self._due, (self.chance.uniform(0, 3 * TICK_S), next(self._order), name, "", None))
+        self.run(SETTLE_S)
+        self.bytes = 0
+
+    def start(self, name: str) -> None:
+        self.members[name] = Membership(name, incarnation=(1 << 40) + int(self.now * 1000), chance=self.chance)
+        self.members[name].set_members(self.names)
+
+    def run(self, seconds: float) -> None:
+        end = self.now + seconds
+        while self._due[0][0] <= end:
+            self.now, _, name, sender, message = heapq.heappop(self._due)
+            if message is None:
+                heapq.heappush(self._due, (self.now + TICK_S + 1e-9, next(self._order), name, "", None))
+            if (member := self.members.get(name)) is None:
+                continue
+            if self.now >= self._reported[name] + LOAD_EVERY_S:
+                self._reported[name] = self.now
+                member.set_load(replace(LOAD, sessions=self.sessions[name]))
+            self._post(name, member.tick(self.now) if message is None else member.receive(sender, message, self.now))
+            self.false_deaths += sum(e.what == "dead" and e.member in self.members for e in member.take_events())
+        self.now = end
+
+    def _post(self, sender: str, outgoing: Outgoing) -> None:
+        for to, message in outgoing:
+            self.sent += 1
+            if self.sent % WEIGHED_EVERY == 0:
+                self.bytes += WEIGHED_EVERY * (len(self._codec.encode(to, message)) + AROUND_BYTES)
+            if self.chance.random() >= self._loss:
+                arrival = self.now + self.chance.uniform(0.001, 0.02)
+                heapq.heappush(self._due, (arrival, next(self._order), to, sender, message))
+
+    def death(self) -> float:
+        """Kills one; the seconds until the last of the others holds it for dead. It comes back afterwards."""
+        self.run(self.chance.uniform(3, 4))
+        name, began = self.chance.choice(self.names), self.now
+        del self.members[name]
+        while any(m.state_of(name) != "dead" for m in self.members.values()) and self.now < began + GIVE_UP_S:
+            self.run(0.02)
+        self.start(name)
+        return self.now - began
+
+
+def measure(count: int, minutes: float, deaths: int, loss: float = 0.1, seed: int = 1) -> dict[str, Any]:
+    """One row."""
+    network = Network(count, loss, seed)
+    network.run(60 * minutes)
+    bytes_per_s = round(network.bytes / count / (60 * minutes))
+    times = [round(network.death(), 2) for _ in range(deaths)]
+    return {"members": count, "median_s": round(statistics.median(times), 2), "longest_s": max(times),
+            "false_deaths": network.false_deaths, "bytes_per_s": bytes_per_s, "deaths_s": times}

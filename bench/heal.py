@@ -1,0 +1,140 @@
+"""How fast is a lost member's content copied anew, and what do clients notice of it?
+
+    python -m bench.heal --dir DISK [--mib 1024] [--seconds 20]
+
+Three members keep so many MiB of files. A client of `a` uploads and downloads on and on: `client_mb_s` is what it moves
+while nothing else happens. Then `c` loses its data directory and joins anew, twice: `copied_mb_s` is how fast its share
+comes while no client is there, and `copied_busy_mb_s` while the client goes on; `client_share` is what that one then
+still moves, of what it moved before. Prints JSON.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from pathlib import Path
+
+from tests.e2e.harness import wait_for
+from tests.e2e.hosts import Host, Hosts
+from tests.e2e.test_recover import sftp_port
+
+MIB = 1 << 20
+FILE_MIB, CLIENT_MIB = 16, 16
+
+
+class Client:
+    """OpenSSH's client of one host, with a key of its own."""
+
+    def __init__(self, hosts: Hosts, host: Host, folder: Path) -> None:
+        self.key, self.port, self.source, self.moved = folder / "key", sftp_port(host), folder / "source", 0
+        subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(self.key)], check=True)
+        done = hosts.run("user", "add", "ann", "--key", f"{self.key}.pub", "--data-dir", str(host.data_dir))
+        assert done.returncode == 0, done.stderr.decode()
+        self._over = threading.Event()
+
+    def run(self, batch: str) -> None:
+        """An sftp batch."""
+        subprocess.run(["sftp", "-q", "-b", "-", "-F", "/dev/null", "-P", str(self.port), "-i", str(self.key), "-o",
+                        "StrictHostKeyChecking=no", "-o", "UserKnownHostsFile=/dev/null", "-o", "LogLevel=ERROR",
+                        "ann@127.0.0.1"], input=batch.encode(), check=True, stdout=subprocess.DEVNULL)
+
+    def put(self, name: str, mib: int) -> None:
+        """Uploads new bytes."""
+        self.source.write_bytes(os.urandom(mib * MIB))
+        self.run(f"put {self.source} {name}\n")
+
+    def __enter__(self) -> Client:
+        self._over.clear()
+        self._thread = threading.Thread(target=self._work)
+        self._thread.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._over.set()
+        self._thread.join()
+
+    def _work(self) -> None:
+        while not self._over.is_set():
+            self.put("busy", CLIENT_MIB)
+            self.moved += CLIENT_MIB
+            self.run("get busy /dev/null\n")
+            self.moved += CLIENT_MIB
+
+    def rate(self, begun: float, before: int) -> float:
+        """MB a second since then."""
+        return (self.moved - before) * MIB / 1e6 / (time.monotonic() - begun)
+
+
+def lose_and_join(hosts: Hosts, a: Host, lost: Host) -> Host:
+    """The member's data directory is gone, and it joins anew."""
+    hosts.end(lost, signal.SIGKILL)
+    shutil.rmtree(lost.data_dir)
+    wait_for("its death to be noticed", lambda: any(
+        member["state"] == "dead" for member in hosts.json(a, "status")["members"]))
+    new = hosts.join(lost.name, hosts.token(a), "--replace")
+    hosts.start(new)
+    hosts.wait_members(a, 3)
+    return new
+
+
+def fetched(hosts: Hosts, host: Host, wanted: int) -> None:
+    """Until the host has so many bytes."""
+    def has_all() -> bool:
+        row = next(m for m in hosts.json(host, "status")["members"] if m["name"] == host.name)
+        return (row["live_bytes"] or 0) >= wanted and not row["missing_chunks"]
+    wait_for("all copies", has_all, 900)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--dir", type=Path, help="where the members' data lie (default: the temporary folder)")
+    parser.add_argument("--mib", type=int, default=1024)
+    parser.add_argument("--seconds", type=float, default=20.0, help="how long the client is watched alone")
+    options = parser.parse_args()
+    with tempfile.TemporaryDirectory(dir=options.dir) as name:
+        folder, hosts = Path(name), Hosts(Path(name))
+        try:
+            a = hosts.init("a", "--name", "a")
+            hosts.start(a)
+            hosts.wait_ready(a)
+            others = []
+            for other in ("b", "c"):
+                others.append(hosts.join(other, hosts.token(a)))
+                hosts.start(others[-1])
+                hosts.wait_members(a, 1 + len(others))
+            client, c = Client(hosts, a, folder), others[1]
+            for number in range(options.mib // FILE_MIB):
+                client.put(f"file{number}", FILE_MIB)
+            wanted = options.mib * MIB
+            found: dict[str, float] = {}
+            with client:
+                begun, before = time.monotonic(), client.moved
+                time.sleep(options.seconds)
+                found["client_mb_s"] = client.rate(begun, before)
+            c = lose_and_join(hosts, a, c)
+            begun = time.monotonic()
+            fetched(hosts, c, wanted)
+            found["copied_mb_s"] = wanted / 1e6 / (time.monotonic() - begun)
+            with client:
+                c = lose_and_join(hosts, a, c)
+                begun, before = time.monotonic(), client.moved
+                fetched(hosts, c, wanted)
+                found["copied_busy_mb_s"] = wanted / 1e6 / (time.monotonic() - begun)
+                found["client_share"] = client.rate(begun, before) / found["client_mb_s"]
+        finally:
+            hosts.stop()
+    for key, value in found.items():
+        print(key, round(value, 2), file=sys.stderr)
+    print(json.dumps({key: round(value, 3) for key, value in found.items()}))
+
+
+if __name__ == "__main__":
+    main()

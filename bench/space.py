@@ -1,0 +1,82 @@
+"""What does it cost to give the space of deleted chunks back?
+
+    python -m bench.space [--dir D] [--mib 512]
+
+Fills a store with chunks of one size, drops most or some of them, and reclaims without any rest: by punching holes
+where that is enough, and by rewriting alone. Per GB that came back: `s_per_gb` seconds and `cpu_s_per_gb` of a core;
+`rewritten_mib` is what was copied for it, and `ratio` what the store takes afterwards, beside what lives. Prints JSON.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+from blake3 import blake3
+
+from raftmft.store.disk import SegmentStore
+from raftmft.store.format import Location
+
+SIZES = (4 << 10, 64 << 10, 1 << 20)
+KEPT = {"most": 0.1, "some": 0.6}
+"""How much is dropped -> the part that is kept, in runs of RUN chunks as files leave them."""
+RUN = 8
+
+
+def fill(store: SegmentStore, size: int, total: int) -> list[tuple[bytes, Location]]:
+    """So many bytes in finished segments."""
+    data, chunks = bytearray(os.urandom(size)), []
+    for number in range(total // size):
+        data[:8] = number.to_bytes(8, "big")
+        chunk_id = blake3(data).digest()
+        chunks.append((chunk_id, store.append(chunk_id, data)))
+    store.tidy(finish=True)
+    return chunks
+
+
+def reclaim(folder: Path, size: int, total: int, kept: float, punches: bool) -> dict[str, float]:
+    """One store, filled, emptied in part and reclaimed."""
+    store = SegmentStore(folder, "bench", 64 << 20, reserve_bytes=0, punches=punches)
+    for number, (chunk_id, place) in enumerate(fill(store, size, total)):
+        if (number // RUN * 7919 % 100) >= kept * 100:
+            store.drop(chunk_id, place)
+    before, rewritten = store.usage(), 0
+
+    def count(length: int) -> None:
+        nonlocal rewritten
+        rewritten += length
+
+    began, worked = time.perf_counter(), time.process_time()
+    while store.reclaim(count):
+        pass
+    took, worked = time.perf_counter() - began, time.process_time() - worked
+    after = store.usage()
+    store.close()
+    gb = (before.on_disk - after.on_disk) / 1e9
+    return {"s_per_gb": round(took / gb, 3), "cpu_s_per_gb": round(worked / gb, 3),
+            "rewritten_mib": rewritten >> 20, "ratio": round(after.on_disk / after.live, 3)}
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--dir", type=Path, help="where the store is made (default: the temporary folder)")
+    parser.add_argument("--mib", type=int, default=512)
+    options = parser.parse_args()
+    rows = []
+    for size in SIZES:
+        for dropped, kept in KEPT.items():
+            for punches in (True, False):
+                with tempfile.TemporaryDirectory(dir=options.dir) as folder:
+                    found = reclaim(Path(folder), size, options.mib << 20, kept, punches)
+                rows.append({"chunk_bytes": size, "dropped": dropped, "punches": punches, **found})
+                print(*(f"{key} {value}" for key, value in rows[-1].items()), sep="  ", file=sys.stderr)
+    print(json.dumps({"rows": rows}))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,39 @@
+# Three members on one host, to try it out. docs/containers.md has the commands.
+name: raftmft
+
+x-environment: &environment
+  RAFTMFT_PEERS: members
+  RAFTMFT_CLUSTER_NAME: files
+  RAFTMFT_JOIN_SECRET: ${RAFTMFT_JOIN_SECRET:?put it into the file .env, see docs/containers.md}
+
+x-member: &member
+  build: {context: ../.., dockerfile: deploy/container/Containerfile}
+  read_only: true
+  tmpfs: [/tmp]
+  cap_drop: [ALL]
+  security_opt: ["no-new-privileges:true"]
+  restart: unless-stopped
+  stop_grace_period: 60s
+  networks: {default: {aliases: [members]}}
+
+services:
+  files-0:
+    <<: *member
+    hostname: files-0
+    environment: {<<: *environment, RAFTMFT_SET_ADVERTISE: files-0}
+    ports: ["127.0.0.1:2220:2222"]
+    volumes: ["files-0:/data"]
+  files-1:
+    <<: *member
+    hostname: files-1
+    environment: {<<: *environment, RAFTMFT_SET_ADVERTISE: files-1}
+    ports: ["127.0.0.1:2221:2222"]
+    volumes: ["files-1:/data"]
+  files-2:
+    <<: *member
+    hostname: files-2
+    environment: {<<: *environment, RAFTMFT_SET_ADVERTISE: files-2}
+    ports: ["127.0.0.1:2222:2222"]
+    volumes: ["files-2:/data"]
+
+volumes: {files-0: {}, files-1: {}, files-2: {}}

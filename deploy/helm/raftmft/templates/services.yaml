@@ -1,0 +1,28 @@
+# Members find each other by this name, also before they are ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ .Release.Name }}-members
+  labels: {{ include "raftmft.labels" . }}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {{ include "raftmft.labels" . }}
+  ports:
+    - {name: peer, port: 7400}
+    - {name: admin, port: 7480}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ .Release.Name }}
+  labels: {{ include "raftmft.labels" . }}
+  annotations: {{ toJson .Values.service.annotations }}
+spec:
+  type: {{ .Values.service.type }}
+  {{- if ne .Values.service.type "ClusterIP" }}
+  externalTrafficPolicy: Local  # keeps the clients' addresses, for the audit log and for bans
+  {{- end }}
+  selector: {{ include "raftmft.labels" . }}
+  ports:
+    - {name: sftp, port: {{ .Values.service.port }}, targetPort: sftp}

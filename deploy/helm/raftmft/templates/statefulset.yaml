@@ -1,0 +1,103 @@
+{{- if lt (int .Values.replicas) 3 }}{{ fail "replicas must be 3 or more: of fewer members none may fail" }}{{ end }}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {{ include "raftmft.metadata" . }}
+spec:
+  serviceName: {{ .Release.Name }}-members
+  {{- if not .Values.autoscaling.enabled }}
+  replicas: {{ .Values.replicas }}
+  {{- end }}
+  # No pod is ready before a majority runs. Updates still take one pod after another.
+  podManagementPolicy: Parallel
+  minReadySeconds: 10
+  selector:
+    matchLabels: {{ include "raftmft.labels" . }}
+  template:
+    metadata:
+      labels: {{ include "raftmft.labels" . }}
+      annotations: {prometheus.io/scrape: "true", prometheus.io/port: "7480", prometheus.io/scheme: https}
+    spec:
+      serviceAccountName: {{ .Release.Name }}
+      enableServiceLinks: false
+      # To leave, to drain, and to close the state. A pod that is only restarted ends with its last session.
+      terminationGracePeriodSeconds: {{ add .Values.leaveTimeoutSeconds .Values.settings.stop_notice_s .Values.settings.drain_timeout_s 40 }}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10022
+        runAsGroup: 10022
+        fsGroup: 10022
+        fsGroupChangePolicy: OnRootMismatch  # else the keys are opened to the group at each start
+        seccompProfile: {type: RuntimeDefault}
+      topologySpreadConstraints:
+        - topologyKey: kubernetes.io/hostname
+          maxSkew: 1
+          whenUnsatisfiable: {{ .Values.spreadOverHosts }}
+          labelSelector:
+            matchLabels: {{ include "raftmft.labels" . }}
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {{ include "raftmft.labels" . }}
+      imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
+      nodeSelector: {{ toJson .Values.nodeSelector }}
+      tolerations: {{ toJson .Values.tolerations }}
+      containers:
+        - name: raftmft
+          image: {{ required "give --set image=...: see docs/containers.md" .Values.image | quote }}
+          args: [node, --auto]
+          env:
+            - {name: RAFTMFT_PEERS, value: "{{ .Release.Name }}-members.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}"}
+            - {name: RAFTMFT_CLUSTER_NAME, value: {{ .Release.Name | quote }}}
+            - {name: RAFTMFT_JOIN_SECRET_FILE, value: /run/raftmft/secret}
+            {{- range $key, $value := .Values.settings }}
+            - {name: RAFTMFT_SET_{{ upper $key }}, value: {{ $value | quote }}}
+            {{- end }}
+          ports:
+            - {name: sftp, containerPort: 2222}
+            - {name: peer, containerPort: 7400}
+            - {name: admin, containerPort: 7480}
+          # An update goes on to the next pod when this one has fetched what it missed, which may take a day.
+          startupProbe:
+            httpGet: {path: /readyz, port: admin, scheme: HTTPS}
+            periodSeconds: 3
+            timeoutSeconds: 3
+            failureThreshold: 28800
+          readinessProbe:
+            httpGet: {path: /servingz, port: admin, scheme: HTTPS}
+            periodSeconds: 3
+            timeoutSeconds: 3
+            failureThreshold: 2
+          livenessProbe:
+            httpGet: {path: /healthz, port: admin, scheme: HTTPS}
+            periodSeconds: 20
+            timeoutSeconds: 10
+            failureThreshold: 9
+          lifecycle:
+            preStop:
+              exec:
+                command: [raftmft, pre-stop, --timeout, "{{ int .Values.leaveTimeoutSeconds }}"]
+          securityContext:
+            readOnlyRootFilesystem: true
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
+          resources: {{ toJson .Values.resources }}
+          volumeMounts:
+            - {name: data, mountPath: /data}
+            - {name: tmp, mountPath: /tmp}
+            - {name: secret, mountPath: /run/raftmft, readOnly: true}
+      volumes:
+        - {name: tmp, emptyDir: {}}
+        - name: secret
+          secret:
+            secretName: {{ required "give --set joinSecret=...: see docs/containers.md" .Values.joinSecret | quote }}
+            defaultMode: 288  # 0440
+  volumeClaimTemplates:
+    - metadata: {name: data}
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests: {storage: {{ .Values.storage.size | quote }}}

@@ -1,0 +1,186 @@
+# Each alert fires for the cluster raftmft-ill, and not for raftmft-well. A value a minute.
+rule_files: [alerts.yml]
+tests:
+  - name: RaftmftNoQuorum
+    interval: 1m
+    input_series:
+      - {series: 'raftmft_has_quorum{job="raftmft-ill"}', values: 0x200}
+      - {series: 'raftmft_has_quorum{job="raftmft-well"}', values: 1x200}
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftNoQuorum",alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
+  - name: RaftmftAllDown
+    interval: 1m
+    input_series:
+      - {series: 'up{job="raftmft-ill"}', values: 0x200}
+      - {series: 'up{job="raftmft-well"}', values: 1x200}
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftAllDown",alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
+  - name: RaftmftNodeDown
+    interval: 1m
+    input_series:
+      - {series: 'up{job="raftmft-ill"}', values: 0x200}
+      - {series: 'up{job="raftmft-well"}', values: 0x3 1x200}
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftNodeDown",alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
+  - name: RaftmftMemberMissing
+    interval: 1m
+    input_series:
+      - {series: 'raftmft_members{job="raftmft-ill"}', values: 3x200}
+      - {series: 'raftmft_members_alive{job="raftmft-ill"}', values: 2x200}
+      - {series: 'raftmft_members{job="raftmft-well"}', values: 3x200}
+      - {series: 'raftmft_members_alive{job="raftmft-well"}', values: 2x3 3x200}
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftMemberMissing",alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
+  - name: RaftmftNodeNotServing
+    interval: 1m
+    input_series:
+      - {series: 'raftmft_has_quorum{job="raftmft-ill"}', values: 0x200}
+      - {series: 'raftmft_workers{job="raftmft-ill"}', values: 2x200}
+      - {series: 'raftmft_has_quorum{job="raftmft-well"}', values: 1x200}
+      - {series: 'raftmft_workers{job="raftmft-well"}', values: 2x200}
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftNodeNotServing",alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
+  - name: RaftmftContentMissing
+    interval: 1m
+    input_series:
+      - {series: 'raftmft_members{job="raftmft-ill"}', values: 3x200}
+      - {series: 'raftmft_members_alive{job="raftmft-ill"}', values: 3x200}
+      - {series: 'raftmft_missing_chunks{job="raftmft-ill"}', values: 4x200}
+      - {series: 'raftmft_disk_full{job="raftmft-ill"}', values: 0x200}
+      - {series: 'raftmft_members{job="raftmft-well"}', values: 3x200}
+      - {series: 'raftmft_members_alive{job="raftmft-well"}', values: 2x200}
+      - {series: 'raftmft_missing_chunks{job="raftmft-well"}', values: 4x200}
+      - {series: 'raftmft_disk_full{job="raftmft-well"}', values: 0x200}
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftContentMissing",alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
+  - name: RaftmftCopiesStalled
+    interval: 1m
+    input_series:
+      - {series: 'raftmft_copies_to_make{job="raftmft-ill"}', values: 9x200}
+      - {series: 'raftmft_repaired_chunks_total{job="raftmft-ill"}', values: 0x200}
+      - {series: 'raftmft_copies_to_make{job="raftmft-well"}', values: 9x200}
+      - {series: 'raftmft_repaired_chunks_total{job="raftmft-well"}', values: 0+1x200}
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftCopiesStalled",alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
+  - name: RaftmftDiskFilling
+    interval: 1m
+    input_series:
+      - {series: 'raftmft_disk_room_bytes{job="raftmft-ill"}', values: 9x200}
+      - {series: 'raftmft_disk_size_bytes{job="raftmft-ill"}', values: 100x200}
+      - {series: 'raftmft_disk_room_bytes{job="raftmft-well"}', values: 11x200}
+      - {series: 'raftmft_disk_size_bytes{job="raftmft-well"}', values: 100x200}
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftDiskFilling",alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
+  - name: RaftmftDiskFull
+    interval: 1m
+    input_series:
+      - {series: 'raftmft_disk_full{job="raftmft-ill"}', values: 1x200}
+      - {series: 'raftmft_disk_full{job="raftmft-well"}', values: 0x200}
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftDiskFull",alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
+  - name: RaftmftDiskDamaged
+    interval: 1m
+    input_series:
+      - {series: 'raftmft_damaged_chunks_total{job="raftmft-ill"}', values: 0x100 2x100}
+      - {series: 'raftmft_damaged_chunks_total{job="raftmft-well"}', values: 2x200}
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftDiskDamaged",alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
+  - name: RaftmftSlowCommits
+    interval: 1m
+    input_series:
+      - {series: 'raftmft_commit_duration_seconds_bucket{job="raftmft-ill",le="0.25"}', values: 0x200}
+      - {series: 'raftmft_commit_duration_seconds_bucket{job="raftmft-ill",le="1.0"}', values: 0+9x200}
+      - {series: 'raftmft_commit_duration_seconds_bucket{job="raftmft-ill",le="+Inf"}', values: 0+9x200}
+      - {series: 'raftmft_commit_duration_seconds_bucket{job="raftmft-well",le="0.25"}', values: 0+9x200}
+      - {series: 'raftmft_commit_duration_seconds_bucket{job="raftmft-well",le="1.0"}', values: 0+9x200}
+      - {series: 'raftmft_commit_duration_seconds_bucket{job="raftmft-well",le="+Inf"}', values: 0+9x200}
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftSlowCommits",alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
+  - name: RaftmftLeaderFlapping
+    interval: 1m
+    input_series:
+      - {series: 'raftmft_raft_leader_changes_total{job="raftmft-ill"}', values: 0+1x200}
+      - {series: 'raftmft_raft_leader_changes_total{job="raftmft-well"}', values: 0x110 3x90}
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftLeaderFlapping",alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
+  - name: RaftmftTransfersFailing
+    interval: 1m
+    input_series:
+      - {series: 'raftmft_upload_duration_seconds_count{job="raftmft-ill",result="failed"}', values: 0+1x200}
+      - {series: 'raftmft_download_duration_seconds_count{job="raftmft-ill",result="failed"}', values: 0x200}
+      - {series: 'raftmft_upload_duration_seconds_count{job="raftmft-well",result="failed"}', values: 7x200}
+      - {series: 'raftmft_download_duration_seconds_count{job="raftmft-well",result="failed"}', values: 0x200}
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftTransfersFailing",alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
+  - name: RaftmftLoginsRefused
+    interval: 1m
+    input_series:
+      - {series: 'raftmft_logins_total{job="raftmft-ill",result="refused"}', values: 0+90x200}
+      - {series: 'raftmft_logins_total{job="raftmft-well",result="refused"}', values: 0+9x200}
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftLoginsRefused",alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
+  - name: RaftmftCertificateEnding
+    interval: 1m
+    input_series:
+      - {series: 'raftmft_certificate_end_timestamp_seconds{job="raftmft-ill"}', values: 1700000x200}
+      - {series: 'raftmft_certificate_end_timestamp_seconds{job="raftmft-well"}', values: 2600000x200}
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftCertificateEnding",alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
+  - name: RaftmftAdminCertificateEnding
+    interval: 1m
+    input_series:
+      - {series: 'raftmft_admin_certificate_end_timestamp_seconds{job="raftmft-ill"}', values: 800000x200}
+      - {series: 'raftmft_admin_certificate_end_timestamp_seconds{job="raftmft-well"}', values: 0x200}
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftAdminCertificateEnding",alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
+  - name: RaftmftHostKeysChanging
+    interval: 1m
+    input_series:
+      - {series: 'raftmft_host_key_end_timestamp_seconds{job="raftmft-ill"}', values: 200000x200}
+      - {series: 'raftmft_host_key_end_timestamp_seconds{job="raftmft-well"}', values: 0x200}
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftHostKeysChanging",alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
+  - name: RaftmftEventsUndelivered
+    interval: 1m
+    input_series:
+      - {series: 'raftmft_events_failed{job="raftmft-ill"}', values: 0x200}
+      - {series: 'raftmft_events_missed{job="raftmft-ill"}', values: 0+1x200}
+      - {series: 'raftmft_events_missed{job="raftmft-well"}', values: 5x200}
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftEventsUndelivered",alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]

@@ -1,0 +1,1 @@
+"""`raftmft bench`: real SFTP sessions against a cluster, and what they measure."""

@@ -1,0 +1,98 @@
+"""What a benchmark counts, and the document that it gives."""
+
+from __future__ import annotations
+
+import time
+from collections import defaultdict
+from collections.abc import Callable
+from typing import Any
+
+from raftmft.bench.latencies import Latencies
+
+UP, DOWN = "write", "read"
+
+
+class Member:
+    """What one member did; `sessions` counts those that were opened anew, too."""
+
+    def __init__(self) -> None:
+        self.sessions = self.up = self.down = self.puts = self.gets = 0
+
+
+class Figures:
+    """Counts only between `begin` and `end`, and all logins. `cpu_s()`: what the servers used so far, if known."""
+
+    def __init__(self, cpu_s: Callable[[], float]) -> None:
+        self._cpu_s, self._used_s = cpu_s, 0.0
+        self.members: dict[str, Member] = defaultdict(Member)
+        self.latencies: dict[str, Latencies] = defaultdict(Latencies)
+        self.errors: dict[str, int] = defaultdict(int)
+        self.seconds: dict[int, list[int]] = defaultdict(lambda: [0, 0])
+        """Bytes up and down in each second."""
+        self._began = self._ended = 0.0
+
+    def begin(self) -> None:
+        """All sessions are there."""
+        self._began, self._used_s = time.monotonic(), -self._cpu_s()
+
+    def end(self) -> None:
+        """What is under way counts no more."""
+        self._ended = time.monotonic()
+        self._used_s += self._cpu_s()
+
+    @property
+    def is_counting(self) -> bool:
+        """Whether it is between the two."""
+        return bool(self._began) and not self._ended
+
+    @property
+    def elapsed_s(self) -> float:
+        """The time counted so far."""
+        return (self._ended or time.monotonic()) - self._began if self._began else 0.0
+
+    def took(self, member: str, operation: str, seconds: float, size: int) -> None:
+        """An operation of a session at this member."""
+        if operation == "login" or self.is_counting:
+            self.latencies[operation].add(seconds)
+        if not self.is_counting:
+            return
+        row, now = self.members[member], self.seconds[int(self.elapsed_s)]
+        if operation == UP:
+            row.up += size
+            now[0] += size
+        elif operation == DOWN:
+            row.down += size
+            now[1] += size
+        elif operation == "put":
+            row.puts += 1
+        elif operation == "get":
+            row.gets += 1
+
+    def line(self) -> str:
+        """How it goes now, for people who wait."""
+        up, down = self.seconds.get(int(self.elapsed_s) - 1, (0, 0))
+        files = sum(row.puts + row.gets for row in self.members.values())
+        return (f"{self.elapsed_s:.0f} s, {up / 1e6:.0f} MB/s up, {down / 1e6:.0f} MB/s down, {files} files, "
+                f"{sum(self.errors.values())} errors")
+
+    def document(self) -> dict[str, Any]:
+        """All figures."""
+        elapsed, rows = max(self.elapsed_s, 1e-9), self.members.values()
+
+        def rates(up: int, down: int, puts: int, gets: int) -> dict[str, float]:
+            return {"up_mb_s": round(up / 1e6 / elapsed, 2), "down_mb_s": round(down / 1e6 / elapsed, 2),
+                    "puts_s": round(puts / elapsed, 2), "gets_s": round(gets / elapsed, 2)}
+
+        gb = sum(row.up + row.down for row in rows) / 1e9
+        return {
+            "seconds": round(elapsed, 1),
+            **rates(sum(r.up for r in rows), sum(r.down for r in rows), sum(r.puts for r in rows),
+                    sum(r.gets for r in rows)),
+            **({"cpu_s_per_gb": round(self._used_s / gb, 1)} if self._used_s and gb else {}),
+            "errors": dict(self.errors),
+            "members": [{"name": name, "sessions": row.sessions, **rates(row.up, row.down, row.puts, row.gets)}
+                        for name, row in sorted(self.members.items())],
+            "latency_ms": {name: found.told() for name, found in self.latencies.items() if found.count},
+            "each_second_mb": [[round(size / 1e6, 1) for size in self.seconds.get(second, (0, 0))]
+                               for second in range(int(elapsed))],
+        }

@@ -1,0 +1,227 @@
+"""One SFTP session through OpenSSH's client: what lies between it and the server is what users have.
+
+`ssh -s HOST sftp` does the encryption in a process of its own; here the packets are made and counted. Files are
+transferred as OpenSSH's `sftp` does it: pieces of 32 KiB, 64 of them under way. Each mebibyte of a file begins with
+bytes that no other has, or the server would store it once.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import struct
+import time
+from collections import deque
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+
+from raftmft.core.errors import RaftmftError
+from raftmft.core.manifest import CHUNK_SIZE
+from raftmft.sftp import packets, status
+
+PIECE, UNDER_WAY = 32 << 10, 64
+START_LIMIT_S, END_LIMIT_S = 30.0, 5.0
+STAMP = struct.Struct(">QQ")
+MAX_REPLY = 1 << 20
+_BYTES = os.urandom(PIECE)
+_TO_READ = struct.pack(">II", packets.FXF_READ, 0)
+_TO_WRITE = struct.pack(">II", packets.FXF_WRITE | packets.FXF_CREAT | packets.FXF_TRUNC, 0)
+
+Took = Callable[[str, float, int], None]
+"""Is told of each operation: its name, the seconds it took, and the bytes of files that it moved."""
+
+
+class SessionLost(RaftmftError):
+    """The session could not begin, or ended."""
+
+
+class Refused(RaftmftError):
+    """The server answered an operation with something else than what was asked for."""
+
+    def __init__(self, code: int, text: str) -> None:
+        super().__init__(text)
+        self.code = code
+
+
+@dataclass(frozen=True, slots=True)
+class Stored:
+    """A file that was uploaded: its size and the bytes that it begins with."""
+
+    size: int
+    stamp: bytes
+
+
+class Session:
+    """`took` hears of everything. One operation at a time; all raise SessionLost and Refused."""
+
+    def __init__(self, process: asyncio.subprocess.Process, took: Took) -> None:
+        assert process.stdin is not None and process.stdout is not None
+        self._process, self._stdin, self._stdout, self._took = process, process.stdin, process.stdout, took
+        self._number = self._stamps = 0
+        self._mark = int.from_bytes(os.urandom(8), "big")
+
+    @classmethod
+    async def open(cls, command: Sequence[str], took: Took) -> Session:
+        """Begins a session by this command line of ssh."""
+        began = time.perf_counter()
+        process = await asyncio.create_subprocess_exec(
+            *command, stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.PIPE,
+            limit=2 * MAX_REPLY)
+        self = cls(process, took)
+        try:
+            async with asyncio.timeout(START_LIMIT_S):
+                self._stdin.write(b"\0\0\0\x05\x01\0\0\0\x03")
+                await self._packet()
+        except SessionLost:  # ssh ends by itself, and says why
+            raise SessionLost(await self._last_words()) from None
+        except BaseException as error:
+            process.kill()
+            await process.wait()
+            if isinstance(error, TimeoutError):
+                raise SessionLost("the server did not answer") from None
+            raise
+        took("login", time.perf_counter() - began, 0)
+        return self
+
+    async def close(self) -> None:
+        """Ends the session, and its process if it does not end with it."""
+        self._stdin.close()
+        try:
+            async with asyncio.timeout(END_LIMIT_S):
+                await self._process.wait()
+        except TimeoutError:
+            self._process.kill()
+            await self._process.wait()
+
+    async def _last_words(self) -> str:
+        assert self._process.stderr is not None
+        try:
+            async with asyncio.timeout(END_LIMIT_S):
+                said = (await self._process.stderr.read()).decode(errors="replace").strip().splitlines()
+        except TimeoutError:
+            said = []
+            self._process.kill()
+        await self._process.wait()
+        return said[-1] if said else "the server ended the session"
+
+    async def put(self, path: str, size: int) -> Stored:
+        """Uploads a file."""
+        stamp = self._stamp()
+        handle = await self._timed("open to write", packets.OPEN, _text(path), _TO_WRITE)
+        offset, sent = 0, deque[tuple[float, int]]()
+        while offset < size or sent:
+            while offset < size and len(sent) < UNDER_WAY:
+                length = min(PIECE, size - offset)
+                head = b"" if offset % CHUNK_SIZE else stamp if not offset else self._stamp()
+                self._send(packets.WRITE, _text(handle), struct.pack(">QI", offset, length), head[:length],
+                           memoryview(_BYTES)[len(head) : length])
+                sent.append((time.perf_counter(), length))
+                offset += length
+            await self._stdin.drain()
+            await self._answer()
+            began, length = sent.popleft()
+            self._took("write", time.perf_counter() - began, length)
+        await self._timed("close", packets.CLOSE, _text(handle))
+        return Stored(size, stamp[:size])
+
+    async def get(self, path: str, stored: Stored) -> None:
+        """Downloads a file that was uploaded."""
+        handle = await self._timed("open to read", packets.OPEN, _text(path), _TO_READ)
+        offset = got = 0
+        sent = deque[float]()
+        while offset < stored.size or sent:
+            while offset < stored.size and len(sent) < UNDER_WAY:
+                length = min(PIECE, stored.size - offset)
+                self._send(packets.READ, _text(handle), struct.pack(">QI", offset, length))
+                sent.append(time.perf_counter())
+                offset += length
+            await self._stdin.drain()
+            data = await self._answer()
+            if not got and not data.startswith(stored.stamp):
+                raise Refused(status.FAILURE, f"{path} came back with other bytes")
+            got += len(data)
+            self._took("read", time.perf_counter() - sent.popleft(), len(data))
+        if got != stored.size:
+            raise Refused(status.FAILURE, f"{path} came back with {got} of {stored.size} bytes")
+        await self._timed("close", packets.CLOSE, _text(handle))
+
+    async def write(self, path: str, data: bytes) -> None:
+        """Uploads these bytes, a piece at a time."""
+        handle = _text(await self._call(packets.OPEN, _text(path), _TO_WRITE))
+        for offset in range(0, len(data), PIECE):
+            await self._call(packets.WRITE, handle, struct.pack(">Q", offset), _text(data[offset : offset + PIECE]))
+        await self._call(packets.CLOSE, handle)
+
+    async def read(self, path: str) -> bytes:
+        """All of a file, a piece at a time."""
+        handle, data = _text(await self._call(packets.OPEN, _text(path), _TO_READ)), bytearray()
+        try:
+            while piece := await self._call(packets.READ, handle, struct.pack(">QI", len(data), PIECE)):
+                data += piece
+        except Refused as refusal:
+            if refusal.code != status.EOF:
+                raise
+        await self._call(packets.CLOSE, handle)
+        return bytes(data)
+
+    async def size(self, path: str) -> int | None:
+        """None if the server tells of no such file."""
+        try:
+            return int.from_bytes((await self._call(packets.STAT, _text(path)))[:8], "big")
+        except Refused:
+            return None
+
+    async def make_folder(self, path: str) -> None:
+        """MKDIR."""
+        await self._call(packets.MKDIR, _text(path), b"\0\0\0\0")
+
+    async def remove(self, path: str, *, is_folder: bool = False) -> None:
+        """Removes a file or a folder; it may be gone already."""
+        try:
+            await self._call(packets.RMDIR if is_folder else packets.REMOVE, _text(path))
+        except Refused as refusal:
+            if refusal.code != status.NO_SUCH_FILE:
+                raise
+
+    # --- packets -----------------------------------------------------------------------------------------------------
+    def _stamp(self) -> bytes:
+        self._stamps += 1
+        return STAMP.pack(self._mark, self._stamps)
+
+    async def _timed(self, name: str, kind: int, *fields: bytes) -> bytes:
+        began = time.perf_counter()
+        answer = await self._call(kind, *fields)
+        self._took(name, time.perf_counter() - began, 0)
+        return answer
+
+    async def _call(self, kind: int, *fields: bytes) -> bytes:
+        self._send(kind, *fields)
+        return await self._answer()
+
+    def _send(self, kind: int, *fields: bytes | memoryview) -> None:
+        self._number += 1
+        self._stdin.write(b"".join((struct.pack(">IBI", 5 + sum(map(len, fields)), kind, self._number), *fields)))
+
+    async def _answer(self) -> bytes:
+        """What the next reply holds: a handle, or bytes; b"" for OK."""
+        body = await self._packet()
+        if body[0] == packets.STATUS:
+            code, length = struct.unpack_from(">II", body, 5)
+            if code != status.OK:
+                raise Refused(code, body[13 : 13 + length].decode(errors="replace"))
+            return b""
+        return body[9:]
+
+    async def _packet(self) -> bytes:
+        try:
+            (length,) = struct.unpack(">I", await self._stdout.readexactly(4))
+            if not 1 <= length <= MAX_REPLY:
+                raise SessionLost("what answers speaks no SFTP")
+            return await self._stdout.readexactly(length)
+        except (asyncio.IncompleteReadError, ConnectionError):
+            raise SessionLost("the session ended") from None
+
+
+def _text(value: str | bytes) -> bytes:
+    data = value.encode() if isinstance(value, str) else value
+    return struct.pack(">I", len(data)) + data

@@ -1,0 +1,145 @@
+"""raftmft bench"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import secrets
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+import click
+
+from raftmft.bench.cpu import cpu_s
+from raftmft.bench.mix import DEFAULT, Mix
+from raftmft.bench.run import Load, Plan
+from raftmft.cli.client import Client, node_options
+from raftmft.cli.output import print_json, print_table, progress
+from raftmft.cli.people import Duration, Read
+from raftmft.cli.target import Target, found_or_started
+from raftmft.core.errors import ConfigError
+
+BARS = "▁▂▃▄▅▆▇█"
+RATES = ("up_mb_s", "down_mb_s", "puts_s", "gets_s")
+
+
+class Sizes(Read):
+    """Sizes of files and how often each comes."""
+
+    name = "sizes"
+
+    def read(self, text: str) -> Mix:
+        """The mix."""
+        return Mix.of(text)
+
+
+@click.command(epilog="Example: raftmft bench --sessions 64 --duration 5m -o json > a.json, and later raftmft bench "
+                      "--compare a.json b.json")
+@click.option("--user", help="Whose files they are; without, a user is made for it and removed afterwards.")
+@click.option("--key", type=click.Path(exists=True, dir_okay=False), help="The private key of --user.")
+@click.option("--sessions", type=click.IntRange(1, 1000), default=32, show_default=True, help="Sessions at a time.")
+@click.option("--sizes", type=Sizes(), default=DEFAULT, show_default=True,
+              help="Sizes of files, and how often each comes.")
+@click.option("--read", "read_share", type=click.FloatRange(0, 1), default=0.5, show_default=True,
+              help="The part of transfers that are downloads.")
+@click.option("--duration", type=Duration(days=1), default="60s", show_default=True, help="How long is measured.")
+@click.option("--cipher", help="What ssh's -c takes; without, client and server choose.")
+@click.option("--dev", "dev_nodes", type=click.IntRange(1, 9), help="Start a cluster of so many nodes for it.")
+@click.option("--compare", nargs=2, type=click.Path(exists=True, dir_okay=False), metavar="A.json B.json",
+              help="Compare two results instead.")
+@node_options(required=False)
+def bench(client: Client | None, output: str, user: str | None, key: str | None, sessions: int, sizes: Mix,
+          read_share: float, duration: int, cipher: str | None, dev_nodes: int | None,
+          compare: tuple[str, str] | None) -> None:
+    """Measure a cluster with real SFTP sessions, and remove what they uploaded.
+
+    OpenSSH's client is needed on this host. Sessions go to all members in turn, which spread them as they do those of
+    partners. All figures include what this host needs for the clients.
+    """
+    if compare is not None:
+        _compare(_read_result(compare[0]), _read_result(compare[1]), output)
+        return
+    if (user is None) != (key is None):
+        raise click.UsageError("give --user and --key together, or neither of them")
+    with found_or_started(client, dev_nodes, "bench", user, key) as target:
+        found = _measure(target, Plan(target.commands(cipher), f"raftmft-bench-{secrets.token_hex(4)}", sessions, sizes,
+                                      read_share, float(duration)))
+    found = {"version": 1, "cipher": cipher or "", "read": read_share, "wanted_sessions": sessions,
+             "sizes": dict(zip(map(str, sizes.sizes), sizes.weights, strict=True)), **found}
+    print_json(found) if output == "json" else _show(found)
+
+
+def _measure(target: Target, plan: Plan) -> dict[str, Any]:
+    known: set[int] = set()
+
+    def newest() -> str:
+        """Who has the session that was opened last."""
+        rows = [row for row in target.client.get("/api/v1/sessions", user=target.user)["sessions"]
+                if row["id"] not in known]
+        known.update(row["id"] for row in rows)
+        return str(max(rows, key=lambda row: row["id"])["member"]) if rows else "?"
+
+    async def member_of_newest() -> str:
+        return await asyncio.to_thread(newest)
+
+    with progress("measuring") as tell:
+        return asyncio.run(Load(plan, member_of_newest, tell, lambda: cpu_s(target.pids)).run()).document()
+
+
+# --- what is shown ---------------------------------------------------------------------------------------------------
+def _show(found: dict[str, Any]) -> None:
+    click.echo(f"{found['up_mb_s']} MB/s up, {found['down_mb_s']} MB/s down, {found['puts_s']} uploads/s, "
+               f"{found['gets_s']} downloads/s in {found['seconds']:.0f} s"
+               + (f", {found['cpu_s_per_gb']} s of CPU for each GB" if "cpu_s_per_gb" in found else ""))
+    for error, times in found["errors"].items():
+        click.echo(f"{times} times: {error}")
+    click.echo(f"\n{_plot([sum(moved) for moved in found['each_second_mb']])}\n")
+    print_table(("member", "sessions", "MB/s up", "MB/s down", "uploads/s", "downloads/s"),
+                [(row["name"], row["sessions"], *(f"{row[rate]:.1f}" for rate in RATES)) for row in found["members"]])
+    click.echo()
+    print_table(("operation", "count", "p50 ms", "p95 ms", "p99 ms", "max ms"),
+                [(name, row["count"], *(f"{row[part]:.1f}" for part in ("p50", "p95", "p99", "max")))
+                 for name, row in found["latency_ms"].items()])
+
+
+def _plot(values: Sequence[float]) -> str:
+    """MB/s over the time, one mark for each second or for several."""
+    width = min(60, os.get_terminal_size().columns - 20 if sys.stdout.isatty() else 60)
+    step = max(1, -(-len(values) // max(1, width)))
+    means = [sum(part) / len(part) for part in (values[at : at + step] for at in range(0, len(values), step))]
+    most = max(means, default=0.0)
+    marks = "".join(BARS[round(mean / most * (len(BARS) - 1))] if most else BARS[0] for mean in means)
+    return f"0 to {most:.0f} MB/s, a mark each {'second' if step == 1 else f'{step} s'}: {marks}"
+
+
+def _read_result(file: str) -> dict[str, Any]:
+    try:
+        found = json.loads(Path(file).read_text())
+        _rows(found)
+    except (ValueError, KeyError, TypeError, AttributeError):
+        raise ConfigError(f"{file} is no result of raftmft bench; make one with -o json") from None
+    return dict(found)
+
+
+def _rows(found: dict[str, Any]) -> dict[str, float]:
+    cpu = {"CPU s/GB": float(found["cpu_s_per_gb"])} if "cpu_s_per_gb" in found else {}
+    return {"MB/s up": float(found["up_mb_s"]), "MB/s down": float(found["down_mb_s"]),
+            "uploads/s": float(found["puts_s"]), "downloads/s": float(found["gets_s"]), **cpu,
+            **{f"{name}, {part} ms": float(row[part]) for name, row in found["latency_ms"].items()
+               for part in ("p50", "p99")}}
+
+
+def _compare(one: dict[str, Any], other: dict[str, Any], output: str) -> None:
+    before, after = _rows(one), _rows(other)
+    rows = [(name, before[name], after[name], round(after[name] / before[name], 2) if before[name] else None)
+            for name in before if name in after]
+    if output == "json":
+        print_json([{"name": name, "a": a, "b": b, "ratio": ratio} for name, a, b, ratio in rows])
+        return
+    changed = [name for name in ("sizes", "read", "wanted_sessions", "cipher") if one.get(name) != other.get(name)]
+    if changed:
+        click.echo(f"not the same was measured: {', '.join(changed)} differ", err=True)
+    print_table(("", "A", "B", "B/A"), rows)

@@ -1,0 +1,82 @@
+"""raftmft check; and the table of files that lack copies, for `raftmft file list`, too."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import click
+
+from raftmft.cli.client import Client, node_options
+from raftmft.cli.output import print_json, print_table, progress, size_text
+from raftmft.core.names import counted
+
+FAILED = 1
+MOST_SHOWN = 1000
+WORSE = ("ok", "degraded", "unknown", "lost")
+
+
+@click.group(epilog="Example: raftmft check sync")
+def check() -> None:
+    """Compare what members hold with what they should."""
+
+
+@check.command(epilog="Example: raftmft check sync -o json")
+@node_options
+def sync(client: Client, output: str) -> int:
+    """Look whether every file is stored on as many members as it should be.
+
+    Each chunk of each file, and of each upload that can be continued, is asked for at each member. What a member lacks
+    it is told, and fetches it if another one has it. Whether the bytes are still good is found by raftmft scrub.
+    Exit code 1: something is missing or has too few copies.
+    """
+    found = survey(client)
+    if output == "json":
+        print_json(found)
+    else:
+        click.echo(f"{counted(found['files'], 'file')} with {counted(found['chunks'], 'chunk')}: "
+                   + (f"{len(found['lacking'])} of them " + ("lacks" if len(found["lacking"]) == 1 else "lack")
+                      + " copies" if found["lacking"] else "each chunk is on all members that should hold it"))
+        show(found)
+    return FAILED if found["lacking"] else 0
+
+
+def survey(client: Client, *, known: bool = False) -> dict[str, Any]:
+    """All pages of the check put together. With `known`, only of files of which members know that they lack copies."""
+    files, chunks, silent, lacking, position = 0, 0, set[str](), dict[int, dict[str, Any]](), None
+    with progress("comparing") as shown:
+        while True:
+            page = client.get("/api/v1/check", known="true" if known else "false", **{"from": position})
+            files, chunks, position = files + page["files"], chunks + page["chunks"], page["next"]
+            silent.update(page["silent"])
+            for row in page["lacking"]:
+                _add(lacking, row)
+            if position is None:
+                return {"files": files, "chunks": chunks, "silent": sorted(silent), "lacking": list(lacking.values())}
+            shown(f"{files} of {max(files, page['of'])} files, {counted(chunks, 'chunk')}")
+
+
+def _add(lacking: dict[int, dict[str, Any]], row: dict[str, Any]) -> None:
+    """A huge file comes in several parts."""
+    before = lacking.setdefault(row["version"], row)
+    if before is not row:
+        before["health"] = max(before["health"], row["health"], key=WORSE.index)
+        before["lacking"] += row["lacking"]
+        before["missing_on"] = sorted({*before["missing_on"], *row["missing_on"]})
+
+
+def show(found: dict[str, Any]) -> None:
+    """The table of what lacks copies."""
+    if found["silent"]:
+        click.echo(f"no answer from {', '.join(found['silent'])}: copies there do not count")
+    rows = found["lacking"]
+    if rows:
+        print_table(("file", "health", "chunks", "missing on", "size"), [
+            (_name(row), row["health"], row["lacking"], " ".join(row["missing_on"]), size_text(row["size"]))
+            for row in rows[:MOST_SHOWN]])
+    if len(rows) > MOST_SHOWN:
+        click.echo(f"and {len(rows) - MOST_SHOWN} more: -o json names them all")
+
+
+def _name(row: dict[str, Any]) -> str:
+    """As raftmft file show takes it."""
+    return f"/{row['user']}{row['path']}" + (" (unfinished upload)" if row["partial"] else "")

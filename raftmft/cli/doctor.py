@@ -1,0 +1,54 @@
+"""raftmft doctor"""
+
+from __future__ import annotations
+
+import os
+from dataclasses import asdict
+from pathlib import Path
+
+import click
+
+from raftmft.cli.client import Client, node_options
+from raftmft.cli.output import print_json, progress, terminal_width
+from raftmft.cli.tables import wrapped
+from raftmft.core.errors import NodeUnreachable
+from raftmft.node.doctor.finding import OK, PROBLEM, WARNING
+
+COLOURS = {OK: "green", WARNING: "yellow", PROBLEM: "red"}
+INDENT = 9
+
+
+@click.command(epilog="Example: raftmft doctor --data-dir /var/lib/raftmft")
+@node_options
+def doctor(client: Client, output: str) -> int:
+    """Check this host and its ways to the other members, and say what to do. Exit code 1 problems, 3 warnings."""
+    with progress("checking"):
+        try:
+            findings = client.get("/api/v1/doctor")["findings"]
+        except NodeUnreachable:
+            if client.data_dir is None or not os.access(client.data_dir, os.R_OK):
+                raise
+            findings = _without_node(client.data_dir)
+    if output == "json":
+        print_json({"findings": findings})
+    else:
+        for finding in findings:
+            _show(**finding)
+    verdicts = {finding["verdict"] for finding in findings}
+    return 1 if PROBLEM in verdicts else 3 if WARNING in verdicts else 0
+
+
+def _show(check: str, verdict: str, found: str, advice: str, **_: object) -> None:
+    width = terminal_width()
+    lines = wrapped(f"{check}: {found}" + (f" - {advice}" if advice else ""), width and width - INDENT)
+    click.echo(click.style(verdict.ljust(INDENT), fg=COLOURS.get(verdict)) + ("\n" + " " * INDENT).join(lines))
+
+
+def _without_node(path: Path) -> list[dict[str, str]]:
+    import trio
+
+    from raftmft.node.doctor.doctor import without_node
+    from raftmft.node.host.datadir import DataDir
+    from raftmft.node.host.settings import load
+
+    return [asdict(finding) for finding in trio.run(without_node, load(path), DataDir(path))]

@@ -1,0 +1,138 @@
+"""raftmft drill"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+import socket
+import tempfile
+from collections.abc import Sequence
+from contextlib import suppress
+from itertools import product
+from pathlib import Path
+from typing import Any
+
+import click
+
+from raftmft import __version__
+from raftmft.cli.client import Client, node_options
+from raftmft.cli.drilling import Drill, Terms, utc_now
+from raftmft.cli.output import print_json, print_table, progress, say
+from raftmft.cli.systemd import schedule_drill
+from raftmft.cli.target import Target, found_or_started
+from raftmft.core.errors import ConfigError, RaftmftError
+from raftmft.drill import report as reports
+from raftmft.drill.traffic import USUAL_RATE
+from raftmft.drill.verdict import KINDS
+from raftmft.node.host.owner import user_text
+from raftmft.node.members.faults import MAX_SECONDS, PARTITION
+
+FILE = click.Path(exists=True, dir_okay=False, resolve_path=True)
+
+
+@click.command(epilog="Example: raftmft drill kill-leader rolling-restart --yes --report-dir reports")
+@click.argument("kinds", nargs=-1, required=True, type=click.Choice([*KINDS, "all"]), metavar="KIND...")
+@click.option("--yes", is_flag=True, help="Do it to a cluster that is not one of raftmft dev.")
+@click.option("--rounds", type=click.IntRange(1, 1000), default=1, show_default=True, help="Drills of each kind.")
+@click.option("--member", metavar="NAME", help="Which member fails, where there is a choice.  [default: each in turn]")
+@click.option("--seconds", type=click.IntRange(1, MAX_SECONDS), default=8, show_default=True,
+              help="How long a fault lasts.")
+@click.option("--rate", type=click.IntRange(1, 25), default=USUAL_RATE, show_default=True,
+              help="New sessions a second; each uploads five files.")
+@click.option("--max-gap", type=click.FloatRange(min=0), default=5.0, show_default=True,
+              help="Seconds without an acknowledged upload that still pass.")
+@click.option("--report-dir", type=click.Path(file_okay=False, resolve_path=True, path_type=Path),
+              help="Where the report goes, as HTML and JSON.  [default: here; with --schedule /var/log/raftmft]")
+@click.option("--key-export", type=FILE, help="For restore-backup: try this key export, too.")
+@click.option("--passphrase-file", type=FILE, help="The export's passphrase.")
+@click.option("--schedule", metavar="WHEN", help="Not now, but by a timer of systemd on this host: monthly, "
+              "'Sun 03:00' and the like, or off.")
+@click.option("--dev", "dev_nodes", type=click.IntRange(3, 9), help="Start a cluster of so many nodes for it.")
+@node_options(required=False)
+def drill(client: Client | None, output: str, kinds: tuple[str, ...], yes: bool, rounds: int, member: str | None,
+          seconds: int, max_gap: float, report_dir: Path | None, key_export: str | None, passphrase_file: str | None,
+          rate: int, schedule: str | None, dev_nodes: int | None) -> int:
+    """Rehearse failures under real SFTP load, and say whether clients noticed. Exit code 1: a drill has not passed.
+
+    KIND is kill-leader, kill-node, pause, disk-full, rolling-restart, restore-backup, partition (on clusters of raftmft
+    dev alone), or all. One member fails at a time, and only while the cluster can bear it. Sessions of partners on that
+    member end as they would in earnest. OpenSSH's client is needed on this host.
+    """
+    if (key_export is None) != (passphrase_file is None):
+        raise click.UsageError("give --key-export and --passphrase-file together, or neither of them")
+    restoring = (f"--key-export={key_export}", f"--passphrase-file={passphrase_file}") if key_export else ()
+    if schedule is not None:
+        if schedule != "off":
+            if client is None or client.data_dir is None or dev_nodes:
+                raise click.UsageError("a schedule is made on a member's host; give its --data-dir")
+            _allowed(client, kinds, member, yes)
+        words = [*kinds, "--yes", f"--rounds={rounds}", f"--seconds={seconds}", f"--max-gap={max_gap}", *restoring,
+                 *([f"--member={member}"] if member else []), f"--rate={rate}",
+                 f"--report-dir={report_dir or '/var/log/raftmft'}"]
+        say(output, {"schedule": schedule}, schedule_drill(schedule, words, client.data_dir if client else None))
+        return 0
+    if client is not None and not dev_nodes:
+        _allowed(client, kinds, member, yes)  # before anything is made
+    folder = report_dir or Path()
+    folder.mkdir(parents=True, exist_ok=True)
+    tempfile.TemporaryFile(dir=folder).close()
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # the drill's user is to be removed
+    with found_or_started(client, dev_nodes, "drill") as target:
+        terms = Terms(rate, seconds, max_gap, member, restoring)
+        report = _rehearse(target, _allowed(target.client, kinds, member, yes), rounds, terms)
+        page = reports.write(report, folder)
+        print_json(report) if output == "json" else _show(report, page)
+    if not report["drills"]:
+        raise RaftmftError(report["stopped"])
+    return 0 if report["passed"] else 1
+
+
+def _allowed(client: Client, kinds: Sequence[str], member: str | None, yes: bool) -> list[str]:
+    """The kinds to be done. RaftmftError if they must not be."""
+    status = client.get("/api/v1/status")
+    states = {one["name"]: one["state"] for one in status["members"]}
+    if member is not None and member not in states:
+        raise ConfigError(f"there is no member {member!r}; see raftmft member list")
+    living = next(name for name, state in states.items() if state == "alive")
+    is_dev = PARTITION in client.get(f"/api/v1/members/{living}/fault")["kinds"]
+    if PARTITION in kinds and not is_dev:
+        raise ConfigError("a partition is drilled on clusters of raftmft dev alone: raftmft drill partition --dev 3")
+    if not is_dev and not yes:
+        raise ConfigError(f"a drill puts load on the cluster {status['cluster']} and may end sessions of partners; add "
+                          "--yes to do it, or try it on a cluster of its own with --dev 3")
+    return [kind for kind in KINDS if is_dev or kind != PARTITION] if "all" in kinds else list(dict.fromkeys(kinds))
+
+
+def _rehearse(target: Target, kinds: Sequence[str], rounds: int, terms: Terms) -> dict[str, Any]:
+    """The report. Nothing more is done to a cluster once a drill has not passed."""
+    client, drills, stopped, audit = target.client, list[dict[str, Any]](), "", None
+    head = {"version": 1, "cluster": client.get("/api/v1/status")["cluster"], "began": utc_now(),
+            "by": f"{os.environ.get('SUDO_USER') or user_text(os.getuid())} on {socket.gethostname()}",
+            "program": __version__, "user": target.user, "members": client.get("/api/v1/members")["members"],
+            "asked": kinds, "rounds": rounds, "rate": terms.rate, "fault_s": terms.fault_s,
+            "max_gap_s": terms.max_gap_s}
+    try:
+        for kind, turn in product(kinds, range(rounds)):
+            if drills and not drills[-1]["passed"]:
+                raise RaftmftError("no drill follows one that has failed")
+            with progress(f"{kind} ({len(drills) + 1} of {len(kinds) * rounds})") as tell:
+                drills.append(asyncio.run(Drill(target, kind, turn, terms, tell).run()))
+    except (RaftmftError, KeyboardInterrupt) as trouble:
+        stopped = str(trouble) or "it was interrupted"
+    with suppress(RaftmftError):
+        last = client.get("/api/v1/audit/search", limit=1)["records"][0]
+        audit = {"index": last["index"], "hash": last["hash"]}
+    return {**head, "ended": utc_now(), "passed": not stopped and all(one["passed"] for one in drills),
+            "stopped": stopped, "audit": audit, "drills": drills}
+
+
+def _show(report: dict[str, Any], page: Path) -> None:
+    if not report["drills"]:
+        return
+    print_table(("drill", "uploads", "failed", "lost", "longest gap", "linearizable", "verdict"), [
+        (one["kind"], one["uploads"], one["failed"], len(one["lost"]) if one["read_back"] else "?",
+         f"{one['longest_gap_s']:.1f} s", "yes" if one["linearizable"] else "no",
+         "passed" if one["passed"] else "FAILED") for one in report["drills"]])
+    for line in filter(None, (*report["drills"][-1]["reasons"], report["stopped"], f"report: {page}")):
+        click.echo(line)

@@ -1,0 +1,125 @@
+"""One drill from its beginning to its verdict: clients work on the loop, and a thread has the cluster fail."""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+import threading
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
+
+from raftmft.cli.client import Conflict
+from raftmft.cli.drill_restore import try_restore
+from raftmft.cli.target import Target
+from raftmft.core.errors import RaftmftError
+from raftmft.drill.traffic import Traffic
+from raftmft.drill.verdict import judge
+
+CALM_S, POLL_S = 1.5, 0.2
+WELL_LIMIT_S, REFUSED_LIMIT_S = 600.0, 10.0
+"""A member of a busy cluster is often not ready for a moment, so a refusal is not believed at once."""
+
+
+class NotBegun(RaftmftError):
+    """The cluster refused: nothing was harmed."""
+
+
+@dataclass(frozen=True, slots=True)
+class Terms:
+    """`member`: which one fails; without, each in its turn. `restore_options`: for raftmft restore."""
+
+    rate: int
+    fault_s: int
+    max_gap_s: float
+    member: str | None
+    restore_options: tuple[str, ...]
+
+
+def utc_now() -> str:
+    """As reports have it."""
+    return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
+
+
+class Drill:
+    """`turn` counts the drills of this kind; `tell` shows progress."""
+
+    def __init__(self, target: Target, kind: str, turn: int, terms: Terms, tell: Callable[[str], None]) -> None:
+        self._target, self._kind, self._turn, self._terms, self._tell = target, kind, turn, terms, tell
+        self._traffic = Traffic(target.commands(), f"raftmft-drill-{secrets.token_hex(4)}", terms.rate)
+        self._events: list[dict[str, Any]] = []
+        self._is_interrupted = threading.Event()
+
+    async def run(self) -> dict[str, Any]:
+        """Its part of the report. RaftmftError if it could not begin."""
+        began, troubles, damage = utc_now(), [], None
+        async with self._traffic.flowing():
+            await asyncio.sleep(CALM_S)
+            try:
+                await asyncio.to_thread(self._act)
+            except RaftmftError as trouble:
+                if isinstance(trouble, NotBegun) and not self._events:
+                    raise
+                troubles.append(str(trouble))
+            finally:
+                self._is_interrupted.set()
+            await asyncio.sleep(CALM_S)
+        self._tell("reading all back")
+        try:
+            damage = await self._traffic.damage()
+        except (RaftmftError, TimeoutError) as trouble:
+            troubles.append(f"the files could not be read back: {str(trouble) or 'no answer in time'}")
+        lost, torn = damage or ([], [])
+        return {"kind": self._kind, "began": began, "events": self._events, "read_back": damage is not None,
+                **judge(self._kind, self._traffic.record, lost, torn, troubles, self._terms.max_gap_s)}
+
+    def _act(self) -> None:
+        status = self._target.client.get("/api/v1/status")
+        leader = status["leader"]
+        if leader is None:
+            raise NotBegun("no member leads; see raftmft status")
+        followers = [member["name"] for member in status["members"] if member["name"] != leader]
+        if self._kind == "restore-backup":
+            try_restore(self._target, dict(self._traffic.record.stored), self._terms.restore_options, self._note)
+        elif self._kind == "rolling-restart":
+            for name in (*followers, leader):
+                self._fail(name, "restart")
+        elif self._kind == "kill-leader":
+            self._fail(leader, "kill")
+        else:
+            names = followers if self._kind == "kill-node" and followers else [leader, *followers]
+            self._fail(self._terms.member or names[self._turn % len(names)], self._kind.removesuffix("-node"))
+
+    def _fail(self, name: str, fault: str) -> None:
+        """Returns when the member has had the fault and is well again."""
+        client, path = self._target.client, f"/api/v1/members/{name}/fault"
+        deadline = time.monotonic() + REFUSED_LIMIT_S
+        while not self._is_interrupted.is_set():
+            try:
+                client.call("POST", path, {"kind": fault, "seconds": self._terms.fault_s})
+                break
+            except Conflict as refusal:
+                if time.monotonic() > deadline:
+                    raise NotBegun(str(refusal)) from None
+                time.sleep(5 * POLL_S)
+        self._note(f"{fault} of {name} begins")
+        deadline = time.monotonic() + self._terms.fault_s + WELL_LIMIT_S
+        while why := self._why_unwell(path):  # also when interrupted: its node may be needed to tidy up
+            if time.monotonic() > deadline:
+                raise RaftmftError(f"{name} is not well again after {WELL_LIMIT_S:g} s: {why}")
+            time.sleep(POLL_S)
+        self._note(f"{name} is well again")
+
+    def _why_unwell(self, path: str) -> str:
+        try:
+            told = self._target.client.get(path)
+            status = self._target.client.get("/api/v1/status")
+        except RaftmftError as trouble:
+            return str(trouble)
+        away = [f"{m['name']} is {m['state']}" for m in status["members"] if m["state"] != "alive"]
+        return str(told["fault"] or told["not_ready"] or ", ".join(away))
+
+    def _note(self, what: str) -> None:
+        self._events.append({"at_s": round(time.monotonic() - self._traffic.record.began, 1), "what": what})
+        self._tell(what)

@@ -1,0 +1,84 @@
+"""raftmft event"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import click
+
+from raftmft.cli.client import Client, node_options
+from raftmft.cli.output import print_json, print_table, say
+from raftmft.cli.rule import subject
+from raftmft.cli.terms import given, print_terms
+from raftmft.core.names import counted
+
+_ID = click.IntRange(min=1)
+LIMIT_S = 120.0
+
+
+def _which(command: Any) -> Any:
+    command = click.option("--waiting", is_flag=True, help="With --rule: also those that have not failed yet.")(command)
+    command = click.option("--rule", metavar="NAME", help="All failed events of this rule.")(command)
+    return click.argument("id", type=_ID, required=False)(command)
+
+
+@click.group(epilog="Example: raftmft event list --failed")
+def event() -> None:
+    """Look after the events of rules."""
+
+
+@event.command("list", epilog="Example: raftmft event list --rule orders --waiting")
+@click.option("--failed", "state", flag_value="failed", help="Only those that were given up.")
+@click.option("--waiting", "state", flag_value="waiting", help="Only those that are being tried.")
+@click.option("--rule", metavar="NAME", help="Only this rule's.")
+@click.option("--before", type=_ID, metavar="ID", help="Only those before this one.")
+@click.option("--limit", type=click.IntRange(1, 10_000), default=100, show_default=True, help="At most so many.")
+@node_options
+def list_events(client: Client, output: str, **query: Any) -> None:
+    """List events, the newest first. Of those that are done, the last 10,000 are kept."""
+    value = client.get("/api/v1/events", **{name: one or None for name, one in query.items()})
+    if output == "json":
+        print_json(value["events"])
+    else:
+        print_table(("id", "time", "rule", "state", "of", "error"), [
+            (one["id"], one["facts"]["time"][:19] + "Z", one["rule"], one["state"], subject(one["facts"]), one["error"])
+            for one in value["events"]])
+    if value["more"]:
+        click.echo(f"there are more: add --before {value['events'][-1]['id']}", err=True)
+    if value["missed"]:
+        click.echo(f"{counted(value['missed'], 'event')} found a full queue; see raftmft rule list", err=True)
+
+
+@event.command(epilog="Example: raftmft event show 17")
+@click.argument("number", metavar="ID", type=_ID)
+@node_options
+def show(client: Client, output: str, number: int) -> None:
+    """Show an event: its facts, its owner, and how far it has got."""
+    value = client.get(f"/api/v1/events/{number}")
+    if output == "json":
+        print_json(value)
+        return
+    print_terms({**value, **value["facts"], "owner": value["member"]}, ("facts", "date", "stem", "name"))
+
+
+@event.command(epilog="Example: raftmft event retry --rule orders")
+@_which
+@node_options
+def retry(client: Client, output: str, **which: Any) -> None:
+    """Try events again now, by their rule as it is now."""
+    _ask(client, output, "retry", which, "due again")
+
+
+@event.command(epilog="Example: raftmft event drop 17")
+@_which
+@node_options
+def drop(client: Client, output: str, **which: Any) -> None:
+    """Give events up for good."""
+    _ask(client, output, "drop", which, "dropped")
+
+
+def _ask(client: Client, output: str, verb: str, which: dict[str, Any], done: str) -> None:
+    if (which["id"] is None) == (which["rule"] is None):
+        raise click.UsageError("give either an ID or --rule.")
+    value = client.call("POST", f"/api/v1/events/{verb}", given(which), timeout_s=LIMIT_S)
+    say(output, value, f"{counted(value['events'], 'event')} {done}")

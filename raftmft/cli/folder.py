@@ -1,0 +1,119 @@
+"""raftmft folder"""
+
+from __future__ import annotations
+
+from typing import Any
+from urllib.parse import urlencode
+
+import click
+
+from raftmft.cli.client import Client, node_options
+from raftmft.cli.output import print_json, print_table, say, size_text
+from raftmft.cli.terms import given, print_terms, route, term_options
+from raftmft.core.tenants.rights import SETS, WORDS
+from raftmft.core.tenants.terms import FOLDER, Fields, grant_text
+
+_user = click.option("--user", metavar="NAME", help="For this user.")
+_group = click.option("--group", metavar="NAME", help="For all members of this group.")
+
+
+@click.group(epilog="Example: raftmft folder grant inbox --group partners --rights drop-box")
+def folder() -> None:
+    """Manage shared folders. The longest path wins, a user's own rule before its groups'; nothing else is allowed."""
+
+
+@folder.command(epilog="Example: raftmft folder add inbox --quota 500GiB")
+@click.argument("name")
+@term_options(FOLDER)
+@node_options
+def add(client: Client, output: str, name: str, **terms: Any) -> None:
+    """Add an empty folder."""
+    say(output, client.call("POST", "/api/v1/folders", {"name": name, **given(terms)}),
+        f"folder {name} added; let somebody in by raftmft folder grant")
+
+
+@folder.command("list", epilog="Example: raftmft folder list")
+@node_options
+def list_folders(client: Client, output: str) -> None:
+    """List the folders."""
+    folders = client.get("/api/v1/folders")["folders"]
+    if output == "json":
+        print_json(folders)
+        return
+    print_table(("name", "files", "used", "grants", "note"), [
+        (one["name"], one["files"], _used(one), len(one["grants"]), one["note"]) for one in folders])
+
+
+@folder.command(epilog="Example: raftmft folder show inbox")
+@click.argument("name")
+@node_options
+def show(client: Client, output: str, name: str) -> None:
+    """Show a folder, and who has which rights in it."""
+    value = client.get(route(FOLDER, name))
+    if output == "json":
+        print_json(value)
+        return
+    print_terms({**value, "used": _used(value)}, ("grants", "used_bytes", "quota_bytes"))
+    print_table(("who", "at", "path", "rights"), [
+        (f"{one['kind']} {one['name']}", one["at"], one["path"], one["rights"]) for one in value["grants"]])
+
+
+@folder.command("set", epilog="Example: raftmft folder set inbox --max-files 100000")
+@click.argument("name")
+@term_options(FOLDER)
+@node_options
+def set_folder(client: Client, output: str, name: str, **terms: Any) -> None:
+    """Change a folder; what you do not give stays."""
+    say(output, client.call("PATCH", route(FOLDER, name), given(terms, needed=True)), f"folder {name} changed")
+
+
+@folder.command(epilog="Example: raftmft folder remove inbox")
+@click.argument("name")
+@click.option("--force", is_flag=True, help="Also if it has files: they are deleted.")
+@node_options
+def remove(client: Client, output: str, name: str, force: bool) -> None:
+    """Remove a folder and its grants."""
+    say(output, client.call("DELETE", route(FOLDER, name) + "?force=true" * force), f"folder {name} removed")
+
+
+@folder.command(epilog="Example: raftmft folder grant reports --user acme --at /outbox --rights pick-up")
+@click.argument("name")
+@_user
+@_group
+@click.option("--rights", required=True, metavar="RIGHTS",
+              help=f"With commas: {', '.join(WORDS)}; or the sets {', '.join(SETS)}.")
+@click.option("--at", metavar="PATH",
+              help="Where they see the folder; / in place of the home. Default: where they do now, else /NAME.")
+@click.option("--path", metavar="PATH", help="Only for this path inside the folder, and all below it.")
+@node_options
+def grant(client: Client, output: str, name: str, **which: Any) -> None:
+    """Mount a folder for a user or group, with these rights in place of earlier ones for the path."""
+    who = _who(which)
+    value = client.call("POST", f"{route(FOLDER, name)}/grants", given(which))
+    say(output, value, f"{who} has {grant_text(value)}")
+
+
+@folder.command(epilog="Example: raftmft folder revoke reports --user acme")
+@click.argument("name")
+@_user
+@_group
+@click.option("--at", metavar="PATH", help="Only the grants of this mount.")
+@click.option("--path", metavar="PATH", help="Only the grant for this path inside the folder.")
+@node_options
+def revoke(client: Client, output: str, name: str, **which: Any) -> None:
+    """Take a user's own grants back, or a group's. The files stay."""
+    who = _who(which)
+    say(output, client.call("DELETE", f"{route(FOLDER, name)}/grants?{urlencode(given(which))}"),
+        f"grant of {name} to {who} revoked")
+
+
+def _who(which: Fields) -> str:
+    if (which["user"] is None) == (which["group"] is None):
+        raise click.UsageError("give either --user or --group.")
+    if "" in which.values():
+        raise click.UsageError("an option is empty; give it a value, or leave it out.")
+    return f"user {which['user']}" if which["user"] else f"group {which['group']}"
+
+
+def _used(one: Fields) -> str:
+    return f"{size_text(one['used_bytes'])} of {size_text(one['quota_bytes']) if one['quota_bytes'] else 'unlimited'}"

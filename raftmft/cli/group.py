@@ -1,0 +1,90 @@
+"""raftmft group"""
+
+from __future__ import annotations
+
+from typing import Any
+from urllib.parse import urlencode
+
+import click
+
+from raftmft.cli.client import Client, node_options
+from raftmft.cli.output import print_json, print_table, say
+from raftmft.cli.terms import given, print_terms, route, term_options
+from raftmft.core.tenants.terms import GROUP
+
+
+@click.group(epilog="Example: raftmft group add partners --max-sessions 50")
+def group() -> None:
+    """Manage groups of users. Sessions and rates are limited for all members together, the rest for each."""
+
+
+@group.command(epilog="Example: raftmft group add partners --names '*.csv,*.pgp' --upload-rate 20MB")
+@click.argument("name")
+@term_options(GROUP)
+@node_options
+def add(client: Client, output: str, name: str, **terms: Any) -> None:
+    """Add a group."""
+    say(output, client.call("POST", "/api/v1/groups", {"name": name, **given(terms)}), f"group {name} added")
+
+
+@group.command("list", epilog="Example: raftmft group list")
+@node_options
+def list_groups(client: Client, output: str) -> None:
+    """List the groups."""
+    groups = client.get("/api/v1/groups")["groups"]
+    if output == "json":
+        print_json(groups)
+        return
+    print_table(("name", "members", "folders", "note"), [
+        (one["name"], len(one["members"]), ", ".join(sorted({grant["folder"] for grant in one["grants"]})), one["note"])
+        for one in groups])
+
+
+@group.command(epilog="Example: raftmft group show partners")
+@click.argument("name")
+@node_options
+def show(client: Client, output: str, name: str) -> None:
+    """Show a group's limits, grants and members."""
+    (print_json if output == "json" else print_terms)(client.get(route(GROUP, name)))
+
+
+@group.command("set", epilog="Example: raftmft group set partners --hours 'Mon-Fri 06:00-20:00 Europe/Berlin'")
+@click.argument("name")
+@term_options(GROUP)
+@node_options
+def set_group(client: Client, output: str, name: str, **terms: Any) -> None:
+    """Change a group; what you do not give stays."""
+    say(output, client.call("PATCH", route(GROUP, name), given(terms, needed=True)), f"group {name} changed")
+
+
+@group.command(epilog="Example: raftmft group remove partners")
+@click.argument("name")
+@node_options
+def remove(client: Client, output: str, name: str) -> None:
+    """Remove a group with its grants and limits. Its users stay."""
+    say(output, client.call("DELETE", route(GROUP, name)), f"group {name} removed")
+
+
+@group.group(epilog="Example: raftmft group member add partners acme")
+def member() -> None:
+    """Say who is in a group. It holds at once, also for live sessions."""
+
+
+@member.command("add", epilog="Example: raftmft group member add partners acme globex")
+@click.argument("name", metavar="GROUP")
+@click.argument("users", metavar="USER...", nargs=-1, required=True)
+@node_options
+def add_member(client: Client, output: str, name: str, users: tuple[str, ...]) -> None:
+    """Put users into a group."""
+    say(output, client.call("POST", f"{route(GROUP, name)}/members", {"users": users}),
+        f"{', '.join(users)} added to {name}")
+
+
+@member.command("remove", epilog="Example: raftmft group member remove partners acme")
+@click.argument("name", metavar="GROUP")
+@click.argument("user")
+@node_options
+def remove_member(client: Client, output: str, name: str, user: str) -> None:
+    """Take a user out of a group."""
+    say(output, client.call("DELETE", f"{route(GROUP, name)}/members?{urlencode({'user': user})}"),
+        f"{user} removed from {name}")

@@ -1,0 +1,140 @@
+"""What a reader found, and what must be said about it.
+
+Trouble has three weights. A *mistake* is in the file and stops the import. A restriction of the old server that has no
+equal here *holds* its user: that one comes disabled. Where a user gets less than before, there is a *remark*.
+None of their texts may quote a password, a hash, or a value that could be one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from typing import Any
+
+from raftmft.core.errors import ConfigError
+from raftmft.core.keylimits import parse_limits, split_options
+from raftmft.core.keys import parse_key
+from raftmft.core.names import clipped, counted, one_line
+from raftmft.core.prepared import composed
+from raftmft.core.state import Refuse
+from raftmft.node.keys import hashes
+from raftmft.node.tenants.forms import new_name, tidy
+
+MAX_FILE_BYTES = 64 << 20
+MAX_MISTAKES_SHOWN = 20
+MAX_NOTE_CHARS = 200
+DAY_S = 86_400
+LAST_TIME_S = 253_370_678_400
+"""The last day of the year 9998."""
+
+Fields = dict[str, Any]
+
+
+@dataclass(slots=True)
+class Account:
+    """A user to be. `where`: file and line. `password` is a plain one that is still to be hashed."""
+
+    name: str
+    where: str
+    fields: Fields = field(default_factory=dict, repr=False)
+    password: str = field(default="", repr=False)
+    keys: dict[str, str] = field(default_factory=dict)
+    remarks: list[str] = field(default_factory=list)
+    ignored: frozenset[str] = frozenset()
+
+    def remark(self, text: str, where: str = "") -> None:
+        """Says something about this user."""
+        self.remarks.append(one_line(f"{where or self.where}: {self.name}: {text}"))
+
+    def hold(self, what: str, text: str, where: str = "") -> None:
+        """Disables the user for a restriction that cannot be carried over, unless `what` is to be ignored."""
+        if what.casefold() not in self.ignored:
+            self.fields["enabled"] = False
+            self.remark(f"comes disabled: {text}; --ignore {what} does without", where)
+
+    def take_hash(self, stored: str, where: str = "") -> None:
+        """The old server's hash, if it can be used."""
+        if problem := hashes.problem_of(stored):
+            self.remark(f"comes without a password: {problem}", where)
+        else:
+            self.fields["password_hash"] = stored
+
+    def take_key(self, line: str, where: str = "") -> None:
+        """A line of the old server's authorized_keys, if it can be used. A key never comes without its options."""
+        options, key = split_options(line)
+        try:
+            key, fingerprint = parse_key(" ".join(key.split()))
+        except Refuse as refusal:
+            self.remark(f"a key is left out: {refusal.rejection.text}", where)
+            return
+        try:
+            parse_limits(options)
+        except Refuse:  # its text may quote a forced command, with whatever that was given
+            self.remark(f"the key {fingerprint} is left out for its options", where)
+            self.hold("key-options", "of a key's options only from (without host names), expiry-time, restrict and its "
+                                     'parts, and command="internal-sftp" are carried over', where)
+            return
+        if split_options(self.keys.setdefault(fingerprint, f"{options} {key}".strip()))[0] != options:
+            self.remark(f"the key {fingerprint} is there twice; the options of the first count", where)
+
+
+@dataclass(slots=True)
+class Findings:
+    """All that a file gave. `ignored`: the columns and restrictions that the operator does without, in lower case.
+    `owners`: folder -> the users whose private files it stands for.
+    """
+
+    now: datetime
+    ignored: frozenset[str] = frozenset()
+    users: dict[str, Account] = field(default_factory=dict)
+    groups: dict[str, Fields] = field(default_factory=dict)
+    folders: dict[str, Fields] = field(default_factory=dict)
+    owners: dict[str, set[str]] = field(default_factory=dict)
+    remarks: list[str] = field(default_factory=list)
+    mistakes: list[str] = field(default_factory=list)
+
+    @contextmanager
+    def at(self, where: str) -> Iterator[None]:
+        """A ValueError in the block is a mistake at that place. Reading goes on, so that all are told at once."""
+        try:
+            yield
+        except ValueError as error:
+            self.mistakes.append(one_line(f"{where}: {error}"))
+
+    @contextmanager
+    def user(self, name: str, where: str) -> Iterator[Account]:
+        """A new account to fill in the block, after which its fields have their one form. Raises ValueError."""
+        name = new_name("user", name)
+        if name in self.users:
+            raise ValueError(f"the user {name} is also at {self.users[name].where}; keep one of them")
+        account = self.users[name] = Account(name, where, ignored=self.ignored)
+        yield account
+        given = {**account.fields, "keys": list(account.keys.values())}
+        account.fields = tidy("user", {key: value for key, value in given.items() if value or key == "enabled"})
+        for group in account.fields.get("groups", ()):
+            self.groups.setdefault(group, {})
+        if not (account.password or account.keys or account.fields.get("password_hash")):
+            account.remark("has neither a password nor a key")
+
+    def check(self) -> None:
+        """ConfigError with a line for each mistake, if there is one."""
+        if self.mistakes:
+            shown, more = self.mistakes[:MAX_MISTAKES_SHOWN], len(self.mistakes) - MAX_MISTAKES_SHOWN
+            raise ConfigError("\n".join([*shown, f"and {counted(more, 'more mistake')}"] if more > 0 else shown))
+
+    def document(self) -> dict[str, dict[str, Fields]]:
+        """As `apply` takes it."""
+        return {"users": {name: account.fields for name, account in self.users.items()}, "groups": self.groups,
+                "folders": self.folders}
+
+
+def note_of(*parts: str) -> str:
+    """One short line of those that are not empty."""
+    return clipped(composed(", ".join(" ".join(part.split()) for part in parts if part.strip())), MAX_NOTE_CHARS)
+
+
+def expiry_of(time_s: float) -> str:
+    """The field `expires`. It is never the time 0, which stands for no expiry."""
+    return datetime.fromtimestamp(min(max(int(time_s), DAY_S), LAST_TIME_S), UTC).isoformat()

@@ -1,0 +1,82 @@
+"""Findings go to the cluster in one request, so that all of them arrive or none."""
+
+from __future__ import annotations
+
+import os
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+from raftmft.cli.client import Client
+from raftmft.cli.importing.findings import Account, Findings
+from raftmft.cli.output import progress
+from raftmft.core.options import KINDS_KEY, LENGTH_KEY
+from raftmft.core.tenants.passwords import problem_of
+from raftmft.node.services.logins import DUMMY_HASH, hash_password
+
+MAX_HASHING = 8
+"""Threads, with 19 MiB each."""
+APPLY_TIMEOUT_S = 120.0
+
+
+def send(client: Client, found: Findings, *, dry_run: bool) -> dict[str, Any]:
+    """Adds what the cluster has not. Gives `changes` and `skipped` of apply, the names of the users that are `added`
+    and of the `disabled` among them, and the `remarks`. ConfigError if a password breaks the cluster's rules.
+    """
+    known = _names(client, "users")
+    new = [account for account in found.users.values() if account.name not in known]
+    _mind_namesakes(client, found, new, known)
+    plain = [account for account in new if account.password]
+    if plain:
+        _check_passwords(client, found, plain)
+    found.check()
+    stored = [DUMMY_HASH] * len(plain) if dry_run else _hashes([account.password for account in plain])
+    for account, text in zip(plain, stored, strict=True):
+        account.fields["password_hash"] = text
+    done = client.call("POST", "/api/v1/apply", {"document": found.document(), "dry_run": dry_run, "only_new": True},
+                       timeout_s=APPLY_TIMEOUT_S)
+    return {"dry_run": dry_run, "changes": done["changes"], "skipped": done["skipped"],
+            "added": [account.name for account in new],
+            "disabled": [account.name for account in new if not account.fields.get("enabled", True)],
+            "remarks": list(dict.fromkeys([*(line for account in new for line in account.remarks), *found.remarks]))}
+
+
+def _names(client: Client, kind: str) -> set[str]:
+    return {thing["name"] for thing in client.get(f"/api/v1/{kind}")[kind]}
+
+
+def _mind_namesakes(client: Client, found: Findings, new: list[Account], known: set[str]) -> None:
+    """A group or folder that the cluster has already may be another than the file means."""
+    groups = _names(client, "groups") if found.groups else set()
+    folders = _names(client, "folders") if found.folders else set()
+    for name in sorted(groups & {name for account in new for name in account.fields.get("groups", ())}):
+        found.remarks.append(f"the group {name} is there already; its new members get what it grants")
+    for account in new:
+        for name in sorted(folders & {grant["folder"] for grant in account.fields.get("grants", ())}):
+            account.hold("existing-folder", f"it gets the folder {name}, which is there already with files and a quota "
+                                            "that may be others'")
+    for name, owners in found.owners.items():
+        if owners <= known:
+            del found.folders[name]
+    for name in known & found.users.keys():
+        found.users[name].fields = {}
+
+
+def _check_passwords(client: Client, found: Findings, accounts: list[Account]) -> None:
+    min_length, kinds = (int(client.get(f"/api/v1/config/{key}")["value"]) for key in (LENGTH_KEY, KINDS_KEY))
+    for account in accounts:
+        with found.at(account.where):
+            if problem := problem_of(account.password, account.name, min_length, kinds):
+                raise ValueError(problem)
+
+
+def _hashes(passwords: list[str]) -> list[str]:
+    """On Ctrl-C those that have not begun are dropped."""
+    pool, stored = ThreadPoolExecutor(min(MAX_HASHING, len(os.sched_getaffinity(0)))), list[str]()
+    try:
+        with progress("hashing passwords") as tell:
+            for text in pool.map(hash_password, passwords):
+                stored.append(text)
+                tell(f"{len(stored)} of {len(passwords)}")
+    finally:
+        pool.shutdown(cancel_futures=True)
+    return stored

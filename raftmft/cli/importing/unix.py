@@ -1,0 +1,197 @@
+"""The accounts of an OpenSSH server: passwd(5), shadow(5), group(5) and authorized_keys, in a copy of its tree."""
+
+from __future__ import annotations
+
+import os
+import re
+import stat
+from dataclasses import dataclass
+from pathlib import Path
+
+from raftmft.cli.importing.findings import DAY_S, MAX_FILE_BYTES, Account, Findings, expiry_of, note_of
+from raftmft.cli.people import read_text
+from raftmft.core.errors import ConfigError
+from raftmft.core.names import clipped, counted
+from raftmft.node.tenants.forms import new_name
+
+FIRST_UID = 1000
+SYSTEM_IDS = range(60_578, 65_536)
+"""Of systemd's passing users, and of nobody."""
+NFS_NOBODY = 4_294_967_294
+NO_AGEING_DAYS = 10_000
+"""From here on chage(1) says that a password never expires."""
+KEY_FILES = (".ssh/authorized_keys", ".ssh/authorized_keys2")
+_ID = "[0-9]{1,10}"
+_FORMS = {
+    "passwd": (re.compile(rf"[^:,;\t\"]+:[^:]*:{_ID}:{_ID}:[^:]*:(/[^:]*)?:[^:]*"),
+               "name:password:uid:gid:comment:home:shell"),
+    "shadow": (re.compile(rf"[^:]+:[^:]*(:(-1|{_ID})?){{6}}:[^:]*"),
+               "name:hash:changed:min:max:warn:inactive:expires:"),
+    "group": (re.compile(rf"[^:]+:[^:]*:{_ID}:[^:]*"), "name:password:gid:members"),
+}
+_LOCK = re.compile(r"!+|\*LK\*|\*LOCKED\*")
+
+Record = tuple[str, list[str]]
+"""Where a line is, and its fields."""
+
+
+@dataclass(frozen=True, slots=True)
+class Tree:
+    """Where the other files are, if not at their usual places, and which accounts are people's."""
+
+    root: str | None = None
+    shadow: str | None = None
+    group: str | None = None
+    key_files: tuple[str, ...] = ()
+    min_uid: int = FIRST_UID
+
+
+def looks_like(kind: str, text: str) -> bool:
+    """Whether the text has a line of a passwd or shadow file."""
+    return any(_FORMS[kind][0].fullmatch(line) for _, line in _lines("", text))
+
+
+def read_unix(found: Findings, file: str, text: str, tree: Tree, *, with_passwords: bool = True) -> None:
+    """Reads the text of a passwd file, and the files that belong to it."""
+    beside = Path(file).parent
+    root = Path(tree.root or (os.path.normpath(beside / "..") if beside.resolve().name == "etc" else beside))
+    accounts = _records(found, "passwd", file, text)
+    shadows = _other(found, "shadow", tree.shadow, beside, root)
+    groups = _other(found, "group", tree.group, beside, root)
+    found.check()
+    people = {name: record for name, record in accounts.items() if not _is_system(record, tree.min_uid)}
+    if shadows is None and any(fields[1] == "x" for _, fields in people.values()):
+        raise ConfigError(f"there is no shadow beside {file}, and only that says who is locked; give --shadow FILE")
+    memberships = _memberships(people, groups or {}, tree.min_uid)
+    for name, (where, (_, password, uid, _, comment, home, _)) in people.items():
+        with found.at(where), found.user(name, where) as account:
+            account.fields.update(note=note_of(*comment.split(",")),
+                                  groups=[new_name("group", group) for group in memberships[name]])
+            for pattern in tree.key_files or KEY_FILES:
+                _keys(account, root, _key_file(pattern, name, uid, home))
+            shadow = (shadows or {}).get(name)
+            if password != "x":
+                _password(account, password, where, with_passwords)
+            elif shadow is not None:
+                _password(account, shadow[1][1], shadow[0], with_passwords)
+            else:
+                raise ValueError(f"{name} has no line in shadow; copy both files again, or remove this line")
+            if shadow is not None:
+                _days(account, shadow, int(found.now.timestamp()) // DAY_S)
+    if system := [name for name in accounts if name not in people]:
+        found.remarks.append(f"{counted(len(system), 'system account')} left out (see --min-uid): "
+                             f"{clipped(', '.join(system), 1000)}")
+    if not groups:
+        found.remarks.append(f"no groups were found beside {file}; see --group-file")
+    if not any(account.keys for account in found.users.values()):
+        found.remarks.append(f"no keys were found below {root}; see --root and --authorized-keys")
+    found.remarks.append("sshd_config, PAM, disk quotas and the rights of files are not read: set anew what they "
+                         "forbade, and give --no-passwords if only keys were let in")
+
+
+def _lines(file: str, text: str) -> list[tuple[str, str]]:
+    lines = (line.strip().strip("\ufeff\x1a") for line in text.split("\n"))
+    return [(f"{file}, line {number}", line) for number, line in enumerate(lines, 1) if line and line[0] != "#"]
+
+
+def _records(found: Findings, kind: str, file: str, text: str) -> dict[str, Record]:
+    pattern, form = _FORMS[kind]
+    records: dict[str, Record] = {}
+    for where, line in _lines(file, text):
+        with found.at(where):
+            fields = line.split(":")
+            if line[0] in "+-":
+                found.remarks.append(f"{where}: a line for NIS is left out; getent {kind} prints what it stands for")
+            elif not pattern.fullmatch(line) or fields[0].startswith(">"):
+                raise ValueError(f"this is no line of a {kind} file ({form}); mend or remove it")
+            elif records.setdefault(fields[0], (where, fields))[1] != fields:
+                raise ValueError(f"this name is also at {records[fields[0]][0]}; keep one of them")
+    return records
+
+
+def _other(found: Findings, kind: str, given: str | None, beside: Path, root: Path) -> dict[str, Record] | None:
+    """The shadow or group file: the given one, the one beside passwd, or the tree's."""
+    usual = (str(path) for path in (beside / kind, root / "etc" / kind) if os.path.isfile(path))
+    if (file := given or next(usual, None)) is None:
+        return None
+    return _records(found, kind, file, read_text(file, other="cp1252", most_bytes=MAX_FILE_BYTES))
+
+
+def _is_system(record: Record, first_id: int) -> bool:
+    number = int(record[1][2])
+    return number < first_id or number in SYSTEM_IDS or number >= NFS_NOBODY
+
+
+def _memberships(people: dict[str, Record], groups: dict[str, Record], first_id: int) -> dict[str, list[str]]:
+    """User -> groups, without the system's, and without the one that useradd makes for each user alone."""
+    by_gid: dict[int, set[str]] = {}
+    for name, (_, fields) in people.items():
+        by_gid.setdefault(int(fields[3]), set()).add(name)
+    memberships: dict[str, list[str]] = {name: [] for name in people}
+    for group, record in groups.items():
+        _, _, gid, listed = record[1]
+        members = people.keys() & {name.strip() for name in listed.split(",")} | by_gid.get(int(gid), set())
+        if members != {group} and not _is_system(record, first_id):
+            for name in members:
+                memberships[name].append(group)
+    return memberships
+
+
+def _key_file(pattern: str, name: str, uid: str, home: str) -> str:
+    """The path on the old server, by the rules of sshd's AuthorizedKeysFile."""
+    tokens = {"%%": "%", "%h": home or "/", "%u": name, "%U": uid}
+    try:
+        return os.path.join(home, re.sub("%.?", lambda match: tokens[match[0]], pattern))
+    except KeyError:
+        raise ConfigError("--authorized-keys knows %u (name), %U (uid), %h (home) and %%; write for example "
+                          "/etc/ssh/keys/%u") from None
+
+
+def _keys(account: Account, root: Path, old_path: str) -> None:
+    path = root / old_path.lstrip("/")
+    # Users of the old server made these files: a link there must not bring in a file of this host, nor a pipe hang us.
+    if not Path(os.path.realpath(path)).is_relative_to(root.resolve()):
+        account.remark(f"{path} is left out: it leads out of {root}; copy the file itself there")
+        return
+    try:
+        is_file = stat.S_ISREG(path.stat().st_mode)
+    except (FileNotFoundError, NotADirectoryError):
+        return
+    except OSError as error:
+        raise ValueError(f"{path} cannot be read: {error.strerror}; make the copy readable") from None
+    if not is_file:
+        account.remark(f"{path} is left out: it is no file")
+        return
+    for where, line in _lines(str(path), read_text(str(path), other="cp1252")):
+        account.take_key(line.replace("\u00a0", " "), where)
+
+
+def _password(account: Account, text: str, where: str, is_wanted: bool) -> None:
+    lock = _LOCK.match(text)
+    stored = text[lock.end():] if lock else text
+    if text in ("!", "!!") and account.keys:  # as useradd leaves it; sshd with PAM lets the keys in
+        account.remark(f"has no password ({text}), and logs in by key", where)
+    elif lock or (stored.startswith("*") and "$" in stored):
+        account.fields["enabled"] = False
+        account.remark("was locked, and comes disabled", where)
+    if is_wanted and stored and not stored.startswith("*"):
+        account.take_hash(stored, where)
+
+
+def _days(account: Account, shadow: Record, today: int) -> None:
+    """Expiry and ageing, as pam_unix reads them."""
+    where, fields = shadow
+    changed, _, most, _, inactive, expires = (int(text or -1) for text in fields[2:8])
+    ages = changed >= 0 and 0 <= most < NO_AGEING_DAYS
+    if expires >= 0:
+        account.fields["expires"] = expiry_of(expires * DAY_S)
+    if ages and changed > 0 and inactive >= 0 and today >= changed + most + inactive:
+        account.fields["enabled"] = False
+        account.remark("was locked for a password that had expired, and comes disabled", where)
+    is_due = changed == 0 or (ages and today >= changed + most)
+    has_password = "password_hash" in account.fields
+    account.fields["must_change_password"] = is_due and has_password
+    if ages and has_password:
+        account.hold("password-ageing", f"the password had to be changed every {counted(most, 'day')}", where)
+    elif is_due and not has_password:
+        account.hold("password-ageing", "logins were refused until the password was changed", where)

@@ -1,0 +1,49 @@
+"""raftmft inspection"""
+
+from __future__ import annotations
+
+import click
+
+from raftmft.cli.client import Client, node_options
+from raftmft.cli.output import print_json, print_table
+
+_ID = click.argument("number", metavar="ID", type=click.IntRange(1, 1 << 53))
+
+
+@click.group(epilog="Example: raftmft inspection list")
+def inspection() -> None:
+    """See and decide on files that are held back."""
+
+
+@inspection.command("list", epilog="Example: raftmft inspection list -o json")
+@click.option("--limit", type=click.IntRange(1, 10_000), default=100, show_default=True, help="At most so many.")
+@node_options
+def list_held(client: Client, output: str, limit: int) -> None:
+    """List the files that wait for a verdict, oldest first."""
+    found = client.get(f"/api/v1/inspections?limit={limit}")
+    if output == "json":
+        print_json(found["held"])
+    else:
+        print_table(("id", "since", "user", "file", "bytes", "rules", "error"), [
+            (one["id"], one["since"], one["user"], one["file"], one["size"], ",".join(one["rules"]), one["error"])
+            for one in found["held"]])
+    if found["total"] > limit:
+        click.echo(f"{found['total']} are held; --limit shows more", err=True)
+
+
+@inspection.command(epilog="Example: raftmft inspection release 4711")
+@_ID
+@node_options
+def release(client: Client, output: str, number: int) -> None:
+    """Publish a held file without a verdict."""
+    done = client.call("POST", "/api/v1/inspections/release", {"id": number})
+    print_json(done) if output == "json" else click.echo(f"held file {number} is published")
+
+
+@inspection.command(epilog="Example: raftmft inspection drop 4711")
+@_ID
+@node_options
+def drop(client: Client, output: str, number: int) -> None:
+    """Delete a held file. Its uploader is not told."""
+    done = client.call("POST", "/api/v1/inspections/drop", {"id": number})
+    print_json(done) if output == "json" else click.echo(f"held file {number} is deleted")

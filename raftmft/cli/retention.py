@@ -1,0 +1,155 @@
+"""raftmft retention, raftmft hold"""
+
+from __future__ import annotations
+
+from typing import Any
+from urllib.parse import quote, urlencode
+
+import click
+
+from raftmft.cli.client import Client, node_options
+from raftmft.cli.file import as_text
+from raftmft.cli.output import print_json, print_table, say, size_text
+from raftmft.cli.people import Duration, Size
+from raftmft.core.keeping.policies import FOREVER_S, MAX_VERSIONS, period_text
+
+ROUTE = "/api/v1/retention"
+WAITS = "requested, and nothing is changed yet: a second keeper has to ask for the same within 7 days"
+
+
+class Period(click.ParamType):
+    """A duration, "forever" or "off", in seconds."""
+
+    name = "period"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        """See click."""
+        words = {"off": 0, "forever": FOREVER_S}
+        return words[value] if value in words else Duration(FOREVER_S // 86_400, 0).convert(value, param, ctx)
+
+
+@click.group(epilog="Example: raftmft retention set /:inbox --delete-after 90d --trash 14d")
+def retention() -> None:
+    """Say how long the files of a folder or home stay, and what is kept of them."""
+
+
+@retention.command("set", epilog="Example: raftmft retention set /:inbox --archive-after 30d --to /:archive")
+@click.argument("path", type=as_text)
+@click.option("--delete-after", type=Period(), help="Delete files so long after they were published.")
+@click.option("--archive-after", type=Period(), help="Or move them to another folder then.")
+@click.option("--to", type=as_text, metavar="/:FOLDER", help="That folder.")
+@click.option("--versions", type=click.IntRange(0, MAX_VERSIONS), help="Keep so many former versions of each file.")
+@click.option("--trash", "trash_s", type=Period(), help="Keep what is removed or replaced for so long.")
+@click.option("--max-kept", "max_kept_bytes", type=Size(), help="Beyond this the oldest trash goes early; 0: no limit.")
+@click.option("--write-once", "write_once_s", type=Period(),
+              help="No file changes or goes for so long. Only two keepers can shorten it.")
+@node_options
+def set_policy(client: Client, output: str, path: str, delete_after: int | None, archive_after: int | None,
+               to: str | None, **terms: Any) -> None:
+    """Change the policy of PATH, which is /:FOLDER or /USER; what you do not give stays.
+
+    It holds at once, also for the files that are there. A PERIOD is like 30d, or forever, or off.
+    """
+    if bool(archive_after) != bool(to) or None not in (delete_after, archive_after):
+        raise click.UsageError("give either --delete-after, or --archive-after with --to.")
+    if (expire_s := archive_after if delete_after is None else delete_after) is not None:
+        terms |= {"expire_s": expire_s, "archive": to or ""}
+    given = {term: value for term, value in terms.items() if value is not None}
+    _tell(output, client.call("PATCH", ROUTE, {"path": path, **given}), f"the policy of {path} is set")
+
+
+@retention.command("list", epilog="Example: raftmft retention list")
+@node_options
+def list_policies(client: Client, output: str) -> None:
+    """List the policies. Why files are overdue is in raftmft audit query --kind retention."""
+    found = client.get(ROUTE)["policies"]
+    if output == "json":
+        print_json(found)
+        return
+    print_table(("path", "expiry", "versions", "trash", "write-once", "holds", "kept", "overdue"), [
+        (one["path"], period_text(one["expire_s"]) + (one["archive"] and f" to {one['archive']}"), one["versions"],
+         period_text(one["trash_s"]), period_text(one["write_once_s"]), one["holds"],
+         size_text(one["kept_bytes"]) + (f" of {size_text(one['max_kept_bytes'])}" if one["max_kept_bytes"] else ""),
+         one["overdue"]) for one in found])
+
+
+@retention.command(epilog="Example: raftmft retention remove /:inbox")
+@click.argument("path", type=as_text)
+@node_options
+def remove(client: Client, output: str, path: str) -> None:
+    """Remove a policy, and with it all versions and trash. Write-once takes two keepers."""
+    _tell(output, client.call("DELETE", f"{ROUTE}?{urlencode({'path': path})}"), f"{path} has no policy now")
+
+
+@retention.command(epilog="Example: raftmft retention keepers ann bob token:legal")
+@click.argument("names", nargs=-1)
+@node_options
+def keepers(client: Client, output: str, names: tuple[str, ...]) -> None:
+    """Show or name the keepers, two of whom can release a hold or shorten write-once.
+
+    NAMES are accounts of the panel, or admin tokens as token:NAME. While anything is protected, a change takes two
+    keepers. Name three or more: one who is reset, removed or revoked no longer counts.
+    """
+    if names:
+        _tell(output, client.call("PUT", f"{ROUTE}/keepers", {"keepers": names}), f"the keepers are {', '.join(names)}")
+    else:
+        _show(output, client.get(f"{ROUTE}/keepers")["keepers"], "name", "counts")
+
+
+@retention.command(epilog="Example: raftmft retention requests")
+@node_options
+def requests(client: Client, output: str) -> None:
+    """List what one keeper has asked for. A second one agrees by the same command."""
+    _show(output, client.get(f"{ROUTE}/requests")["requests"], "id", "by", "since", "what")
+
+
+@retention.command(epilog="Example: raftmft retention cancel 4711")
+@click.argument("request", type=click.IntRange(min=0))
+@node_options
+def cancel(client: Client, output: str, request: int) -> None:
+    """Cancel a keeper's request."""
+    say(output, client.call("DELETE", f"{ROUTE}/requests/{request}"), f"request {request} is cancelled")
+
+
+@click.group(epilog="Example: raftmft hold add case-17 /:inbox/acme")
+def hold() -> None:
+    """Manage legal holds: what is held neither changes nor goes until two keepers release it."""
+
+
+@hold.command(epilog="Example: raftmft hold add case-17 /:inbox/acme --reason 'letter of 3 May'")
+@click.argument("name")
+@click.argument("path", type=as_text)
+@click.option("--reason", default="", help="Why; users are not told.")
+@node_options
+def add(client: Client, output: str, name: str, path: str, reason: str) -> None:
+    """Hold a file, or a directory, folder or home with all that is or comes in it."""
+    who = ", ".join(one["name"] for one in client.get(f"{ROUTE}/keepers")["keepers"] if one["counts"])
+    say(output, client.call("POST", "/api/v1/holds", {"name": name, "path": path, "reason": reason}),
+        f"{path} is held until two of these release it: {who}")
+
+
+@hold.command("list", epilog="Example: raftmft hold list")
+@node_options
+def list_holds(client: Client, output: str) -> None:
+    """List the holds."""
+    _show(output, client.get("/api/v1/holds")["holds"], "name", "path", "since", "by", "reason")
+
+
+@hold.command(epilog="Example: raftmft hold release case-17")
+@click.argument("name", type=as_text)
+@node_options
+def release(client: Client, output: str, name: str) -> None:
+    """Release a hold. Two keepers run this, each with --admin and their own token."""
+    _tell(output, client.call("DELETE", f"/api/v1/holds/{quote(name, safe='')}"), f"the hold {name} is released")
+
+
+def _tell(output: str, value: dict[str, Any], done: str) -> None:
+    say(output, value, done if value["done"] else WAITS)
+
+
+def _show(output: str, rows: list[dict[str, Any]], *keys: str) -> None:
+    if output == "json":
+        print_json(rows)
+        return
+    print_table(keys, [[("no", "yes")[row[key]] if isinstance(row[key], bool) else row[key] for key in keys]
+                       for row in rows])

@@ -1,0 +1,152 @@
+"""raftmft rule"""
+
+from __future__ import annotations
+
+import shlex
+from typing import Any
+from urllib.parse import quote
+
+import click
+
+from raftmft.cli.client import Client, node_options
+from raftmft.cli.output import print_json, print_table, say
+from raftmft.cli.people import Size, read_text
+from raftmft.cli.terms import given, print_terms
+from raftmft.core.names import one_line
+from raftmft.core.rules.triggers import TRIGGERS
+
+_OPTIONS = (
+    click.option("--on", multiple=True, type=click.Choice(TRIGGERS), metavar="TRIGGER",
+                 help=f"One of {', '.join(TRIGGERS)}; may be repeated."),
+    click.option("--do", "actions", multiple=True, metavar="ACTION",
+                 help="Like 'webhook url=URL secret=@FILE' or 'move to=/:FOLDER/'; also command, mail, copy, rename, "
+                      "delete, push, amqp, kafka, decrypt, encrypt. Several run in order. @FILE is a file's text."),
+    click.option("--schedule", metavar="CRON", help="Like '30 6 * * mon-fri Europe/Berlin'."),
+    *(click.option(f"--{what}", f"{what}s", multiple=True, metavar="NAME",
+                   help=f"Only for this {what}; may be repeated, or be none.") for what in ("user", "group", "folder")),
+    click.option("--names", metavar="PATTERNS", help="Only names like *.csv,!tmp*; none for all."),
+    click.option("--min-size", "min_bytes", type=Size(), metavar="SIZE", help="Only files of at least this size."),
+    click.option("--max-size", "max_bytes", type=Size(), metavar="SIZE", help="Only files of at most this size."),
+    click.option("--networks", metavar="NETWORKS", help="Only clients from there; none for all."),
+    click.option("--attempts", type=click.IntRange(1, 10_000), metavar="N",
+                 help="How often an action is tried. Default: 100, about 17 hours."),
+    click.option("--parallel", type=click.IntRange(1, 64), metavar="N",
+                 help="Events that each member works on at once. Default: 8."),
+    click.option("--hold/--wait", default=None,
+                 help="On inspect (by command, http or icap): is the file held back, or does the client wait?"),
+    click.option("--quarantine", metavar="FOLDER", help="On inspect: where refused files go; none to delete them."),
+    click.option("--enabled/--disabled", default=None, help="Does it make events?"),
+    click.option("--note", metavar="TEXT", help="A line for people."),
+)
+
+
+def _rule_options(command: Any) -> Any:
+    for option in reversed(_OPTIONS):
+        command = option(command)
+    return command
+
+
+@click.group(epilog="Example: raftmft rule add orders --on upload --do 'webhook url=https://example.com/in'")
+def rule() -> None:
+    """Say what happens after uploads, logins and more: once in the cluster."""
+
+
+@rule.command(epilog="Example: raftmft rule add orders --on upload --folder inbox --do 'move to=/:work/{{user}}/'")
+@click.argument("name")
+@_rule_options
+@node_options
+def add(client: Client, output: str, name: str, **fields: Any) -> None:
+    """Add a rule."""
+    say(output, client.call("POST", "/api/v1/rules", {"name": name, **_body(fields)}), f"rule {name} added")
+
+
+@rule.command("list", epilog="Example: raftmft rule list")
+@node_options
+def list_rules(client: Client, output: str) -> None:
+    """List the rules, and how their events have fared."""
+    rules = client.get("/api/v1/rules")["rules"]
+    if output == "json":
+        print_json(rules)
+        return
+    counts = ("waiting", "failed", "done", "missed")
+    print_table(("name", "on", "does", *counts), [
+        (one["name"], ",".join(one["on"]) if one["enabled"] else "(disabled)",
+         ",".join(line.split()[0] for line in one["actions"]), *map(one.get, counts)) for one in rules])
+
+
+@rule.command(epilog="Example: raftmft rule show orders")
+@click.argument("name")
+@node_options
+def show(client: Client, output: str, name: str) -> None:
+    """Show a rule, without its secrets."""
+    value = client.get(_route(name))
+    if output == "json":
+        print_json(value)
+        return
+    print_terms({**value, "disabled": not value["enabled"]}, ("actions", "enabled"))
+    _print_steps(value["actions"])
+
+
+@rule.command("set", epilog="Example: raftmft rule set orders --names '*.csv,*.xml'")
+@click.argument("name")
+@_rule_options
+@node_options
+def set_rule(client: Client, output: str, name: str, **fields: Any) -> None:
+    """Change a rule; what you do not give stays. Events that wait keep their actions until raftmft event retry."""
+    say(output, client.call("PATCH", _route(name), _body(fields)), f"rule {name} changed")
+
+
+@rule.command(epilog="Example: raftmft rule remove orders")
+@click.argument("name")
+@node_options
+def remove(client: Client, output: str, name: str) -> None:
+    """Remove a rule whose events are all done or dropped."""
+    say(output, client.call("DELETE", _route(name)), f"rule {name} removed")
+
+
+@rule.command(epilog="Example: raftmft rule test orders --index 4711")
+@click.argument("name")
+@click.option("--index", type=click.IntRange(min=1), metavar="INDEX", help="A record of raftmft audit query.")
+@click.option("--event", type=click.IntRange(min=1), metavar="ID", help="An event of any rule.")
+@node_options
+def test(client: Client, output: str, name: str, index: int | None, event: int | None) -> None:
+    """Show what the rule would do about something that has happened. Nothing is done."""
+    if (index is None) == (event is None):
+        raise click.UsageError("give either --index or --event.")
+    tests = client.get(f"{_route(name)}/test", index=index, event=event)["tests"]
+    if output == "json":
+        print_json(tests)
+        return
+    for one in tests:
+        verdict = f"nothing, since it does not meet '{one['unmet']}'" if one["unmet"] else "the rule would"
+        click.echo(one_line(f"{subject(one['facts'])}: {verdict}"))
+        _print_steps(one["actions"])
+
+
+def subject(facts: dict[str, Any]) -> str:
+    """What an event is about."""
+    return f"{facts['event']} {facts['file'] or facts['user'] or facts['detail']}"
+
+
+def _print_steps(lines: list[str]) -> None:
+    for number, line in enumerate(lines, 1):
+        click.echo(f"{number}. {one_line(line)}")
+
+
+def _route(name: str) -> str:
+    return f"/api/v1/rules/{quote(name or ' ', safe='')}"
+
+
+def _body(fields: dict[str, Any]) -> dict[str, Any]:
+    if "" in (fields["names"], fields["networks"]):
+        raise click.UsageError("a condition is empty; write none to lift it.")
+    return given({**fields, "actions": tuple(map(_with_files, fields["actions"]))}, needed=True)
+
+
+def _with_files(line: str) -> str:
+    try:
+        pairs = [word.partition("=") for word in shlex.split(line)]
+    except ValueError:
+        raise click.UsageError("a quote in --do is not closed.") from None
+    return " ".join(shlex.quote(name) + (sign and "=" + shlex.quote(
+        read_text(value[1:]).strip("\n") if value.startswith("@") else value)) for name, sign, value in pairs)

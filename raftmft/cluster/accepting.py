@@ -1,0 +1,68 @@
+"""Taking connections from a listening socket, which goes on whatever befalls single ones.
+
+accept(2) tells of three things alike: an error of the one connection that was next (Linux passes on whatever the
+network reported of it: ENETUNREACH, EHOSTDOWN, EPROTO and more), a want of descriptors or memory, and a listening
+socket that is none. Only the last ends the caller. After any other error there is a pause: the next attempt may meet
+the same.
+"""
+
+from __future__ import annotations
+
+import errno
+import socket
+from typing import Any
+
+import trio
+
+from raftmft.cluster.limited_log import LimitedLog
+
+PAUSE_S = 0.005
+"""After the error of one connection: others wait behind it."""
+EXHAUSTED_PAUSE_S = 0.1
+"""While descriptors or memory are lacking."""
+VANISHED = ((socket.TCP_KEEPIDLE, 60), (socket.TCP_KEEPINTVL, 60), (socket.TCP_KEEPCNT, 15))
+"""A peer whose host or network is gone is noticed after a quarter of an hour, about as long as TCP tries to send."""
+_EXHAUSTED = {errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM}
+_UNUSABLE = {errno.EBADF, errno.EINVAL, errno.ENOTSOCK, errno.EFAULT}
+
+
+def keep_alive(sock: socket.socket) -> None:
+    """The kernel asks the peer's kernel while nothing is sent. What a listening socket accepts has this from it."""
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    for option, value in VANISHED:
+        sock.setsockopt(socket.IPPROTO_TCP, option, value)
+
+
+async def accept(listening: trio.socket.SocketType, says: LimitedLog, where: str) -> tuple[socket.socket, Any]:
+    """The next connection, not blocking, and the peer's address. What could not be accepted is logged with `where` it
+    came. OSError: `listening` itself is of no use. Cancelled: no connection was taken.
+    """
+    while True:
+        try:
+            connection, address = await listening.accept()
+        except OSError as error:
+            if error.errno in _UNUSABLE:
+                raise
+            says.say("%s: a connection cannot be accepted: %s", where, error.strerror)
+            await trio.sleep(EXHAUSTED_PAUSE_S if error.errno in _EXHAUSTED else PAUSE_S)
+            continue
+        bare = socket.socket(connection.family, connection.type, fileno=connection.detach())
+        bare.setblocking(False)
+        return bare, address
+
+
+class Listener(trio.abc.Listener[trio.SocketStream]):
+    """The same for `trio.serve_listeners`."""
+
+    def __init__(self, listening: socket.socket, says: LimitedLog, where: str) -> None:
+        self._listening, self._says, self._where = trio.socket.from_stdlib_socket(listening), says, where
+
+    async def accept(self) -> trio.SocketStream:
+        """The next connection."""
+        connection, _ = await accept(self._listening, self._says, self._where)
+        return trio.SocketStream(trio.socket.from_stdlib_socket(connection))
+
+    async def aclose(self) -> None:
+        """Closes the listening socket."""
+        self._listening.close()
+        await trio.lowlevel.checkpoint()

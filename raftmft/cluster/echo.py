@@ -1,0 +1,42 @@
+"""Whether a host that asks to join is where it says: it tells a random word to whoever connects there."""
+
+from __future__ import annotations
+
+import socket
+from contextlib import suppress
+from typing import NoReturn
+
+import trio
+
+from raftmft.core.addresses import address_text
+from raftmft.core.errors import RaftmftError
+
+WORD_BYTES = 16
+LIMIT_S, PAUSE_S = 3.0, 0.02
+
+
+async def say(listening: socket.socket, word: bytes) -> NoReturn:
+    """The host's side, until cancelled."""
+    while True:
+        await trio.lowlevel.wait_readable(listening)
+        with suppress(OSError), listening.accept()[0] as connection:
+            connection.send(word, socket.MSG_DONTWAIT)
+        await trio.sleep(PAUSE_S)
+
+
+async def check(host: str, port: int, word: bytes) -> None:
+    """The member's side: it only listens. RaftmftError unless it hears the word."""
+    trouble = "no answer"
+    with trio.move_on_after(LIMIT_S):
+        try:
+            async with await trio.open_tcp_stream(host, port) as stream:
+                trouble = "something else is there"
+                if await stream.receive_some(WORD_BYTES) == word:
+                    return
+        except (socket.gaierror, UnicodeError):
+            trouble = "no such name"
+        except (OSError, OverflowError, trio.BrokenResourceError):
+            trouble = "no connection"
+    raise RaftmftError(f"the cluster does not find this host at {address_text(host, port)} ({trouble}): check "
+                       "--advertise, --listen and the firewall; the token is still good. If the address will work "
+                       "later, add --no-check")

@@ -1,0 +1,16 @@
+"""wire/limited_log.py by trio's clock."""
+
+from __future__ import annotations
+
+import logging
+
+import trio
+
+from raftmft.wire import limited_log
+
+
+class LimitedLog(limited_log.LimitedLog):
+    """The same, for what runs in trio."""
+
+    def __init__(self, log: logging.Logger, level: int = logging.WARNING) -> None:
+        super().__init__(log, level, trio.current_time)

@@ -1,0 +1,84 @@
+"""Hosts that share a join secret ask each other whether they belong to a cluster, and for a token to join it.
+
+    asker   MAGIC
+    asked   a nonce
+    asker   a nonce of its own, sealed with the secret under the first
+    asked   a Standing, sealed with the secret under the second; then it closes
+
+So only who has the secret gets an answer or can give one, and nothing can be said twice. Whoever listens can try
+secrets at leisure: they must be random.
+"""
+
+from __future__ import annotations
+
+import secrets
+import socket
+from collections.abc import Awaitable, Callable
+from dataclasses import astuple, dataclass, field
+
+import msgpack
+import trio
+from blake3 import blake3
+
+from raftmft.cluster.certificates import SealBroken, seal, unseal
+from raftmft.wire.frames import FrameError, unpack
+
+MAGIC = b"\x8bRMFTS1\n"
+NONCE_BYTES, MAX_BYTES = 32, 8192
+LIMIT_S = 5.0
+TROUBLE = (OSError, FrameError, trio.BrokenResourceError, trio.TooSlowError)
+
+
+@dataclass(frozen=True, slots=True)
+class Standing:
+    """`is_blank`: its volume never belonged to a cluster. `token`: a join token, if it can make one now."""
+
+    name: str
+    is_blank: bool
+    token: str = field(default="", repr=False)
+
+
+class SecretDoor:
+    """Both sides. They raise one of TROUBLE, and take at most LIMIT_S."""
+
+    def __init__(self, secret: str) -> None:
+        self._key = blake3(secret.encode(), derive_key_context="raftmft 2026-12 join secret v1").digest()
+
+    async def answer(self, standing: Callable[[], Awaitable[Standing]], sock: socket.socket) -> None:
+        """Answers a connection, and closes it."""
+        async with trio.SocketStream(trio.socket.from_stdlib_socket(sock)) as stream:
+            with trio.fail_after(LIMIT_S):
+                if await _read(stream, len(MAGIC)) != MAGIC:
+                    raise FrameError("asked in another protocol")
+                await stream.send_all(mine := secrets.token_bytes(NONCE_BYTES))
+                theirs = self._open(f"question {mine.hex()}", await _read(stream, MAX_BYTES))
+                said = msgpack.packb(astuple(await standing()))
+                await stream.send_all(seal(self._key, f"answer {theirs.hex()}", said))
+
+    async def ask(self, host: str, port: int) -> Standing:
+        """What the host at this peer port says of itself."""
+        mine = secrets.token_bytes(NONCE_BYTES)
+        with trio.fail_after(LIMIT_S):
+            async with await trio.open_tcp_stream(host, port) as stream:
+                await stream.send_all(MAGIC)
+                if len(theirs := await _read(stream, NONCE_BYTES)) < NONCE_BYTES:
+                    raise ConnectionError("it takes no such question")
+                await stream.send_all(seal(self._key, f"question {theirs.hex()}", mine))
+                await stream.send_eof()
+                match unpack(self._open(f"answer {mine.hex()}", await _read(stream, MAX_BYTES))):
+                    case [str(name), bool(is_blank), str(token), *_]:
+                        return Standing(name, is_blank, token)
+        raise FrameError("gave a malformed answer")
+
+    def _open(self, name: str, sealed: bytes) -> bytes:
+        try:
+            return unseal(self._key, name, sealed)
+        except SealBroken:
+            raise FrameError("does not show the same join secret") from None
+
+
+async def _read(stream: trio.SocketStream, most: int) -> bytes:
+    data = b""
+    while len(data) < most and (piece := await stream.receive_some(most - len(data))):
+        data += piece
+    return data

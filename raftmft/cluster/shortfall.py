@@ -1,0 +1,122 @@
+"""How much this member still has to fetch: counted ahead of the repairer, which finds out only at each file.
+
+Whenever the repairer goes through all files (the placement changed, copies were lost, the node was away), this counts
+what is missing of them, file by file in the same order. What the repairer has passed is taken off again. So `chunks`
+and `bytes` are what lies before it, as far as was counted. A chunk that several files have counts for each.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
+
+import trio
+
+from raftmft.cluster.slices import LOOK_SLICE, Slices
+from raftmft.core.errors import RaftmftError
+from raftmft.core.manifest import Manifest, distinct_ids
+
+PAGE = 64
+"""Manifests per look at the namespace."""
+GROUP_CHUNKS = 1000
+"""Missing chunks that are remembered as one sum, so that millions of them take no memory."""
+WORK_SHARE = 0.25
+"""The part of the time that it takes at most: it only informs."""
+Files = Callable[[int, int], Sequence[tuple[int, int, Manifest]]]
+
+
+@dataclass(slots=True)
+class _Group:
+    """What is missing of neighbouring files, the last of which was published at the Raft index `last`."""
+
+    last: int = 0
+    chunks: int = 0
+    bytes: int = 0
+
+
+class Shortfall:
+    """`run` must be running. `manifests_since`, `owned` and `stores` as in Repairer; `is_held` whether a chunk lies
+    here; `read` gives the content of an index chunk, from wherever it lies, and keeps it.
+    """
+
+    def __init__(self, manifests_since: Files, owned: Callable[[bytes], bool], stores: Callable[[], bool],
+                 is_held: Callable[[bytes], bool], read: Callable[[bytes], Awaitable[bytes | bytearray]]) -> None:
+        self._manifests_since, self._owned, self._stores = manifests_since, owned, stores
+        self._is_held, self._read = is_held, read
+        self._slices, self._worked_s = Slices(), 0.0
+        self._groups: deque[_Group] = deque()
+        self._at = self._through = 0
+        self._begun = trio.Event()
+        self._scope = trio.CancelScope()
+        self.chunks = self.bytes = 0
+
+    def begin(self, index: int, through: int) -> None:
+        """The repairer goes through all that was published after `index`, up to `through`: that is counted anew."""
+        self._groups.clear()
+        self._at, self._through, self.chunks, self.bytes = index + 1, through, 0, 0
+        self._scope.cancel()
+        self._begun.set()
+
+    def reach(self, index: int) -> None:
+        """The repairer is at what was published at `index`, and done with what was before."""
+        self._at = index
+        while self._groups and self._groups[0].last < index:
+            group = self._groups.popleft()
+            self.chunks -= group.chunks
+            self.bytes -= group.bytes
+
+    def fetched(self) -> None:
+        """The repairer got a chunk of what it is at."""
+        if self._groups and self._groups[0].chunks:
+            group = self._groups[0]
+            self._add(group, -1, -group.bytes // group.chunks)
+
+    async def run(self) -> None:
+        """Counts after each `begin`, until cancelled."""
+        while True:
+            await self._begun.wait()
+            self._begun = trio.Event()
+            with trio.CancelScope() as self._scope:
+                await self._count_all()
+
+    # --- within ----------------------------------------------------------------------------------------------------
+    async def _count_all(self) -> None:
+        after = self._at - 1
+        while page := self._manifests_since(after, PAGE):
+            for index, _, manifest in page:
+                after = index
+                if index > self._through or not self._stores():
+                    return
+                if index >= self._at:
+                    await self._count(index, manifest)
+
+    async def _count(self, index: int, manifest: Manifest) -> None:
+        chunk_bytes = -(-manifest.size // max(1, manifest.chunk_count))
+        for index_id in dict.fromkeys(manifest.index_ids()):
+            try:
+                ids = bytes(await self._read(index_id))
+            except (RaftmftError, OSError):
+                continue  # the repairer tells of it
+            for some in distinct_ids(ids, LOOK_SLICE):
+                await self._look_at(index, some, chunk_bytes)
+        await self._look_at(index, list(dict.fromkeys(manifest.data_ids())), chunk_bytes)
+
+    async def _look_at(self, index: int, ids: Sequence[bytes], chunk_bytes: int) -> None:
+        began = trio.current_time()
+        missing = sum(self._owned(chunk_id) and not self._is_held(chunk_id) for chunk_id in ids)
+        if missing and index >= self._at:
+            if not self._groups or self._groups[-1].chunks >= GROUP_CHUNKS:
+                self._groups.append(_Group())
+            self._groups[-1].last = index
+            self._add(self._groups[-1], missing, missing * chunk_bytes)
+        self._worked_s += trio.current_time() - began
+        if self._slices.is_over_after(len(ids)):
+            worked_s, self._worked_s = self._worked_s, 0.0
+            await trio.sleep(worked_s * (1 / WORK_SHARE - 1))
+
+    def _add(self, group: _Group, chunks: int, size: int) -> None:
+        group.chunks += chunks
+        group.bytes += size
+        self.chunks += chunks
+        self.bytes += size

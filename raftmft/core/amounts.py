@@ -1,0 +1,139 @@
+"""Numbers, sizes, durations and times as people write them. Each function gives the one value that a text can mean, or
+raises ValueError with one line that says what is wrong: where a text has two readings, both of them.
+"""
+
+from __future__ import annotations
+
+import re
+from datetime import UTC, datetime, timedelta
+from decimal import Decimal
+
+MAX_CHARS = 64
+"""Of a value; longer ones are not looked at."""
+_GROUPED = re.compile(r"[0-9]{1,3}(?:[ _'\u2019\u00a0\u202f][0-9]{3})+(?![0-9])")
+_NUMBER = r"[0-9][0-9.,]*"
+_SIZE = re.compile(rf"({_NUMBER})\s*([A-Za-z]*)")
+_BYTES = {"": 1, "b": 1, "byte": 1, "bytes": 1} | {
+    prefix + unit: base ** power for power, prefix in enumerate("kmgt", 1)
+    for unit, base in (("", 1024), ("i", 1024), ("ib", 1024), ("b", 1000))}
+_SECONDS = {word: seconds for words, seconds in (
+    ("s sec secs second seconds", 1), ("m min mins minute minutes", 60), ("h hr hrs hour hours", 3600),
+    ("d day days", 86_400), ("w wk wks week weeks", 604_800)) for word in words.split()}
+_PART = re.compile(rf"({_NUMBER})\s*([A-Za-z]+)[\s,]*")
+_DAYS_AGO = {"today": 0, "yesterday": 1}
+_ISO_DATE = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}|[0-9]{8}|[0-9]{4}-?W[0-9]{2}(-?[0-9])?")
+_YEAR_FIRST = re.compile(r"([0-9]{4})([-/.])([0-9]{1,2})\2([0-9]{1,2})")
+_YEAR_LAST = re.compile(r"([0-9]{1,2})([-/.])([0-9]{1,2})\2([0-9]{4})")
+
+
+class Ambiguous(ValueError):
+    """A text has two readings."""
+
+    def __init__(self, text: str, one: str, other: str) -> None:
+        super().__init__(f"'{text}' can be {one} or {other}: write the one that you mean")
+
+
+def size_of(text: str) -> int:
+    """Bytes: 50GiB, 50 GB, 50,5 GiB, 1.5T, 1048576. One letter alone is of 1024, as for ls and dd."""
+    try:
+        match = _SIZE.fullmatch(_without_groups(text))
+        if match is None:
+            raise ValueError
+        return int(_number(match[1], match[0]) * _BYTES[match[2].lower()])
+    except Ambiguous:
+        raise
+    except (ValueError, KeyError):
+        raise ValueError(f"{_shown(text)} is not a size; write for example 50GiB, 500MB or 1048576") from None
+
+
+def duration_of(text: str) -> int:
+    """Seconds: 90s, 90 min, 1h30m, 30 days, 1w."""
+    try:
+        rest, total, at = _without_groups(text), Decimal(0), 0
+        while at < len(rest) or not rest:
+            match = _PART.match(rest, at)
+            if match is None:
+                raise ValueError
+            if match[2] == "M":
+                raise Ambiguous(rest, f"{match[1]} min", f"{match[1]} months, which are written in days")
+            total += _number(match[1], rest) * _SECONDS[match[2].lower()]
+            at = match.end()
+        return int(total)
+    except Ambiguous:
+        raise
+    except (ValueError, KeyError):
+        raise ValueError(f"{_shown(text)} is not a time; write for example 90s, 30m, 12h or 7d") from None
+
+
+def moment_of(text: str, now: datetime, *, day: timedelta = timedelta(0), back: bool = False) -> datetime:
+    """The time: 2027-03-01T18:00:00Z and all else of ISO 8601, 2027-3-1, 01.03.2027 18:00, or a duration from `now`,
+    into the past if `back`, where today and yesterday are dates too. UTC, unless it names another zone. `day` is added
+    to a date without an hour.
+    """
+    try:
+        bare = _bounded(text)
+        if back and bare.lower() in _DAYS_AGO:
+            bare = (now.astimezone(UTC) - timedelta(days=_DAYS_AGO[bare.lower()])).date().isoformat()
+        if _PART.match(bare) and not _ISO_DATE.match(bare):
+            length = timedelta(seconds=duration_of(bare))
+            return now - length if back else now + length
+        date, hour = _date_and_hour(bare)
+        moment = datetime.fromisoformat(date + hour)
+        if _ISO_DATE.fullmatch(date + hour):
+            moment += day
+        return moment if moment.tzinfo else moment.replace(tzinfo=UTC)
+    except Ambiguous:
+        raise
+    except (ValueError, OverflowError):
+        raise ValueError(f"{_shown(text)} is not a time; write for example 2027-03-01, 2027-03-01T18:00:00Z (UTC) or "
+                         "30d") from None
+
+
+def _number(text: str, whole: str) -> Decimal:
+    """A number with "." or "," before its decimals or between its thousands; it stands in the text `whole`."""
+    marks = re.findall("[.,]", text)
+    if len(marks) == 1 and re.fullmatch(r"[1-9][0-9]{0,2}[.,][0-9]{3}", text):
+        decimal = text.replace(",", ".").rstrip("0").rstrip(".")
+        raise Ambiguous(whole, whole.replace(text, decimal), whole.replace(text, re.sub("[.,]", "", text)))
+    if len(marks) > 1:
+        before, point, decimals = text.rpartition(marks[-1]) if marks[-1] not in marks[:-1] else (text, "", "")
+        if not re.fullmatch(r"[0-9]{1,3}(([.,])[0-9]{3})(\2[0-9]{3})*", before):
+            raise ValueError
+        text = re.sub("[.,]", "", before) + point + decimals
+    if not re.fullmatch(r"[0-9]+([.,][0-9]+)?", text):
+        raise ValueError
+    return Decimal(text.replace(",", "."))
+
+
+def _date_and_hour(text: str) -> tuple[str, str]:
+    """The date as YYYY-MM-DD, if there are marks in it, and the hour behind it, for fromisoformat."""
+    match = _YEAR_FIRST.match(text)
+    if match is not None:
+        year, month, day = match[1], match[3], match[4]
+    elif (match := _YEAR_LAST.match(text)) is not None:
+        year, day, month = match[4], match[1], match[3]
+        if match[2] != "." and int(month) > 12:
+            day, month = month, day
+        elif match[2] != "." and int(day) <= 12 and int(day) != int(month):
+            raise Ambiguous(text, f"{year}-{month:0>2}-{day:0>2}", f"{year}-{day:0>2}-{month:0>2}")
+    else:
+        return text, ""
+    hour = re.sub(r"\s*(UTC|GMT|Z)$", "Z", text[match.end():].strip().removeprefix("T").strip(), flags=re.IGNORECASE)
+    if hour and re.match(r"[0-9]:", hour):
+        hour = f"0{hour}"
+    return f"{year}-{month:0>2}-{day:0>2}", f"T{hour}" if hour else ""
+
+
+def _without_groups(text: str) -> str:
+    """The text with "1 000 000" and "1'000'000" as 1000000."""
+    return _GROUPED.sub(lambda match: re.sub("[^0-9]", "", match[0]), _bounded(text))
+
+
+def _bounded(text: str) -> str:
+    if len(text) > MAX_CHARS:
+        raise ValueError
+    return text.strip()
+
+
+def _shown(text: str) -> str:
+    return ascii(text[:40])

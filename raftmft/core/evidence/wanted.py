@@ -1,0 +1,85 @@
+"""Which audit records are asked for, said in the terms of each place where they may lie."""
+
+from __future__ import annotations
+
+import json
+import re
+from bisect import bisect_left, bisect_right
+from dataclasses import dataclass
+from typing import Any
+
+END = 1 << 62
+_SEARCHED = ("path", "target", "address", "digest")
+
+Record = dict[str, Any]
+
+
+@dataclass(frozen=True, slots=True)
+class Wanted:
+    """All that is given must fit: after < index < before, since <= time < until. `path` is a record's path or target,
+    `folder` the shared folder of its target. For `contains`, A to Z are the same as a to z.
+    """
+
+    user: str | None = None
+    kind: str | None = None
+    path: str | None = None
+    folder: str | None = None
+    contains: str | None = None
+    after: int = 0
+    before: int = END
+    since: int = 0
+    until: int = END
+
+    def sql(self) -> tuple[str, list[Any]]:
+        """A condition for the table of records, and its values."""
+        given: dict[str, Any] = {
+            "idx > ?": self.after, "idx < ?": self.before, "time >= ?": self.since, "time < ?": self.until,
+            "user = ?": self.user, "kind = ?": self.kind, "? IN (path, target)": self.path,
+            "instr(target, ?) = 1": self._prefix}
+        if self.contains:
+            has_text = " OR ".join(f"{column} LIKE ? ESCAPE '!'" for column in _SEARCHED)
+            given[f"({has_text})"] = "%" + re.sub(r"[%_!]", r"!\g<0>", self.contains) + "%"
+        used = [clause for clause, value in given.items() if value is not None]
+        return " AND ".join(used), [given[clause] for clause in used for _ in range(clause.count("?"))]
+
+    def keys(self) -> list[str]:
+        """What `keys_of` gives for every record that fits."""
+        return [key for key in (self.user, self.kind, self.path, self._prefix) if key is not None]
+
+    def sift(self, lines: list[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
+        """Those (line, hash) that may fit, found without parsing any."""
+        lines = lines[bisect_right(lines, self.after, key=_index):bisect_left(lines, self.before, key=_index)]
+        for text in map(_as_in_line, self.keys()):
+            lines = [one for one in lines if text in one[0]]
+        if self.contains:
+            text = _as_in_line(self.contains).lower()
+            lines = [one for one in lines if text in one[0].lower()]
+        return lines
+
+    def fits(self, record: Record) -> bool:
+        """What `sql` would say."""
+        return (self.after < record["index"] < self.before and self.since <= record["time"] < self.until
+                and self.user in (None, record["user"]) and self.kind in (None, record["kind"])
+                and self.path in (None, record["path"], record["target"])
+                and (record["target"] or "").startswith(self._prefix or "")
+                and (not self.contains or any(
+                    self.contains.encode().lower() in (record[field] or "").encode().lower() for field in _SEARCHED)))
+
+    @property
+    def _prefix(self) -> str | None:
+        return None if self.folder is None else f"/:{self.folder}/"
+
+
+def keys_of(record: Record) -> list[str]:
+    """What a pack's Bloom filter knows of a record."""
+    folder = re.match("/:[^/]*/", record["target"] or "")
+    keys = (record["user"], record["kind"], record["path"], record["target"], folder[0] if folder else None)
+    return [key for key in keys if key is not None]
+
+
+def _index(one: tuple[bytes, bytes]) -> int:
+    return int(one[0][1:].partition(b",")[0])
+
+
+def _as_in_line(text: str) -> bytes:
+    return json.dumps(text)[1:-1].encode()

@@ -1,0 +1,173 @@
+"""What every change of a file passes: it is refused if the file is protected, and what it displaces is kept.
+
+Namespace calls this wherever a name comes or goes, so no handler can forget it. Only who changes an inode in place has
+to ask: `replacing` for content, `check` for attributes, `arrived` for what comes along with a directory.
+
+Displaced content is a row of `kept` under the version that it had. So it keeps its place in the walk by version that
+repair, check and a member's removal make, and is never out of the state that the sweep marks. The latest rows of a file
+are its *versions*, and follow it through renames. All others are *trash*. A file that comes to a path takes the latest
+trash of that path as its versions: most clients replace a file by another one, and do not overwrite it.
+"""
+
+from __future__ import annotations
+
+from raftmft.core.audit import AuditWriter
+from raftmft.core.command_base import Command, Path
+from raftmft.core.keeping.policies import GRACE_MS, OFF, Policies, Policy
+from raftmft.core.names import MAX_PATH_BYTES, clipped, path_text
+from raftmft.core.outcome import Code
+from raftmft.core.permissions import session_of
+from raftmft.core.state import Refuse, State
+
+HELD = "it is under a legal hold, and stays as it is"
+WRITTEN = "this folder is write-once: what is in it stays as it is; use a new name"
+_UP = "WITH RECURSIVE up(id) AS ({} UNION SELECT parent FROM up JOIN dentries ON inode = up.id) "
+_LATEST = "ORDER BY at DESC, version DESC"
+
+
+class Protected(Refuse):
+    """A refusal that the audit log tells of."""
+
+    def __init__(self, code: Code, text: str, path: str | None = None) -> None:
+        super().__init__(code, text)
+        self.path = path
+
+
+class Keeping:
+    """Does nothing in a tree without a policy."""
+
+    def __init__(self, state: State, policies: Policies, audit: AuditWriter) -> None:
+        self._state, self.policies, self._audit, self._rows = state, policies, audit, policies.rows
+
+    # --- protection ----------------------------------------------------------------------------------------------
+    def check(self, inode: int, *, finisher: int = 0, goes_on: bool = False) -> None:
+        """Raises Protected unless a file or link may change. The upload that published it `goes_on`; and `finisher` is
+        the uid of a user who does what clients do after CLOSE. Neither changes what was there when a hold came.
+        """
+        policy = self.policies.over(inode)
+        if policy is None or not (policy.holds or policy.write_once_s):
+            return
+        ((version, maker, names, since),) = self._rows(
+            "SELECT version, gid, nlink, since_ms FROM inodes LEFT JOIN ages ON file = id WHERE id = ?", inode)
+        age = None if since is None else self.policies.clock_ms() - since
+        is_own = goes_on or (0 < finisher == maker and age is not None and age < GRACE_MS)
+        if policy.holds and self.latest_hold(inode) > (version if is_own else 0):
+            raise self._refusal(policy, inode, HELD)
+        if policy.write_once_s and names and not is_own and (age is None or age < 1000 * policy.write_once_s):
+            raise self._refusal(policy, inode, WRITTEN)
+
+    def check_directory(self, inode: int) -> None:
+        """Raises Protected unless it may lose its name."""
+        if (policy := self.policies.over(inode)) is None:
+            return
+        above_holds = _UP.format("SELECT inode FROM holds WHERE tree = ?") + "SELECT 1 FROM up WHERE id = ?"
+        if policy.holds and (self.latest_hold(inode) or self._rows(above_holds, policy.tree, inode)):
+            raise self._refusal(policy, inode, HELD)
+        if policy.write_once_s and self._rows("SELECT 1 FROM dentries WHERE parent = ? LIMIT 1", inode):
+            raise self._refusal(policy, inode, WRITTEN)
+
+    def latest_hold(self, inode: int) -> int:
+        """The Raft index of the latest hold on it or above any of its names; 0 if there is none."""
+        query = _UP.format("SELECT ?") + "SELECT max(holds.id) FROM up JOIN holds ON inode = up.id"
+        return int(self._rows(query, inode)[0][0] or 0)
+
+    def record_refusal(self, command: Command, refusal: Protected) -> None:
+        """For the machine, once the command is rolled back."""
+        outcome = f"refused {type(command).__name__}: {refusal}"
+        if session := getattr(command, "session", 0):
+            who = session_of(self._state, session)
+            self._audit.record("retention", user=who.user, path=refusal.path, member=who.member, address=who.address,
+                               session=session, outcome=outcome)
+        else:
+            self._audit.record("retention", user=clipped(getattr(command, "actor", "")) or None, path=refusal.path,
+                               outcome=outcome)
+
+    # --- files that come and go ----------------------------------------------------------------------------------
+    def replacing(self, file: int, *, goes_on: bool = False) -> None:
+        """A file is about to get other content. What an upload's own fsync published is no version."""
+        if (policy := self.policies.over(file)) is None:
+            return
+        self.check(file, goes_on=goes_on)
+        if policy.trash_ms and not goes_on:
+            self._keep(policy, file, path_text(self.path_of(file)))
+            self.trim(policy, file)
+        self._begin_age(policy, file)
+
+    def removed(self, file: int, parent: int, name: bytes) -> None:
+        """A file has lost this name, its last, and still has its content."""
+        if (policy := self.policies.over(file)) is None:
+            return
+        path = path_text((*self.path_of(parent), name))
+        if policy.trash_ms:
+            self._keep(policy, file, path)
+        self._leave(file, path)
+
+    def named(self, file: int, parent: int, name: bytes) -> None:
+        """A file has got this name."""
+        policy = self.arrived(file, parent)
+        if policy is not None and policy.versions and policy.kept_files:
+            self._rows("UPDATE kept SET file = ? WHERE version IN (SELECT version FROM kept WHERE tree = ? AND "
+                       f"path = ? AND +file = 0 {_LATEST} LIMIT ?)",
+                       file, policy.tree, path_text((*self.path_of(parent), name)), policy.versions)
+            self.trim(policy, file)
+
+    def arrived(self, file: int, directory: int) -> Policy | None:
+        """A file is in the tree of this directory, whose policy is given. If it is new there, its age begins."""
+        policy, before = self.policies.over(directory), self._rows("SELECT tree FROM ages WHERE file = ?", file)
+        if policy is None or before != [(policy.tree,)]:
+            if before:
+                self._leave(file, None)
+            if policy is not None:
+                self._begin_age(policy, file)
+        return policy
+
+    def removing_tree(self, root: int) -> None:
+        """A home or folder is about to go. Raises Protected if a policy or hold has a say in it."""
+        for path, in self._rows("SELECT p.path FROM policies p JOIN folders f ON p.archive = '/:' || f.name "
+                                "WHERE f.id = ? ORDER BY p.path LIMIT 1", root):
+            raise Protected(Code.CONFLICT, f"it is the archive of {path}; first change that by raftmft retention set")
+        if (policy := self.policies.over(root)) is None:
+            return
+        if policy.holds:
+            raise Protected(Code.CONFLICT, f"{policy.path} has a legal hold; see raftmft hold list", policy.path)
+        if policy.terms != OFF:
+            raise Protected(Code.CONFLICT, f"{policy.path} has a retention policy; first run raftmft retention remove "
+                                           f"{policy.path}", policy.path)
+        for table in ("kept", "ages", "policies"):
+            self._rows(f"DELETE FROM {table} WHERE tree = ?", policy.tree)
+
+    def trim(self, policy: Policy, file: int) -> None:
+        """Versions beyond the policy's number become trash."""
+        self._rows("UPDATE kept SET file = 0 WHERE version IN (SELECT version FROM kept WHERE file = ? AND file > 0 "
+                   f"{_LATEST} LIMIT -1 OFFSET ?)", file, policy.versions)
+
+    def path_of(self, inode: int) -> Path:
+        """In its tree, by its first name. One that is too long to be used is cut at its beginning, and is still so."""
+        names, size = [], 0
+        while size <= MAX_PATH_BYTES and (rows := self._rows(
+                "SELECT parent, name FROM dentries WHERE inode = ? ORDER BY parent, name LIMIT 1", inode)):
+            inode, name = rows[0]
+            names.append(name)
+            size += len(name) + 1
+        return tuple(reversed(names))
+
+    def _keep(self, policy: Policy, file: int, path: str) -> None:
+        state = self._state
+        self._rows("INSERT INTO kept SELECT version, uid, id, ?, ?, ?, ?, gid, mode, mtime, digest, size, depth, ids "
+                   "FROM inodes WHERE id = ?", path, state.index, state.now_ms, self.policies.clock_ms(), file)
+        ((version, size, digest),) = self._rows("SELECT version, size, digest FROM inodes WHERE id = ?", file)
+        self.policies.count_kept(policy.tree, 1, size)
+        self._audit.record("retention", path=policy.path + path, size=size, digest=digest,
+                           outcome=f"kept version {version}")
+
+    def _leave(self, file: int, path: str | None) -> None:
+        self._rows("UPDATE kept SET file = 0, path = coalesce(?, path), gone_ms = ? WHERE file = ? AND file > 0",
+                   path, self.policies.clock_ms(), file)
+        self._rows("DELETE FROM ages WHERE file = ?", file)
+
+    def _begin_age(self, policy: Policy, file: int) -> None:
+        now = self.policies.clock_ms()
+        self._rows("INSERT OR REPLACE INTO ages VALUES (?,?,?,?)", file, policy.tree, now, now)
+
+    def _refusal(self, policy: Policy, inode: int, text: str) -> Protected:
+        return Protected(Code.PERMISSION, text, policy.path + path_text(self.path_of(inode)))

@@ -1,0 +1,81 @@
+"""What a rename needs, and what it takes along into another tree.
+
+Under one rule it needs the right to rename. To another rule or mount it is as much as a copy and a removal, and needs
+their rights too: so nobody reads, makes or deletes anything by a rename that they could not without it.
+"""
+
+from __future__ import annotations
+
+from raftmft.core.namespace import DIRECTORY, FILE, LINK, Namespace, Spot
+from raftmft.core.outcome import Code
+from raftmft.core.permissions import Who, charge
+from raftmft.core.state import Refuse, State
+from raftmft.core.tenants.rights import DELETE, LIST, MKDIR, OVERWRITE, READ, RENAME, WRITE, need
+
+MAX_MOVED = 10_000
+UNFINISHED = (b".filepart", b".partial", b".part", b".tmp")
+"""Clients upload under such a name and then rename. That is a part of writing a new file."""
+_TO_MAKE = {FILE: WRITE, DIRECTORY: MKDIR, LINK: WRITE | READ}
+_BELOW = """WITH RECURSIVE below(id, name) AS (SELECT ?, ? UNION ALL SELECT d.inode, d.name FROM below
+    JOIN dentries d ON d.parent = below.id LIMIT ?)
+    SELECT id, name, kind, size, nlink FROM below JOIN inodes USING (id) ORDER BY id, name"""
+
+
+def finishes(source: Spot, target: Spot) -> bool:
+    """Whether a rename is one by which clients end an upload."""
+    return source.kind == FILE and source.parent == target.parent and source.name.endswith(UNFINISHED)
+
+
+class Moves:
+    """For tree.py."""
+
+    def __init__(self, state: State, namespace: Namespace) -> None:
+        self._state, self._namespace = state, namespace
+
+    def check(self, who: Who, source: Spot, target: Spot, *, replace: bool) -> None:
+        """Raises Refuse unless the user may ask for it. Nothing at the source stands for an upload of its own."""
+        profile = self._namespace.profiles.of(who.user)
+        for spot in (source, target):
+            if spot.path in profile.view.ways or spot.path in profile.view.mounts:
+                raise Refuse(Code.PERMISSION, "a mount, and what leads to a mount or rule, stays where it is")
+        if source.rule != target.rule:
+            need(source.rights, RENAME | READ | DELETE | (LIST if source.kind == DIRECTORY else 0))
+            need(target.rights, MKDIR if source.kind == DIRECTORY else WRITE)
+        elif not (source.rights & WRITE and finishes(source, target)
+                  and self._namespace.maker(source.inode) == who.uid):
+            need(source.rights & target.rights, RENAME)
+        if replace and target.kind is not None:
+            need(target.rights, DELETE if target.kind == DIRECTORY else OVERWRITE)
+        if source.kind != DIRECTORY:
+            profile.check_name(target.name)
+        if source.kind is None and source.tree != target.tree:
+            raise Refuse(Code.NOT_FOUND, "only a finished file can be moved to another folder")
+
+    def carry(self, who: Who, source: Spot, target: Spot) -> None:
+        """All below the source comes under the target's rule and quota. What it replaces is gone by now."""
+        db, profile = self._state.db, self._namespace.profiles.of(who.user)
+        rows = db.execute(_BELOW, (source.inode, target.name, MAX_MOVED + 1)).fetchall()
+        if len(rows) > MAX_MOVED:
+            raise Refuse(Code.LIMIT, f"at most {MAX_MOVED} names are moved there at once; move them in parts")
+        for _, name, kind, size, names in rows:
+            need(target.rights, _TO_MAKE[kind])
+            if kind != DIRECTORY:
+                profile.check_name(name)
+                profile.check_size(size)
+            if names > 1:
+                raise Refuse(Code.CONFLICT, "a file with several names cannot be moved there; copy it")
+        if source.tree == target.tree:
+            return
+        written = {inode for inode, in db.execute(
+            "SELECT CASE file WHEN 0 THEN parent ELSE file END FROM uploads UNION SELECT parent FROM partials")}
+        if any(row[0] in written for row in rows):
+            raise Refuse(Code.CONFLICT, "an upload there is not finished; finish or remove it first")
+        sizes = [size for _, _, kind, size, _ in rows if kind == FILE]
+        self._namespace.room(who, target.tree).check(sum(sizes), len(sizes))
+        db.executemany("UPDATE inodes SET uid = ?, gid = ? WHERE id = ?",
+                       [(target.tree, who.uid, row[0]) for row in rows])
+        for inode, _, kind, _, names in rows:
+            if kind == FILE and names:  # one that is held back for inspection has no age yet
+                self._namespace.keeping.arrived(inode, target.parent)
+        charge(self._state, source.tree, files=-len(sizes), file_bytes=-sum(sizes))
+        charge(self._state, target.tree, files=len(sizes), file_bytes=sum(sizes))

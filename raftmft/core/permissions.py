@@ -1,0 +1,73 @@
+"""For whom a command speaks: its live session and user, and what that user may still do and store."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from raftmft.core.outcome import Code
+from raftmft.core.state import Refuse, State
+
+
+class Who(NamedTuple):
+    """A live session and its user, as they were when the command began."""
+
+    session: int
+    member: str
+    address: str
+    uid: int
+    user: str
+    read_only: int
+    enabled: int
+
+
+class Room(NamedTuple):
+    """What a home or folder may hold, 0 for no limit, and what it does."""
+
+    quota_bytes: int
+    max_files: int
+    used_bytes: int
+    files: int
+
+    def check(self, more_bytes: int, more_files: int = 0) -> None:
+        """Raises Refuse(QUOTA) if so much more (net of what it replaces) is too much."""
+        if more_bytes > 0 and 0 < self.quota_bytes < self.used_bytes + more_bytes:
+            raise Refuse(Code.QUOTA, f"the quota of {self.quota_bytes} bytes is used up ({self.used_bytes} bytes, "
+                                     f"unfinished uploads included); remove something first")
+        if more_files and 0 < self.max_files < self.files + more_files:
+            raise Refuse(Code.QUOTA, f"the quota of {self.max_files} files is used up; remove something first")
+
+
+_WHO = """SELECT s.id, s.member, s.address, u.uid, u.name, u.read_only, u.enabled
+    FROM sessions s JOIN users u ON u.uid = s.uid WHERE s.id = ?"""
+
+
+def session_of(state: State, session: int) -> Who:
+    """The live session; raises Refuse(NO_SESSION). For what a session may do even of a disabled user: end things."""
+    row = state.db.execute(_WHO, (session,)).fetchone()
+    if row is None:
+        raise Refuse(Code.NO_SESSION, "the session has ended; connect again")
+    return Who._make(row)
+
+
+def reader(state: State, session: int) -> Who:
+    """The live session of an enabled user; raises Refuse (NO_SESSION, DISABLED)."""
+    who = session_of(state, session)
+    if not who.enabled:
+        raise Refuse(Code.DISABLED, "the user is disabled")
+    return who
+
+
+def writer(state: State, session: int) -> Who:
+    """The live session of a user that may change things; raises Refuse (NO_SESSION, DISABLED, READ_ONLY)."""
+    who = reader(state, session)
+    if who.read_only:
+        raise Refuse(Code.READ_ONLY, "the user may only read")
+    return who
+
+
+def charge(state: State, tree: int, *, files: int = 0, file_bytes: int = 0, partial_bytes: int = 0) -> None:
+    """Adds to what a home or folder holds; negative to give back. Does nothing for one that is gone."""
+    if files or file_bytes or partial_bytes:
+        table, key = ("users", "uid") if tree > 0 else ("folders", "id")
+        state.db.execute(f"UPDATE {table} SET files = files + ?, file_bytes = file_bytes + ?, "
+                         f"partial_bytes = partial_bytes + ? WHERE {key} = ?", (files, file_bytes, partial_bytes, tree))

@@ -1,0 +1,1 @@
+"""Policies, holds, expiry and restores (docs/retention.md). What enforces them is core/keeping."""

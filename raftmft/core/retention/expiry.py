@@ -1,0 +1,143 @@
+"""What time does to a tree, in bounded steps that the leader asks for (node/retention.py). `apply` alone decides what
+is due, so a step may be asked for at any time, and twice.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from raftmft.core.audit import AuditWriter
+from raftmft.core.keeping.policies import OFF, TICK_MS, Policy
+from raftmft.core.names import path_text
+from raftmft.core.namespace import Namespace
+from raftmft.core.retention.shelves import Shelves
+from raftmft.core.retention_commands import RetentionStep, RetentionTick
+from raftmft.core.state import Refuse, State
+
+FILES_AT_ONCE = 100
+MAX_PUT_OFF_MS = 86_400_000
+
+
+class Expiry:
+    """Applies RetentionTick and RetentionStep."""
+
+    def __init__(self, state: State, namespace: Namespace, shelves: Shelves, audit: AuditWriter) -> None:
+        self._state, self._namespace, self._shelves, self._audit = state, namespace, shelves, audit
+        self._keeping, self._policies = namespace.keeping, namespace.keeping.policies
+        self._rows = self._policies.rows
+
+    def tick(self, command: RetentionTick) -> dict[str, Any]:
+        """The trees that have waited longest come first."""
+        now = self._policies.clock_ms()
+        waits = sorted((self._due_ms(policy, now) - now, policy.tree) for policy in self._policies.all())
+        return {"due": [tree for wait, tree in waits[: command.most] if wait <= 0],
+                "wait_ms": max(0, waits[0][0]) if waits else TICK_MS}
+
+    def step(self, command: RetentionStep) -> dict[str, Any]:
+        """Each part looks at FILES_AT_ONCE files at most."""
+        if (policy := self._policies.get(command.tree)) is None:
+            return {}
+        now = self._policies.clock_ms()
+        if _is_over(policy):
+            self._forget(policy)
+            return {}
+        if policy.scanned is not None:
+            self._scan(policy, now)
+        if not policy.holds:
+            self._purge(policy, now)
+        if policy.life_ms:
+            for file, since, turn in self._rows(
+                    "SELECT file, since_ms, turn_ms FROM ages WHERE tree = ? AND turn_ms <= ? ORDER BY turn_ms, file "
+                    "LIMIT ?", policy.tree, now - policy.life_ms, FILES_AT_ONCE):
+                if policy.holds and self._keeping.latest_hold(file):
+                    self._rows("UPDATE ages SET turn_ms = NULL WHERE file = ?", file)
+                elif trouble := self._try_expire(policy, file):
+                    self._put_off(policy, file, since, now, trouble if turn == since else "")
+        return {}
+
+    def _due_ms(self, policy: Policy, now: int) -> int:
+        """Nothing is due before this, not even of files that are still to come."""
+        if policy.scanned is not None or _is_over(policy):
+            return now
+        ((turn, gone),) = self._rows("SELECT (SELECT min(turn_ms) FROM ages WHERE tree = ?1), "
+                                     "(SELECT min(gone_ms) FROM kept WHERE tree = ?1 AND file = 0)", policy.tree)
+        times = [now + period for period in (TICK_MS, policy.life_ms, policy.trash_ms) if period]
+        if turn is not None and policy.life_ms:
+            times.append(turn + policy.life_ms)
+        if gone is not None and not policy.holds:
+            times.append(now if 0 < policy.max_kept_bytes < policy.kept_bytes else gone + policy.trash_ms)
+        return min(times)
+
+    def _scan(self, policy: Policy, now: int) -> None:
+        """Brings files in line with a changed policy. One from before any policy is as old as its ctime: no client
+        sets that, and it is never before the publishing.
+        """
+        rows = self._rows("SELECT id, ctime, version FROM inodes WHERE uid = ? AND version > ? AND version > 0 "
+                          "AND nlink > 0 ORDER BY version LIMIT ?", policy.tree, policy.scanned, FILES_AT_ONCE)
+        for file, ctime, _ in rows:
+            self._rows("INSERT INTO ages VALUES (?1,?2,?3,?3) ON CONFLICT (file) DO UPDATE SET turn_ms = since_ms",
+                       file, policy.tree, min(now, 1000 * (ctime + 1) + policy.offset_ms))
+            self._keeping.trim(policy, file)
+        self._rows("UPDATE policies SET scanned = ? WHERE tree = ?",
+                   rows[-1][2] if len(rows) == FILES_AT_ONCE else None, policy.tree)
+
+    def _purge(self, policy: Policy, now: int) -> None:
+        excess = policy.max_kept_bytes and policy.kept_bytes - policy.max_kept_bytes
+        for version, path, gone, size, digest in self._rows(
+                "SELECT version, path, gone_ms, size, digest FROM kept WHERE tree = ? AND file = 0 "
+                "ORDER BY gone_ms, version LIMIT ?", policy.tree, FILES_AT_ONCE):
+            is_early = now < gone + policy.trash_ms
+            if is_early and excess <= 0:
+                return
+            excess -= size
+            self._rows("DELETE FROM kept WHERE version = ?", version)
+            self._policies.count_kept(policy.tree, -1, -size)
+            self._audit.record("retention", path=policy.path + path, size=size, digest=digest,
+                               outcome=f"purged version {version}{', for room' * is_early}")
+
+    def _try_expire(self, policy: Policy, file: int) -> str:
+        """Why the file stays as it is, if it does."""
+        if self._rows("SELECT 1 FROM uploads WHERE file = ? AND file > 0 LIMIT 1", file):
+            return "it is being written"
+        db, mark, trouble = self._state.db, self._state.mark(), ""
+        db.execute("SAVEPOINT expiry")
+        try:
+            (self._shelves.archive if policy.archive else self._delete)(policy, file)
+        except Refuse as refusal:
+            db.execute("ROLLBACK TO expiry")
+            self._state.rewind(mark)
+            trouble = str(refusal)
+        db.execute("RELEASE expiry")
+        return trouble
+
+    def _delete(self, policy: Policy, file: int) -> None:
+        """One name; a file that has more is still due."""
+        ((parent, name, size, digest),) = self._rows(
+            "SELECT parent, name, size, digest FROM dentries JOIN inodes ON id = inode WHERE inode = ? "
+            "ORDER BY parent, name LIMIT 1", file)
+        self._audit.record("retention", path=self._path(policy, file), size=size, digest=digest, outcome="expired")
+        self._namespace.unlink(parent, name, file)
+        self._namespace.changed(parent)
+
+    def _put_off(self, policy: Policy, file: int, since: int, now: int, news: str) -> None:
+        """For as long as it is overdue, so that the pauses double."""
+        turn = now - policy.life_ms
+        pause = max(TICK_MS, min(turn - since, MAX_PUT_OFF_MS))
+        self._rows("UPDATE ages SET turn_ms = ? WHERE file = ?", turn + pause, file)
+        if news:
+            self._audit.record("retention", path=self._path(policy, file), target=policy.archive or None,
+                               outcome=f"put off: {news}")
+
+    def _forget(self, policy: Policy) -> None:
+        files = self._rows("SELECT file FROM ages WHERE tree = ? ORDER BY turn_ms, file LIMIT ?",
+                           policy.tree, FILES_AT_ONCE)
+        self._state.db.executemany("DELETE FROM ages WHERE file = ?", files)
+        if len(files) < FILES_AT_ONCE:
+            self._rows("DELETE FROM policies WHERE tree = ?", policy.tree)
+
+    def _path(self, policy: Policy, file: int) -> str:
+        return policy.path + path_text(self._keeping.path_of(file))
+
+
+def _is_over(policy: Policy) -> bool:
+    return not policy.holds and not policy.kept_files and policy.terms == OFF

@@ -1,0 +1,203 @@
+"""The queue: one event for each rule that fits, made in the entry that it tells of.
+
+An event has one owner, which does its actions in order and commits how each ended. Each such commit ends a *turn*, and
+a report of an earlier turn is refused: an action may be performed twice, and never counts twice.
+"""
+
+from __future__ import annotations
+
+import json
+from typing import Any, NamedTuple
+
+from raftmft.core.audit import AuditWriter
+from raftmft.core.manifest import Manifest
+from raftmft.core.members import Members
+from raftmft.core.names import clipped, counted
+from raftmft.core.options import QUEUE_KEY, Options
+from raftmft.core.outcome import Code
+from raftmft.core.rule_commands import EventRetry, EventsTake, EventStep
+from raftmft.core.rules.book import Book, Facts, Rule
+from raftmft.core.settings import Settings
+from raftmft.core.state import Refuse, State
+
+WAITING, FAILED, DONE = STATES = ("waiting", "failed", "done")
+MAX_DELAY_MS = 900_000
+MAX_DONE, AT_ONCE = 10_000, 2000
+TOLD_EVERY_MS = 60_000
+
+
+class Event(NamedTuple):
+    """A row. `file` is the inode that it tells of, 0 if none; `step` the action that is next."""
+
+    id: int
+    rule: str
+    version: int
+    facts: Facts
+    member: str
+    file: int
+    file_version: int
+    tree: int
+    size: int
+    depth: int
+    ids: bytes
+    state: str
+    step: int
+    turn: int
+    attempts: int
+    due_ms: int
+    error: str
+
+    @property
+    def content(self) -> Manifest:
+        """Of the file, as it was then."""
+        return Manifest(self.size, self.depth, self.ids)
+
+
+class Events:
+    """`stirred` names the (member, rule) that may have more to do since a node last emptied it."""
+
+    def __init__(self, state: State, settings: Settings, options: Options, members: Members, book: Book,
+                 audit: AuditWriter) -> None:
+        self._state, self._settings, self._options = state, settings, options
+        self._members, self._book, self._audit = members, book, audit
+        self.stirred: set[tuple[str, str]] = set()
+
+    def get(self, number: int) -> Event | None:
+        """None once it is forgotten."""
+        return next(iter(self._select("id = ?", number)), None)
+
+    def page(self, *, state: str | None = None, rule: str | None = None, before: int = 1 << 62,
+             limit: int = 100) -> list[Event]:
+        """The newest first."""
+        return self._select(f"{'state = ?' if state else '? IS NULL'} AND rule = coalesce(?, rule) AND id < ? "
+                            "ORDER BY id DESC LIMIT ?", state, rule, before, limit)
+
+    def due(self, member: str, rule: str, now_ms: int, limit: int) -> list[int]:
+        """What is due later than any delay allows was put off before the clock was set back, and is due too."""
+        select = "SELECT id FROM events WHERE state = 'waiting' AND member = ?1 AND rule = ?2 AND due_ms"
+        return [number for number, in self._state.db.execute(
+            f"{select} <= ?3 UNION ALL {select} > ?3 + {2 * MAX_DELAY_MS} LIMIT ?4", (member, rule, now_ms, limit))]
+
+    def owners(self) -> list[str]:
+        """The members that have events waiting."""
+        found = [""]
+        while row := self._state.db.execute("SELECT member FROM events INDEXED BY events_due WHERE state = 'waiting' "
+                                            "AND member > ? ORDER BY member LIMIT 1", found[-1:]).fetchone():
+            found += row
+        return found[1:]
+
+    def mark(self, rule: str, subject: str) -> int:
+        """For what the rule last told of a subject; 0 if it never did."""
+        row = self._state.db.execute("SELECT mark FROM rule_marks WHERE rule = ? AND subject = ?",
+                                     (rule, subject)).fetchone()
+        return row[0] if row else 0
+
+    # --- apply ---------------------------------------------------------------------------------------------------
+    def set_mark(self, rule: str, subject: str, mark: int) -> bool:
+        """False if it was that already."""
+        if is_new := self.mark(rule, subject) != mark:
+            self._state.db.execute("INSERT OR REPLACE INTO rule_marks VALUES (?,?,?)", (rule, subject, mark))
+        return is_new
+
+    def add(self, rule: Rule, trigger: str, facts: Facts, file: int = 0) -> None:
+        """Refuses nothing: what it tells of has happened."""
+        state, db = self._state, self._state.db
+        if rule.name in facts.get("chain", ()):
+            self._count(rule.name, loops=1)
+            return
+        (queued,) = db.execute("SELECT waiting + failed FROM rules WHERE name = ?", (rule.name,)).fetchone()
+        if queued >= self._options.get(QUEUE_KEY):
+            self._count(rule.name, missed=1)
+            if self.set_mark(rule.name, "full", state.now_ms // TOLD_EVERY_MS):
+                self._audit.admin(f"rule {rule.name} misses events: {queued} are not done")
+            return
+        number = self._settings.get("last_event", 0) + 1
+        self._settings.put("last_event", number)
+        if not (member := facts.get("member")):
+            able = [row.id for row in self._members.list() if row.stores] or [self._members.list()[0].id]
+            member = able[number % len(able)]
+        content = db.execute("SELECT id, version, uid, size, depth, ids FROM inodes WHERE id = ? AND version > 0",
+                             (file,)).fetchone() or (0, 0, 0, 0, 0, b"")
+        told = {**facts, "event": trigger, "key": f"{self._settings.cluster_id[:12]}-{number}", "index": state.index,
+                "time": state.now_ms}
+        db.execute("INSERT INTO events (id, rule, version, facts, member, file, file_version, tree, size, depth, ids) "
+                   "VALUES (?,?,?,?,?,?,?,?,?,?,?)",
+                   (number, rule.name, rule.version, json.dumps(told, sort_keys=True), member, *content))
+        self._count(rule.name, waiting=1)
+        self.stirred.add((member, rule.name))
+
+    def in_turn(self, number: int, turn: int) -> Event:
+        """Raises Refuse(STALE_COMMAND) if that is over."""
+        event = self.get(number)
+        if event is None or (event.state, event.turn) != (WAITING, turn):
+            raise Refuse(Code.STALE_COMMAND, "the event has gone on meanwhile")
+        return event
+
+    def step(self, command: EventStep) -> dict[str, Any]:
+        """Applies EventStep."""
+        event = self.in_turn(command.event, command.turn)
+        if command.error:
+            self._turn(event, WAITING if command.delay_ms else FAILED, attempts=event.attempts + 1,
+                       error=clipped(command.error, 500),
+                       due_ms=self._state.stamp_ms + min(command.delay_ms, MAX_DELAY_MS))
+            if not command.delay_ms:
+                self._audit.admin(clipped(f"event {event.id} of rule {event.rule} is given up: {command.error}"))
+        elif event.step + 1 < len(self._book.spec_of(event.version)["actions"]):
+            self._turn(event, WAITING, step=event.step + 1, attempts=0, due_ms=0, error="")
+        else:
+            self._turn(event, DONE, step=event.step + 1, due_ms=0, error="", size=0, depth=0, ids=b"")
+        return {}
+
+    def take(self, command: EventsTake) -> dict[str, Any]:
+        """Applies EventsTake. The turn stays: if the old owner does report, that counts."""
+        rows = self._state.db.execute("SELECT id, rule FROM events INDEXED BY events_due WHERE state = 'waiting' AND "
+                                      "member = ? ORDER BY rule, due_ms, id LIMIT ?", (command.member, AT_ONCE))
+        for number, rule in rows.fetchall() if command.heirs else ():
+            heir = command.heirs[number % len(command.heirs)]
+            self._state.db.execute("UPDATE events SET member = ? WHERE id = ?", (heir, number))
+            self.stirred.add((heir, rule))
+        return {}
+
+    def retry(self, command: EventRetry) -> dict[str, Any]:
+        """Applies EventRetry. Actions that were done, and are the same in the rule as it is now, are not done again."""
+        events = [event for event in map(self.get, sorted(set(command.events))) if event and event.state != DONE]
+        for event in events:
+            if command.drop:
+                self._state.db.execute("DELETE FROM events WHERE id = ?", (event.id,))
+                self._count(event.rule, **{event.state: -1})
+                continue
+            rule, step = self._book.all[event.rule], event.step
+            old, new = ([action["line"] for action in spec["actions"]]
+                        for spec in (self._book.spec_of(event.version), rule.spec))
+            while old[:step] != new[:step]:
+                step -= 1
+            self._turn(event, WAITING if step < len(new) else DONE, version=rule.version, step=step, attempts=0,
+                       due_ms=0)
+        if events:
+            self._audit.admin(f"event {'drop' if command.drop else 'retry'}: {counted(len(events), 'event')}, "
+                              f"{events[0].id} to {events[-1].id}", actor=command.actor)
+        return {"events": len(events)}
+
+    def sweep(self) -> bool:
+        """Forgets the oldest of what is done; True if there may be more."""
+        if not self._book.all:
+            return False
+        self._state.db.execute("DELETE FROM unclosed WHERE upload NOT IN (SELECT id FROM uploads)")
+        return AT_ONCE == self._state.db.execute(
+            "DELETE FROM events WHERE id IN (SELECT id FROM events WHERE state = 'done' ORDER BY id DESC LIMIT ? "
+            "OFFSET ?)", (AT_ONCE, MAX_DONE)).rowcount
+
+    def _turn(self, event: Event, state: str, **columns: Any) -> None:
+        self._state.db.execute(f"UPDATE events SET turn = turn + 1, state = ?, {'=?, '.join(columns)}=? WHERE id = ?",
+                               (state, *columns.values(), event.id))
+        if state != event.state:
+            self._count(event.rule, **{state: 1, event.state: -1})
+        self.stirred.add((event.member, event.rule))
+
+    def _count(self, rule: str, **more: int) -> None:
+        self._state.db.execute(f"UPDATE rules SET {', '.join(f'{name} = {name} + ?' for name in more)} WHERE name = ?",
+                               (*more.values(), rule))
+
+    def _select(self, where: str, *values: Any) -> list[Event]:
+        rows = self._state.db.execute(f"SELECT * FROM events WHERE {where}", values) if self._book.all else ()
+        return [Event._make((*row[:3], json.loads(row[3]), *row[4:])) for row in rows]

@@ -1,0 +1,133 @@
+"""What becomes an event. Nearly all is read off the audit records as they are written, so that there is an event
+exactly when there is a record, and `raftmft rule test` can ask the same of an old one.
+
+An upload is one event, when it is complete: not at an fsync but at the CLOSE after it, and not under the name that
+WinSCP or rclone write to but when they rename that.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from typing import Any
+
+from raftmft.core.audit import FIELDS
+from raftmft.core.commands import EndUpload, Publish
+from raftmft.core.names import bytes_of, clipped
+from raftmft.core.namespace import Namespace
+from raftmft.core.rule_commands import Happened
+from raftmft.core.rules.book import Book, Facts
+from raftmft.core.rules.events import Events
+from raftmft.core.state import Refuse, State
+from raftmft.core.tenants.terms import FOLDER, USER
+
+UPLOAD, QUOTA, EXPIRY, MEMBER_DOWN, SCHEDULE = "upload", "quota", "expiry", "member-down", "schedule"
+_OF_RECORD = {"publish": UPLOAD, "read_end": "download", "remove": "delete", "rename": "rename", "mkdir": "mkdir",
+              "login": "login", "login_refused": "login-refused"}
+INSPECT = "inspect"
+"""Makes no events: see core/screening."""
+TRIGGERS = (*_OF_RECORD.values(), INSPECT, QUOTA, EXPIRY, MEMBER_DOWN, SCHEDULE)
+WITH_FILE = (UPLOAD, "download", "rename")
+ON_THE_WAY = (".filepart", ".partial")
+NEARLY_FULL_PERCENT = 90
+Handler = Callable[[Any], dict[str, Any]]
+
+
+class Triggers:
+    """`recorded` listens to the audit log."""
+
+    def __init__(self, state: State, namespace: Namespace, book: Book, events: Events) -> None:
+        self._state, self._namespace, self._book, self._events = state, namespace, book, events
+        self._synced = 0  # the upload that is being published without being closed
+
+    def read(self, record: dict[str, Any]) -> tuple[str, Facts]:
+        """The trigger and facts of an audit record; "" if it is none. What the cluster does itself has no address."""
+        kind, path, before = record["kind"], record["path"] or "", ""
+        trigger = _OF_RECORD.get(kind, "")
+        if not trigger or not record["address"] or (path and not record["outcome"].startswith("ok")):
+            return "", {}
+        if kind == "rename":
+            path, before = record["target"], path
+            trigger = UPLOAD if before.endswith(ON_THE_WAY) and not path.endswith(ON_THE_WAY) else trigger
+        elif kind == "publish" and path.endswith(ON_THE_WAY):
+            return "", {}
+        facts = self._book.facts(user=record["user"] or "", address=record["address"], path=path,
+                                 size=record["size"] or 0, file="" if before or not path else record["target"] or "")
+        return trigger, {**facts, "before": before, "digest": record["digest"] or "", "member": record["member"] or "",
+                         "detail": "" if path else record["target"] or record["outcome"]}
+
+    def recorded(self, fields: tuple[Any, ...]) -> None:
+        """A record was written, after the change that it tells of."""
+        if fields[2] not in _OF_RECORD or not self._book.all:
+            return
+        trigger, facts = self.read(dict(zip(FIELDS, fields, strict=True)))
+        if trigger == UPLOAD and self._synced:
+            self._state.db.execute("INSERT OR REPLACE INTO unclosed VALUES (?,?)",
+                                   (self._synced, json.dumps(facts, sort_keys=True)))
+        elif trigger:
+            file = self._file(facts, fields[2]) if trigger in WITH_FILE and self._book.on(trigger) else 0
+            self.fire(trigger if file or not facts["before"] else "rename", facts, file)
+
+    def fire(self, trigger: str, facts: Facts, file: int = 0) -> None:
+        """One event for each rule that fits."""
+        for rule in self._book.matching(trigger, facts):
+            self._events.add(rule, trigger, facts, file)
+        if facts["file"] and self._book.on(QUOTA):
+            self._look_at_quota(facts)
+
+    def happened(self, command: Happened) -> dict[str, Any]:
+        """Applies Happened. A run of a schedule never comes after a later one. The mark 0 says that it is over."""
+        facts = {**self._book.facts(user=command.user), "detail": clipped(command.detail)}
+        for rule in self._book.matching(command.trigger, facts):
+            is_past = command.trigger == SCHEDULE and command.mark <= self._events.mark(rule.name, command.subject)
+            if rule.name == command.rule and not is_past and self._events.set_mark(
+                    rule.name, command.subject, command.mark) and command.mark:
+                self._events.add(rule, command.trigger, facts)
+        return {}
+
+    def publishing(self, handler: Handler) -> Handler:
+        """Publish's handler. Its value says "told_at_close" if the CLOSE after it must be committed."""
+        def publish(command: Publish) -> dict[str, Any]:
+            self._synced = command.upload if command.goes_on and self._book.on(UPLOAD) else 0
+            try:
+                return handler(command) | ({"told_at_close": True} if self._synced else {})
+            finally:
+                self._synced = 0
+        return publish
+
+    def ending(self, handler: Handler) -> Handler:
+        """EndUpload's handler: without `keep` it is a CLOSE."""
+        def end(command: EndUpload) -> dict[str, Any]:
+            if self._book.all and not command.keep and (row := self._state.db.execute(
+                    "SELECT facts, (SELECT id FROM inodes WHERE id = u.file AND version = u.base) FROM unclosed "
+                    "JOIN uploads u ON u.id = upload WHERE upload = ?", (command.upload,)).fetchone()):
+                self.fire(UPLOAD, json.loads(row[0]), row[1] or 0)
+            return handler(command)
+        return end
+
+    def _file(self, facts: Facts, kind: str) -> int:
+        """The inode that the record tells of, if it is a file and still that one. A rename learns its size here."""
+        db, select = self._state.db, "SELECT id, size, digest FROM inodes WHERE version > 0 AND"
+        try:
+            row = (db.execute(f"{select} version = ?", (self._state.index,)) if kind == "publish" else db.execute(
+                f"{select} id = ?", (self._namespace.find(facts["user"], tuple(bytes_of(facts["path"]).split(b"/")[1:]),
+                                                          follow=False).inode,))).fetchone()
+        except Refuse:
+            return 0
+        if row is not None and kind == "rename":
+            facts["size"], facts["digest"] = row[1:]
+        # A download that broke off must not have its file deleted or moved away.
+        return row[0] if row is not None and row[2] == facts["digest"] and row[1] <= facts["size"] else 0
+
+    def _look_at_quota(self, facts: Facts) -> None:
+        """Once each time that it gets nearly full."""
+        catalog, tree = self._namespace.profiles.catalog, facts["file"].split("/")[1]
+        kind, name = (FOLDER, tree[1:]) if facts["folder"] else (USER, tree)
+        if (terms := catalog.show(kind, name)) is None:
+            return
+        (files, size), most_files, most_bytes = catalog.stored(kind, name), terms["max_files"], terms["quota_bytes"]
+        percent = max(most_files and 100 * files // most_files, most_bytes and 100 * size // most_bytes)
+        is_full = percent >= NEARLY_FULL_PERCENT
+        for rule in self._book.matching(QUOTA, facts) if is_full else self._book.on(QUOTA):
+            if self._events.set_mark(rule.name, f"{QUOTA} {tree}", int(is_full)) and is_full:
+                self._events.add(rule, QUOTA, {**facts, "detail": f"the {kind} {name} is {percent} % full"})

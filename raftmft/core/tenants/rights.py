@@ -1,0 +1,40 @@
+"""The eight rights, as bits and in words."""
+
+from __future__ import annotations
+
+from raftmft.core.names import clipped
+from raftmft.core.outcome import Code
+from raftmft.core.state import Refuse
+
+LIST, READ, WRITE, OVERWRITE, RENAME, DELETE, MKDIR, ATTRIBUTES = (1 << bit for bit in range(8))
+ALL, MAKING = 0xFF, WRITE | MKDIR
+WORDS = {"list": LIST, "read": READ, "write": WRITE, "overwrite": OVERWRITE, "rename": RENAME, "delete": DELETE,
+         "mkdir": MKDIR, "attributes": ATTRIBUTES}
+SETS = {"all": ALL, "none": 0, "read-only": LIST | READ, "drop-box": MAKING, "pick-up": LIST | READ | DELETE}
+_KNOWN = WORDS | SETS
+
+
+def rights_of(text: str) -> int:
+    """The rights in "drop-box,list". Raises Refuse(INVALID)."""
+    rights = 0
+    for word in text.split(","):
+        if word not in _KNOWN:
+            raise Refuse(Code.INVALID, f"'{clipped(word, 32)}' is no right; known are {', '.join(_KNOWN)}")
+        rights |= _KNOWN[word]
+    return rights
+
+
+def words_of(rights: int) -> list[str]:
+    """Each right by its name."""
+    return [word for word, bit in WORDS.items() if rights & bit]
+
+
+def rights_text(rights: int) -> str:
+    """The one text for these rights: a set's name if they are one."""
+    return next((name for name, bits in SETS.items() if bits == rights), ",".join(words_of(rights)))
+
+
+def need(held: int, wanted: int) -> None:
+    """Raises Refuse(PERMISSION) unless all that is wanted is held."""
+    if wanted & ~held:
+        raise Refuse(Code.PERMISSION, f"no rule gives the right: {', '.join(words_of(wanted & ~held))}")

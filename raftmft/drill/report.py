@@ -1,0 +1,24 @@
+"""A report of drills as files: JSON, and one page of HTML that needs nothing else."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import jinja2
+
+from raftmft.drill import traffic
+from raftmft.drill.verdict import KINDS
+
+
+def write(report: dict[str, Any], folder: Path) -> Path:
+    """Gives the page; the JSON lies beside it. Nothing is overwritten."""
+    templates = jinja2.Environment(loader=jinja2.PackageLoader(__package__, "."), autoescape=True,
+                                   undefined=jinja2.StrictUndefined, trim_blocks=True)
+    html = templates.get_template("report.html").render(report, kinds=KINDS, traffic=traffic)
+    page = folder / f"drill-{report['began'].replace(':', '')}.html"
+    for path, text in ((page.with_suffix(".json"), json.dumps(report, indent=1)), (page, html)):
+        with path.open("x", encoding="utf-8") as file:
+            file.write(text + "\n")
+    return page

@@ -1,0 +1,76 @@
+"""What an action is, and what it is given."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from raftmft.core.machine import Machine
+from raftmft.core.names import clipped
+from raftmft.node.host.settings import Settings
+
+Options = Mapping[str, str]
+Facts = Mapping[str, Any]
+PLACEHOLDERS = ("event", "key", "rule", "time", "date", "index", "user", "address", "member", "folder", "path", "file",
+                "name", "stem", "before", "size", "digest", "detail")
+"""The facts of an event. Each is text, "" where it says nothing, but for the numbers `index` and `size`."""
+_PLACEHOLDER = re.compile(r"\{\{\s*(\w+)\s*\}\}")
+
+
+class Failed(Exception):
+    """One line without secrets. The action is tried again later, unless that cannot help (`final`)."""
+
+    def __init__(self, text: str, *, final: bool = False) -> None:
+        super().__init__(text)
+        self.final = final
+
+
+@dataclass(frozen=True, slots=True)
+class Job:
+    """One attempt at one action. `key` is the same in all attempts. `content` reads the file as it was at the event;
+    `write(path, content, overwrite)` publishes a file at "/USER/path" or "/:FOLDER/path", once, as the action's end.
+    """
+
+    key: str
+    facts: Facts
+    machine: Machine
+    settings: Settings
+    content: Callable[[], AsyncGenerator[bytes, None]]
+    write: Callable[[str, AsyncIterator[bytes], bool], Awaitable[None]]
+
+
+@dataclass(frozen=True, slots=True)
+class Kind:
+    """An action is written `NAME option=value ...`. `options`: each with its default, None if it must be given; all
+    kinds also have `timeout`, after which `perform` is cancelled. `secrets` are sealed and never shown. `check` raises
+    ValueError with one line when a rule is set. `describe` says what would be done, and does nothing.
+    """
+
+    options: Mapping[str, str | None]
+    check: Callable[[Options], object]
+    describe: Callable[[Options, Facts], str]
+    perform: Callable[[Options, Job], Awaitable[None]] | None
+    secrets: tuple[str, ...] = ()
+    timeout_s: int = 30
+    needs_file: bool = False
+
+
+def fill(template: str, facts: Facts, quote: Callable[[str], str]) -> str:
+    """Each {{name}} becomes its fact, quoted for where it lands. In one pass: what a fact holds is never looked at."""
+    return _PLACEHOLDER.sub(lambda match: quote(str(facts[match[1]])), template)
+
+
+def check_template(template: str) -> None:
+    """ValueError if it names a fact that no event has."""
+    for name in _PLACEHOLDER.findall(template):
+        if name not in PLACEHOLDERS:
+            raise ValueError(f"there is no placeholder '{clipped(name, 32)}'; known are {', '.join(PLACEHOLDERS)}")
+
+
+def is_yes(options: Options, name: str) -> bool:
+    """ValueError unless the option is yes or no."""
+    if (word := options[name].lower()) not in ("yes", "no", "true", "false"):
+        raise ValueError(f"{name} is yes or no")
+    return word in ("yes", "true")

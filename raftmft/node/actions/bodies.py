@@ -1,0 +1,57 @@
+"""What webhooks and queues are sent: the facts as JSON, or a `template` of the media `type`."""
+
+from __future__ import annotations
+
+import html
+import json
+import re
+from collections.abc import Callable
+from urllib.parse import quote_plus
+
+from raftmft.core.names import one_line
+from raftmft.node.actions.base import PLACEHOLDERS, Facts, Options, check_template, fill
+
+OPTIONS = {"template": "", "type": "application/json"}
+_SAMPLE: Facts = {**dict.fromkeys(PLACEHOLDERS, "x"), "index": 1, "size": 1}
+
+
+def _in_json(text: str) -> str:
+    return json.dumps(text)[1:-1]
+
+
+def _in_csv(text: str) -> str:
+    """A whole field, which no spreadsheet takes for a formula."""
+    return '"' + "'" * text.lstrip().startswith(tuple("=+-@")) + one_line(text).replace('"', '""') + '"'
+
+
+_QUOTES: dict[str, Callable[[str], str]] = {
+    "json": _in_json, "xml": lambda text: html.escape(one_line(text)), "x-www-form-urlencoded": quote_plus,
+    "csv": _in_csv, "plain": one_line}
+
+
+def _quote_for(media_type: str) -> Callable[[str], str]:
+    match = re.fullmatch(r"[a-z]+/(?:[a-z0-9.-]+\+)?([a-z-]+)(?:; ?charset=utf-8)?", media_type.lower())
+    if not match or match[1] not in _QUOTES:
+        raise ValueError("type is application/json, application/xml, application/x-www-form-urlencoded, text/csv or "
+                         "text/plain")
+    return _QUOTES[match[1]]
+
+
+def check(options: Options) -> None:
+    """ValueError."""
+    check_template(options["template"])
+    if _quote_for(options["type"]) is _in_json:
+        try:
+            json.loads(body(options, _SAMPLE))
+        except (ValueError, RecursionError):
+            raise ValueError('template is not JSON; write text in quotes, like {"file": "{{name}}"}, or give another '
+                             "type=") from None
+    elif not options["template"]:
+        raise ValueError("this type needs template=")
+
+
+def body(options: Options, facts: Facts) -> bytes:
+    """In UTF-8."""
+    if options["template"]:
+        return fill(options["template"], facts, _quote_for(options["type"])).encode()
+    return json.dumps({name: facts[name] for name in PLACEHOLDERS}).encode()

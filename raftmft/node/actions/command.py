@@ -1,0 +1,55 @@
+"""The action `command`: a program that the host allows, with the file on standard input. Exit status 0 is success."""
+
+from __future__ import annotations
+
+import os
+import shlex
+from contextlib import aclosing
+
+from raftmft.core.names import one_line
+from raftmft.node.actions import running
+from raftmft.node.actions.base import PLACEHOLDERS, Facts, Failed, Job, Kind, Options, check_template, fill
+
+_SIGNS = ("-", "+", "@")
+"""What programs take for an option, or for a file of options."""
+
+
+def words_of(line: str) -> list[str]:
+    """The program and its arguments, with their placeholders. ValueError."""
+    check_template(line)
+    try:
+        words = shlex.split(fill(line, {name: f"{{{{{name}}}}}" for name in PLACEHOLDERS}, str))  # {{ name }} is one
+    except ValueError:
+        raise ValueError("run has a quote that is not closed, or ends by a backslash") from None
+    running.check_program(words[0] if words else "")
+    for word in words:
+        check_template(word)
+    return words
+
+
+def arguments(line: str, facts: Facts) -> list[str]:
+    """A fact stays within its word, and cannot make an option of it."""
+    filled = [(word, fill(word, facts, one_line)) for word in words_of(line)]
+    return ["./" + text if text.startswith(_SIGNS) and not word.startswith(_SIGNS) else text for word, text in filled]
+
+
+def _describe(options: Options, facts: Facts) -> str:
+    return "run " + shlex.join(arguments(options["run"], facts))
+
+
+async def run(options: Options, job: Job) -> running.Ran:
+    """However it ends. Failed if it cannot be run."""
+    argv = arguments(options["run"], job.facts)
+    env = {f"RAFTMFT_EVENT_{name.upper()}": one_line(str(job.facts[name])) for name in PLACEHOLDERS}
+    async with aclosing(job.content()) as content:
+        return await running.run_allowed(job.settings, argv, content, env=env | {"RAFTMFT_IDEMPOTENCY_KEY": job.key})
+
+
+async def _perform(options: Options, job: Job) -> None:
+    ran, program = await run(options, job), words_of(options["run"])[0]
+    if ran.status:
+        how = f"ended with status {ran.status}" if ran.status > 0 else f"was killed by signal {-ran.status}"
+        raise Failed(f"{program} {how}: {ran.last_line or 'it wrote nothing'}", final=ran.status == os.EX_DATAERR)
+
+
+KIND = Kind({"run": None}, lambda options: words_of(options["run"]), _describe, _perform, timeout_s=60)

@@ -1,0 +1,135 @@
+"""Lets a client library for asyncio do one errand, on a loop in a thread of its own.
+
+The loop makes the library's connections, so `reach` judges them all, also those to which a server sends it on, as
+Kafka's brokers do. It also bounds what they receive, and closes them at the end.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import socket
+import threading
+from collections.abc import Callable, Coroutine
+from typing import Any
+
+import trio
+
+from raftmft.core.addresses import address_text
+from raftmft.node.actions import reach
+from raftmft.node.actions.base import Failed, Job
+
+MAX_THREADS = 64
+MAX_CONNECTIONS = 64
+MAX_RECEIVED_BYTES = 4 << 20
+MAX_END_S = 1.0
+LOOK_EVERY_S = 0.1
+_THREADS = trio.CapacityLimiter(MAX_THREADS)
+Errand = Callable[[], Coroutine[Any, Any, None]]
+
+
+class _Socket(socket.socket):
+    count: Callable[[int], None]
+
+    def recv(self, *arguments: Any) -> bytes:
+        self.count(len(data := super().recv(*arguments)))
+        return data
+
+    def recv_into(self, *arguments: Any, **more: Any) -> int:
+        self.count(size := super().recv_into(*arguments, **more))
+        return size
+
+
+class _Loop(asyncio.SelectorEventLoop):
+    """`refusal` ends the errand, whatever the library makes of it. `trouble` is why the last connection was not made,
+    which libraries do not always pass on.
+    """
+
+    def __init__(self, job: Job) -> None:
+        super().__init__()
+        self.job, self.received, self.refusal, self.trouble = job, 0, "", ""
+        self.sockets: list[_Socket] = []
+        self.transports: list[asyncio.Transport] = []
+        self.set_exception_handler(lambda *_: None)
+
+    async def create_connection(self, factory: Any, host: str, port: int, **how: Any) -> Any:  # type: ignore[override]
+        if how.get("ssl"):
+            how["server_hostname"] = host
+        try:
+            addresses = trio.from_thread.run(reach.resolve, self.job.machine, self.job.settings, host, port)
+        except Failed as failure:
+            self.trouble = str(failure)
+            if isinstance(failure, reach.Refused):
+                self.refusal = self.trouble
+            raise ConnectionError from None
+        for address in addresses:
+            try:
+                plain = self._socket(address)
+                async with asyncio.timeout(None if address == addresses[-1] else reach.NEXT_ADDRESS_S):
+                    await self.sock_connect(plain, (address, port))
+                transport, protocol = await super().create_connection(factory, sock=plain, **how)
+            except OSError as error:
+                number = isinstance(error, ConnectionError) and error.errno
+                self.trouble = f"{address_text(host, port)}: {os.strerror(number) if number else reach.reason(error)}"
+            else:
+                self.transports.append(transport)
+                self.trouble = ""
+                return transport, protocol
+        raise ConnectionError
+
+    def _socket(self, address: str) -> _Socket:
+        if len(self.sockets) >= MAX_CONNECTIONS:
+            self.refusal = self.refusal or self.trouble or "the server ends one connection after another; see its log"
+            raise ConnectionError
+        self.sockets.append(made := _Socket(socket.AF_INET6 if ":" in address else socket.AF_INET,
+                                            proto=socket.IPPROTO_TCP))  # by which asyncio knows to set TCP_NODELAY
+        made.count = self._count
+        made.setblocking(False)
+        return made
+
+    def _count(self, size: int) -> None:
+        self.received += size
+        if self.received > MAX_RECEIVED_BYTES:
+            self.refusal = f"the server sent more than {MAX_RECEIVED_BYTES >> 20} MiB; check its name and port"
+            raise ConnectionError
+
+    async def attend(self, errand: Errand, is_over: threading.Event) -> None:
+        task = self.create_task(errand())
+        while not (task.done() or self.refusal or is_over.is_set()):
+            await asyncio.wait([task], timeout=LOOK_EVERY_S)
+        for transport in self.transports:
+            if not transport.is_closing():
+                transport.abort()
+        for other in (others := asyncio.all_tasks() - {asyncio.current_task()}):
+            other.cancel()
+        await asyncio.wait({task, *others}, timeout=MAX_END_S)
+        task.result()
+
+
+async def run(job: Job, library: str, where: str, errand: Errand) -> None:
+    """Returns if the errand does; all else is Failed. Cancelled, the thread ends by itself soon after."""
+    def work() -> None:
+        logging.getLogger(library).setLevel(logging.CRITICAL + 1)  # the event says what failed, and without secrets
+        loop = _Loop(job)
+        try:
+            loop.run_until_complete(loop.attend(errand, is_over))
+        except Failed:
+            raise
+        except ImportError:
+            raise Failed(f"{job.settings.name} lacks {library}; install raftmft there with the extra [queues]"
+                         ) from None
+        except (Exception, asyncio.CancelledError) as error:  # what a server sends may make a library raise anything
+            raise Failed(loop.refusal or loop.trouble or f"{where}: {reach.reason(error)}") from None
+        finally:
+            loop.close()
+            for made in loop.sockets:
+                made.close()
+
+    is_over = threading.Event()
+    try:
+        await trio.to_thread.run_sync(work, limiter=_THREADS, abandon_on_cancel=True)
+    except OSError as error:
+        raise Failed(f"{where} cannot be reached: {error.strerror}") from None
+    finally:
+        is_over.set()

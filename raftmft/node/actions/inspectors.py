@@ -1,0 +1,71 @@
+"""The actions of rules on `inspect`. One that returns accepts the file, Objection refuses it, and Failed is doubt."""
+
+from __future__ import annotations
+
+from contextlib import aclosing
+from dataclasses import replace
+from urllib.parse import urlsplit
+
+from raftmft.node.actions import command, http, icap, reach, webhook
+from raftmft.node.actions.base import Facts, Failed, Job, Kind, Options
+
+REFUSING_STATUS = (406, 422)
+_TOLD = ("user", "file", "name", "digest")
+_NO_REASON = "the inspector gives no reason"
+
+
+class Objection(Exception):
+    """What an inspector has against a file. The client reads it."""
+
+
+async def _command(options: Options, job: Job) -> None:
+    ran = await command.run(options, job)
+    # Scripts that crash end with 1, too. They say why on standard error, and that must not cost a held file.
+    if ran.status == 1 and ran.output.strip():
+        raise Objection(_first_line(ran.output))
+    if ran.status:
+        raise Failed(f"the command ended with status {ran.status}: {ran.last_line or 'it wrote nothing'}")
+
+
+def _check_http(options: Options) -> None:
+    reach.check_ca(options["ca"], http.check_url(options["url"]).scheme == "https")
+    webhook.headers_of(options["headers"])
+    if "{{" in options["url"] + options["headers"]:
+        raise ValueError("it takes no placeholders; the headers Raftmft-Name and Raftmft-User tell of the file")
+
+
+async def _http(options: Options, job: Job) -> None:
+    headers = {name: value.strip() for name, value in webhook.headers_of(options["headers"]).items()}
+    headers |= {f"raftmft-{fact}": http.header_text(job.facts[fact]) for fact in _TOLD}
+    headers |= {"content-type": "application/octet-stream", "content-length": str(job.facts["size"])}
+    async with aclosing(job.content()) as content:
+        answer = await http.request(job.machine, job.settings, "POST", options["url"], headers, content,
+                                    ca=options["ca"])
+    if answer.status in REFUSING_STATUS:
+        raise Objection(_first_line(answer.body) or _NO_REASON)
+    if answer.status not in (200, 204):
+        raise Failed(f"{urlsplit(options['url']).netloc} answered {answer.status}, which is no verdict; see its log")
+
+
+def _check_icap(options: Options) -> None:
+    reach.check_ca(options["ca"], icap.check_url(options["url"]).scheme == "https")
+
+
+async def _icap(options: Options, job: Job) -> None:
+    if found := await icap.objection(options, job):
+        raise Objection(found)
+
+
+def _describe(options: Options, facts: Facts) -> str:
+    return f"show {facts['file']} to {options['url']}"
+
+
+def _first_line(text: bytes) -> str:
+    return text.strip().partition(b"\n")[0].strip().decode(errors="replace")
+
+
+INSPECTORS = {
+    "command": replace(command.KIND, perform=_command),
+    "http": Kind({"url": None, "headers": "", "ca": ""}, _check_http, _describe, _http, secrets=("headers",)),
+    "icap": Kind({"url": None, "ca": ""}, _check_icap, _describe, _icap),
+}

@@ -1,0 +1,16 @@
+"""All kinds of action by name."""
+
+from __future__ import annotations
+
+from raftmft.node.actions import command, files, mail, pgp, push, queues, webhook
+from raftmft.node.actions.base import Kind
+
+KINDS: dict[str, Kind] = {
+    "webhook": webhook.KIND,
+    "command": command.KIND,
+    "mail": mail.KIND,
+    "push": push.KIND,
+    **queues.KINDS,
+    **files.KINDS,
+    **pgp.KINDS,
+}

@@ -1,0 +1,139 @@
+"""The actions `amqp` and `kafka`: one message, done when the broker has acknowledged it. They need the extra queues."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Awaitable
+from contextlib import suppress
+from urllib.parse import quote
+
+from raftmft.core.addresses import address_text
+from raftmft.node.actions import bodies, foreign, reach
+from raftmft.node.actions.base import Facts, Failed, Job, Kind, Options, check_template, fill, is_yes
+
+MAX_ROUTING_KEY_BYTES = 255
+MAX_GOODBYE_S = 1.0
+MAX_REQUEST_MS = 10_000
+"""Below the action's own limit, so that the event hears from Kafka's client what is wrong."""
+_MECHANISMS = ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512")
+_COMMON = {"server": None, "tls": "yes", "ca": "", **bodies.OPTIONS}
+
+
+def _check(options: Options) -> None:
+    reach.check_ca(options["ca"], is_yes(options, "tls"))
+    bodies.check(options)
+    if bool(options["user"]) != bool(options["password"]):
+        raise ValueError("give user and password together")
+
+
+async def _leave(goodbye: Awaitable[object]) -> None:
+    """However this goes, it changes nothing for the message."""
+    with suppress(Exception):
+        await asyncio.wait_for(goodbye, MAX_GOODBYE_S)
+
+
+def _routing_key(options: Options, facts: Facts) -> str:
+    """A fact stays one word of a topic."""
+    key = fill(options["routing_key"], facts, lambda text: quote(text).replace(".", "%2E"))
+    if len(key.encode()) > MAX_ROUTING_KEY_BYTES:
+        raise Failed(f"routing_key comes to more than {MAX_ROUTING_KEY_BYTES} bytes; make it shorter", final=True)
+    return key
+
+
+def _amqp_server(options: Options) -> str:
+    return address_text(*reach.server_of(options["server"], 5671 if is_yes(options, "tls") else 5672))
+
+
+def _check_amqp(options: Options) -> None:
+    _check(options)
+    _amqp_server(options)
+    check_template(options["routing_key"])
+    if not re.fullmatch(r"[\w.:@#,/ -]{0,127}", options["exchange"], re.ASCII):
+        raise ValueError("exchange is a name like amq.topic, without placeholders")
+    if not options["exchange"] and not options["routing_key"]:
+        raise ValueError("give exchange=, or the name of a queue as routing_key=")
+
+
+def _describe_amqp(options: Options, facts: Facts) -> str:
+    return (f"publish to exchange '{options['exchange']}' at {_amqp_server(options)} as "
+            f"'{_routing_key(options, facts)}': {bodies.body(options, facts).decode()}")
+
+
+async def _amqp(options: Options, job: Job) -> None:
+    server, has_tls, key = _amqp_server(options), is_yes(options, "tls"), _routing_key(options, job.facts)
+    user, password, vhost = (quote(options[name].rstrip("\r\n"), safe="") for name in ("user", "password", "vhost"))
+
+    async def publish() -> None:
+        import aiormq
+
+        connection = aiormq.Connection(f"{'amqps' if has_tls else 'amqp'}://{user}:{password}@{server}/{vhost}",
+                                       context=reach.tls_context(options["ca"]) if has_tls else None)
+        try:
+            await connection.connect()
+            channel = await connection.channel(publisher_confirms=True, on_return_raises=True)
+            await channel.basic_publish(
+                bodies.body(options, job.facts), exchange=options["exchange"], routing_key=key, mandatory=True,
+                properties=aiormq.spec.Basic.Properties(content_type=options["type"], delivery_mode=2,
+                                                        message_id=job.key))
+        except aiormq.InvalidFrameError:
+            raise Failed(f"{server} does not open the vhost '{options['vhost']}'; check port, tls, vhost and the "
+                         "user's permissions") from None
+        except aiormq.PublishError:
+            raise Failed(f"{server} has no queue for '{key}'; declare or bind one") from None
+        except aiormq.DeliveryError:
+            raise Failed(f"{server} did not take the message; see whether the queue is full") from None
+        finally:
+            await _leave(connection.close())
+
+    await foreign.run(job, "aiormq", server, publish)
+
+
+def _brokers(options: Options) -> list[str]:
+    return [address_text(*reach.server_of(part, 9092)) for part in options["server"].split(",")]
+
+
+def _check_kafka(options: Options) -> None:
+    _check(options)
+    _brokers(options)
+    check_template(options["key"])
+    if not re.fullmatch(r"[\w.-]{1,249}", options["topic"], re.ASCII):
+        raise ValueError("topic has letters, digits, dots, dashes and underscores, and no placeholders")
+    if options["mechanism"].upper() not in _MECHANISMS:
+        raise ValueError(f"mechanism is one of {', '.join(_MECHANISMS)}")
+
+
+def _describe_kafka(options: Options, facts: Facts) -> str:
+    return f"publish to topic {options['topic']} at {options['server']}: {bodies.body(options, facts).decode()}"
+
+
+async def _kafka(options: Options, job: Job) -> None:
+    has_tls = is_yes(options, "tls")
+
+    async def publish() -> None:
+        import aiokafka
+
+        producer = aiokafka.AIOKafkaProducer(
+            bootstrap_servers=_brokers(options), client_id="raftmft", acks="all", request_timeout_ms=MAX_REQUEST_MS,
+            security_protocol=("SASL_" if options["user"] else "") + ("SSL" if has_tls else "PLAINTEXT"),
+            ssl_context=reach.tls_context(options["ca"]) if has_tls else None,
+            sasl_mechanism=options["mechanism"].upper(), sasl_plain_username=options["user"],
+            sasl_plain_password=options["password"].rstrip("\r\n"))
+        try:
+            await producer.start()
+            await producer.send_and_wait(
+                options["topic"], bodies.body(options, job.facts),
+                key=fill(options["key"], job.facts, str).encode() or None,
+                headers=[("idempotency-key", job.key.encode()), ("content-type", options["type"].encode())])
+        finally:
+            await _leave(producer.stop())
+
+    await foreign.run(job, "aiokafka", options["server"], publish)
+
+
+KINDS = {
+    "amqp": Kind({**_COMMON, "user": None, "password": None, "vhost": "/", "exchange": "", "routing_key": ""},
+                 _check_amqp, _describe_amqp, _amqp, secrets=("password",)),
+    "kafka": Kind({**_COMMON, "topic": None, "key": "{{path}}", "user": "", "password": "", "mechanism": "PLAIN"},
+                  _check_kafka, _describe_kafka, _kafka, secrets=("password",)),
+}

@@ -1,0 +1,142 @@
+"""Where rules may connect to. Whoever sets a rule must not get at what trusts this host for being this host.
+
+A name is resolved once, its addresses are judged, and those are dialled: a second answer of the DNS is never used.
+Nothing here has a time limit of its own; the caller cancels.
+"""
+
+from __future__ import annotations
+
+import functools
+import ipaddress
+import socket
+import ssl
+from collections.abc import Collection
+from contextlib import suppress
+
+import ifaddr
+import trio
+
+from raftmft.core.addresses import address_of, address_text, host_of
+from raftmft.core.errors import ConfigError
+from raftmft.core.machine import Machine
+from raftmft.core.names import clipped
+from raftmft.core.options import HOSTS_KEY
+from raftmft.node.actions.base import Failed
+from raftmft.node.host.settings import Settings
+
+Address = ipaddress.IPv4Address | ipaddress.IPv6Address
+MAX_ADDRESSES = 8
+MAX_CONTEXTS = 32
+MAX_LOOKUPS = 16
+NEXT_ADDRESS_S = 3.0
+_LOOKUPS = trio.CapacityLimiter(MAX_LOOKUPS)
+"""Threads of their own: a silent DNS must not take those that uploads need."""
+_CARRY_IPV4 = tuple(map(ipaddress.ip_network, ("::ffff:0:0/96", "64:ff9b::/96")))
+_NO_HOSTS = tuple(map(ipaddress.ip_network, ("0.0.0.0/8", "255.255.255.255", "::/96")))
+_METADATA = tuple(map(ipaddress.ip_address, ("fd00:ec2::254", "fd20:ce::254", "100.100.100.200", "168.63.129.16")))
+"""Where clouds serve credentials outside of the link-local networks."""
+
+
+class Refused(Failed):
+    """Not final: the address may be allowed before the next attempt."""
+
+
+def server_of(text: str, port: int) -> tuple[str, int]:
+    """Host and port of the option `server`; `port` if it names none. ValueError."""
+    with suppress(ConfigError):
+        return host_of(text.strip()), port
+    with suppress(ConfigError):
+        return address_of(text.strip())
+    raise ValueError("server is HOST or HOST:PORT, without a scheme, user or placeholder")
+
+
+def objection(text: str, own: Collection[str] = ()) -> str:
+    """Why this address is refused; "" if it is not. `own`: those at which the port in question is a member's."""
+    address = _plain(text)
+    if address.is_loopback:
+        return "a loopback address"
+    if address.is_link_local or address in _METADATA:
+        return "a link-local or metadata address"
+    if address.is_multicast or any(address in network for network in _NO_HOSTS):
+        return "no address of a host"
+    return "a member's own port" if address in map(_plain, own) else ""
+
+
+async def resolve(machine: Machine, settings: Settings, host: str, port: int) -> list[str]:
+    """The addresses to dial, at least one. Failed if there is none, or if any is refused."""
+    addresses = (await _addresses(host))[:MAX_ADDRESSES]
+    if not addresses:
+        raise Failed(f"{clipped(host)} has no address; check the name")
+    name = str(ipaddress.ip_address(host)) if ":" in host else host.lower().rstrip(".")
+    if {name, address_text(name, port)}.isdisjoint(machine.options.get(HOSTS_KEY)):
+        own = await _own(machine, settings, port)
+        for address in addresses:
+            if why := objection(address, own):
+                raise Refused(f"{address_text(name, port)} is {why}; if that is meant, add it to {HOSTS_KEY} with "
+                              "raftmft config set")
+    return addresses
+
+
+async def connect(machine: Machine, settings: Settings, host: str, port: int) -> trio.SocketStream:
+    """A connection to the first of the host's addresses that takes it. Failed."""
+    addresses = await resolve(machine, settings, host, port)
+    why = ""
+    for address in addresses:
+        with trio.CancelScope() if address == addresses[-1] else trio.move_on_after(NEXT_ADDRESS_S):
+            try:
+                return await trio.open_tcp_stream(address, port)
+            except OSError as error:
+                why = reason(error)
+    raise Failed(f"{address_text(host, port)} cannot be reached: {why}")
+
+
+@functools.lru_cache(MAX_CONTEXTS)
+def tls_context(ca: str = "") -> ssl.SSLContext:
+    """Believes the authorities in this PEM text, or without it the system's, which take long to read. ValueError."""
+    try:
+        return ssl.create_default_context(cadata=ca or None)
+    except (ssl.SSLError, TypeError, ValueError):
+        raise ValueError("ca holds no certificate; give ca=@FILE, in PEM") from None
+
+
+def check_ca(ca: str, has_tls: bool) -> None:
+    """Of the option `ca`. ValueError."""
+    if ca and not has_tls:
+        raise ValueError("ca is given, but the connection has no TLS; turn TLS on, or leave ca out")
+    if ca:
+        tls_context(ca)
+
+
+def reason(error: BaseException) -> str:
+    """What went wrong on a connection, in a few words."""
+    while cause := error.exceptions[0] if isinstance(error, BaseExceptionGroup) else error.__cause__:
+        error = cause
+    if isinstance(error, ssl.SSLCertVerificationError):
+        return f"its certificate is not trusted ({error.verify_message}); check the name, or give ca=@FILE"
+    return clipped(getattr(error, "strerror", "") or str(error) or type(error).__name__, 160)
+
+
+def _plain(text: str) -> Address:
+    address = ipaddress.ip_address(text.partition("%")[0])
+    return ipaddress.IPv4Address(address.packed[-4:]) if any(address in net for net in _CARRY_IPV4) else address
+
+
+async def _addresses(host: str) -> list[str]:
+    with suppress(ValueError):
+        return [str(ipaddress.ip_address(host))]
+    try:
+        found = await trio.to_thread.run_sync(socket.getaddrinfo, host, 0, 0, socket.SOCK_STREAM, limiter=_LOOKUPS,
+                                              abandon_on_cancel=True)
+    except (OSError, ValueError):
+        return []
+    return list(dict.fromkeys(str(entry[4][0]) for entry in found))
+
+
+async def _own(machine: Machine, settings: Settings, port: int) -> list[str]:
+    own: list[str] = []
+    if port in (settings.sftp_port, settings.peer_port, settings.admin_port):
+        own += [ip.ip if isinstance(ip.ip, str) else ip.ip[0] for card in ifaddr.get_adapters() for ip in card.ips]
+    for member in machine.members.list():
+        if port in (member.sftp_port, member.peer_port, settings.admin_port):  # the list has no admin ports
+            own += await _addresses(member.host)
+    return own

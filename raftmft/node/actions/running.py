@@ -1,0 +1,189 @@
+"""Runs a program: no shell, a clean environment, bounded output, and nothing of its process group left afterwards.
+
+`run_allowed` is for programs that a rule names, `run` for those that this code names. The caller limits the time by
+cancelling, which kills the process group. Between node and program stands `keeper.py`.
+"""
+
+from __future__ import annotations
+
+import array
+import json
+import os
+import pwd
+import socket
+import subprocess
+import sys
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from contextlib import ExitStack, asynccontextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import trio
+from trio.lowlevel import FdStream
+
+from raftmft.core.names import clipped
+from raftmft.node.actions.base import Failed
+from raftmft.node.host.settings import COMMAND_USER, FILE_NAME, Settings
+
+MAX_OUTPUT_BYTES = 1 << 20
+MAX_END_S = 5.0
+KEEPER = (sys.executable, "-I", "-S", str(Path(__file__).with_name("keeper.py")))
+KEEPER_SOCKET = "/run/raftmft-command.sock"
+_ENVIRONMENT = {"PATH": "/usr/local/bin:/usr/bin:/bin", "LANG": "C.UTF-8"}
+Sink = Callable[[bytes], Awaitable[object]]
+
+
+@dataclass(frozen=True, slots=True)
+class Ran:
+    """`status` is the exit code, or minus the signal."""
+
+    status: int
+    output: bytes
+    errors: bytes
+
+    @property
+    def last_line(self) -> str:
+        """Of standard error, or else of standard output; safe to print."""
+        return clipped((self.errors.strip() or self.output.strip()).rpartition(b"\n")[2].decode(errors="replace"), 200)
+
+
+def check_program(program: str) -> None:
+    """ValueError unless some host could allow it."""
+    if not program.startswith("/") or os.path.normpath(program) != program or "{{" in program or "\0" in program:
+        raise ValueError("the program is a full path like /usr/local/bin/import, without .. or placeholders")
+
+
+async def run_allowed(settings: Settings, argv: Sequence[str], stdin: AsyncIterable[bytes] | None = None, *,
+                      env: Mapping[str, str] | None = None) -> Ran:
+    """As `run`, if the host's `commands` has the program, and as its `command_user`."""
+    program, user = argv[0], settings.command_user
+    if os.path.normpath(program) != program or {program, os.path.dirname(program) + "/"}.isdisjoint(settings.commands):
+        raise Failed(f'{settings.name} does not allow this program; put commands = ["{clipped(program)}"] into its '
+                     f"{FILE_NAME} and restart it")
+    try:
+        account = await trio.to_thread.run_sync(_account, user, abandon_on_cancel=True)
+    except (KeyError, ValueError):
+        account = {}
+    if account.get("user") == os.geteuid():
+        return await run(argv, stdin, env=env)
+    order = {"args": argv, "env": {**_ENVIRONMENT, **(env or {})}}
+    if os.geteuid() == 0:
+        if not account:
+            raise Failed(f"{settings.name} has no user {user} to run commands as; run there: useradd --system {user}")
+        async with _own_keeper(program) as keeper:
+            return await _attend(keeper, order | account, stdin, None)
+    if user != COMMAND_USER:
+        raise Failed(f"{settings.name} is not root and cannot become {user}; take command_user out of its {FILE_NAME}, "
+                     "and set User= by systemctl edit raftmft-command@.service")
+    try:
+        keeper = await trio.open_unix_socket(KEEPER_SOCKET)
+    except OSError:
+        raise Failed(f"{settings.name} cannot run commands as {user}; run there: systemctl enable --now "
+                     "raftmft-command.socket (without systemd, set command_user to the node's own user)") from None
+    with keeper.socket:
+        return await _attend(keeper, order, stdin, None)
+
+
+async def run(argv: Sequence[str], stdin: AsyncIterable[bytes] | None = None, *, env: Mapping[str, str] | None = None,
+              sink: Sink | None = None) -> Ran:
+    """Runs it as the node's user, in "/". With a `sink`, standard output goes there, without a bound. Failed if it
+    cannot start or writes too much. What `stdin` or `sink` raise is raised, and the program sees no end of its input.
+    """
+    async with _own_keeper(argv[0]) as keeper:
+        return await _attend(keeper, {"args": argv, "env": {**_ENVIRONMENT, **(env or {})}}, stdin, sink)
+
+
+def _account(user: str) -> dict[str, Any]:
+    if user.isdecimal():  # containers run as users without a name
+        return {"user": int(user), "group": int(user), "extra_groups": []}
+    entry = pwd.getpwnam(user)
+    return {"user": entry.pw_uid, "group": entry.pw_gid, "extra_groups": os.getgrouplist(user, entry.pw_gid)}
+
+
+@asynccontextmanager
+async def _own_keeper(program: str) -> AsyncIterator[trio.SocketStream]:
+    here, there = trio.socket.socketpair()
+    with here:
+        try:
+            with there:
+                process = await trio.lowlevel.open_process(KEEPER, stdin=there.fileno(), stdout=subprocess.DEVNULL,
+                                                           stderr=subprocess.DEVNULL, env=_ENVIRONMENT,
+                                                           start_new_session=True)
+        except OSError as error:
+            raise Failed(f"{program} cannot be started: {error.strerror}") from None
+        try:
+            yield trio.SocketStream(here)
+        finally:
+            here.close()
+            with trio.move_on_after(MAX_END_S, shield=True):
+                await process.wait()
+
+
+async def _hand_over(keeper: trio.SocketStream, order: dict[str, Any], kept: ExitStack) -> list[FdStream]:
+    """Our ends of the program's input, output and errors."""
+    ours, theirs = [], []
+    with ExitStack() as given:
+        for our_end in (1, 0, 0):
+            ends = os.pipe()
+            ours.append(FdStream(ends[our_end]))
+            theirs.append(ends[1 - our_end])
+            kept.callback(ours[-1].close)
+            given.callback(os.close, theirs[-1])
+            with suppress(OSError):
+                os.fchmod(ends[0], 0o666)  # or another user could not open /dev/stdin
+        rights = array.array("i", [*theirs, ours[0].fileno()]).tobytes()
+        await keeper.socket.sendmsg([b"."], [(socket.SOL_SOCKET, socket.SCM_RIGHTS, rights)])
+    await keeper.send_all(json.dumps(order).encode() + b"\n")
+    return ours
+
+
+async def _attend(keeper: trio.SocketStream, order: dict[str, Any], stdin: AsyncIterable[bytes] | None,
+                  sink: Sink | None) -> Ran:
+    program = order["args"][0]
+    output, errors, end = bytearray(), bytearray(), bytearray()
+
+    async def feed(pipe: FdStream) -> None:
+        if stdin is not None:
+            async for piece in stdin:
+                try:
+                    await pipe.send_all(piece)
+                except trio.BrokenResourceError:  # it need not read
+                    return
+        pipe.close()
+        with suppress(trio.BrokenResourceError):
+            await keeper.send_all(b".")
+
+    async def gather(stream: trio.abc.ReceiveStream, into: bytearray, sink: Sink | None = None) -> None:
+        async for piece in stream:
+            if sink:
+                await sink(bytes(piece))
+            elif len(into) + len(piece) > MAX_OUTPUT_BYTES:
+                raise Failed(f"{program} wrote more than {MAX_OUTPUT_BYTES >> 20} MiB and was killed; make it quieter")
+            else:
+                into += piece
+
+    with ExitStack() as kept:
+        try:
+            pipes = await _hand_over(keeper, order, kept)
+        except (OSError, trio.BrokenResourceError) as error:
+            raise Failed(f"{program} cannot be started: {error}") from None
+        try:
+            async with trio.open_nursery() as feeding:
+                feeding.start_soon(feed, pipes[0])
+                async with trio.open_nursery() as reading:
+                    reading.start_soon(gather, pipes[1], output, sink)
+                    reading.start_soon(gather, pipes[2], errors)
+                    with suppress(trio.BrokenResourceError):
+                        await gather(keeper, end)
+                feeding.cancel_scope.cancel()
+        except ExceptionGroup as group:
+            first: Exception = group
+            while isinstance(first, ExceptionGroup):
+                first = first.exceptions[0]
+            raise first from None
+    try:
+        return Ran(int(end), bytes(output), bytes(errors))
+    except ValueError:
+        why = clipped(end.decode(errors="replace").strip('"')) or "its keeper ended; see the system's log"
+        raise Failed(f"{program} cannot be run: {why}") from None

@@ -1,0 +1,1 @@
+"""The admin API and its server: the frame, and one file for each theme."""

@@ -1,0 +1,95 @@
+"""The admin API put together: one line for each theme. A theme has a file of its own beside this one."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+from starlette.routing import Route
+
+from raftmft.core.admin_commands import AdminDid
+from raftmft.core.options import SCRUB_KEY
+from raftmft.node.admin.admin_tokens import TokensApi
+from raftmft.node.admin.admins import AdminsApi
+from raftmft.node.admin.api import Call, Operation
+from raftmft.node.admin.audit import AuditApi
+from raftmft.node.admin.backups import BackupsApi
+from raftmft.node.admin.bans import BansApi
+from raftmft.node.admin.certs import CertsApi
+from raftmft.node.admin.check import CheckApi
+from raftmft.node.admin.cluster import NodeApi
+from raftmft.node.admin.config import ConfigApi
+from raftmft.node.admin.directories import DirectoriesApi
+from raftmft.node.admin.doctor import doctor_operation
+from raftmft.node.admin.documents import DocumentsApi
+from raftmft.node.admin.drills import DrillsApi
+from raftmft.node.admin.events import EventsApi
+from raftmft.node.admin.evidence import EvidenceApi
+from raftmft.node.admin.files import FilesApi
+from raftmft.node.admin.hostkeys import HostKeysApi
+from raftmft.node.admin.join_tokens import JoiningApi
+from raftmft.node.admin.measures import measure
+from raftmft.node.admin.members import MembersApi
+from raftmft.node.admin.metrics import Metrics
+from raftmft.node.admin.openapi import with_document
+from raftmft.node.admin.parts import Parts
+from raftmft.node.admin.retention import RetentionApi
+from raftmft.node.admin.rules import RulesApi
+from raftmft.node.admin.screening import ScreeningApi
+from raftmft.node.admin.scrub import ScrubApi
+from raftmft.node.admin.sessions import SessionsApi
+from raftmft.node.admin.sharing import SharingApi
+from raftmft.node.admin.totp import TotpApi
+from raftmft.node.admin.user_cas import UserCasApi
+from raftmft.node.admin.users import UsersApi
+from raftmft.node.epoch import Epoch
+from raftmft.node.members.status import describe
+
+
+def admin_api(node: Parts) -> tuple[list[Operation], list[Route]]:
+    """The operations of a node, and the routes that need no caller."""
+    state, machine, epoch = node.state, node.state.machine, node.epoch
+    about = NodeApi(lambda: describe(node.view.facts()), node.not_ready, node.view.members, node.not_wanted)
+    members = MembersApi(state, epoch, node.handover, node.sparing)
+    operations = [
+        *about.operations(),
+        *members.operations(),
+        *CertsApi(state, epoch, node.renewal, node.handover).operations(),
+        *(replace(one, managers=True)
+          for theme in (UsersApi(state, epoch), TotpApi(node.logins.codes), SessionsApi(state, epoch))
+          for one in theme.operations()),
+        *SharingApi(state, epoch).operations(),
+        *DocumentsApi(state, epoch).operations(),
+        *UserCasApi(state, epoch).operations(),
+        *DirectoriesApi(state, epoch, node.logins.directories).operations(),
+        *RulesApi(state, epoch, node.vault, node.clerk.reader).operations(),
+        *EventsApi(state, epoch).operations(),
+        *ScreeningApi(state, epoch).operations(),
+        *BansApi(state, epoch).operations(),
+        *ConfigApi(state, epoch).operations(),
+        *HostKeysApi(epoch, node.host_keys, node.briefing.settled).operations(),
+        *FilesApi(state, epoch, node.placing, node.holders.who_holds, node.fetcher.read).operations(),
+        *RetentionApi(state, epoch).operations(),
+        *CheckApi(epoch, node.survey, node.view.members, lambda: machine.namespace.all_chunk_totals()[0]).operations(),
+        *ScrubApi(node.scrubs, node.view.members, lambda: machine.options.get(SCRUB_KEY)).operations(),
+        *AuditApi(state, epoch, node.clerk.reader).operations(),
+        *EvidenceApi(state, epoch, node.clerk.reader, node.vault).operations(),
+        *TokensApi(state, epoch).operations(),
+        *AdminsApi(state, epoch, node.vault, node.admin_tls.url).operations(),
+        *BackupsApi(state, epoch, node.snapshotter, node.snapshots, node.clerk.reader).operations(),
+        *JoiningApi(node.inviting).operations(),
+        *DrillsApi(epoch, node.faults, members.named).operations(),
+        doctor_operation(node.doctor),
+    ]
+    metrics = Metrics(lambda: measure(node), node.seed.cluster, node.settings.name)
+    return with_document([_recorded(one, epoch) for one in operations]), [*about.open_routes(), *metrics.open_routes()]
+
+
+def _recorded(operation: Operation, epoch: Epoch) -> Operation:
+    """What a person asks for in the panel is in the audit log before it is begun."""
+    async def handler(call: Call) -> Any:
+        if call.caller.ticket:
+            await epoch.value(AdminDid(operation.deed.format(**call.path), call.actor))
+        return await operation.handler(call)
+
+    return replace(operation, handler=handler) if operation.deed else operation

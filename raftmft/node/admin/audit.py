@@ -1,0 +1,90 @@
+"""The admin API's audit log."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from raftmft.core.audit import KINDS, MAX_QUERY_RECORDS, AuditLog, rooted
+from raftmft.core.evidence.formats import iso as iso
+from raftmft.core.evidence.wanted import Wanted
+from raftmft.node.admin.api import V1, Call, Operation
+from raftmft.node.admin.fields import Field
+from raftmft.node.epoch import Epoch
+from raftmft.node.evidence.reading import AuditReader
+from raftmft.node.state import ReplicatedState
+
+_TEXT = (str, None)
+RECORD = {"index": int, "time": str, "kind": str, "user": _TEXT, "path": _TEXT, "target": _TEXT, "member": _TEXT,
+          "address": _TEXT, "session": (int, None), "size": (int, None), "digest": _TEXT, "outcome": str, "hash": str}
+TIMES = (Field("since", "time", "not before this time"), Field("until", "time", "before this time"))
+_FILTERS = (
+    Field("user", "text", "only this user's records"),
+    Field("kind", "text", "only this kind", choices=KINDS),
+    Field("path", "text", "only this path or target, as the user sees it"),
+    Field("after", "whole", "only records after this index"),
+    Field("before", "whole", "only records before this index"),
+    *TIMES,
+    Field("limit", "whole", "at most so many records (and the rest of the last one's index)", low=1,
+          high=MAX_QUERY_RECORDS),
+    Field("newest", "flag", "the last records that fit, not the first"),
+)
+
+
+class AuditApi:
+    """Who transferred what. A rare record in a long log takes its time: in a thread, on a connection of its own."""
+
+    def __init__(self, state: ReplicatedState, epoch: Epoch, reader: AuditReader) -> None:
+        self._state, self._epoch, self._reader = state, epoch, reader
+
+    def operations(self) -> list[Operation]:
+        """The routes."""
+        after = Field("after", "whole", "only records after this index")
+        limit = Field("limit", "whole", "at most so many records", low=1, high=MAX_QUERY_RECORDS)
+        return [
+            Operation("GET", f"{V1}/audit", "Query the audit log, oldest first", self._query,
+                      {"records": [RECORD], "more": bool}, query=_FILTERS),
+            Operation("GET", f"{V1}/audit/search", "Search the audit log, newest first, a quick step at a time",
+                      self._search, {"records": [RECORD], "next": (int, None)}, query=(
+                          *(field for field in _FILTERS if field.name in ("user", "kind", "since", "until", "limit")),
+                          Field("contains", "text", "only records with this text in path, target, address or digest"),
+                          Field("before", "whole", "`next` of the answer before, until that is null"))),
+            Operation("GET", f"{V1}/audit/chain", "Records as they are hashed: time in ms, member by id",
+                      self._chain, {"through": int, "records": [{**RECORD, "time": int}]},
+                      query=(after, limit, *TIMES)),
+            Operation("GET", f"{V1}/audit/verify", "Check this node's whole chain of hashes", self._verify,
+                      {"ok": bool, "bad_index": (int, None), "count": int, "head": str}),
+        ]
+
+    async def _query(self, call: Call) -> Any:
+        query = {**call.query, "path": rooted(call.query.get("path"))}
+        limit, newest = query.pop("limit", 1000), query.pop("newest", False)
+        await self._epoch.barrier()
+        records, more = await self._reader.read(lambda audit: audit.page(Wanted(**query), limit, newest=newest))
+        return {"records": self._shown(records), "more": more}
+
+    async def _search(self, call: Call) -> Any:
+        await self._epoch.barrier()
+        records, before = await self._reader.read(lambda audit: audit.search(**call.query))
+        return {"records": self._shown(records), "next": before}
+
+    def _shown(self, records: list[dict[str, Any]]) -> list[dict[str, Any]]:
+        names = {m.id: m.name for m in self._state.machine.members.list()}
+        return [{**record, "time": iso(record["time"]), "member": names.get(record["member"], record["member"])}
+                for record in records]
+
+    async def _chain(self, call: Call) -> Any:
+        await self._epoch.barrier()
+        through = self._state.applied
+        query = dict(call.query)
+        limit = query.pop("limit", 1000)
+        records, _ = await self._reader.read(lambda audit: audit.page(Wanted(**query), limit))
+        return {"through": through, "records": records}
+
+    async def _verify(self, _: Call) -> Any:
+        await self._epoch.barrier()
+        return await self._reader.read(_verdict)
+
+
+def _verdict(audit: AuditLog) -> dict[str, Any]:
+    bad = audit.verify()
+    return {"ok": bad is None, "bad_index": bad, "count": audit.count, "head": audit.head}

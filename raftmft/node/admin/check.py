@@ -1,0 +1,55 @@
+"""The admin API's comparison of names with chunks: which files lack copies."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from raftmft.core.members import MemberRow
+from raftmft.node.admin.api import V1, Call, Operation
+from raftmft.node.admin.fields import Field
+from raftmft.node.chunks.survey import Position, Survey
+from raftmft.node.epoch import Epoch
+from raftmft.node.errors import BadRequest
+
+LACKING = {"user": str, "path": str, "version": int, "partial": bool, "size": int, "health": str, "lacking": int,
+           "missing_on": [str]}
+PAGE = {"files": int, "of": int, "chunks": int, "silent": [str], "lacking": [LACKING], "next": (str, None)}
+_POSITION = re.compile(r"([0-9]{1,18})\.([0-9]{1,18})\.([0-9]{1,18})")
+
+
+class CheckApi:
+    """`members` gives all; `files()` how many are published."""
+
+    def __init__(self, epoch: Epoch, survey: Survey, members: Callable[[], Sequence[MemberRow]],
+                 files: Callable[[], int]) -> None:
+        self._epoch, self._survey, self._members, self._files = epoch, survey, members, files
+
+    def operations(self) -> list[Operation]:
+        """The routes."""
+        return [Operation(
+            "GET", f"{V1}/check", "Which files lack copies; a part of the answer at a time", self._check, PAGE, query=(
+                Field("from", "text", "`next` of the answer before; without it, the check begins"),
+                Field("known", "flag", "look only at files of which members know that they lack copies of them")))]
+
+    async def _check(self, call: Call) -> Any:
+        if (text := call.query.get("from")) is None:
+            await self._epoch.barrier()
+            position = self._survey.begin()
+        elif (match := _POSITION.fullmatch(text)) is not None:
+            position = Position(*map(int, match.groups()))
+        else:
+            raise BadRequest("from must be what `next` was in the answer before")
+        page = await self._survey.look(position, owed=call.query.get("known", False))
+        names = {member.id: member.name for member in self._members()}
+
+        def named(ids: set[str]) -> list[str]:
+            return sorted(names.get(member, member) for member in ids)
+
+        return {
+            "files": page.files, "of": self._files(), "chunks": page.chunks, "silent": named(page.silent),
+            "lacking": [{"user": row.user, "path": row.path, "version": row.version, "partial": row.partial,
+                         "size": row.manifest.size, "health": health.verdict, "lacking": health.lacking,
+                         "missing_on": named(health.missing_on)} for row, health in page.found],
+            "next": None if page.next is None else ".".join(map(str, page.next))}

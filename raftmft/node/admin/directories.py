@@ -1,0 +1,179 @@
+"""The admin API's directories. Bodies are flat: a template is a list of FIELD=VALUE, in answers too."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import trio
+
+from raftmft.core.errors import NotApplied
+from raftmft.core.keylimits import parse_key_line
+from raftmft.core.names import clipped, user_name_problem
+from raftmft.core.outcome import Code
+from raftmft.core.tenants.catalog import missing
+from raftmft.core.tenants.terms import DIRECTORY, FOLDER, GROUP, USER, Change, Fields
+from raftmft.node.admin.api import ADMIN, V1, Call, Operation
+from raftmft.node.admin.fields import Field
+from raftmft.node.directory.accounts import Directories
+from raftmft.node.directory.entries import NOBODY, Entry, account_name
+from raftmft.node.directory.servers import Servers
+from raftmft.node.directory.settings import DEFAULTS, KINDS, MAX_PEM_CHARS, SEALED, SECONDS, Directory
+from raftmft.node.epoch import Epoch
+from raftmft.node.errors import BadRequest, Rejected
+from raftmft.node.state import ReplicatedState
+from raftmft.node.tenants import forms
+from raftmft.node.tenants.proposing import arrange
+
+NAME = Field("name", "text", "the directory's name", required=True)
+FIELDS = (
+    Field("kind", "text", "ldap, or ad for Active Directory", choices=KINDS),
+    Field("servers", "texts", "ldaps://HOST, or ldap://HOST for StartTLS"),
+    Field("plain", "flag", "whether ldap:// servers get passwords without TLS"),
+    Field("ca_certificate", "text", "the servers' authority in PEM; else those of the host", most=MAX_PEM_CHARS),
+    Field("bind_dn", "text", "the account that searches"),
+    Field("bind_password", "text", "its password, which is never shown"),
+    Field("bind_pattern", "text", "as whom a user binds, like uid={user},dc=example,dc=com"),
+    Field("base", "text", "where to search for users"),
+    Field("filter", "text", "what a user's entry must match, beside its name"),
+    Field("name_attribute", "text", "which has the user's name; else uid, or sAMAccountName"),
+    Field("key_attribute", "text", "which has the user's public keys"),
+    Field("group_base", "text", "where to search for groups; else memberOf is read"),
+    Field("group_filter", "text", "finds a user's groups, like (member={dn})"),
+    Field("group_map", "texts", "GROUP=DN: members of DN are in the cluster's GROUP"),
+    Field("require_group", "flag", "whether only members of a mapped group may log in"),
+    Field("template", "texts", "FIELD=VALUE of new accounts, like quota_bytes=10GiB"),
+    Field("cache_seconds", "whole", "how long an answer counts", False, *SECONDS["cache_seconds"]),
+    Field("timeout_seconds", "whole", "how long each server may take", False, *SECONDS["timeout_seconds"]),
+    Field("note", "text", "a line for people"),
+)
+SHOWN = {"name": str, "has_bind_password": bool,
+         **{name: [str] if isinstance(value, (list, dict)) else type(value) for name, value in DEFAULTS.items()}}
+TESTED = {"ok": bool, "problems": [str], "servers": [
+    {"url": str, "problem": str, "took_ms": int, "dn": str, "groups": [str], "keys": [str], "bad_keys": [str]}]}
+
+
+class DirectoriesApi:
+    """What `raftmft directory` does."""
+
+    def __init__(self, state: ReplicatedState, epoch: Epoch, directories: Directories) -> None:
+        self._state, self._epoch, self._directories = state, epoch, directories
+
+    def operations(self) -> list[Operation]:
+        """The routes."""
+        all_, one = f"{V1}/directories", f"{V1}/directories/{{name}}"
+        whom = (Field("user", "text", "a user to look up"), Field("password", "text", "its password, to try it"))
+        return [
+            Operation("GET", all_, "List the directories", self._list, {"directories": [SHOWN]}, ADMIN),
+            Operation("POST", all_, "Let the users of a directory in", self._add, {}, body=(NAME, *FIELDS)),
+            Operation("GET", one, "Show a directory", self._show, SHOWN, ADMIN, (NAME,)),
+            Operation("PATCH", one, "Change a directory", self._set, {}, where=(NAME,), body=FIELDS),
+            Operation("DELETE", one, "Let none of its users in any more", self._remove, {}, where=(NAME,)),
+            Operation("POST", f"{one}/test", "Ask each of its servers", self._test, TESTED, where=(NAME,), body=whom,
+                      deed="directory test {name}"),
+        ]
+
+    async def _list(self, _: Call) -> Any:
+        await self._epoch.barrier()
+        return {"directories": list(map(self._shown, self._state.machine.catalog.names(DIRECTORY)))}
+
+    async def _show(self, call: Call) -> Any:
+        await self._epoch.barrier()
+        return self._shown(call.path["name"])
+
+    async def _add(self, call: Call) -> Any:
+        await self._epoch.barrier()
+        return await self._change("add", call.body["name"], {}, call)
+
+    async def _set(self, call: Call) -> Any:
+        await self._epoch.barrier()
+        return await self._change("set", call.path["name"], self._known(call.path["name"]), call)
+
+    async def _remove(self, call: Call) -> Any:
+        await arrange(self._epoch, [Change("remove", DIRECTORY, call.path["name"], {})], call.actor)
+        return {}
+
+    async def _change(self, verb: str, name: str, before: Fields, call: Call) -> Any:
+        given = call.body | ({"template": _template(call.body["template"])} if "template" in call.body else {})
+        whole = {field: value for field, value in (before | given).items() if field in DEFAULTS}
+        try:
+            after = await trio.to_thread.run_sync(forms.tidy, DIRECTORY, whole)  # it may import ldap3
+        except ValueError as error:
+            raise BadRequest(str(error)) from None
+        changed = {field: value for field, value in after.items() if before.get(field) != value}
+        if lacking := self._lacking(Directory(**changed)):
+            raise BadRequest(lacking[0])
+        if password := call.body.get("bind_password"):
+            if not after["bind_dn"]:
+                raise BadRequest("bind_dn: say whose the bind password is")
+            changed[SEALED] = await self._directories.sealed(name, password)
+        elif after["bind_dn"] and "bind_dn" in changed:
+            raise BadRequest("bind_dn needs its password: give bind_password (--bind-password-stdin)")
+        elif not after["bind_dn"] and before.get(SEALED):
+            changed[SEALED] = ""
+        await arrange(self._epoch, [Change(verb, DIRECTORY, name, changed)], call.actor)
+        return {}
+
+    async def _test(self, call: Call) -> Any:
+        await self._epoch.barrier()
+        self._known(name := call.path["name"])
+        servers = self._directories.servers(name)
+        user, password = account_name(call.body.get("user", "")), call.body.get("password", "").encode() or None
+        if (user or password) and (problem := user_name_problem(user)):
+            raise BadRequest(f"user: {problem}")
+        if user and not password and not servers.directory.can_look_up:
+            raise BadRequest("without bind_dn only the user can read its entry: give its password, too")
+        rows: list[Fields] = [{"url": url} for url in servers.directory.servers]
+        async with trio.open_nursery() as nursery:
+            for row in rows:
+                nursery.start_soon(_fill, row, servers, user, password)
+        problems = self._lacking(servers.directory)
+        account = self._state.machine.catalog.show(USER, user)
+        if account is not None and account["directory"] != name:
+            problems.append(f"the account {user} is not this directory's, which is not asked at its logins")
+        return {"ok": not problems and not any(row["problem"] for row in rows), "problems": problems, "servers": rows}
+
+    def _known(self, name: str) -> Fields:
+        fields = self._state.machine.catalog.show(DIRECTORY, name)
+        if fields is None:
+            raise Rejected(Code.NOT_FOUND, missing(DIRECTORY, name))
+        return DEFAULTS | fields
+
+    def _shown(self, name: str) -> Fields:
+        fields = self._known(name)
+        template = [f"{key}={value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)}"
+                    for key, value in fields["template"].items()]
+        return {"name": name, **{key: fields[key] for key in DEFAULTS}, "template": template,
+                "has_bind_password": bool(fields.get(SEALED))}
+
+    def _lacking(self, it: Directory) -> list[str]:
+        """A line for each group and folder that it names and the cluster has not."""
+        named = {*((GROUP, group) for group, _ in it.mapped), *((GROUP, one) for one in it.template.get("groups", ())),
+                 *((FOLDER, grant["folder"]) for grant in it.template.get("grants", ()))}
+        return [missing(kind, name) for kind, name in sorted(named) if not self._state.machine.catalog.has(kind, name)]
+
+
+async def _fill(row: Fields, servers: Servers, user: str, password: bytes | None) -> None:
+    began_s = trio.current_time()
+    try:
+        entry = await servers.of_one(row["url"], user, password)
+    except NotApplied as trouble:
+        entry = Entry(problem=str(trouble))
+    problem = entry.problem or ("wrong password" if password and not entry.is_proven else "")
+    if entry == NOBODY:
+        problem = user and (problem if servers.directory.can_look_up else "unknown user, or wrong password")
+    row.update(problem=problem, took_ms=round((trio.current_time() - began_s) * 1000), dn=clipped(entry.dn),
+               groups=entry.groups, keys=[parse_key_line(line)[1] for line in entry.keys], bad_keys=entry.bad_keys)
+
+
+def _template(pairs: list[str]) -> Fields:
+    template = {}
+    for pair in filter(None, pairs):
+        field, equals, text = (part.strip() for part in pair.partition("="))
+        try:
+            if not equals or field in template:
+                raise ValueError
+            template[field] = json.loads(text) if field in ("groups", "grants") and text.startswith("[") else text
+        except (ValueError, RecursionError):
+            raise BadRequest(f"template: give each field once, as FIELD=VALUE, not '{clipped(pair, 64)}'") from None
+    return template

@@ -1,0 +1,89 @@
+"""The admin API's events."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any
+
+from raftmft.core.outcome import Code
+from raftmft.core.rule_commands import EventRetry
+from raftmft.core.rules.events import AT_ONCE, DONE, FAILED, STATES, WAITING, Event
+from raftmft.core.tenants.catalog import missing
+from raftmft.node.admin.api import OPERATOR, V1, Call, Operation
+from raftmft.node.admin.audit import iso
+from raftmft.node.admin.fields import LIMIT, Field
+from raftmft.node.epoch import Epoch
+from raftmft.node.errors import BadRequest, Rejected
+from raftmft.node.rules.delivery import told
+from raftmft.node.state import ReplicatedState
+
+EVENT = {"id": int, "rule": str, "state": str, "member": str, "actions_done": int, "attempts": int, "error": str,
+         "due": (str, None), "facts": None}
+_ID, _RULE = Field("id", "whole", "the event's id", low=1), Field("rule", "text", "of this rule")
+_WHICH = (_ID, _RULE, Field("waiting", "flag", "with rule: not only those that failed"))
+
+
+class EventsApi:
+    """What `raftmft event` does."""
+
+    def __init__(self, state: ReplicatedState, epoch: Epoch) -> None:
+        self._machine, self._epoch = state.machine, epoch
+
+    def operations(self) -> list[Operation]:
+        """The routes."""
+        events = f"{V1}/events"
+        return [
+            Operation("GET", events, "List events, the newest first", self._list,
+                      {"events": [EVENT], "more": bool, "missed": int}, query=(
+                          Field("state", "text", "only these", choices=STATES), _RULE,
+                          Field("before", "whole", "only those before this id"), LIMIT)),
+            Operation("GET", f"{events}/{{id}}", "Show an event", self._show, EVENT, where=(_ID,)),
+            Operation("POST", f"{events}/retry", "Try events again now, by their rule as it is now",
+                      partial(self._retry, False), {"events": int}, OPERATOR, body=_WHICH),
+            Operation("POST", f"{events}/drop", "Give events up for good", partial(self._retry, True), {"events": int},
+                      body=_WHICH),
+        ]
+
+    async def _list(self, call: Call) -> Any:
+        await self._check_rule(call.query)
+        limit = call.query.pop("limit", 100)
+        events = self._machine.events.page(**call.query, limit=limit + 1)
+        return {"events": [self._shown(event) for event in events[:limit]], "more": len(events) > limit,
+                "missed": self._machine.rules.counts(call.query.get("rule"))["missed"]}
+
+    async def _show(self, call: Call) -> Any:
+        await self._epoch.barrier()
+        return self._shown(self._known(call.path["id"]))
+
+    async def _retry(self, drop: bool, call: Call) -> Any:
+        body, count = call.body, 0
+        if ("id" in body) == ("rule" in body):
+            raise BadRequest("give either an event's id or a rule")
+        await self._check_rule(body)
+        if "id" in body:
+            if self._known(body["id"]).state == DONE:
+                raise Rejected(Code.CONFLICT, f"event {body['id']} is done")
+            return await self._epoch.value(EventRetry((body["id"],), drop, call.actor))
+        for state in (WAITING, FAILED) if body.get("waiting") else (FAILED,):
+            before = 1 << 62
+            while page := self._machine.events.page(state=state, rule=body["rule"], before=before, limit=AT_ONCE):
+                value = await self._epoch.value(EventRetry(tuple(event.id for event in page), drop, call.actor))
+                count, before = count + value["events"], page[-1].id
+        return {"events": count}
+
+    async def _check_rule(self, given: dict[str, Any]) -> None:
+        await self._epoch.barrier()
+        if "rule" in given and given["rule"] not in self._machine.rules.all:
+            raise Rejected(Code.NOT_FOUND, missing("rule", given["rule"]))
+
+    def _known(self, number: int) -> Event:
+        if (event := self._machine.events.get(number)) is None:
+            raise Rejected(Code.NOT_FOUND, missing("event", str(number)))
+        return event
+
+    def _shown(self, event: Event) -> dict[str, Any]:
+        member = self._machine.members.get(event.member)
+        return {"id": event.id, "rule": event.rule, "state": event.state, "member": member.name if member else "",
+                "actions_done": event.step, "attempts": event.attempts, "error": event.error,
+                "due": iso(event.due_ms) if event.due_ms and event.state == WAITING else None,
+                "facts": told(self._machine, event.rule, event.facts)}

@@ -1,0 +1,138 @@
+"""The admin API's evidence: signed checkpoints and proofs, the syslog receiver, the readers of a folder."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import trio
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+
+from raftmft.cluster.certificates import SealBroken
+from raftmft.core.addresses import address_of, address_text
+from raftmft.core.audit_tree import prove
+from raftmft.core.errors import ConfigError
+from raftmft.core.evidence.formats import iso
+from raftmft.core.evidence.wanted import Wanted
+from raftmft.core.evidence_commands import AuditKeySet, SyslogSet
+from raftmft.core.outcome import Code
+from raftmft.core.tenants.catalog import missing
+from raftmft.core.tenants.terms import FOLDER
+from raftmft.node.admin.api import V1, Call, Operation
+from raftmft.node.admin.audit import RECORD, TIMES
+from raftmft.node.admin.fields import Field
+from raftmft.node.epoch import Epoch
+from raftmft.node.errors import BadRequest, Rejected
+from raftmft.node.evidence.access import NEVER, NOTHING, account_of, who_did, who_may
+from raftmft.node.evidence.reading import AuditReader
+from raftmft.node.evidence.signing import SIGNED, public_line, sign
+from raftmft.node.evidence.syslog import IDENTITY, tls_context
+from raftmft.node.host.clock import now_ms
+from raftmft.node.keys.vault import Vault
+from raftmft.node.state import ReplicatedState
+
+AUDIT_KEY = "audit key"
+MAX_PEM_CHARS = 32_768
+_TEXT = (str, None)
+_PROOF = {"checkpoint": {**SIGNED, "signature": str}, "proofs": [{
+    "record": {name: shape for name, shape in RECORD.items() if name != "hash"} | {"time": int},
+    "salt": str, "siblings": [[str]]}]}
+_SYSLOG = {"address": _TEXT, "format": _TEXT, "sent_index": (int, None), "last_index": int, "error": _TEXT}
+_ACCESS = {"folder": str, "users": [{"user": str, "account": str, "may_read": [str], "except": [str], "groups": [str],
+                                     "opens": int, "in_place": int, "first": _TEXT, "last": _TEXT}]}
+
+
+class EvidenceApi:
+    """What an auditor asks."""
+
+    def __init__(self, state: ReplicatedState, epoch: Epoch, reader: AuditReader, vault: Vault) -> None:
+        self._machine, self._epoch, self._reader, self._vault = state.machine, epoch, reader, vault
+
+    def operations(self) -> list[Operation]:
+        """The routes."""
+        key, syslog = f"{V1}/audit/key", f"{V1}/audit/syslog"
+        return [
+            Operation("GET", key, "The public key of audit checkpoints", self._public, {"key": str}),
+            Operation("POST", key, "Sign with a new key from now on", self._renew, {"key": str}),
+            Operation("GET", f"{V1}/audit/proof", "A signed checkpoint of the audit log", self._proof, _PROOF, query=(
+                Field("index", "whole", "with a proof for each record of this index"),
+                Field("records", "whole", "of the log's first so many records, not of all", low=1))),
+            Operation("GET", f"{V1}/audit/access", "Who may read a shared folder, and who did", self._access, _ACCESS,
+                      query=(Field("folder", "text", "its name", required=True), *TIMES)),
+            Operation("GET", syslog, "The syslog receiver, and how far it has read", self._syslog, _SYSLOG),
+            Operation("PUT", syslog, "Send the audit log to a syslog receiver", self._set_syslog, _SYSLOG, body=(
+                Field("address", "text", "HOST:PORT", required=True),
+                Field("ca", "text", "the receiver's authority, as PEM", required=True, most=MAX_PEM_CHARS),
+                Field("identity", "text", "a client certificate and its key, as PEM", most=MAX_PEM_CHARS),
+                Field("format", "text", "of each message", choices=("json", "cef")),
+                Field("after", "whole", "begin after this index"))),
+            Operation("DELETE", syslog, "Send nothing to syslog any more", self._remove_syslog, _SYSLOG),
+        ]
+
+    async def _public(self, call: Call) -> Any:
+        return {"key": public_line(await self._key(call.actor))}
+
+    async def _renew(self, call: Call) -> Any:
+        return {"key": public_line(await self._key(call.actor, renew=True))}
+
+    async def _key(self, actor: str, *, renew: bool = False) -> Ed25519PrivateKey:
+        """Behind a barrier. The first key is made when it is first needed."""
+        await self._epoch.barrier()
+        if renew or not self._machine.custody.sealed_key:
+            key = Ed25519PrivateKey.generate()
+            sealed = await self._vault.seal(AUDIT_KEY, key.private_bytes_raw())
+            await self._epoch.value(AuditKeySet(public_line(key), sealed, renew, actor))
+        try:
+            return Ed25519PrivateKey.from_private_bytes(self._vault.open(AUDIT_KEY, self._machine.custody.sealed_key))
+        except SealBroken:
+            raise Rejected(Code.CONFLICT, "the audit key cannot be opened after a restore without a key export; make "
+                                          "another by raftmft audit key --renew") from None
+
+    async def _proof(self, call: Call) -> Any:
+        key, index = await self._key(call.actor), call.query.get("index", -1)
+        count, settings = self._machine.audit.count, self._machine.settings
+        if (records := call.query.get("records", count)) > count:
+            raise Rejected(Code.NOT_FOUND, f"the audit log has only {count} records, not {records}: it is another "
+                                           "cluster's, or has lost its end")
+        root, proofs = await self._reader.read(lambda audit: prove(audit, records, index))
+        if index >= 0 and not proofs:
+            raise Rejected(Code.NOT_FOUND, f"no audit record has the index {index}; see raftmft audit query")
+        return {"checkpoint": sign(key, cluster=settings.cluster, cluster_id=settings.cluster_id, time=iso(now_ms()),
+                                   records=records, root=root.hex()), "proofs": proofs}
+
+    async def _access(self, call: Call) -> Any:
+        await self._epoch.barrier()
+        folder, users = call.query["folder"], []
+        did = await self._reader.read(lambda audit: who_did(audit, Wanted(kind="open", **call.query)))
+        if not did and not self._machine.catalog.has(FOLDER, folder):
+            raise Rejected(Code.NOT_FOUND, missing(FOLDER, folder))
+        may = await who_may(self._machine, folder)
+        for user in sorted(may | did):
+            await trio.lowlevel.checkpoint()
+            users.append({"user": user, "account": account_of(self._machine, user, now_ms()),
+                          **may.get(user, NOTHING), **did.get(user, NEVER)})
+        return {"folder": folder, "users": users}
+
+    async def _syslog(self, _: Call) -> Any:
+        await self._epoch.barrier()
+        told = {**dict.fromkeys(_SYSLOG), "last_index": self._machine.audit.last_index}
+        if (to := self._machine.custody.receiver()) is None:
+            return told
+        return {**told, "address": to.address, "format": to.format, "sent_index": to.sent, "error": to.error or None}
+
+    async def _set_syslog(self, call: Call) -> Any:
+        body, identity = call.body, call.body.get("identity", "").encode()
+        if "PRIVATE KEY" in body["ca"]:
+            raise BadRequest("ca holds a private key; give only the authority's certificate")
+        try:
+            address = address_text(*address_of(body["address"]))
+            await trio.to_thread.run_sync(tls_context, body["ca"], identity)
+        except ConfigError as error:
+            raise BadRequest(str(error)) from None
+        sealed = identity and await self._vault.seal(IDENTITY, identity)
+        await self._epoch.value(
+            SyslogSet(address, body["ca"], sealed, body.get("format", "json"), body.get("after"), call.actor))
+        return await self._syslog(call)
+
+    async def _remove_syslog(self, call: Call) -> Any:
+        await self._epoch.value(SyslogSet("", actor=call.actor))
+        return await self._syslog(call)

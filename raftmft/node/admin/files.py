@@ -1,0 +1,127 @@
+"""The admin API's view of files: folders, uploads, and of one file who holds its chunks and how well it is."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from raftmft.core.errors import RaftmftError
+from raftmft.core.inspection import FileRow
+from raftmft.core.manifest import CHUNK_SIZE, ID_SIZE, IDS_PER_INDEX, Manifest, split_ids
+from raftmft.core.names import text_of
+from raftmft.core.outcome import Rejection
+from raftmft.node.admin.api import V1, Call, Operation
+from raftmft.node.admin.audit import iso
+from raftmft.node.admin.fields import Field
+from raftmft.node.chunks.health import Placing, ReadIndex, WhoHolds, examine
+from raftmft.node.epoch import Epoch
+from raftmft.node.errors import Rejected
+from raftmft.node.state import ReplicatedState
+
+MAX_CHUNKS = MAX_NAMES = 1000
+DEFAULT_CHUNKS = 100
+CHUNK = {"number": (int, None), "kind": str, "id": str, "size": (int, None), "owners": [str], "holders": [str]}
+NAME = {"name": str, "kind": str, "size": int, "mtime": str, "target": (str, None)}
+UPLOAD = {"id": int, "user": str, "path": str, "session": int, "saved_bytes": (int, None)}
+FILE = {"user": str, "path": str, "file": int, "version": int, "partial": bool, "size": int, "mtime": str, "mode": str,
+        "digest": str, "depth": int, "chunk_count": int, "replicas": int, "health": str, "lacking": int,
+        "silent": [str], "chunks": [CHUNK]}
+
+
+@dataclass(frozen=True, slots=True)
+class _Chunk:
+    id: bytes
+    number: int | None
+    size: int | None
+    owners: tuple[str, ...]
+
+
+class FilesApi:
+    """`read_index` gives the content of an index chunk, wherever it lies."""
+
+    def __init__(self, state: ReplicatedState, epoch: Epoch, placing: Callable[[], Placing], who_holds: WhoHolds,
+                 read_index: ReadIndex) -> None:
+        self._state, self._epoch = state, epoch
+        self._placing, self._who_holds, self._read_index = placing, who_holds, read_index
+
+    def operations(self) -> list[Operation]:
+        """The routes."""
+        path = Field("path", "text", "/USER/path, written as the audit log writes it", required=True)
+        limit = Field("limit", "whole", f"at most so many; {MAX_NAMES} unless given", low=1, high=MAX_NAMES)
+        return [
+            Operation("GET", f"{V1}/file", "Show a file, and which members hold its chunks", self._show, FILE, query=(
+                path, Field("first", "whole", "the number of the first chunk to show; the first is 0"),
+                Field("limit", "whole", f"how many chunks to show; {DEFAULT_CHUNKS} unless given", high=MAX_CHUNKS))),
+            Operation("GET", f"{V1}/files", "List a folder of a user's, by name", self._list, {"files": [NAME]},
+                      query=(path, Field("after", "text", "only names after this one"), limit)),
+            Operation("GET", f"{V1}/uploads", "List the uploads under way", self._uploads, {"uploads": [UPLOAD]},
+                      query=(Field("after", "whole", "only those after this id"), limit))]
+
+    async def _list(self, call: Call) -> Any:
+        await self._epoch.barrier()
+        found = self._state.machine.inspection.folder(
+            call.query["path"], call.query.get("after", ""), call.query.get("limit", MAX_NAMES))
+        if isinstance(found, Rejection):
+            raise Rejected(found.code, found.text)
+        return {"files": [{"name": text_of(entry["name"]), "kind": entry["kind"], "size": entry["size"],
+                           "mtime": iso(max(0, entry["mtime"]) * 1000),
+                           "target": text_of(entry["target"]) if "target" in entry else None} for entry in found]}
+
+    async def _uploads(self, call: Call) -> Any:
+        await self._epoch.barrier()
+        return {"uploads": self._state.machine.inspection.uploads(
+            call.query.get("after", 0), call.query.get("limit", MAX_NAMES))}
+
+    async def _show(self, call: Call) -> Any:
+        await self._epoch.barrier()
+        row = self._state.machine.inspection.file(call.query["path"])
+        if isinstance(row, Rejection):
+            raise Rejected(row.code, row.text)
+        placing = self._placing()
+        chunks = await self._chunks(row.manifest, placing, call.query.get("first", 0),
+                                    call.query.get("limit", DEFAULT_CHUNKS))
+        names = {member.id: member.name for member in placing.members}
+        health = await examine(row.manifest, placing, self._who_holds, self._read_index)
+        held = await self._who_holds([chunk.id for chunk in chunks], list(names))
+        holders = [[member for member, answer in held.items() if answer is not None and answer[i]]
+                   for i in range(len(chunks))]
+        return {
+            **_about(row), "replicas": placing.replicas, "health": health.verdict, "lacking": health.lacking,
+            "silent": sorted(names.get(member, member) for member in health.silent),
+            "chunks": [
+                {"number": chunk.number, "kind": "index" if chunk.number is None else "data", "id": chunk.id.hex(),
+                 "size": chunk.size, "owners": [names.get(member, member) for member in chunk.owners],
+                 "holders": sorted(names.get(member, member) for member in holding)}
+                for chunk, holding in zip(chunks, holders, strict=True)]}
+
+    async def _chunks(self, manifest: Manifest, placing: Placing, first: int, limit: int) -> list[_Chunk]:
+        """All index chunks, and of the data chunks `limit` from number `first`, as far as the index can be read."""
+        def data(numbers: range, ids: Sequence[bytes]) -> list[_Chunk]:
+            return [_Chunk(chunk_id, number, min(CHUNK_SIZE, manifest.size - number * CHUNK_SIZE),
+                           placing.owners(chunk_id))
+                    for number, chunk_id in zip(numbers, ids, strict=False)]
+
+        wanted = range(min(first, manifest.chunk_count), min(first + limit, manifest.chunk_count))
+        found = [_Chunk(chunk_id, None, None, placing.owners(chunk_id, is_index=True))
+                 for chunk_id in manifest.index_ids()]
+        at, indexed = wanted.start, min(wanted.stop, manifest.indexed)
+        while at < indexed:
+            index, begin = divmod(at, IDS_PER_INDEX)
+            try:
+                content = bytes(await self._read_index(found[index].id))
+            except RaftmftError:
+                return found
+            ids = split_ids(content[begin * ID_SIZE : (begin + indexed - at) * ID_SIZE])
+            if not ids:
+                return found
+            found += data(range(at, indexed), ids)
+            at += len(ids)
+        own = manifest.data_ids()
+        return found + data(range(at, wanted.stop), own[at - manifest.indexed :] if at < wanted.stop else [])
+
+
+def _about(row: FileRow) -> dict[str, Any]:
+    return {"user": row.user, "path": row.path, "file": row.file, "version": row.version, "partial": row.partial,
+            "size": row.manifest.size, "mtime": iso(max(0, row.mtime) * 1000), "mode": f"{row.mode & 0o7777:04o}",
+            "digest": row.digest, "depth": row.manifest.depth, "chunk_count": row.manifest.chunk_count}

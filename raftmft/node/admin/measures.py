@@ -1,0 +1,62 @@
+"""The numbers of metrics.py, read off the parts of a node. None costs more as files or audit records grow in number."""
+
+from __future__ import annotations
+
+from raftmft.core.certificates import LISTED
+from raftmft.node.admin.parts import Parts
+from raftmft.node.members.status import describe
+
+
+def measure(node: Parts) -> dict[str, float]:
+    """All of them, now."""
+    return {**_of_cluster(node), **_of_raft(node), **_of_clients(node), **_of_content(node), **_ends(node)}
+
+
+def _of_cluster(node: Parts) -> dict[str, float]:
+    facts, machine = node.view.facts(), node.state.machine
+    status, (files, size) = describe(facts), machine.namespace.all_chunk_totals()
+    return {
+        "members": len(facts.members), "members_alive": list(facts.states.values()).count("alive"),
+        "can_lose_members": status["can_lose"]["members"], "can_lose_disks": status["can_lose"]["disks"],
+        "copies_to_make": status["to_copy"]["chunks"], "feature_level": facts.level,
+        "files": files, "file_bytes": size, "audit_records": machine.audit.count,
+        **{f"events_{name}": count for name, count in machine.rules.counts().items()}}
+
+
+def _of_raft(node: Parts) -> dict[str, float]:
+    raft = node.driver.status()
+    return {
+        "raft_term": raft.term, "raft_commit_index": raft.commit_index, "raft_applied_index": node.state.applied,
+        "raft_log_bytes": node.replica.journal.size_bytes, "raft_snapshot_index": node.driver.compaction.latest_index,
+        "raft_is_leader": raft.role == "leader", "has_quorum": node.view.has_quorum(),
+        "raft_leader_changes": node.driver.leader_changes, "dropped_raft_messages": raft.dropped_messages,
+        "waiting_commits": len(node.replica.table), "waiting_reads": node.driver.waiting_reads}
+
+
+def _of_clients(node: Parts) -> dict[str, float]:
+    workers, (received, sent) = list(node.workers.live.values()), node.workers.moved
+    return {
+        "sessions": node.workers.sessions, "workers": len(workers),
+        "waiting_logins": sum(worker.waiting for worker in workers), "connections": node.door.accepted,
+        "received_bytes": received, "sent_bytes": sent, "operations": node.dispatch.operations,
+        "refused_logins": node.logins.refused_count, "last_stop_unclean": node.had_crashed}
+
+
+def _of_content(node: Parts) -> dict[str, float]:
+    return {
+        **node.space.numbers(), "missing_chunks": node.repairer.missing,
+        "copying_bytes": sum(map(node.pool.in_flight_bytes, node.view.states())),
+        "unsynced_bytes": node.storage.writer.unsynced_bytes, "chunk_syncs": node.holdings.syncs,
+        "repaired_chunks": node.repairer.repaired, "scrubbed_bytes": node.scrubber.read_bytes,
+        "damaged_chunks": node.storage.damaged}
+
+
+def _ends(node: Parts) -> dict[str, float]:
+    mine = [row.not_after_ms for row in node.state.machine.certificates.list()
+            if row.member == node.seed.me and row.state == LISTED]
+    due = [key.due_ms for key in node.host_keys.list() if key.due_ms]
+    return {
+        "certificate_end_timestamp_seconds": max(mine, default=0) / 1000,
+        "authority_end_timestamp_seconds": node.admin_tls.authority_end_s,
+        "admin_certificate_end_timestamp_seconds": node.admin_tls.end_s,
+        "host_key_end_timestamp_seconds": min(due, default=0) / 1000}

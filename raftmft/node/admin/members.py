@@ -1,0 +1,92 @@
+"""The admin API's members: drain, mode, weight, zone, leaving, removal, leadership."""
+
+from __future__ import annotations
+
+from dataclasses import asdict
+from typing import Any
+
+from raftmft.core import commands as c
+from raftmft.core.members import MAX_WEIGHT, MODES, MemberRow
+from raftmft.core.outcome import Code
+from raftmft.node.admin.api import OPERATOR, V1, Call, Operation
+from raftmft.node.admin.fields import Field
+from raftmft.node.epoch import Epoch
+from raftmft.node.errors import BadRequest, Rejected
+from raftmft.node.members.handover import COPYING, DEAD, STUCK, Handover
+from raftmft.node.members.sparing import Sparing
+from raftmft.node.state import ReplicatedState
+
+SETTABLE = (*MODES, "undrain")
+LEAVING = {"mode": str, "state": str, "sessions": int, "waiting_for": [str],
+           "lacking": [{"name": str, "state": str, "chunks": (int, None), "bytes": (int, None)}]}
+
+
+class MembersApi:
+    """What `raftmft member` does. NAME is a member's name or id."""
+
+    def __init__(self, state: ReplicatedState, epoch: Epoch, handover: Handover, sparing: Sparing) -> None:
+        self._state, self._epoch, self._handover, self._sparing = state, epoch, handover, sparing
+
+    def operations(self) -> list[Operation]:
+        """The routes."""
+        name = (Field("name", "text", "the member's name or id"),)
+        one = f"{V1}/members/{{name}}"
+        return [
+            Operation("PATCH", one, "Change a member's mode, weight or zone", self._set, {}, where=name, role=OPERATOR,
+                      body=(Field("mode", "text", "what the member does", choices=SETTABLE),
+                            Field("weight", "whole", "share of chunks and sessions, 100 is usual", high=MAX_WEIGHT),
+                            Field("zone", "text", "the rack or site that it is in; empty: none"))),
+            Operation("GET", f"{one}/leaving", "Who does not hold yet what a leaving member held", self._leaving,
+                      LEAVING, where=name),
+            Operation("GET", f"{one}/stopping", "What speaks against stopping a member now", self._stopping,
+                      {"needed": str, "waiting_for": [str]}, where=name),
+            Operation("POST", f"{one}/lead", "Have a member lead", self._lead, {}, where=name, role=OPERATOR,
+                      deed="member transfer-leader {name}"),
+            Operation("DELETE", one, "Remove a member at once: its certificate is listed no more", self._remove, {},
+                      where=name),
+        ]
+
+    async def _set(self, call: Call) -> Any:
+        if not call.body:
+            raise BadRequest("nothing to set; give at least one of mode, weight, zone")
+        member = await self.named(call)
+        if "zone" in call.body:
+            await self._epoch.value(c.MemberZone(member.id, call.body["zone"], actor=call.actor))
+        if call.body.keys() - {"zone"}:
+            await self._epoch.value(c.MemberSet(
+                member.id, mode=call.body.get("mode"), weight=call.body.get("weight"), actor=call.actor))
+        return {}
+
+    async def _leaving(self, call: Call) -> Any:
+        member = await self.named(call)
+        machine = self._state.machine
+        placement, sessions = machine.settings.placement, machine.sessions.count(member.id)
+        lacking = [] if member.stores else await self._handover.lacking(placement, placement)
+        waiting_for = [one.name if one.state in (COPYING, STUCK) else f"{one.name} (unreachable)" for one in lacking]
+        if member.stores:
+            waiting_for = [f"{member.name} still stores: its mode must be leaving"]
+        return {"mode": member.mode, "state": self._handover.states().get(member.id, DEAD), "sessions": sessions,
+                "waiting_for": waiting_for, "lacking": [asdict(one) for one in lacking]}
+
+    async def _stopping(self, call: Call) -> Any:
+        return await self._sparing.obstacles(await self.named(call))
+
+    async def _lead(self, call: Call) -> Any:
+        member = await self.named(call)
+        await self._handover.lead(member.id)
+        return {}
+
+    async def _remove(self, call: Call) -> Any:
+        member = await self.named(call)
+        if len(self._state.machine.members.list()) > 1:
+            await self._handover.lead(None, other_than=member.id)
+        return await self._epoch.value(c.MemberRemove(member.id, call.actor))
+
+    async def named(self, call: Call) -> MemberRow:
+        """The member in a call's path."""
+        await self._epoch.barrier()
+        name = call.path["name"]
+        for row in self._state.machine.members.list():
+            if name in (row.name, row.id):
+                return row
+        raise Rejected(Code.NOT_FOUND, f"there is no member {name[:64]!r}; see raftmft member list")

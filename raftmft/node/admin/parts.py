@@ -1,0 +1,95 @@
+"""What the admin port knows of the node that it serves."""
+
+from __future__ import annotations
+
+from typing import Protocol
+
+from raftmft.cluster.bulk import BulkPool
+from raftmft.cluster.fetcher import Fetcher
+from raftmft.cluster.holdings import Holdings
+from raftmft.cluster.links import PeerLinks
+from raftmft.cluster.repairer import Repairer
+from raftmft.node.admin.tls import AdminTls
+from raftmft.node.chunks.health import Placing
+from raftmft.node.chunks.holders import Holders
+from raftmft.node.chunks.scrubber import Scrubber
+from raftmft.node.chunks.scrubs import Scrubs
+from raftmft.node.chunks.space import DiskSpace
+from raftmft.node.chunks.survey import Survey
+from raftmft.node.doctor.doctor import Doctor
+from raftmft.node.door.frontdoor import FrontDoor
+from raftmft.node.epoch import Epoch
+from raftmft.node.evidence.clerk import Clerk
+from raftmft.node.host.datadir import DataDir, Seed
+from raftmft.node.host.settings import Settings
+from raftmft.node.keys.clusterkeys import ClusterKeys
+from raftmft.node.keys.hostkeys import HostKeys
+from raftmft.node.keys.vault import Vault
+from raftmft.node.members.faults import Faults
+from raftmft.node.members.handover import Handover
+from raftmft.node.members.inviting import Inviting
+from raftmft.node.members.renewal import Renewal
+from raftmft.node.members.sparing import Sparing
+from raftmft.node.members.view import ClusterView
+from raftmft.node.services.dispatch import Dispatch
+from raftmft.node.services.logins import Logins
+from raftmft.node.state import ReplicatedState
+from raftmft.node.workers.briefing import Briefing
+from raftmft.node.workers.workers import Workers
+from raftmft.raft.driver import RaftDriver
+from raftmft.raft.replica import Replica
+from raftmft.raft.snapshots import SnapshotFolder
+from raftmft.raft.snapshotter import Snapshotter
+from raftmft.store.disk import SegmentStore
+
+
+class Parts(Protocol):
+    """What the API asks of a node (node/app.py)."""
+
+    data_dir: DataDir
+    seed: Seed
+    state: ReplicatedState
+    replica: Replica
+    driver: RaftDriver
+    snapshots: SnapshotFolder
+    snapshotter: Snapshotter
+    view: ClusterView
+    epoch: Epoch
+    keys: ClusterKeys
+    host_keys: HostKeys
+    briefing: Briefing
+    renewal: Renewal
+    clerk: Clerk
+    handover: Handover
+    holders: Holders
+    scrubber: Scrubber
+    scrubs: Scrubs
+    survey: Survey
+    holdings: Holdings
+    fetcher: Fetcher
+    pool: BulkPool
+    storage: SegmentStore
+    space: DiskSpace
+    repairer: Repairer
+    logins: Logins
+    workers: Workers
+    door: FrontDoor
+    dispatch: Dispatch
+    settings: Settings
+    admin_tls: AdminTls
+    vault: Vault
+    links: PeerLinks
+    sparing: Sparing
+    inviting: Inviting
+    faults: Faults
+    doctor: Doctor
+    had_crashed: bool
+
+    def placing(self) -> Placing:
+        """Where chunks belong now."""
+
+    def not_ready(self) -> str | None:
+        """Why it is not ready, if it is not."""
+
+    def not_wanted(self) -> str | None:
+        """Why balancers should send no clients here, if they should not."""

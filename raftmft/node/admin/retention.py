@@ -1,0 +1,120 @@
+"""The admin API's retention: policies, holds, keepers, and what is kept of files."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any
+
+from raftmft.core import retention_commands as c
+from raftmft.core.keeping.policies import FOREVER_S, MAX_VERSIONS, OFF
+from raftmft.core.outcome import Rejection
+from raftmft.node.admin.api import OPERATOR, V1, Call, Operation
+from raftmft.node.admin.audit import iso
+from raftmft.node.admin.fields import Field
+from raftmft.node.epoch import Epoch
+from raftmft.node.errors import BadRequest, Rejected
+from raftmft.node.state import ReplicatedState
+
+MAX_LISTED = 1000
+DONE = {"done": bool}
+POLICY = {"path": str, **{term: type(off) for term, off in OFF.items()},
+          **dict.fromkeys(("holds", "kept_files", "kept_bytes", "overdue"), int)}
+HOLD = dict.fromkeys(("name", "path", "reason", "by", "since"), str)
+REQUEST = {"id": int, "what": str, "by": str, "since": str}
+KEPT = {"version": int, "path": str, "state": str, "index": int, "since": str, "size": int, "digest": str,
+        "replaced": bool}
+_TREE = Field("path", "text", "/:FOLDER, or /USER for a home", required=True)
+_PATH = Field("path", "text", "/:FOLDER/path or /USER/path, written as the audit log writes it", required=True)
+_TERMS = (
+    Field("expire_s", "whole", "files go so long after they were published; 0: never", high=FOREVER_S),
+    Field("archive", "text", "the /:FOLDER that they go to; empty: they are deleted"),
+    Field("versions", "whole", "how many former versions of a file are kept", high=MAX_VERSIONS),
+    Field("trash_s", "whole", "how long what was removed or replaced is kept", high=FOREVER_S),
+    Field("max_kept_bytes", "whole", "while more is kept, the oldest trash goes early; 0: no limit"),
+    Field("write_once_s", "whole", "how long a file cannot change or go; less takes two keepers", high=FOREVER_S))
+_PAGE = (_PATH, Field("after", "whole", "only those after this version"),
+         Field("limit", "whole", f"at most so many; {MAX_LISTED} unless given", low=1, high=MAX_LISTED))
+
+
+class RetentionApi:
+    """Where "done" is false, a second keeper has to ask for the same."""
+
+    def __init__(self, state: ReplicatedState, epoch: Epoch) -> None:
+        self._retention, self._epoch = state.machine.retention, epoch
+
+    def operations(self) -> list[Operation]:
+        """The routes."""
+        top, holds = f"{V1}/retention", f"{V1}/holds"
+        return [
+            Operation("GET", top, "List the retention policies", self._policies, {"policies": [POLICY]}),
+            Operation("PATCH", top, "Change what is given of a policy", self._set, DONE, body=(_TREE, *_TERMS)),
+            Operation("DELETE", top, "Remove a policy, with its versions and trash",
+                      partial(self._do, partial(c.RetentionSet, **OFF)), DONE, query=(_TREE,)),
+            Operation("GET", f"{top}/keepers", "List the keepers", self._keepers,
+                      {"keepers": [{"name": str, "counts": bool}]}),
+            Operation("PUT", f"{top}/keepers", "Name the keepers", self._set_keepers, DONE,
+                      body=(Field("keepers", "texts", "accounts, and admin tokens as token:NAME", required=True),)),
+            Operation("GET", f"{top}/requests", "List what waits for a second keeper", self._requests,
+                      {"requests": [REQUEST]}),
+            Operation("DELETE", f"{top}/requests/{{request}}", "Cancel a request", partial(self._do, c.RequestCancel),
+                      {}, where=(Field("request", "whole", "its id"),)),
+            Operation("GET", holds, "List the legal holds", self._holds, {"holds": [HOLD]}),
+            Operation("POST", holds, "Place a legal hold", partial(self._do, c.HoldAdd), {}, body=(
+                Field("name", "text", "its name", required=True), _PATH, Field("reason", "text", "why", most=256))),
+            Operation("DELETE", f"{holds}/{{name}}", "Release a hold, as one of two keepers",
+                      partial(self._do, c.HoldRelease), DONE),
+            Operation("GET", f"{V1}/versions", "List what is kept of a file", partial(self._kept, "versions"),
+                      {"versions": [KEPT]}, query=_PAGE),
+            Operation("GET", f"{V1}/trash", "List the trash at and below a path", partial(self._kept, "trash"),
+                      {"trash": [KEPT]}, query=_PAGE),
+            Operation("POST", f"{V1}/file/restore", "Restore a version, or a file from the trash",
+                      partial(self._do, c.FileRestore), {"path": str, "version": int}, OPERATOR, body=(
+                          _PATH, Field("version", "whole", "which; the latest unless given"),
+                          Field("to", "text", "another path for it"),
+                          Field("overwrite", "flag", "also in place of a file"))),
+        ]
+
+    async def _do(self, command: Any, call: Call) -> Any:
+        return await self._epoch.value(command(**call.path, **call.query, **call.body, actor=call.actor))
+
+    async def _set(self, call: Call) -> Any:
+        if not call.body.keys() & OFF.keys():
+            raise BadRequest("nothing to set; give at least one period or number")
+        return await self._do(c.RetentionSet, call)
+
+    async def _set_keepers(self, call: Call) -> Any:
+        return await self._epoch.value(c.KeepersSet(tuple(call.body["keepers"]), call.actor))
+
+    async def _policies(self, _: Call) -> Any:
+        await self._epoch.barrier()
+        overdue = self._retention.overdue()
+        return {"policies": [
+            {"path": one.path, **one.terms, "holds": one.holds, "kept_files": one.kept_files,
+             "kept_bytes": one.kept_bytes, "overdue": overdue.get(one.tree, 0)}
+            for one in self._retention.policies.all() if one.holds or one.terms != OFF]}
+
+    async def _keepers(self, _: Call) -> Any:
+        await self._epoch.barrier()
+        return {"keepers": [{"name": name, "counts": counts} for name, counts in self._retention.keepers.all().items()]}
+
+    async def _requests(self, _: Call) -> Any:
+        await self._epoch.barrier()
+        return {"requests": _dated(REQUEST, self._retention.keepers.requests())}
+
+    async def _holds(self, _: Call) -> Any:
+        await self._epoch.barrier()
+        return {"holds": _dated(HOLD, self._retention.holds())}
+
+    async def _kept(self, what: str, call: Call) -> Any:
+        await self._epoch.barrier()
+        found = self._retention.shelves.kept(call.query["path"], trash=what == "trash",
+                                             after=call.query.get("after", 0),
+                                             limit=call.query.get("limit", MAX_LISTED))
+        if isinstance(found, Rejection):
+            raise Rejected(found.code, found.text)
+        return {what: [{**{key: row[key] for key in KEPT if key in row}, "index": row["at"],
+                        "state": "version" if row["file"] else "trash", "since": iso(row["time_ms"])} for row in found]}
+
+
+def _dated(shape: dict[str, Any], rows: list[Any]) -> list[dict[str, Any]]:
+    return [dict(zip(shape, (*row[:-1], iso(row[-1])), strict=True)) for row in rows]

@@ -1,0 +1,141 @@
+"""The admin API's rules. Only an admin sets them: a rule reads any file, and sends it anywhere."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+from raftmft.core.evidence.wanted import Wanted
+from raftmft.core.outcome import Code
+from raftmft.core.prepared import composed
+from raftmft.core.rule_commands import RuleSet
+from raftmft.core.rules.book import COUNTS, Facts, Rule
+from raftmft.core.rules.triggers import INSPECT, TRIGGERS, UPLOAD
+from raftmft.core.tenants.catalog import missing
+from raftmft.core.tenants.terms import FOLDER, GROUP, SECTIONS
+from raftmft.node.actions.base import Failed
+from raftmft.node.actions.files import target_of
+from raftmft.node.admin.api import OPERATOR, V1, Call, Operation
+from raftmft.node.admin.audit import iso
+from raftmft.node.admin.fields import Field
+from raftmft.node.epoch import Epoch
+from raftmft.node.errors import BadRequest, Rejected
+from raftmft.node.evidence.reading import AuditReader
+from raftmft.node.host.clock import now_ms
+from raftmft.node.keys.vault import Vault
+from raftmft.node.rules import specs
+from raftmft.node.rules.delivery import told
+from raftmft.node.state import ReplicatedState
+
+MAX_RULE_BYTES = 128 << 10
+BODY = (
+    Field("on", "texts", f"some of {', '.join(TRIGGERS)}"),
+    Field("actions", "texts", "in order, like: webhook url=https://example.com/in", most=32 << 10),
+    Field("schedule", "text", "as in cron, like 30 6 * * mon-fri Europe/Berlin", most=256),
+    *(Field(what, "texts", f"only for these {what}") for what in ("users", "groups", "folders")),
+    Field("names", "text", "only names like *.csv,!tmp*"), Field("networks", "text", "only clients from there"),
+    Field("min_bytes", "whole", "only files of at least this size"),
+    Field("max_bytes", "whole", "only files of at most this size"),
+    Field("attempts", "whole", "how often an action is tried", low=1, high=10_000),
+    Field("parallel", "whole", "events that each member works on at once", low=1, high=64),
+    Field("hold", "flag", "on inspect: the file is held back, and the client does not wait"),
+    Field("quarantine", "text", "on inspect: the folder for what is refused"),
+    Field("enabled", "flag", "whether it makes events"), Field("note", "text", "a line for people"),
+)
+RULE = {"name": str, **{name: [str] if value == [] else type(value) for name, value in specs.DEFAULTS.items()},
+        "next_run": (str, None), **dict.fromkeys(COUNTS, int)}
+
+
+class RulesApi:
+    """What `raftmft rule` does."""
+
+    def __init__(self, state: ReplicatedState, epoch: Epoch, vault: Vault, reader: AuditReader) -> None:
+        self._machine, self._epoch, self._vault, self._reader = state.machine, epoch, vault, reader
+
+    def operations(self) -> list[Operation]:
+        """The routes. Viewers do not see rules: some URLs are as good as a password."""
+        every, one = f"{V1}/rules", f"{V1}/rules/{{name}}"
+        return [
+            Operation("GET", every, "List the rules", self._list, {"rules": [RULE]}, OPERATOR),
+            Operation("POST", every, "Add a rule", self._set, {},
+                      body=(Field("name", "text", "its name", required=True), *BODY)),
+            Operation("GET", one, "Show a rule", self._show, RULE, OPERATOR),
+            Operation("PATCH", one, "Change what is given; events that wait keep their actions", self._set, {},
+                      body=BODY),
+            Operation("DELETE", one, "Remove a rule", self._remove, {}),
+            Operation("GET", f"{one}/test", "What the rule would do about something that has happened", self._test,
+                      {"tests": [{"facts": None, "unmet": str, "actions": [str]}]}, OPERATOR, query=(
+                          Field("index", "whole", "of audit records", low=1),
+                          Field("event", "whole", "or an event's id", low=1))),
+        ]
+
+    async def _list(self, _: Call) -> Any:
+        await self._epoch.barrier()
+        return {"rules": [self._shown(rule) for rule in self._machine.rules.all.values()]}
+
+    async def _show(self, call: Call) -> Any:
+        return self._shown(await self._known(call))
+
+    async def _set(self, call: Call) -> Any:
+        await self._epoch.barrier()
+        rule = await self._known(call) if call.path else Rule(composed(call.body.pop("name")), 0, 0, {})
+        for kind in (GROUP, FOLDER):  # a user may be one that a directory has yet to make
+            for name in call.body.get(SECTIONS[kind], ()):
+                if not self._machine.catalog.has(kind, composed(name)):
+                    raise BadRequest(missing(kind, name))
+        quarantine = call.body.get("quarantine") or "none"
+        if quarantine != "none" and not self._machine.catalog.has(FOLDER, composed(quarantine)):
+            raise BadRequest(missing(FOLDER, quarantine))
+        try:
+            spec = json.dumps(await specs.changed(rule.spec, call.body, self._vault))
+        except ValueError as error:
+            raise BadRequest(str(error)) from None
+        if len(spec) > MAX_RULE_BYTES:
+            raise BadRequest(f"a rule has at most {MAX_RULE_BYTES} bytes; make two")
+        return await self._epoch.value(RuleSet(rule.name, spec, rule.version, call.actor))
+
+    async def _remove(self, call: Call) -> Any:
+        rule = await self._known(call)
+        return await self._epoch.value(RuleSet(rule.name, "", rule.version, call.actor))
+
+    async def _test(self, call: Call) -> Any:
+        rule, machine, index = await self._known(call), self._machine, call.query.get("index")
+        if len(call.query) != 1:
+            raise BadRequest("give the index of an audit record, or the id of an event")
+        if index is None:
+            past = [event.facts] if (event := machine.events.get(call.query["event"])) else []
+        else:
+            records, _ = await self._reader.read(lambda audit: audit.page(Wanted(after=index - 1, before=index + 1), 1))
+            past = [{**facts, "event": trigger, "time": record["time"], "index": index, "key": "test"}
+                    for record in records for trigger, facts in [machine.triggers.read(record)] if trigger]
+        if not past:
+            raise Rejected(Code.NOT_FOUND, "nothing recent has this number that a rule could act on; see raftmft audit "
+                                           "query --kind publish, or raftmft event list")
+        return {"tests": [self._tried(rule, told(machine, rule.name, facts)) for facts in past]}
+
+    def _tried(self, rule: Rule, facts: Facts) -> dict[str, Any]:
+        on = [UPLOAD] if INSPECT in rule.spec["on"] else rule.spec["on"]
+        unmet = self._machine.rules.unmet(rule, facts) if facts["event"] in on else "on"
+        lines, now = [], facts
+        try:
+            for name, kind, options in map(specs.opened, () if unmet else rule.spec["actions"]):
+                lines.append(kind.describe(options, now))
+                if name in ("move", "rename"):
+                    file = target_of(options["to"], now)
+                    moved = self._machine.rules.facts(path="/" + file.split("/", 2)[-1], file=file)
+                    now = {**now, **{fact: moved[fact] for fact in ("path", "file", "name", "folder")},
+                           "before": now["file"], "stem": moved["name"].rpartition(".")[0] or moved["name"]}
+        except Failed as trouble:
+            lines.append(f"fail: {trouble}")
+        return {"facts": facts, "unmet": unmet, "actions": lines}
+
+    async def _known(self, call: Call) -> Rule:
+        await self._epoch.barrier()
+        if (rule := self._machine.rules.all.get(composed(call.path["name"]))) is None:
+            raise Rejected(Code.NOT_FOUND, missing("rule", call.path["name"]))
+        return rule
+
+    def _shown(self, rule: Rule) -> dict[str, Any]:
+        due = rule.spec["schedule"] and rule.spec["enabled"] and specs.runs(rule.spec["schedule"], now_ms())
+        return {"name": rule.name, **rule.spec, "actions": [action["line"] for action in rule.spec["actions"]],
+                "next_run": iso(due) if due else None, **self._machine.rules.counts(rule.name)}

@@ -1,0 +1,47 @@
+"""The admin API's files that are held back for inspection."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any
+
+from raftmft.core.screening.held import HeldFile
+from raftmft.core.screening_commands import HeldDecide
+from raftmft.node.admin.api import ADMIN, V1, Call, Operation
+from raftmft.node.admin.audit import iso
+from raftmft.node.admin.fields import LIMIT, Field
+from raftmft.node.epoch import Epoch
+from raftmft.node.state import ReplicatedState
+
+HELD = {"id": int, "user": str, "file": str, "size": int, "since": str, "rules": [str], "error": str}
+
+
+class ScreeningApi:
+    """What `raftmft inspection` does."""
+
+    def __init__(self, state: ReplicatedState, epoch: Epoch) -> None:
+        self._screening, self._epoch = state.machine.screening, epoch
+
+    def operations(self) -> list[Operation]:
+        """The routes."""
+        which = (Field("id", "whole", "of the held file", required=True, low=1, high=1 << 53),)
+        return [
+            Operation("GET", f"{V1}/inspections", "List the files that are held back, oldest first", self._list,
+                      {"held": [HELD], "total": int}, query=(LIMIT,)),
+            Operation("POST", f"{V1}/inspections/release", "Publish a held file without a verdict",
+                      partial(self._decide, True), {"id": int}, ADMIN, body=which),
+            Operation("POST", f"{V1}/inspections/drop", "Delete a held file", partial(self._decide, False),
+                      {"id": int}, ADMIN, body=which)]
+
+    async def _list(self, call: Call) -> Any:
+        await self._epoch.barrier()
+        held = self._screening.held
+        return {"held": [self._shown(row) for row in held.page(call.query.get("limit", 100))], "total": held.count()}
+
+    async def _decide(self, release: bool, call: Call) -> Any:
+        return await self._epoch.value(HeldDecide(call.body["id"], release, call.actor))
+
+    def _shown(self, row: HeldFile) -> dict[str, Any]:
+        case = self._screening.case_of_held(row)
+        return {"id": row.id, "user": row.user, "file": case.facts["file"] or case.facts["path"], "size": row.size,
+                "since": iso(row.since_ms), "rules": [rule.name for rule in case.rules], "error": row.error}

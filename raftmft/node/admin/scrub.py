@@ -1,0 +1,73 @@
+"""The admin API's scrubs: how far each member is with reading and checking its copies, and beginning a round now."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from raftmft.core.members import MemberRow
+from raftmft.core.outcome import Code
+from raftmft.node.admin.api import OPERATOR, V1, Call, Operation
+from raftmft.node.admin.audit import iso
+from raftmft.node.admin.fields import Field
+from raftmft.node.chunks.scrubs import Scrubs
+from raftmft.node.errors import Rejected
+
+ROUND = {"began": str, "ended": (str, None), "copies": int, "bytes": int, "bad": int, "repaired": int}
+SCRUBS = {"days": int, "members": [{
+    "name": str, "state": str, "done_bytes": int, "all_bytes": int, "missing": int, "now": (ROUND, None),
+    "last": (ROUND, None)}]}
+SILENT = "silent"
+_COUNTS = ("copies", "bytes", "bad", "repaired")
+
+
+class ScrubApi:
+    """`members` gives all; those that store nothing are left out. `days()` is the option scrub.days."""
+
+    def __init__(self, scrubs: Scrubs, members: Callable[[], Sequence[MemberRow]], days: Callable[[], int]) -> None:
+        self._scrubs, self._members, self._days = scrubs, members, days
+
+    def operations(self) -> list[Operation]:
+        """The routes."""
+        return [
+            Operation("GET", f"{V1}/scrub", "How far each member has checked its copies, and what it found", self._show,
+                      SCRUBS),
+            Operation("POST", f"{V1}/scrub", "Begin a round at full speed, on all members or on one", self._begin,
+                      SCRUBS, role=OPERATOR, body=(Field("member", "text", "the member's name or id"),),
+                      deed="scrub now")]
+
+    async def _show(self, _: Call) -> Any:
+        rows = self._storing()
+        return self._told(rows, await self._scrubs.standing([row.id for row in rows]))
+
+    async def _begin(self, call: Call) -> Any:
+        rows, name = self._storing(), call.body.get("member")
+        if name is not None:
+            rows = [row for row in rows if name in (row.name, row.id)]
+            if not rows:
+                raise Rejected(Code.NOT_FOUND, f"no member {name[:64]!r} stores content; see raftmft member list")
+        return self._told(rows, await self._scrubs.begin([row.id for row in rows]))
+
+    def _storing(self) -> list[MemberRow]:
+        return sorted((row for row in self._members() if row.stores), key=lambda row: row.name)
+
+    def _told(self, rows: Sequence[MemberRow], answers: dict[str, Any]) -> dict[str, Any]:
+        return {"days": self._days(), "members": [{"name": row.name, **_standing(answers[row.id])} for row in rows]}
+
+
+def _standing(answer: Any) -> dict[str, Any]:
+    """A member's answer, as far as it is one."""
+    try:
+        return {"state": str(answer["state"]), "done_bytes": int(answer["done_bytes"]),
+                "all_bytes": int(answer["all_bytes"]), "missing": int(answer["missing"]),
+                "now": _round(answer["now"]), "last": _round(answer["last"])}
+    except (KeyError, TypeError, ValueError, OverflowError):
+        return {"state": SILENT, "done_bytes": 0, "all_bytes": 0, "missing": 0, "now": None, "last": None}
+
+
+def _round(told: Any) -> dict[str, Any] | None:
+    if not told["began_ms"]:
+        return None
+    return {"began": iso(max(0, int(told["began_ms"]))),
+            "ended": iso(max(0, int(told["ended_ms"]))) if told["ended_ms"] else None,
+            **{name: int(told[name]) for name in _COUNTS}}

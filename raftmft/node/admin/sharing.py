@@ -1,0 +1,140 @@
+"""The admin API's groups and folders, and who is in or has which."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any
+
+from raftmft.core.outcome import Code
+from raftmft.core.prepared import composed
+from raftmft.core.tenants.catalog import missing
+from raftmft.core.tenants.rights import SETS, WORDS
+from raftmft.core.tenants.terms import FOLDER, GROUP, SECTIONS, USER, Change, Fields
+from raftmft.node.admin.api import OPERATOR, V1, Call, Operation
+from raftmft.node.admin.fields import Field
+from raftmft.node.admin.terms import body_of, shape_of, tidied
+from raftmft.node.epoch import Epoch
+from raftmft.node.errors import BadRequest, Rejected
+from raftmft.node.state import ReplicatedState
+from raftmft.node.tenants.forms import tidy_path
+from raftmft.node.tenants.proposing import arrange
+
+_MORE: dict[str, Fields] = {
+    GROUP: {"members": [str]},
+    FOLDER: {"files": int, "used_bytes": int,
+             "grants": [dict.fromkeys(("kind", "name", "at", "path", "rights"), str)]}}
+_WHICH = (Field(USER, "text", "for this user"), Field(GROUP, "text", "or for this group"),
+          Field("at", "text", "where they see the folder"), Field("path", "text", "a path inside the folder"))
+
+
+class SharingApi:
+    """What `raftmft group` and `raftmft folder` do."""
+
+    def __init__(self, state: ReplicatedState, epoch: Epoch) -> None:
+        self._catalog, self._managers, self._epoch = state.machine.catalog, state.machine.managers, epoch
+
+    def operations(self) -> list[Operation]:
+        """The routes."""
+        members, grants = f"{V1}/groups/{{name}}/members", f"{V1}/folders/{{name}}/grants"
+        rights = Field("rights", "text", f"some of {', '.join(WORDS | SETS)}, with commas", required=True)
+        return [
+            *self._of_kind(GROUP), *self._of_kind(FOLDER),
+            Operation("POST", members, "Put users into a group", self._join, {}, OPERATOR,
+                      body=(Field("users", "texts", "their names", required=True),)),
+            Operation("DELETE", members, "Take a user out of a group", self._leave, {}, OPERATOR,
+                      query=(Field(USER, "text", "its name", required=True),)),
+            Operation("POST", grants, "Give rights in a folder", self._grant,
+                      shape_of(USER)["grants"][0], OPERATOR, body=(*_WHICH, rights)),
+            Operation("DELETE", grants, "Take grants back: all that fit", self._revoke, {}, OPERATOR, query=_WHICH),
+        ]
+
+    def _of_kind(self, kind: str) -> list[Operation]:
+        every, one = f"{V1}/{SECTIONS[kind]}", f"{V1}/{SECTIONS[kind]}/{{name}}"
+        shape: dict[str, Any] = {"name": str, **shape_of(kind), **_MORE[kind]}
+        force = (Field("force", "flag", "also with the files in it"),) if kind == FOLDER else ()
+        return [
+            Operation("GET", every, f"List the {SECTIONS[kind]}", partial(self._list, kind), {SECTIONS[kind]: [shape]},
+                      managers=kind == GROUP),
+            Operation("POST", every, f"Add a {kind}", partial(self._change, "add", kind), {}, OPERATOR,
+                      body=(Field("name", "text", "its name", required=True), *body_of(kind))),
+            Operation("GET", one, f"Show a {kind}", partial(self._show, kind), shape, managers=kind == GROUP),
+            Operation("PATCH", one, "Change what is given", partial(self._change, "set", kind), {}, OPERATOR,
+                      body=body_of(kind)),
+            Operation("DELETE", one, f"Remove a {kind} and its grants", partial(self._change, "remove", kind), {},
+                      OPERATOR, query=force),
+        ]
+
+    async def _list(self, kind: str, call: Call) -> Any:
+        part, names = await self._names(kind, call)
+        return {SECTIONS[kind]: [self._shown(kind, name, part) for name in names]}
+
+    async def _show(self, kind: str, call: Call) -> Any:
+        part, names = await self._names(kind, call)
+        if _name(call) not in names:
+            raise Rejected(Code.NOT_FOUND, missing(kind, _name(call)))
+        return self._shown(kind, _name(call), part)
+
+    async def _change(self, verb: str, kind: str, call: Call) -> Any:
+        if verb == "set" and not call.body:
+            raise BadRequest("nothing to set; give at least one field")
+        return await self._make(call, Change(verb, kind, _name(call), tidied(kind, call.body) | call.query))
+
+    async def _join(self, call: Call) -> Any:
+        if not call.body["users"]:
+            raise BadRequest("users is empty; name at least one")
+        return await self._make(call, *(Change("join", USER, self._known_as(USER, user), {GROUP: _name(call)})
+                                        for user in call.body["users"]))
+
+    async def _leave(self, call: Call) -> Any:
+        user = self._known_as(USER, call.query[USER])
+        return await self._make(call, Change("leave", USER, user, {GROUP: _name(call)}))
+
+    async def _grant(self, call: Call) -> Any:
+        await self._epoch.barrier()
+        kind, name, given = self._holder(call.body)
+        at = given.get("at") or self._place(kind, name, _name(call))
+        (grant,) = tidied(kind, {"grants": [{**given, FOLDER: _name(call), "at": at}]})["grants"]
+        await self._make(call, Change("grant", kind, name, grant))
+        return grant
+
+    async def _revoke(self, call: Call) -> Any:
+        kind, name, given = self._holder(call.query)
+        which = {FOLDER: _name(call)} | {part: tidy_path(text) for part, text in given.items()}
+        return await self._make(call, Change("revoke", kind, name, which))
+
+    def _place(self, kind: str, name: str, folder: str) -> str:
+        """Where the holder sees the folder by now: a rule that was meant to forbid must not make a second mount."""
+        holders = [(kind, name), *((GROUP, group) for group in self._catalog.groups_of(name) if kind == USER)]
+        places = {grant["at"] for one in holders for grant in self._catalog.grants(*one) if grant[FOLDER] == folder}
+        if len(places) > 1:
+            raise BadRequest(f"{name} sees {folder} at {' and '.join(sorted(places))}; say which by --at")
+        return min(places, default=folder)
+
+    def _holder(self, given: Fields) -> tuple[str, str, Fields]:
+        if (USER in given) == (GROUP in given):
+            raise BadRequest("give either a user or a group")
+        kind, rest = USER if USER in given else GROUP, dict(given)
+        return kind, self._known_as(kind, rest.pop(kind)), rest
+
+    def _known_as(self, kind: str, name: str) -> str:
+        return name if self._catalog.has(kind, name) else composed(name)
+
+    async def _make(self, call: Call, *changes: Change) -> Fields:
+        await arrange(self._epoch, changes, call.actor)
+        return {}
+
+    async def _names(self, kind: str, call: Call) -> tuple[set[str] | None, list[str]]:
+        await self._epoch.barrier()
+        part = self._managers.part_of(call.actor)
+        return part, [name for name in self._catalog.names(kind) if part is None or (kind == GROUP and name in part)]
+
+    def _shown(self, kind: str, name: str, part: set[str] | None) -> Fields:
+        fields = {"name": name, **(self._catalog.show(kind, name) or {})}
+        if kind == GROUP:
+            return {**fields, "members": [one for one in self._catalog.members(name) if self._managers.has(part, one)]}
+        files, size = self._catalog.stored(kind, name)
+        return {**fields, "files": files, "used_bytes": size, "grants": self._catalog.grants_of(name)}
+
+
+def _name(call: Call) -> str:
+    return composed((call.path or call.body)["name"])

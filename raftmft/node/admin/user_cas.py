@@ -1,0 +1,65 @@
+"""The admin API's authorities of user certificates."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from raftmft.core import commands as c
+from raftmft.core.names import text_of
+from raftmft.node.admin.api import OPERATOR, V1, Call, Operation
+from raftmft.node.admin.audit import iso
+from raftmft.node.admin.fields import Field
+from raftmft.node.admin.users import key_line
+from raftmft.node.epoch import Epoch
+from raftmft.node.errors import BadRequest
+from raftmft.node.state import ReplicatedState
+
+USER_CA = {"name": str, "fingerprint": str, "key": str, "since": str, "by": str, "revoked": [str]}
+_MAX_SERIAL = (1 << 64) - 1
+
+
+class UserCasApi:
+    """What `raftmft user-ca` does."""
+
+    def __init__(self, state: ReplicatedState, epoch: Epoch) -> None:
+        self._state, self._epoch = state, epoch
+
+    def operations(self) -> list[Operation]:
+        """The routes."""
+        all_, one = f"{V1}/user-cas", f"{V1}/user-cas/{{name}}"
+        name = Field("name", "text", "the authority's name", required=True)
+        key = Field("key", "text", "its OpenSSH public key line", required=True, most=1 << 14)
+        what = (Field("serial", "whole", "a certificate's serial number", low=1, high=_MAX_SERIAL),
+                Field("key_id", "text", "the key id of certificates"),
+                Field("key", "text", "the fingerprint of the key in certificates, like SHA256:..."),
+                Field("lift", "flag", "to let them count again"))
+        return [
+            Operation("GET", all_, "List the authorities of user certificates", self._list, {"user_cas": [USER_CA]}),
+            Operation("POST", all_, "Let users in by certificates of an authority", self._add, {"fingerprint": str},
+                      OPERATOR, body=(name, key)),
+            Operation("DELETE", one, "Let nobody in by its certificates any more", self._remove, {"fingerprint": str},
+                      OPERATOR, (name,)),
+            Operation("POST", f"{one}/revoked", "Revoke some of its certificates", self._revoke, {}, OPERATOR, (name,),
+                      body=what),
+        ]
+
+    async def _list(self, _: Call) -> Any:
+        await self._epoch.barrier()
+        return {"user_cas": [
+            {"name": row.name, "fingerprint": row.fingerprint, "key": row.line, "since": iso(row.added_ms),
+             "by": row.added_by, "revoked": list(row.revoked)} for row in self._state.machine.user_cas.list()]}
+
+    async def _add(self, call: Call) -> Any:
+        return await self._epoch.value(c.UserCaAdd(call.body["name"], key_line(call.body["key"]), call.actor))
+
+    async def _remove(self, call: Call) -> Any:
+        return await self._epoch.value(c.UserCaRemove(call.path["name"], call.actor))
+
+    async def _revoke(self, call: Call) -> Any:
+        body = dict(call.body)
+        lift = body.pop("lift", False)
+        if len(body) != 1:
+            raise BadRequest("give one of serial, key_id, key")
+        ((kind, value),) = body.items()
+        what = f"id {text_of(value.encode())}" if kind == "key_id" else f"{kind} {value}"
+        return await self._epoch.value(c.UserCaRevoke(call.path["name"], what, lift, call.actor))

@@ -1,0 +1,217 @@
+"""The admin API's users and their keys."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+import trio
+
+from raftmft.core import commands as c
+from raftmft.core.addresses import networks_text
+from raftmft.core.keylimits import with_limits
+from raftmft.core.keys import described
+from raftmft.core.names import user_name_problem
+from raftmft.core.outcome import Code
+from raftmft.core.prepared import composed, login_name
+from raftmft.core.tenants import terms
+from raftmft.core.tenants.catalog import COLUMNS
+from raftmft.core.users import MAX_QUOTA_BYTES, MAX_SESSIONS, KeyRow, UserRow
+from raftmft.node.admin.api import OPERATOR, V1, Call, Operation
+from raftmft.node.admin.audit import iso
+from raftmft.node.admin.effective import EFFECTIVE, effective
+from raftmft.node.admin.fields import LIMIT, Field
+from raftmft.node.admin.terms import body_of, shape_of, tidied
+from raftmft.node.epoch import Epoch
+from raftmft.node.errors import BadRequest, Rejected
+from raftmft.node.keys.publickeys import read_public_key, read_public_keys
+from raftmft.node.services.logins import MAX_PASSWORD_BYTES, hash_password, password_problem
+from raftmft.node.state import ReplicatedState
+from raftmft.node.tenants.proposing import arrange
+
+HASHING, USERS_A_TURN = 2, 100
+KEY = {"fingerprint": str, "key": str, "from": [str], "expires": (str, None), "type": str, "bits": int,
+       "comment": str}
+USER = {"name": str, "uid": int, **shape_of(terms.USER),
+        "has_password": bool, "has_totp": bool, "files": int, "used_bytes": int, "sessions": int, "keys": [KEY]}
+_NAME = Field("name", "text", "the user's name")
+_NEWER = body_of(terms.USER, (*COLUMNS, "keys", "directory"))
+"""Without any of these a request is a command that every feature level has."""
+_LIMITS = (
+    Field("password", "text", "the password; \"\" for none", most=MAX_PASSWORD_BYTES),
+    Field("quota_bytes", "whole", "most bytes in the home; 0 for no limit", high=MAX_QUOTA_BYTES),
+    Field("max_sessions", "whole", "most sessions at once in the whole cluster; 0 for no limit", high=MAX_SESSIONS),
+    Field("read_only", "flag", "whether the user may change nothing"),
+    *_NEWER,
+)
+
+
+class UsersApi:
+    """What the cluster's operators do with users."""
+
+    def __init__(self, state: ReplicatedState, epoch: Epoch) -> None:
+        self._state, self._epoch = state, epoch
+        self._hashing = trio.CapacityLimiter(HASHING)
+
+    def operations(self) -> list[Operation]:
+        """The routes."""
+        users, one = f"{V1}/users", f"{V1}/users/{{name}}"
+        keys = Field("keys", "texts", "OpenSSH public key lines")
+        line = Field("key", "text", "an OpenSSH public key line", required=True, most=1 << 14)
+        limits = (Field("from", "text", "from where it counts, like 192.0.2.0/24,!192.0.2.7; without: anywhere"),
+                  Field("expires", "time", "until when it counts; without: for ever"))
+        print_ = Field("fingerprint", "text", "of the key, like SHA256:...", required=True)
+        enabled = Field("enabled", "flag", "whether the user may log in")
+        name = Field("name", "text", "the new user's name", required=True)
+        return [
+            Operation("GET", users, "List the users", self._list, {"users": [USER]}, query=(
+                Field("contains", "text", "only those with this text in their name"),
+                Field("after", "text", "only those after this name"), LIMIT)),
+            Operation("POST", users, "Add a user", self._add, {"uid": int}, OPERATOR, body=(name, keys, *_LIMITS)),
+            Operation("GET", one, "Show a user", self._show, USER, where=(_NAME,)),
+            Operation("GET", f"{one}/effective", "The rights and limits that hold for a user", self._effective,
+                      EFFECTIVE, where=(_NAME,), query=(Field("path", "text", "only the rights at this path"),)),
+            Operation("PATCH", one, "Change what is given", self._set, {}, OPERATOR, (_NAME,),
+                      body=(enabled, *_LIMITS)),
+            Operation("DELETE", one, "Remove a user, its home and all files in it", self._remove,
+                      {"sessions": [int]}, OPERATOR, (_NAME,)),
+            Operation("GET", f"{one}/keys", "List a user's public keys", self._list_keys, {"keys": [KEY]},
+                      where=(_NAME,)),
+            Operation("POST", f"{one}/keys", "Add a public key", self._add_key, {"fingerprint": str}, OPERATOR,
+                      (_NAME,), body=(line, *limits)),
+            Operation("DELETE", f"{one}/keys", "Remove a public key", self._remove_key, {}, OPERATOR, (_NAME,),
+                      query=(print_,)),
+        ]
+
+    async def _list(self, call: Call) -> Any:
+        await self._epoch.barrier()
+        machine, found = self._state.machine, []
+        part = machine.managers.part_of(call.actor)
+        theirs = {name for group in part or () for name in machine.catalog.members(group)}
+        most = None if part is None else call.query.pop("limit", None)
+        for row in machine.users.list(**call.query):
+            if (part is None or row.name in theirs) and self._is_seen(part, row.name):
+                found.append(self._user(row))
+                if len(found) % USERS_A_TURN == 0:
+                    await trio.lowlevel.checkpoint()
+        return {"users": found[:most]}
+
+    def _is_seen(self, part: set[str] | None, name: str) -> bool:
+        return self._state.machine.catalog.has(terms.USER, name) and self._state.machine.managers.has(part, name)
+
+    async def _effective(self, call: Call) -> Any:
+        return effective(self._state.machine, (await self._show(call))["name"], call.query.get("path"))
+
+    async def _show(self, call: Call) -> Any:
+        await self._epoch.barrier()
+        row = self._state.machine.users.get(await self._known_as(call))
+        if row is None or not self._is_seen(self._state.machine.managers.part_of(call.actor), row.name):
+            raise Rejected(Code.NO_USER, f"there is no user '{call.path['name'][:64]}'; see raftmft user list")
+        return self._user(row)
+
+    async def _add(self, call: Call) -> Any:
+        body, name, machine = call.body, _new_name(call.body["name"]), self._state.machine
+        if (part := machine.managers.part_of(call.actor)) is not None and not body.get("groups"):
+            body["groups"] = list(part) if len(part) == 1 else []
+        if await self._arranged("add", name, call):
+            return {"uid": getattr(machine.users.get(name), "uid", 0)}
+        return await self._epoch.value(c.UserAdd(
+            name, await self._hash(name, body), _key_lines(body.get("keys", ())),
+            body.get("quota_bytes", 0), body.get("max_sessions", 0), body.get("read_only", False), call.actor))
+
+    async def _set(self, call: Call) -> Any:
+        body = call.body
+        if not body:
+            raise BadRequest(
+                "nothing to set; give at least one of password, quota_bytes, max_sessions, read_only, enabled")
+        name = await self._known_as(call)
+        return {} if await self._arranged("set", name, call) else await self._epoch.value(c.UserSet(
+            name, await self._hash(name, body), body.get("quota_bytes"),
+            body.get("max_sessions"), body.get("read_only"), body.get("enabled"), call.actor))
+
+    async def _arranged(self, verb: str, name: str, call: Call) -> bool:
+        """Makes the change if it has any of the newer fields."""
+        if not any(field.name in call.body for field in _NEWER):
+            return False
+        fields = tidied(terms.USER, call.body)
+        if "password" in call.body:
+            fields["password_hash"] = await self._hash(name, call.body)
+        await arrange(self._epoch, [terms.Change(verb, terms.USER, name, fields)], call.actor)
+        return True
+
+    async def _remove(self, call: Call) -> Any:
+        return await self._epoch.value(c.UserRemove(await self._known_as(call), call.actor))
+
+    async def _list_keys(self, call: Call) -> Any:
+        return {"keys": (await self._show(call))["keys"]}
+
+    async def _add_key(self, call: Call) -> Any:
+        body = call.body
+        sources = networks_text(body["from"]) if "from" in body else None
+        if sources == "":
+            raise BadRequest("from is empty: give networks like 192.0.2.0/24, or leave it out for anywhere")
+        line = with_limits(key_line(body["key"]), sources, body.get("expires"))
+        return await self._epoch.value(c.UserKeyAdd(await self._known_as(call), line, call.actor))
+
+    async def _remove_key(self, call: Call) -> Any:
+        return await self._epoch.value(
+            c.UserKeyRemove(await self._known_as(call), call.query["fingerprint"], call.actor))
+
+    async def _known_as(self, call: Call) -> str:
+        """The name of the user that is asked for. New names are composed; others may be kept as they were typed."""
+        name = str(call.path["name"])
+        if (usual := composed(name)) == name:
+            return name
+        await self._epoch.barrier()
+        return usual if self._state.machine.users.get(name) is None else name
+
+    def _user(self, row: UserRow) -> dict[str, Any]:
+        machine = self._state.machine
+        fields = machine.catalog.show(terms.USER, row.name) or {}
+        del fields["password_hash"]
+        return {
+            "name": row.name, "uid": row.uid, **fields, "has_password": bool(row.password_hash),
+            "has_totp": machine.totp.get(row.name) is not None, "files": row.files, "used_bytes": row.used_bytes,
+            "sessions": machine.sessions.count_of(row.uid), "keys": [_key(key) for key in machine.users.keys(row.name)],
+        }
+
+    async def _hash(self, name: str, body: dict[str, Any]) -> str | None:
+        password: str | None = body.get("password")
+        if not password:
+            return password
+        await self._epoch.barrier()
+        if problem := password_problem(self._state.machine.options, name, password):
+            raise BadRequest(problem)
+        return await trio.to_thread.run_sync(hash_password, password, limiter=self._hashing)
+
+
+def key_line(text: str) -> str:
+    """The OpenSSH line of the public key that somebody gave in whatever form. BadRequest if it is none, or several."""
+    try:
+        return read_public_key(text)
+    except ValueError as error:
+        raise BadRequest(str(error)) from None
+
+
+def _key_lines(texts: Iterable[str]) -> tuple[str, ...]:
+    """The same of many; each text may hold several."""
+    try:
+        return tuple(line for text in texts for line in read_public_keys(text))
+    except ValueError as error:
+        raise BadRequest(str(error)) from None
+
+
+def _new_name(name: str) -> str:
+    """The name, composed. Rejected if nobody could log in by it."""
+    if user_name_problem(name) is not None:
+        return name  # to be refused by all members alike
+    try:
+        return login_name(name)
+    except ValueError as error:
+        raise Rejected(Code.BAD_NAME, str(error)) from None
+
+
+def _key(key: KeyRow) -> dict[str, Any]:
+    kind, bits, comment = described(key.line)
+    return {"fingerprint": key.fingerprint, "key": key.line, "from": list(key.sources),
+            "expires": iso(key.expires_ms) if key.expires_ms else None, "type": kind, "bits": bits, "comment": comment}

@@ -1,0 +1,136 @@
+"""A pod whose volume is no member's joins the cluster, or makes it.
+
+Why there are never two. Only pod 0 makes a cluster, and only when every founder, and every other address of the DNS
+name, has told it in one round that its volume never belonged to one. Silence is no such answer, so a pod 0 that lost
+its volume waits however long the others are away. A pod does not answer while it asks to join. All this stands on
+what a StatefulSet promises: no two pods of one name run at once.
+
+A process may be killed at any point: the seed is written last, and who has none asks again, to replace itself.
+"""
+
+from __future__ import annotations
+
+import logging
+import socket
+import time
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+
+import trio
+
+from raftmft.cluster.accepting import accept
+from raftmft.cluster.certificates import write_file
+from raftmft.cluster.limited_log import LimitedLog
+from raftmft.cluster.listener import MAX_HANDSHAKES, open_port
+from raftmft.cluster.secret_door import TROUBLE, Standing
+from raftmft.core.errors import ConfigError, RaftmftError
+from raftmft.node.auto.environment import Auto
+from raftmft.node.host.datadir import LOST_FOUND, DataDir
+from raftmft.node.host.preflight import check_host
+from raftmft.node.host.settings import FILE_NAME, render
+from raftmft.node.offline.genesis import FirstMember, make_cluster
+from raftmft.node.offline.joining import join_cluster
+from raftmft.wire.frames import FrameError
+from raftmft.wire.token import decode_token
+
+log = logging.getLogger(__name__)
+
+PAUSE_S, MAX_PAUSE_S = 0.5, 60.0
+"""Each attempt to join costs a token, and a cluster keeps only so many."""
+
+
+def enter(auto: Auto, data_dir: DataDir) -> None:
+    """Returns when the directory is a member's, with the environment's settings. Waits as long as it takes."""
+    settings = data_dir.path / FILE_NAME
+    data_dir.path.mkdir(mode=0o700, parents=True, exist_ok=True)
+    if not settings.exists() and not data_dir.seed.exists():
+        if any(path.name != LOST_FOUND and not path.name.startswith(".") for path in data_dir.path.iterdir()):
+            raise ConfigError(f"{data_dir.path} is neither empty nor a member's; give an empty or new directory")
+        data_dir.path.chmod(0o700)
+        settings.touch(0o600)
+    with data_dir.made_anew() as clear:
+        if not settings.exists() or settings.read_bytes() != render(auto.settings).encode():  # the disk may be full
+            write_file(settings, render(auto.settings).encode())
+        if not data_dir.seed.exists() and not data_dir.return_ticket.exists():
+            check_host(auto.settings, data_dir)
+            _become_member(auto, data_dir, clear)
+
+
+def why_not_found(me: Standing, founders: Sequence[str], answers: Sequence[Standing | str]) -> str:
+    """Why this pod must not make a cluster; "" if it is to. Of an address that gave no answer there is a line."""
+    told = [me, *(answer for answer in answers if isinstance(answer, Standing))]
+    if used := sorted({answer.name for answer in told if not answer.is_blank}):
+        return f"there is a cluster (of {', '.join(used)}), but no member with a quorum answers"
+    if silent := [answer for answer in answers if isinstance(answer, str)]:
+        return "; ".join(silent)
+    if missing := sorted(set(founders) - {answer.name for answer in told}):
+        return f"not there yet: {', '.join(missing)}"
+    return "" if me.name == founders[0] else f"{founders[0]} is to make the cluster"
+
+
+def _become_member(auto: Auto, data_dir: DataDir, clear: Callable[[], None]) -> None:
+    settings, pause_s = auto.settings, PAUSE_S
+    me = Standing(settings.name, not data_dir.started_mark.exists() and not any(data_dir.chunks.glob("*")))
+    with open_port(settings.listen, settings.peer_port) as listening:
+        while token := trio.run(_wait, auto, me, listening):
+            try:
+                admitted = join_cluster(decode_token(token), settings, data_dir, clear, replace=True,
+                                        listening=listening)
+                log.info("admitted to the cluster %s", admitted.cluster)
+                return
+            except RaftmftError as trouble:
+                log.warning("not admitted yet: %s", trouble)
+                time.sleep(pause_s := min(2 * pause_s, MAX_PAUSE_S))
+    clear()
+    host_key, *_ = make_cluster(auto.cluster, [FirstMember(data_dir.path, settings)], is_cleared=True)
+    log.info("the cluster %s is made; its SSH host key is %s", auto.cluster, host_key)
+
+
+async def _wait(auto: Auto, me: Standing, listening: socket.socket) -> str:
+    """A token; "" when this pod is to make the cluster. Others are answered meanwhile."""
+    said = ""
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(_answer, auto, me, listening, nursery)
+        while True:
+            token, answers = await _ask_all(auto)
+            if token or not (why_not := why_not_found(me, auto.founders, answers)):
+                break
+            if why_not != said:
+                log.info("waiting: %s", said := why_not)
+            await trio.sleep(PAUSE_S)
+        nursery.cancel_scope.cancel()
+    return token
+
+
+async def _ask_all(auto: Auto) -> tuple[str, list[Standing | str]]:
+    try:
+        found = await trio.socket.getaddrinfo(auto.peers, None, socket.AF_UNSPEC if ":" in auto.settings.listen
+                                              else socket.AF_INET, socket.SOCK_STREAM)
+    except OSError as error:
+        return "", [f"{auto.peers} has no address ({error.strerror})"]
+    answers: list[Standing | str] = []
+    for host in sorted({str(row[4][0]) for row in found}):
+        try:
+            answers.append(standing := await auto.door.ask(host, auto.settings.peer_port))
+            if standing.token:
+                return standing.token, []
+        except TROUBLE as trouble:
+            answers.append(f"{host} {trouble if isinstance(trouble, FrameError) else 'does not answer'}")
+    return "", answers
+
+
+async def _answer(auto: Auto, me: Standing, listening: socket.socket, nursery: trio.Nursery) -> None:
+    slots, unaccepted = trio.Semaphore(MAX_HANDSHAKES), LimitedLog(log)
+
+    async def standing() -> Standing:
+        return me
+
+    async def one(connection: socket.socket) -> None:
+        with connection, suppress(*TROUBLE):
+            await auto.door.answer(standing, connection)
+        slots.release()
+
+    with trio.socket.from_stdlib_socket(listening.dup()) as taking:
+        while True:
+            await slots.acquire()
+            nursery.start_soon(one, (await accept(taking, unaccepted, "the peer port"))[0])

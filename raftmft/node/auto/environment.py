@@ -1,0 +1,85 @@
+"""What the environment tells a container (docs/containers.md)."""
+
+from __future__ import annotations
+
+import re
+import socket
+from collections.abc import Mapping
+from dataclasses import dataclass, fields, replace
+from pathlib import Path
+from typing import Any
+
+from raftmft.cluster.secret_door import SecretDoor
+from raftmft.core.addresses import host_of
+from raftmft.core.errors import ConfigError
+from raftmft.core.members import MAX_MEMBERS
+from raftmft.core.names import NAME_RULE, user_name_problem
+from raftmft.core.texts import text_of_bytes
+from raftmft.node.host.settings import Settings, parse, render
+
+SECRET, SET = "RAFTMFT_JOIN_SECRET", "RAFTMFT_SET_"
+LEAST_SECRET_CHARS = 32
+_TRUTH = {"true": True, "yes": True, "on": True, "1": True, "false": False, "no": False, "off": False, "0": False}
+
+
+@dataclass(frozen=True, slots=True)
+class Auto:
+    """`peers`: the DNS name of all pods. `founders`: the pods that begin a cluster; the first of them makes it."""
+
+    settings: Settings
+    door: SecretDoor
+    peers: str
+    founders: tuple[str, ...]
+    cluster: str
+
+
+def read(environment: Mapping[str, str]) -> Auto:
+    """Raises ConfigError."""
+    if not (peers := environment.get("RAFTMFT_PEERS", "").strip()):
+        raise ConfigError("--auto needs RAFTMFT_PEERS: the DNS name that gives the addresses of all members")
+    count = environment.get("RAFTMFT_FOUNDERS", "3").strip()
+    if not count.isdecimal() or not 1 <= int(count) <= MAX_MEMBERS:
+        raise ConfigError(f"RAFTMFT_FOUNDERS must be 1 to {MAX_MEMBERS}: how many members the cluster begins with")
+    cluster = environment.get("RAFTMFT_CLUSTER_NAME", "raftmft").strip()
+    if user_name_problem(cluster):
+        raise ConfigError(f"RAFTMFT_CLUSTER_NAME is not possible: give {NAME_RULE}")
+    settings = _settings(environment, host_of(peers))
+    stem, number = numbered(settings.name)
+    if number is None or user_name_problem(settings.name):
+        raise ConfigError(f"--auto needs numbered names like files-0, files-1, files-2, not {settings.name!r}: set the "
+                          f"host's name, or {SET}NAME")
+    founders = tuple(f"{stem}-{each}" for each in range(int(count)))
+    return Auto(settings, SecretDoor(_secret(environment)), peers, founders, cluster)
+
+
+def numbered(name: str) -> tuple[str, int | None]:
+    """"files-2" -> ("files", 2)."""
+    found = re.fullmatch(r"(.+)-(0|[1-9][0-9]*)", name)
+    return (found[1], int(found[2])) if found else (name, None)
+
+
+def _secret(environment: Mapping[str, str]) -> str:
+    secret = environment.get(SECRET, "")
+    if file := environment.get(f"{SECRET}_FILE"):
+        try:
+            secret = text_of_bytes(Path(file).read_bytes())
+        except (OSError, ValueError) as error:
+            raise ConfigError(f"{SECRET}_FILE {file}: {getattr(error, 'strerror', error)}") from None
+    if len(secret.strip()) < LEAST_SECRET_CHARS:
+        raise ConfigError(f"--auto needs {SECRET}_FILE or {SECRET} with at least {LEAST_SECRET_CHARS} random "
+                          "characters; make them by openssl rand -hex 32")
+    return secret.strip()
+
+
+def _settings(environment: Mapping[str, str], peers: str) -> Settings:
+    kinds = {SET + each.name.upper(): each for each in fields(Settings)}
+    given: dict[str, Any] = {}
+    for variable in (name for name in environment if name.startswith(SET)):
+        if variable not in kinds:
+            raise ConfigError(f"{variable} is no setting; known are {', '.join(sorted(kinds))}")
+        text, setting = environment[variable].strip(), kinds[variable]
+        given[setting.name] = (int(text) if setting.type == "int" and text.isdecimal() else
+                               _TRUTH.get(text.lower(), text) if setting.type == "bool" else text)
+    name = given.get("name", socket.gethostname().partition(".")[0])
+    given["advertise"] = host_of(given.get("advertise", f"{name}.{peers}"))
+    return parse(render(replace(Settings(name, "", "0.0.0.0"), **given)), f"{SET}*")

@@ -1,0 +1,131 @@
+"""Content that the node itself reads and stores: for inspectors, actions and packed audit records.
+
+What is stored is kept from the sweep as an upload's chunks are. Before the first chunk, the state knows that this
+member must be asked (core/writers.py); each chunk is in use here before anybody stores it; and the command that names
+the content has it in a field of type Manifest, where the sweep sees it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import aclosing
+from dataclasses import replace
+from typing import TypeVar
+
+import trio
+from blake3 import blake3
+
+from raftmft.cluster.fetcher import Fetcher
+from raftmft.core.errors import OutcomeUnknown, RaftmftError
+from raftmft.core.machine import Machine
+from raftmft.core.manifest import CHUNK_SIZE, MAX_FILE_SIZE, MAX_STORED, Manifest, pack_ids, split_ids
+from raftmft.core.options import ENCRYPTION_KEY, ON
+from raftmft.core.outcome import Code
+from raftmft.core.screening_commands import MemberWrites
+from raftmft.node.chunks.coverage import Coverage
+from raftmft.node.chunks.inuse import InUse, Used, key_of
+from raftmft.node.epoch import Epoch
+from raftmft.node.errors import Rejected
+from raftmft.store.contentkeys import ContentKeys
+
+T = TypeVar("T")
+MAX_PLACEMENTS = 8
+"""How often members may change while one content is committed."""
+FETCH_LIMIT_S = 30.0
+
+
+class Contents:
+    """`secrets` gives the keys of stored content, the newest last."""
+
+    def __init__(self, me: str, machine: Machine, epoch: Epoch, fetcher: Fetcher, coverage: Coverage, in_use: InUse,
+                 secrets: Callable[[], Sequence[bytes]]) -> None:
+        self._me, self._machine, self._epoch, self._fetcher = me, machine, epoch, fetcher
+        self._coverage, self._in_use, self._secrets = coverage, in_use, secrets
+
+    async def read(self, manifest: Manifest) -> AsyncGenerator[bytes, None]:
+        """The plain bytes, verified, a chunk at a time. The state must name them meanwhile. RaftmftError."""
+        keys, left = self._keys(), manifest.size
+        for index_id in [*manifest.index_ids(), None]:
+            for chunk_id in manifest.data_ids() if index_id is None else split_ids(await self._fetch(index_id)):
+                length = min(CHUNK_SIZE, left)
+                left -= length
+                yield bytes(keys.decrypt(await self._fetch(chunk_id), length))
+        if left:
+            raise RaftmftError("this file has too few chunks: its manifest is damaged")
+
+    async def store(self, content: AsyncIterator[bytes], commit: Callable[[Manifest, str, int], Awaitable[T]], *,
+                    encrypts: bool = True) -> T:
+        """Stores all of `content` on a write quorum, then gives what `commit(manifest, digest, placement)` gives. That
+        is called again if it raises Rejected(STALE_PLACEMENT). RaftmftError. Failed or cancelled, it leaves chunks
+        for the sweep.
+        """
+        epoch = self._epoch.number
+        if not self._machine.writers.has(self._me):
+            await self._epoch.value(MemberWrites(self._me))
+        with self._in_use.making() as used:
+            placement = self._coverage.epoch()
+            manifest, digest = await self._put_all(content, used, self._keys() if encrypts else ContentKeys())
+            for _ in range(MAX_PLACEMENTS):
+                if placement != self._coverage.epoch():
+                    placement = await self._coverage.ensure(manifest)
+                if epoch != self._epoch.number:
+                    raise RaftmftError("this member was taken for dead while it stored a file; try again")
+                try:
+                    return await self._commit(used, commit(manifest, digest, placement))
+                except Rejected as refusal:
+                    if refusal.code != Code.STALE_PLACEMENT:
+                        raise
+                await self._epoch.barrier()
+        raise RaftmftError("the members kept changing while a file was stored; try again")
+
+    async def _commit(self, used: Used, commit: Awaitable[T]) -> T:
+        try:
+            return await commit
+        except (OutcomeUnknown, trio.Cancelled):
+            self._in_use.doubt(used)
+            raise
+
+    async def _put_all(self, content: AsyncIterator[bytes], used: Used, keys: ContentKeys) -> tuple[Manifest, str]:
+        room, digest, size, ids = memoryview(bytearray(MAX_STORED)), blake3(), 0, []
+
+        def encrypted(plain: bytes) -> bytes:
+            digest.update(plain)
+            return bytes(keys.encrypt(plain, room))
+
+        async def put(data: bytes, *, is_index: bool = False) -> bytes:
+            chunk_id = blake3(data).digest()
+            used.stored.append(key_of(chunk_id))
+            await self._coverage.put(chunk_id, data, is_index=is_index)
+            return chunk_id
+
+        async with aclosing(_chunks(content)) as chunks:
+            async for plain in chunks:
+                size += len(plain)
+                if size > MAX_FILE_SIZE:
+                    raise RaftmftError(f"File too large: at most {MAX_FILE_SIZE} bytes")
+                ids.append(await put(await trio.to_thread.run_sync(encrypted, plain)))
+        manifest, indexes = pack_ids(size, ids)
+        if indexes:
+            manifest = replace(manifest, ids=b"".join([await put(index, is_index=True) for index in indexes]))
+        return manifest, digest.hexdigest()
+
+    async def _fetch(self, chunk_id: bytes) -> bytes:
+        with trio.move_on_after(FETCH_LIMIT_S):
+            return bytes(await self._fetcher.read(chunk_id))
+        raise RaftmftError(f"a chunk of this file did not come within {FETCH_LIMIT_S:.0f} s; try again")
+
+    def _keys(self) -> ContentKeys:
+        keys = ContentKeys()
+        keys.go_by(self._secrets(), encrypts=self._machine.options.get(ENCRYPTION_KEY) == ON)
+        return keys
+
+
+async def _chunks(content: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
+    rest = bytearray()
+    async for piece in content:
+        rest += piece
+        while len(rest) >= CHUNK_SIZE:
+            yield bytes(rest[:CHUNK_SIZE])
+            del rest[:CHUNK_SIZE]
+    if rest:
+        yield bytes(rest)

@@ -1,0 +1,150 @@
+"""How well content is kept: each chunk is asked for at each member, MAX_IDS at a time, those of many files together.
+
+A chunk is well if each member that should hold it does: its owners, and of an index chunk every member that stores. So
+`status`, where each member counts what it lacks itself, says the same. Owners whose disk is full are excused while
+others stand in for them.
+
+A file of 1 TiB takes 512 questions, a few seconds; a chunk of zeros counts once, however often the file has it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from dataclasses import dataclass, field
+
+import trio
+
+from raftmft.core import placement
+from raftmft.core.commands import MemberSpec
+from raftmft.core.errors import RaftmftError
+from raftmft.core.manifest import Manifest, distinct_ids
+from raftmft.node.chunks.holders import MAX_IDS
+
+WhoHolds = Callable[[Sequence[bytes], Sequence[str]], Awaitable[dict[str, list[bool] | None]]]
+ReadIndex = Callable[[bytes], Awaitable[bytes | bytearray]]
+OK, DEGRADED, UNKNOWN, LOST = "ok", "degraded", "unknown", "lost"
+VERDICTS = (OK, DEGRADED, UNKNOWN, LOST)
+"""Each is worse than the one before."""
+LOOK_SLICE = 256
+"""Chunks whose owners are worked out before other tasks get their turn."""
+
+
+@dataclass(frozen=True, slots=True)
+class Placing:
+    """Where chunks belong now: the members, those that store, the effective R, and whose disk is full."""
+
+    members: Sequence[MemberSpec]
+    storing: placement.Members
+    replicas: int
+    full: frozenset[str] = frozenset()
+
+    def owners(self, chunk_id: bytes, *, is_index: bool = False) -> tuple[str, ...]:
+        """The ids of those that should hold a chunk."""
+        if is_index or self.replicas >= len(self.storing):
+            return tuple([member.id for member in self.storing])
+        return placement.owners(chunk_id, self.storing, self.replicas)
+
+
+@dataclass(slots=True)
+class Health:
+    """"ok": every member that should hold a chunk does; "degraded": copies are missing; "lost": some chunk is nowhere;
+    "unknown": some were found nowhere, but members are silent that may hold them. `lacking`: how many different chunks
+    lack copies, as far as they were found; `missing_on`: on whom; `silent`: who did not answer.
+    """
+
+    verdict: str = OK
+    lacking: int = 0
+    missing_on: set[str] = field(default_factory=set)
+    silent: set[str] = field(default_factory=set)
+
+    def worsen(self, verdict: str) -> None:
+        """It is this, or as bad as it was."""
+        self.verdict = max(self.verdict, verdict, key=VERDICTS.index)
+
+
+class Inquiry:
+    """Asks for the chunks of many files together. What was found is in their Healths after `flush`."""
+
+    def __init__(self, placing: Placing, who_holds: WhoHolds) -> None:
+        self._placing, self._who_holds = placing, who_holds
+        self._members = [member.id for member in placing.members]
+        self._asked: list[tuple[Health, bytes, bool]] = []
+        self.silent: set[str] = set()
+        """Members that left a question unanswered. They are not asked again: each would take its time."""
+        self.wanted: dict[str, list[bytes]] = {}
+        """Members that answered -> chunks that they should hold and do not."""
+        self.chunks = 0
+
+    async def add(self, health: Health, ids: Sequence[bytes], *, is_index: bool = False) -> None:
+        """These chunks, of which no two are the same, are asked for by the next `flush` at the latest."""
+        for chunk_id in ids:
+            self._asked.append((health, chunk_id, is_index))
+            if len(self._asked) == MAX_IDS:
+                await self.flush()
+
+    async def flush(self) -> None:
+        """All that was added is in the Healths."""
+        asked, self._asked = self._asked, []
+        if not asked:
+            return
+        held = await self._who_holds([chunk_id for _, chunk_id, _ in asked],
+                                     [member for member in self._members if member not in self.silent])
+        self.silent |= {member for member, answer in held.items() if answer is None}
+        answers = {member: answer for member, answer in held.items() if answer is not None}
+        self.chunks += len(asked)
+        for at, (health, chunk_id, is_index) in enumerate(asked):
+            health.silent |= self.silent
+            self._judge(health, chunk_id, is_index, {member for member, answer in answers.items() if answer[at]})
+            if at % LOOK_SLICE == LOOK_SLICE - 1:
+                await trio.lowlevel.checkpoint()
+
+    def _judge(self, health: Health, chunk_id: bytes, is_index: bool, holders: set[str]) -> None:
+        owners = self._placing.owners(chunk_id, is_index=is_index)
+        lacking = [member for member in owners if member not in holders]
+        if not lacking:
+            return
+        if self._placing.full.issuperset(lacking) and not is_index and len(holders) >= len(owners):
+            return
+        health.lacking += 1
+        health.missing_on.update(lacking)
+        health.worsen(DEGRADED if holders else UNKNOWN if self.silent else LOST)
+        for member in lacking:
+            if member not in self.silent:
+                self.wanted.setdefault(member, []).append(chunk_id)
+
+
+async def examine(manifest: Manifest, placing: Placing, who_holds: WhoHolds, read_index: ReadIndex) -> Health:
+    """Looks at every chunk of one file. Nothing is raised for what cannot be found."""
+    health, inquiry = Health(), Inquiry(placing, who_holds)
+    for part in range(parts(manifest)):
+        await add_part(manifest, part, health, inquiry, read_index)
+    await inquiry.flush()
+    return health
+
+
+def parts(manifest: Manifest) -> int:
+    """In how many parts a file is looked at: what the manifest names, and what each of its index chunks does."""
+    return 1 + len(dict.fromkeys(manifest.index_ids()))
+
+
+async def add_part(manifest: Manifest, part: int, health: Health, inquiry: Inquiry, read_index: ReadIndex) -> None:
+    """Adds the chunks of one part to the inquiry. An index chunk that comes from nowhere makes the file lost."""
+    index_ids = list(dict.fromkeys(manifest.index_ids()))
+    if not part:
+        await inquiry.add(health, index_ids, is_index=True)
+        await inquiry.add(health, list(dict.fromkeys(manifest.data_ids())))
+        return
+    try:
+        async for ids in _named(index_ids[part - 1], read_index):
+            await inquiry.add(health, ids)
+    except RaftmftError:  # and nobody knows what the file is made of
+        await inquiry.flush()
+        health.worsen(UNKNOWN if inquiry.silent else LOST)
+
+
+async def _named(index_id: bytes, read_index: ReadIndex) -> AsyncIterator[list[bytes]]:
+    content = bytes(await read_index(index_id))
+    if not content:
+        raise RaftmftError("an index chunk is empty")
+    for ids in distinct_ids(content, MAX_IDS):
+        yield ids

@@ -1,0 +1,195 @@
+"""What the clients of this node have in hand: content that a member may still need although no name leads to it.
+
+That is a version that was opened to read and then replaced or removed, what an upload continues from, and what it has
+stored and not yet published. Before a member deletes its copies of chunks that the replicated state does not name, it
+asks every member with live sessions about them (sweep.py). Here is the answer.
+
+A worker is given content only by its node, and tells it of each chunk before anybody stores it. So the node knows all
+that its clients use without asking the workers, and a little more: what an upload wrote over counts until it ends, or
+is published and goes on.
+
+*Lingering*: an upload that ended here counts until the state does not list it any more. Its publish may have been given
+up here and be committed all the same; once the upload is gone from the state, it can be neither. After a restart nobody
+is answered until this member has a new epoch, for the same reason.
+"""
+
+from __future__ import annotations
+
+import math
+from array import array
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from typing import Any
+
+import trio
+
+from raftmft.core.errors import RaftmftError
+from raftmft.core.manifest import EMPTY, ID_SIZE, Manifest
+
+OPERATION = "chunks.in_use"
+MAX_KEYS = 8192
+"""Keys in one question."""
+KEY_SIZE = 8
+DOUBT_S = 3600.0
+"""For so long the node's own content is in use after a commit of which nobody heard the end."""
+_WORDS = ID_SIZE // KEY_SIZE
+
+
+def key_of(chunk_id: bytes) -> int:
+    """The part of an id that questions are about: that two chunks share one does no harm, and happens to nobody."""
+    return int.from_bytes(chunk_id[:KEY_SIZE], "little")
+
+
+def keys_of(ids: bytes) -> list[int]:
+    """The keys of a concatenation of ids."""
+    if not ids:
+        return []
+    words = array("Q", ids)
+    if not _IS_LITTLE:
+        words.byteswap()
+    return list(words[::_WORDS])
+
+
+_IS_LITTLE = array("Q", [1]).tobytes()[0] == 1
+
+
+@dataclass(slots=True, eq=False)
+class Used:
+    """What one upload uses: contents that it continues from, and the keys of what it has stored or was said to have."""
+
+    contents: list[Manifest]
+    stored: array[int] = field(default_factory=lambda: array("Q"))
+    is_over: bool = False
+
+
+class InUse:
+    """`is_live(upload)`: whether the state lists it. `is_current(file, version)`: whether the state names this version,
+    so that it needs no protection. `read_index` gives the content of an index chunk.
+    """
+
+    def __init__(self, is_live: Callable[[int], bool], is_current: Callable[[int, int], bool],
+                 read_index: Callable[[bytes], Awaitable[bytes | bytearray]]) -> None:
+        self._is_live, self._is_current, self._read_index = is_live, is_current, read_index
+        self._uploads: dict[int, Used] = {}
+        self._made: dict[Used, float] = {}  # each with the time until which it counts
+        self._reads: dict[int, dict[int, tuple[int, int, Manifest]]] = {}
+        self._asking: dict[trio.Event, None] = {}  # in order, so that a simulation replays
+
+    @contextmanager
+    def asking(self) -> Iterator[None]:
+        """A worker's request is in work that may give it content: who asks meanwhile waits until that is told here."""
+        over = trio.Event()
+        self._asking[over] = None
+        try:
+            yield
+        finally:
+            del self._asking[over]
+            over.set()
+
+    # --- uploads ---------------------------------------------------------------------------------
+    def begun(self, upload: int, content: Manifest = EMPTY) -> None:
+        """An upload was begun, and continues from `content`."""
+        self._uploads[upload] = Used([content] if content.size else [])
+
+    def inherits(self, upload: int, content: Manifest) -> None:
+        """The upload takes chunks from this content, too."""
+        if (used := self._uploads.get(upload)) is not None:
+            used.contents.append(content)
+
+    def stores(self, upload: int, chunk_id: bytes) -> None:
+        """The upload is about to store this chunk, or to count on copies of it."""
+        if (used := self._uploads.get(upload)) is not None:
+            used.stored.append(key_of(chunk_id))
+
+    def stored(self, upload: int) -> int:
+        """How many chunks the upload has stored until now: for `goes_on`."""
+        used = self._uploads.get(upload)
+        return 0 if used is None else len(used.stored)
+
+    def goes_on(self, upload: int, content: Manifest, stored: int) -> None:
+        """The upload was published as `content` and continues that; of the chunks that it had stored before it asked
+        for that (`stored`), it uses no others any more.
+        """
+        if (used := self._uploads.get(upload)) is not None:
+            used.contents = [content]
+            del used.stored[:stored]
+
+    def ended(self, upload: int) -> None:
+        """The upload is over for its worker."""
+        if (used := self._uploads.get(upload)) is not None:
+            used.is_over = True
+
+    # --- the node's own content (contents.py) ----------------------------------------------------
+    @contextmanager
+    def making(self) -> Iterator[Used]:
+        """What is entered in it is in use until the block ends."""
+        used = Used([])
+        self._made[used] = math.inf
+        try:
+            yield used
+        finally:
+            if self._made.get(used) == math.inf:
+                del self._made[used]
+
+    def doubt(self, used: Used) -> None:
+        """A command that names it may yet be committed: it outlives its block."""
+        self._made[used] = trio.current_time() + DOUBT_S
+
+    # --- reads -----------------------------------------------------------------------------------
+    def opened(self, session: int, number: int, file: int, version: int, content: Manifest) -> None:
+        """A session has this version open."""
+        if content.size:
+            self._reads.setdefault(session, {})[number] = file, version, content
+
+    def closed(self, session: int, number: int) -> None:
+        """It has closed it."""
+        self._reads.get(session, {}).pop(number, None)
+
+    def over(self, session: int) -> None:
+        """The session has nothing open to read any more."""
+        self._reads.pop(session, None)
+
+    # --- the question ----------------------------------------------------------------------------
+    async def among(self, keys: set[int]) -> set[int]:
+        """Which of these keys are those of chunks in use. What cannot be told counts as in use. The caller has passed a
+        barrier, so that nothing which is committed is still to be told to this node.
+        """
+        for request in list(self._asking):
+            await request.wait()
+        for upload in [upload for upload, used in self._uploads.items() if used.is_over]:
+            if not self._is_live(upload):
+                del self._uploads[upload]
+        found: set[int] = set()
+        contents: dict[Manifest, None] = {}
+        self._made = {used: until for used, until in self._made.items() if until > trio.current_time()}
+        for used in [*self._uploads.values(), *self._made]:
+            found |= keys.intersection(used.stored)
+            contents.update(dict.fromkeys(used.contents))
+            if len(used.stored) > MAX_KEYS:
+                await trio.lowlevel.checkpoint()
+        for opened in list(self._reads.values()):
+            contents.update({content: None for file, version, content in opened.values()
+                             if not self._is_current(file, version)})
+        for number, content in enumerate(contents):
+            found |= keys.intersection(keys_of(content.ids))
+            for index_id in dict.fromkeys(content.index_ids()):
+                try:
+                    found |= keys.intersection(keys_of(bytes(await self._read_index(index_id))))
+                except (RaftmftError, OSError):
+                    return keys
+            if number % 1000 == 999:
+                await trio.lowlevel.checkpoint()
+        return found
+
+
+def pack_keys(keys: list[int]) -> bytes:
+    """Keys as a question or its answer carries them."""
+    return b"".join(key.to_bytes(KEY_SIZE, "little") for key in keys)
+
+
+def unpack_keys(value: Any) -> set[int]:
+    """The keys of a question or an answer. ValueError if it is none."""
+    if not isinstance(value, bytes) or len(value) % KEY_SIZE or len(value) > MAX_KEYS * KEY_SIZE:
+        raise ValueError(f"keys must be at most {MAX_KEYS} times {KEY_SIZE} bytes")
+    return {int.from_bytes(value[at : at + KEY_SIZE], "little") for at in range(0, len(value), KEY_SIZE)}

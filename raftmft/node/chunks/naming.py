@@ -1,0 +1,86 @@
+"""Which files chunks belong to. Nothing leads from a chunk to its files, so all manifests are searched."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Sequence
+from contextlib import closing
+
+import trio
+
+from raftmft.core.contents import all_contents, versions
+from raftmft.core.errors import RaftmftError
+from raftmft.core.schema import open_reader
+from raftmft.node.chunks.health import ReadIndex
+from raftmft.node.chunks.inuse import key_of, keys_of
+from raftmft.node.chunks.restraint import Restraint
+from raftmft.node.state import ReplicatedState
+
+LIMIT_S = 20.0
+
+
+async def files_of(ids: Sequence[bytes], state: ReplicatedState, read_index: ReadIndex) -> dict[bytes, str]:
+    """One file for each of the chunks, as /USER/path, for as many as are found in LIMIT_S."""
+    found: dict[bytes, int] = {}
+    with trio.move_on_after(LIMIT_S):
+        index_ids = await trio.to_thread.run_sync(_search, state.machine.path, ids, found, abandon_on_cancel=True)
+        for index_id, version in index_ids.items():
+            if len(found) == len(ids):
+                break
+            try:
+                content = bytes(await read_index(index_id))
+            except (RaftmftError, OSError):
+                continue
+            found |= {chunk_id: version for chunk_id in ids if chunk_id not in found and chunk_id in content}
+    rows = {chunk_id: state.machine.inspection.published(version) for chunk_id, version in found.items()}
+    return {chunk_id: f"/{row.user}{row.path}" for chunk_id, row in rows.items() if row is not None}
+
+
+async def is_any_named(ids: set[bytes], state: ReplicatedState, read_index: ReadIndex) -> bool:
+    """Whether the state names one of these chunks, which may be many. RaftmftError, OSError: that cannot be told."""
+    keys, index_ids = set(map(key_of, ids)), set[bytes]()
+    if await trio.to_thread.run_sync(_is_in_manifests, state.machine.path, keys, index_ids, abandon_on_cancel=True):
+        return True
+    for index_id in index_ids:
+        if not keys.isdisjoint(keys_of(bytes(await read_index(index_id)))):
+            return True
+    return False
+
+
+def _is_in_manifests(path: str, keys: set[int], index_ids: set[bytes]) -> bool:
+    """For a thread. Adds the index chunks that it passes to `index_ids`."""
+    restraint = Restraint()
+    try:
+        with closing(open_reader(path)) as reader:
+            for page in all_contents(reader):
+                if not keys.isdisjoint(keys_of(b"".join([content.ids for _, content in page]))):
+                    return True
+                index_ids.update(index_id for _, content in page for index_id in content.index_ids())
+                restraint.rest()
+    except sqlite3.Error as error:
+        raise RaftmftError(f"the state cannot be read now: {error}") from None
+    return False
+
+
+def _search(path: str, ids: Sequence[bytes], found: dict[bytes, int]) -> dict[bytes, int]:
+    """For a thread: adds those that the manifests name to `found`. Gives the index chunks, which name the others, and
+    the version of a file with each.
+    """
+    index_ids: dict[bytes, int] = {}
+    try:
+        reader = open_reader(path)
+    except (RaftmftError, sqlite3.Error):
+        return {}  # a snapshot is just taking the state's place
+    try:
+        for page in versions(reader):
+            for version, content in page:
+                for chunk_id in ids:
+                    if chunk_id in content.ids:
+                        found.setdefault(chunk_id, version)
+                if content.depth:
+                    index_ids.update(dict.fromkeys(content.index_ids(), version))
+    except sqlite3.Error:
+        pass
+    finally:
+        reader.close()
+    return index_ids

@@ -1,0 +1,131 @@
+"""A member that was away compares what it holds with the others, by digests of ranges of chunk ids.
+
+The repairer looks only at what was published since the member left. That the older copies are still here is shown this
+way: segments may have been deleted meanwhile, or the disk put back from an older image.
+
+Two members look at the chunks that both own. A *range* is all ids with the same first two bytes; its digest is the XOR
+of eight further bytes of each. The member sends its digests, and the other one answers with its ids in the ranges that
+differ. Equal stores exchange no id at all. What only the other one has is often refuse that it has not deleted yet, so
+the state decides: only if a file names such a chunk does the repairer go through all files.
+"""
+
+from __future__ import annotations
+
+import logging
+import struct
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+from itertools import groupby, takewhile
+from typing import Any
+
+import trio
+
+from raftmft.cluster.links import PeerLinks
+from raftmft.cluster.repairer import Repairer
+from raftmft.core import placement
+from raftmft.core.errors import RaftmftError
+from raftmft.core.manifest import ID_SIZE, split_ids
+from raftmft.node.chunks.restraint import Restraint
+from raftmft.store.table import ChunkTable
+
+log = logging.getLogger(__name__)
+
+OPERATION = "chunks.ranges"
+ASK_LIMIT_S = 30.0
+CHUNKS_A_QUESTION = 1 << 15
+MAX_DIFFERENT = 1 << 14
+"""Ids in one answer, and ids that are missed here. With more, going through all files is the shorter way."""
+FIRST_BYTES = 256
+_DIGEST = struct.Struct(">2sQ")
+
+
+class Ranges:
+    """Asks, and answers for this member. `placed` as in Surplus; `is_any_named`: whether the state names one of these
+    chunks.
+    """
+
+    def __init__(self, me: str, links: PeerLinks, index: ChunkTable, repairer: Repairer,
+                 placed: Callable[[], tuple[int, placement.Members, int]],
+                 is_any_named: Callable[[set[bytes]], Awaitable[bool]]) -> None:
+        self._me, self._links, self._index, self._repairer = me, links, index, repairer
+        self._placed, self._is_any_named = placed, is_any_named
+        self._was_here = repairer.held_through > 0  # else the repairer goes through all files anyway
+        links.handle(OPERATION, self._answer)
+
+    async def run(self) -> None:
+        """Compares once, when the repairer has caught up. Where that cannot be done, all files are gone through."""
+        if not self._was_here:
+            return
+        await self._repairer.owed()
+        try:
+            missed = await self.missed()
+            if not missed or not await self._is_any_named(missed):
+                return
+            log.info("other members have chunks that belong here, too: all files are checked")
+        except (RaftmftError, OSError) as trouble:
+            log.info("chunks cannot be compared with other members (%s): all files are checked", trouble)
+        await self._repairer.check_all()
+
+    async def missed(self) -> set[bytes]:
+        """What other owners hold of this member's chunks, and it does not. RaftmftError if that cannot be told."""
+        epoch, storing, replicas = self._placed()
+        if all(member != self._me for member, _, _ in storing):
+            return set()
+        if replicas < 2:
+            raise RaftmftError("each chunk has one owner")
+        missed: set[bytes] = set()
+        step = max(1, FIRST_BYTES * CHUNKS_A_QUESTION // max(CHUNKS_A_QUESTION, len(self._index)))
+        for other in [member for member, _, _ in storing if member != self._me]:
+            for first in range(0, FIRST_BYTES, step):
+                end = min(FIRST_BYTES, first + step)
+                digests = await trio.to_thread.run_sync(_digests, self._shared(other, first, end, storing, replicas))
+                ids = await self._links.request(other, OPERATION, {
+                    "first": first, "end": end, "placement": epoch, "digests": digests}, timeout_s=ASK_LIMIT_S)
+                if not isinstance(ids, bytes) or len(ids) % ID_SIZE:
+                    raise RaftmftError(f"{other} answered with no chunk ids")
+                missed.update(chunk_id for chunk_id in split_ids(ids) if self._index.get(chunk_id) is None)
+                if len(missed) > MAX_DIFFERENT:
+                    raise RaftmftError("too many differ")
+        return missed
+
+    async def _answer(self, member: str, args: dict[str, Any]) -> bytes:
+        first, end, digests = args.get("first"), args.get("end"), args.get("digests")
+        if not (isinstance(first, int) and isinstance(end, int) and 0 <= first < end <= FIRST_BYTES
+                and isinstance(digests, bytes) and len(digests) % _DIGEST.size == 0):
+            raise ValueError("these are no digests of ranges")
+        epoch, storing, replicas = self._placed()
+        if epoch != args.get("placement"):
+            raise RaftmftError("members have changed")
+        return await trio.to_thread.run_sync(_different, self._shared(member, first, end, storing, replicas), digests)
+
+    def _shared(self, other: str, first: int, end: int, storing: placement.Members,
+                replicas: int) -> Iterator[tuple[bytes, list[bytes]]]:
+        """For a thread: the ranges with first bytes from `first` to before `end`, each with what both own here."""
+        both, restraint = {self._me, other}, Restraint()
+        within = takewhile(lambda chunk_id: first <= chunk_id[0] < end, self._index.ids(first))
+        for _, some in groupby(within, lambda chunk_id: chunk_id[0]):
+            for name, ids in groupby(sorted(some), lambda chunk_id: chunk_id[:2]):
+                if shared := [chunk_id for chunk_id in ids if len(storing) <= replicas
+                              or both.issubset(placement.owners(chunk_id, storing, replicas))]:
+                    yield name, shared
+                restraint.rest()
+
+
+def _digest(ids: Iterable[bytes]) -> int:
+    digest = 0
+    for chunk_id in ids:
+        digest ^= int.from_bytes(chunk_id[-8:], "big")
+    return digest
+
+
+def _digests(ranges: Iterable[tuple[bytes, list[bytes]]]) -> bytes:
+    return b"".join(_DIGEST.pack(name, _digest(ids)) for name, ids in ranges)
+
+
+def _different(ranges: Iterable[tuple[bytes, list[bytes]]], digests: bytes) -> bytes:
+    theirs, found = dict(_DIGEST.iter_unpack(digests)), list[bytes]()
+    for name, ids in ranges:
+        if theirs.get(name) != _digest(ids):
+            found += ids
+            if len(found) > MAX_DIFFERENT:
+                raise RaftmftError("too many differ")
+    return b"".join(found)

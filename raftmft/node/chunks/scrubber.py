@@ -1,0 +1,309 @@
+"""Reads every copy that this member's index names once in `scrub.days`, and has those that are bad repaired.
+
+A *round* goes through the segments in the order of their names, as the disk has them (store/walk.py). It ends with a
+walk of the repairer over all that is published: that finds what is missing without a trace. Where a round is stands in
+a small file, so that it goes on after a restart.
+
+Pace. A round works in *bursts* of BURST_BYTES. One is due when as large a part of the round's time has passed as will
+then have been read; so a node with little content sleeps for days. Between two reads it rests for REST times what the
+last one took: a disk that clients keep busy is left to them. A round that was asked for has no pauses between bursts,
+and rests less.
+"""
+
+from __future__ import annotations
+
+import logging
+import struct
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import asdict, astuple, dataclass, field, replace
+from pathlib import Path
+from typing import Any
+from zlib import crc32
+
+import msgpack
+import trio
+
+from raftmft.cluster.certificates import write_file
+from raftmft.cluster.holdings import Holdings
+from raftmft.cluster.repairer import Repairer
+from raftmft.core.errors import RaftmftError
+from raftmft.store import walk
+from raftmft.store.disk import SegmentStore
+from raftmft.store.format import MAX_SEGMENT, Location
+from raftmft.store.walk import Copy, SegmentWalk
+from raftmft.wire.frames import NONSENSE, unpack
+from raftmft.wire.loglines import fields
+
+BURST_BYTES = 64 << 20
+REST, REST_ASKED = 4.0, 1.0
+QUIET_BYTES_S = 32 << 20
+"""The most that is read in a second unless a round was asked for or the time demands more."""
+MAX_SLEEP_S = 3600.0
+"""How long a changed option may go unnoticed."""
+RETRY_S = 60.0
+DAY_S = 86_400
+MAX_TOLD = 20
+"""Bad copies of one burst that have a line in the log each."""
+MAX_KEPT = 1000
+"""Bad copies that are remembered for the next start."""
+MAX_LOST = 10_000
+"""Bad copies of a round that are followed until they are repaired; further ones are counted at its end."""
+OFF, WAITING, READING, COMPARING = "off", "waiting", "reading", "comparing"
+
+log = logging.getLogger(__name__)
+FilesOf = Callable[[Sequence[bytes]], Awaitable[dict[bytes, str]]]
+
+
+@dataclass(frozen=True, slots=True)
+class Round:
+    """When it began (it may be due later), when it ended (0: not yet), what it read and found."""
+
+    began_ms: int = 0
+    ended_ms: int = 0
+    copies: int = 0
+    bytes: int = 0
+    bad: int = 0
+    repaired: int = 0
+
+
+@dataclass(slots=True)
+class Mark:
+    """Where the scrub is: all up to `offset` of `segment` is done, in the order of names. `bad`: copies that were found
+    to be damaged, by anybody, and that nothing has replaced.
+    """
+
+    now: Round = Round()
+    last: Round = Round()
+    is_asked: bool = False
+    offset: int = 0
+    segment: str = ""
+    bad: list[Copy] = field(default_factory=list)
+
+
+class MarkFile:
+    """A small file: magic, version (u16), the mark in msgpack, CRC-32; numbers are big-endian. Blocks."""
+
+    _HEAD = struct.Struct(">8sH")
+    _MAGIC, _VERSION = b"RMFTSCRB", 1
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+
+    def write(self, mark: Mark) -> None:
+        """It is on disk when this returns. OSError."""
+        body = self._HEAD.pack(self._MAGIC, self._VERSION) + msgpack.packb(astuple(mark))
+        write_file(self._path, body + struct.pack(">I", crc32(body)))
+
+    def read(self) -> Mark:
+        """What was written last; a new mark if there is none of this version: then a round begins anew."""
+        try:
+            data = self._path.read_bytes()
+        except FileNotFoundError:
+            return Mark()
+        try:
+            if crc32(data[:-4]) == int.from_bytes(data[-4:], "big") and (
+                    self._HEAD.unpack_from(data) == (self._MAGIC, self._VERSION)):
+                now, last, is_asked, offset, segment, bad = unpack(data[self._HEAD.size : -4])
+                return Mark(Round(*now), Round(*last), is_asked, offset, segment,
+                            [(chunk_id, Location(*place)) for chunk_id, place in bad])
+        except (struct.error, *NONSENSE):
+            pass
+        log.warning("%s is no mark of this version: the scrub begins anew", self._path, extra=fields(file=self._path))
+        return Mark()
+
+
+class Scrubber:
+    """`run` must be running. `days()` is the option scrub.days, `now_ms()` this host's clock; `files_of` gives the
+    names of files for some of the chunks that it is asked about.
+    """
+
+    def __init__(self, storage: SegmentStore, holdings: Holdings, repairer: Repairer, path: Path,
+                 days: Callable[[], int], now_ms: Callable[[], int], files_of: FilesOf) -> None:
+        self._storage, self._holdings, self._repairer = storage, holdings, repairer
+        self._days, self._now_ms, self._files_of = days, now_ms, files_of
+        self._file = MarkFile(path)
+        self._mark = self._file.read()
+        self._lost: dict[bytes, None] = {}
+        self._untold: list[Copy] = []
+        self._saved_damage, self._is_saved = 0, True
+        self._done_bytes = self._all_bytes = 0
+        self._is_comparing = False
+        self._wake = trio.Event()
+        self.read_bytes = 0
+        """Since this node runs."""
+
+    def begin(self) -> int:
+        """A round at full speed has begun, unless one is under way already; returns when it began (ms)."""
+        if not self._mark.is_asked:
+            self._mark = Mark(Round(max(self._now_ms(), self._mark.last.began_ms + 1)), self._mark.last, True)
+            self._lost.clear()
+            self._wake.set()
+        return self._mark.now.began_ms
+
+    def standing(self) -> dict[str, Any]:
+        """Where it is, in plain values: `now` and `last` are rounds."""
+        self._count_repaired()
+        state = (COMPARING if self._is_comparing else READING if self._mark.is_asked else WAITING if self._days() else
+                 OFF)
+        return {"state": state, "now": asdict(self._mark.now), "last": asdict(self._mark.last),
+                "done_bytes": self._done_bytes, "all_bytes": self._all_bytes, "missing": self._repairer.missing}
+
+    async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        """Scrubs until cancelled; then at most a burst is read again."""
+        task_status.started()
+        await self._look_again()
+        while True:
+            try:
+                if not self._mark.now.began_ms:
+                    # On disk at once: who is often restarted would otherwise never come to the end of the time.
+                    self._mark.now = Round(self._now_ms())
+                    await self._save()
+                await self._until_due()
+                is_last = await self._burst()
+                await self._tell()
+                if is_last:
+                    await self._end_round()
+                await self._save()
+            except (RaftmftError, OSError) as trouble:
+                log.warning("the scrub goes on in a minute: %s", trouble)
+                await trio.sleep(RETRY_S)
+
+    async def _save(self) -> None:
+        self._saved_damage = self._storage.damaged
+        self._mark.bad = self._storage.forgotten()[:MAX_KEPT]
+        try:
+            await trio.to_thread.run_sync(self._file.write, self._mark)
+            self._is_saved = True
+        except OSError as trouble:  # a full disk, most likely, for days: told once
+            if self._is_saved:
+                log.warning("how far the scrub is cannot be noted, a restart begins anew: %s", trouble)
+            self._is_saved = False
+
+    async def _look_again(self) -> None:
+        """The store has forgotten at its start which copies were bad. Those that still are must not count as held: what
+        was told to be lost would seem to be there again.
+        """
+        for _, place in self._mark.bad:
+            try:
+                walker = await trio.to_thread.run_sync(
+                    SegmentWalk, self._storage.index, self._storage.directory, place.segment, place.offset)
+                step = await trio.to_thread.run_sync(walker.step)
+                walker.close()
+            except OSError as trouble:
+                log.warning("%s cannot be read now: %s", place.segment, trouble, extra=fields(file=place.segment))
+                continue
+            for copy in step.bad:
+                self._is_dropped(copy)
+        await self._tell()
+        self._lost.clear()  # they were counted when they were found
+
+    async def _until_due(self) -> None:
+        while not self._mark.is_asked:
+            if self._storage.damaged != self._saved_damage:
+                await self._save()  # a reader found some
+            self._measure()
+            days, wait_s = self._days(), MAX_SLEEP_S
+            if days:
+                self._mark.now = replace(self._mark.now, began_ms=min(
+                    self._mark.now.began_ms, self._now_ms() + days * DAY_S * 1000))  # the clock, or the option, changed
+                part = min(1.0, (self._done_bytes + BURST_BYTES) / max(1, self._all_bytes))
+                wait_s = (self._mark.now.began_ms - self._now_ms()) / 1000 + part * days * DAY_S
+                if wait_s <= 0:
+                    return
+            with trio.move_on_after(min(wait_s, MAX_SLEEP_S)):
+                await self._wake.wait()
+            self._wake = trio.Event()
+
+    def _measure(self) -> list[str]:
+        """The segments that are not done, in their order."""
+        sizes = walk.segments(self._storage.index)
+        done, offset = self._mark.segment, self._mark.offset
+        self._all_bytes = sum(sizes.values())
+        self._done_bytes = sum(size for name, size in sizes.items() if name < done) + min(offset, sizes.get(done, 0))
+        return [name for name in sizes if name > done or (name == done and offset < MAX_SEGMENT)]
+
+    async def _burst(self) -> bool:
+        """Reads BURST_BYTES; True if that was the last of the round."""
+        asked, read = self._mark, 0
+        for segment in self._measure():
+            start = self._mark.offset if segment == self._mark.segment else 0
+            walker = await trio.to_thread.run_sync(
+                SegmentWalk, self._storage.index, self._storage.directory, segment, start)
+            try:
+                end: int | None = start
+                while end is not None:
+                    if read >= BURST_BYTES or self._mark is not asked:  # another round has begun
+                        return False
+                    began = trio.current_time()
+                    step = await trio.to_thread.run_sync(walker.step)
+                    took_s, read, end = trio.current_time() - began, read + step.bytes, step.end
+                    if self._mark is asked:
+                        self._take(segment, step)
+                    await trio.sleep(self._rest_s(took_s, step.bytes))
+            finally:
+                walker.close()
+        return self._mark is asked
+
+    def _rest_s(self, took_s: float, size: int) -> float:
+        if self._mark.is_asked:
+            return took_s * REST_ASKED
+        needed = 2 * self._all_bytes / (max(1, self._days()) * DAY_S)
+        return max(took_s * REST, size / max(QUIET_BYTES_S, needed) - took_s)
+
+    def _take(self, segment: str, step: walk.Step) -> None:
+        """What a step read is counted, and what is bad is dropped and will be repaired."""
+        bad = [copy for copy in step.bad if self._is_dropped(copy)]
+        now, self.read_bytes = self._mark.now, self.read_bytes + step.bytes
+        self._mark.now = replace(now, copies=now.copies + step.copies, bytes=now.bytes + step.bytes,
+                                 bad=now.bad + len(bad))
+        self._mark.segment, self._mark.offset = segment, MAX_SEGMENT if step.end is None else step.end
+        self._done_bytes = min(self._all_bytes, self._done_bytes + step.bytes)
+
+    def _is_dropped(self, copy: Copy) -> bool:
+        """A bad copy is no longer named. False if it was not any more: its place was used for something else."""
+        chunk_id, place = copy
+        if not self._storage.index.is_named(chunk_id, place):
+            return False
+        self._holdings.drop(chunk_id, place)
+        self._repairer.damaged(chunk_id)
+        self._untold.append(copy)
+        if len(self._lost) < MAX_LOST:
+            self._lost[chunk_id] = None
+        return True
+
+    async def _tell(self) -> None:
+        """The log has what was found to be bad."""
+        bad, self._untold = self._untold, []
+        if not bad:
+            return
+        names = await self._files_of([chunk_id for chunk_id, _ in bad[:MAX_TOLD]])
+        for chunk_id, place in bad[:MAX_TOLD]:
+            log.error("chunk %s of %s at %s:%d was damaged; another member is asked for it",
+                      chunk_id.hex()[:16], names.get(chunk_id, "no file"), place.segment, place.offset,
+                      extra=fields(chunk=chunk_id, file=place.segment))
+        if len(bad) > MAX_TOLD:
+            log.error("%d more copies were damaged", len(bad) - MAX_TOLD, extra=fields(count=len(bad) - MAX_TOLD))
+
+    def _count_repaired(self) -> None:
+        again = [chunk_id for chunk_id in self._lost if self._storage.find(chunk_id) is not None]
+        for chunk_id in again:
+            del self._lost[chunk_id]
+        self._mark.now = replace(self._mark.now, repaired=self._mark.now.repaired + len(again))
+
+    async def _end_round(self) -> None:
+        """All is read; what is missing is looked for, too. The next round is due when this one's time is over."""
+        mark, self._is_comparing = self._mark, True
+        try:
+            await self._repairer.check_all()
+        finally:
+            self._is_comparing = False
+        if self._mark is not mark:
+            return
+        self._count_repaired()
+        # A bad copy that is neither here again nor missed was of a removed file: dropping it was all that it needed.
+        repaired = max(mark.now.repaired, mark.now.bad - self._repairer.missing)
+        last = replace(mark.now, ended_ms=max(self._now_ms(), mark.now.began_ms), repaired=repaired)
+        log.info("scrub: %d copies read, %d were damaged, %d of them are repaired", last.copies, last.bad,
+                 last.repaired, extra=fields(count=last.copies))
+        self._lost.clear()
+        self._mark = Mark(Round(max(self._now_ms(), last.began_ms + self._days() * DAY_S * 1000)), last)

@@ -1,0 +1,80 @@
+"""Keeps copies in place of members that stay dead, so that the next loss costs no content either.
+
+What is stored while a member is dead goes to stand-ins anyway (cluster/replicator.py). Once it has been dead for
+`repair.after_s`, its share of what was there before is copied, too: to those who would own it if the dead were no
+members. Each member judges by itself who is dead, and fetches its part; if two judge differently, there is a copy too
+many. When the dead one is back and has its copies, the others are strays, and go (surplus.py).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+
+import trio
+
+from raftmft.beat import beat
+from raftmft.cluster.fetcher import Fetcher
+from raftmft.cluster.holdings import Holdings
+from raftmft.cluster.repairer import ManifestsSince, Marker, Repairer
+from raftmft.cluster.rescue import Copies
+from raftmft.core import placement
+
+LOOK_EVERY_S = 5.0
+
+
+class StandIns:
+    """`run` must be running. `storing` and `replicas` as in Chunks; `dead()`: who is dead now; `after_s()`: the option,
+    0 for never; `copies` and `is_busy` as in Repairer.
+    """
+
+    def __init__(self, me: str, storing: Callable[[], placement.Members], replicas: Callable[[], int],
+                 dead: Callable[[], Collection[str]], after_s: Callable[[], int], manifests_since: ManifestsSince,
+                 applied: Callable[[], int], holdings: Holdings, fetcher: Fetcher,
+                 copies: Copies | None = None, is_busy: Callable[[], bool] = lambda: False) -> None:
+        self._me, self._storing, self._replicas, self._dead, self._after_s = me, storing, replicas, dead, after_s
+        self._applied = applied
+        self._since: dict[str, float] = {}
+        self._gone: frozenset[str] = frozenset()
+        self._changes = 0
+        self._repairer = Repairer(manifests_since, self._stands_in, applied, holdings, fetcher, _Unwritten(),
+                                  placement=lambda: self._changes, stores=lambda: bool(self._gone), copies=copies,
+                                  is_busy=is_busy)
+
+    @property
+    def copied(self) -> int:
+        """How many chunks were fetched in place of others since this node runs."""
+        return self._repairer.repaired
+
+    async def run(self) -> None:
+        """Until cancelled."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._watch)
+            while True:
+                if self._gone:
+                    await self._repairer.look(self._applied())
+                await beat(LOOK_EVERY_S)
+
+    async def _watch(self) -> None:
+        while True:
+            now, dead, after_s = trio.current_time(), self._dead(), self._after_s()
+            self._since = {member: self._since.get(member, now) for member in dead}
+            gone = frozenset(member for member, since in self._since.items() if after_s and now - since >= after_s)
+            if gone != self._gone:
+                self._gone, self._changes = gone, self._changes + 1
+            await beat(LOOK_EVERY_S)
+
+    def _stands_in(self, chunk_id: bytes) -> bool:
+        storing, replicas = self._storing(), self._replicas()
+        here = [member for member in storing if member.id not in self._gone]
+        return self._me in placement.owners(chunk_id, here, replicas) and (
+            self._me not in placement.owners(chunk_id, storing, replicas))
+
+
+class _Unwritten(Marker):
+    """Nothing is remembered over a restart: who is dead then shows again."""
+
+    def __init__(self) -> None:
+        self.index = self.placement = self.losses = 0
+
+    def move(self, index: int, placement: int, losses: int = 0) -> None:
+        """Nobody reads it."""

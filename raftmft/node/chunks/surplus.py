@@ -1,0 +1,211 @@
+"""Deletes copies of chunks that are needed, where more of them lie than should.
+
+*Repeats*: a member that holds a chunk twice keeps one copy, after reading it. Where homes may not know of each other's
+content (dedup.scope home) it keeps one for each home that names the chunk: else the room on the disks would tell a user
+what others have.
+
+*Strays*: a member that is no owner of a chunk has it because it took the upload, stood in for an owner, fetched it for
+a reader, or owned it before members changed. It lets go once all owners say, under one placement epoch, that they hold
+theirs durably. An owner answers only a member that is in the same epoch: otherwise a former owner and a new one, each
+taking the other for the owner, could both let go.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Any
+
+import trio
+
+from raftmft.cluster.holdings import ChunkDamaged, Holdings
+from raftmft.cluster.links import PeerLinks
+from raftmft.core import placement
+from raftmft.core.contents import all_contents
+from raftmft.core.errors import RaftmftError
+from raftmft.core.manifest import ID_SIZE, Manifest
+from raftmft.core.schema import open_reader
+from raftmft.node.chunks.inuse import key_of, keys_of
+from raftmft.node.chunks.restraint import Restraint
+from raftmft.store.disk import SegmentStore
+from raftmft.store.format import Location
+
+OPERATION = "chunks.confirm"
+ASK_LIMIT_S = 10.0
+MAX_AT_ONCE = 1 << 14
+"""Chunks that one look is about; the next one goes on."""
+SLICE = 1024
+"""Ids in one question to the owners, and chunks looked at in a thread before it may have to rest."""
+
+
+class Surplus:
+    """`state_path`: the state that a thread reads. `placed()`: placement epoch, members that store, number of copies,
+    all as of one state. `shares()`: whether homes may know of each other's content. `is_coming()`: this member will be
+    an owner in a moment, as one that came back with its chunks; until then none of them is a stray.
+    """
+
+    def __init__(self, me: str, links: PeerLinks, holdings: Holdings, storage: SegmentStore, state_path: str,
+                 placed: Callable[[], tuple[int, placement.Members, int]], shares: Callable[[], bool],
+                 read_index: Callable[[bytes], Awaitable[bytes | bytearray]],
+                 is_coming: Callable[[], bool] = lambda: False) -> None:
+        self._me, self._links, self._holdings = me, links, holdings
+        self._storage, self._state_path = storage, state_path
+        self._placed, self._shares, self._read_index, self._is_coming = placed, shares, read_index, is_coming
+        links.handle(OPERATION, self._confirm)
+        self.dropped_chunks = self.dropped_bytes = 0
+        """Since this node runs."""
+        self.is_waiting = False
+        """Whether the last look left strays of which an owner had no copy yet."""
+
+    async def look(self) -> int:
+        """Deletes what is found to be too much now; gives the number of copies. RaftmftError, OSError: the disk."""
+        return await self._drop_repeats() + await self._drop_strays()
+
+    # --- repeats ---------------------------------------------------------------------------------
+    async def _drop_repeats(self) -> int:
+        repeated = await trio.to_thread.run_sync(self._repeated)
+        if not repeated:
+            return 0
+        homes = {} if self._shares() else await self._homes_of({key_of(chunk_id) for chunk_id in repeated})
+        dropped = 0
+        for chunk_id in repeated:
+            places = self._storage.index.all(chunk_id)
+            wanted = max(1, len(homes.get(key_of(chunk_id), ())))
+            if len(places) <= wanted:
+                continue
+            try:
+                await trio.to_thread.run_sync(self._storage.read, places[0], chunk_id)
+            except ChunkDamaged:
+                self._holdings.drop(chunk_id, places[0])
+                continue  # another copy is the first one now, and is looked at next time
+            await self._holdings.durable(*places[:wanted])
+            if self._storage.index.all(chunk_id)[:wanted] == places[:wanted]:
+                dropped += self._drop(chunk_id, places[wanted:])
+        return dropped
+
+    def _repeated(self) -> list[bytes]:
+        found, restraint = list[bytes](), Restraint()
+        for chunk_id in self._storage.index.repeated():
+            found.append(chunk_id)
+            restraint.rest()
+            if len(found) == MAX_AT_ONCE:
+                break
+        return found
+
+    async def _homes_of(self, keys: set[int]) -> dict[int, set[int]]:
+        """Key of a chunk -> the homes that name it."""
+        homes: dict[int, set[int]] = {}
+        indexed = await trio.to_thread.run_sync(self._look_in_state, keys, homes)
+        for index_id, uids in indexed.items():
+            for key in keys.intersection(keys_of(bytes(await self._read_index(index_id)))):
+                homes.setdefault(key, set()).update(uids)
+        return homes
+
+    def _look_in_state(self, keys: set[int], homes: dict[int, set[int]]) -> dict[bytes, set[int]]:
+        """For a thread: fills `homes` with what the state names itself; gives index chunk -> homes that name it."""
+        indexed: dict[bytes, set[int]] = {}
+        reader, restraint = open_reader(self._state_path), Restraint()
+        try:
+            for page in all_contents(reader):
+                for uid, content in page:
+                    for key in keys.intersection(keys_of(content.ids)):
+                        homes.setdefault(key, set()).add(uid)
+                    for index_id in _index_ids(content):
+                        indexed.setdefault(index_id, set()).add(uid)
+                restraint.rest()
+        finally:
+            reader.close()
+        return indexed
+
+    # --- strays ----------------------------------------------------------------------------------
+    async def _drop_strays(self) -> int:
+        epoch, storing, replicas = self._placed()
+        self.is_waiting = False
+        if self._is_coming() or len(storing) <= replicas and any(member == self._me for member, _, _ in storing):
+            return 0
+        strays, everywhere = await trio.to_thread.run_sync(self._strays, storing, replicas)
+        dropped = 0
+        for ids, copies in ((strays, replicas), (everywhere, len(storing))):
+            for start in range(0, len(ids), SLICE):
+                confirmed = await self._confirmed(ids[start : start + SLICE], epoch, storing, copies)
+                if self._placed()[0] != epoch:
+                    return dropped
+                self.is_waiting |= len(confirmed) < len(ids[start : start + SLICE])
+                for chunk_id in confirmed:
+                    dropped += self._drop(chunk_id, self._storage.index.all(chunk_id))
+                await trio.lowlevel.checkpoint()
+        return dropped
+
+    async def _confirmed(self, ids: Sequence[bytes], epoch: int, storing: placement.Members,
+                         copies: int) -> list[bytes]:
+        """Those that all of their owners hold durably."""
+        asked: dict[str, list[bytes]] = {}
+        for chunk_id in ids:
+            for member in placement.owners(chunk_id, storing, copies):
+                asked.setdefault(member, []).append(chunk_id)
+        lacking: set[bytes] = set()
+
+        async def ask(member: str, wanted: list[bytes]) -> None:
+            try:
+                held = await self._links.request(
+                    member, OPERATION, {"ids": wanted, "placement": epoch}, timeout_s=ASK_LIMIT_S)
+            except RaftmftError:
+                held = None  # it is away, or does not know such a question
+            if not isinstance(held, list) or len(held) != len(wanted):
+                held = [False] * len(wanted)
+            lacking.update(chunk_id for chunk_id, is_held in zip(wanted, held, strict=True) if is_held is not True)
+
+        async with trio.open_nursery() as nursery:
+            for member, wanted in asked.items():
+                nursery.start_soon(ask, member, wanted)
+        return [chunk_id for chunk_id in ids if chunk_id not in lacking]
+
+    async def _confirm(self, _: str, args: dict[str, Any]) -> list[bool]:
+        """Which chunks this member holds durably, for one that would let go of them."""
+        ids = args.get("ids")
+        if not isinstance(ids, list) or len(ids) > SLICE or not all(
+                isinstance(chunk_id, bytes) and len(chunk_id) == ID_SIZE for chunk_id in ids):
+            raise ValueError(f"ids must be at most {SLICE} chunk ids")
+        places = [self._holdings.find(chunk_id) for chunk_id in ids]
+        await self._holdings.durable(*[place for place in places if place is not None])
+        if self._placed()[0] != args.get("placement"):
+            raise RaftmftError("members have changed: ask again")
+        return [place is not None and self._holdings.find(chunk_id) is not None
+                for chunk_id, place in zip(ids, places, strict=True)]
+
+    def _strays(self, storing: placement.Members, replicas: int) -> tuple[list[bytes], list[bytes]]:
+        """For a thread: data chunks that others own, and index chunks if this member stores nothing: all others do."""
+        index_ids: dict[bytes, None] = {}
+        reader, restraint = open_reader(self._state_path), Restraint()
+        try:
+            for page in all_contents(reader):
+                for _, content in page:
+                    index_ids.update(dict.fromkeys(_index_ids(content)))
+                restraint.rest()
+        finally:
+            reader.close()
+        stores = any(member == self._me for member, _, _ in storing)
+        strays: list[bytes] = []
+        everywhere: list[bytes] = []
+        for number, chunk_id in enumerate(self._storage.index.ids()):
+            if chunk_id in index_ids:
+                if not stores:
+                    everywhere.append(chunk_id)
+            elif self._me not in placement.owners(chunk_id, storing, replicas):
+                strays.append(chunk_id)
+            if number % SLICE == SLICE - 1:
+                restraint.rest()
+                if len(strays) >= MAX_AT_ONCE:
+                    break
+        return strays, everywhere
+
+    def _drop(self, chunk_id: bytes, places: Sequence[Location]) -> int:
+        for place in places:
+            self._storage.drop(chunk_id, place)
+            self.dropped_bytes += place.length
+        self._holdings.dropped += len(places)
+        self.dropped_chunks += len(places)
+        return len(places)
+
+
+def _index_ids(content: Manifest) -> list[bytes]:
+    return content.index_ids() if content.depth else []

@@ -1,0 +1,315 @@
+"""Deletes the copies on this member that nobody needs any more. Each member decides alone, about its own copies.
+
+A *pass* takes these steps. Time is never a reason.
+
+1. From now on, what entries of the log name is noted (`Names`).
+2. All ids that the replicated state names as of one moment are marked: files, partials, sources of copies.
+3. Copies here that are not marked are *condemned*: whoever looks such a chunk up here saves it (cluster/holdings.py).
+4. Behind a barrier, every member with live sessions is asked which of them its clients have in hand (inuse.py):
+   versions that are open and were replaced, and what uploads have stored so far. Those are saved. No answer ends the
+   pass.
+5. Behind another barrier, what is still condemned, and was not named since step 1, is dropped.
+
+**Why nothing is lost.** Suppose somebody counts on a copy that was dropped. Then a file names the chunk now, or a
+client has it in hand. The state did not name it at step 2, nor did any entry until the end. So an upload brought it,
+and the member of that upload knew of the chunk before anybody stored it. If that was before the member was asked, it
+said so. If it was later, then the bytes were sent here again, and that copy is none of those that were condemned; or
+the upload was told that this member has the chunk, and the look-up saved it. A publish that was under way while its
+member was asked is no gap: an upload counts as in hand until the state does not list it any more, and the second
+barrier shows what became of it. A member without sessions can have no such upload, and one that is taken for dead has
+lost them. A member that stores content of its own counts as one with sessions (core/writers.py).
+
+Only members that know this rule answer, and no pass is made below the second feature level.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Any
+
+import trio
+
+from raftmft.cluster.holdings import Holdings
+from raftmft.cluster.links import PeerLinks
+from raftmft.core import commands as c
+from raftmft.core.contents import all_contents
+from raftmft.core.errors import RaftmftError
+from raftmft.core.evidence_commands import SyslogSent
+from raftmft.core.features import SECOND
+from raftmft.core.machine import Entry
+from raftmft.core.manifest import Manifest
+from raftmft.core.outcome import Outcome
+from raftmft.core.retention_commands import RetentionTick
+from raftmft.core.schema import open_reader
+from raftmft.node.chunks.inuse import MAX_KEYS, OPERATION, InUse, key_of, keys_of, pack_keys, unpack_keys
+from raftmft.node.chunks.marks import Marks
+from raftmft.node.chunks.restraint import WORK_SHARE, Restraint
+from raftmft.node.chunks.surplus import Surplus
+from raftmft.node.epoch import Epoch
+from raftmft.node.state import ReplicatedState
+from raftmft.store.disk import SegmentStore
+from raftmft.store.format import Location
+from raftmft.wire.loglines import fields
+
+log = logging.getLogger(__name__)
+
+SETTLE_S = 5.0
+"""The pause between a change that may free content and the pass: many come together."""
+PAUSE_S = 5.0
+AGAIN_S = 20.0
+"""The pause after a pass that could not be ended."""
+LOOK_EVERY_S = 60.0
+"""How often a quiet node sees whether copies came late, after all was looked through."""
+LONGEST_PAUSE_S = 3600.0
+"""Copies are looked through this often in any case: a member may have been away that is back."""
+QUIET_PASSES = 3
+"""So many passes in a row find nothing before they end: each takes other ids for marked by mistake (marks.py)."""
+MAX_CONDEMNED = 1 << 16
+"""Chunks that one pass may drop; the next one follows at once."""
+STRIDE = 37
+"""First bytes of ids from where one pass begins to where the next one does."""
+ASK_LIMIT_S = 10.0
+SLICE = 256
+"""Chunks that are condemned or dropped before other tasks get their turn."""
+_FREES_NOTHING = (c.NoOp, c.Login, c.LoginRefused, c.OpenRead, c.RecordOpens, c.Mkdir, c.TotpTry, RetentionTick,
+                  SyslogSent)
+_CONTENT_FIELDS = {kind: [name for name, hint in kind.__annotations__.items() if hint.startswith("Manifest")]
+                   for kind in c.COMMANDS.values()}
+
+ReadIndex = Callable[[bytes], Awaitable[bytes | bytearray]]
+
+
+def contents_of(entries: Sequence[Entry]) -> list[Manifest]:
+    """What their commands have in fields of type Manifest."""
+    commands = (entry.envelope.command for entry in entries)
+    return [content for command in commands for name in _CONTENT_FIELDS.get(type(command), ())
+            if (content := getattr(command, name)) is not None]
+
+
+class Names:
+    """What entries have named since this was made."""
+
+    def __init__(self) -> None:
+        self.keys: set[int] = set()
+        self.index_ids: list[bytes] = []
+        """Index chunks whose own names are still to be added."""
+        self._known: set[bytes] = set()
+        self.is_whole = True
+        """False once a snapshot took the state's place, whose entries nobody saw."""
+
+    def applied(self, entries: Sequence[Entry]) -> None:
+        """Notes what these entries name, whatever came of them."""
+        for content in contents_of(entries):
+            self.keys.update(keys_of(content.ids))
+            if content.depth:
+                new = [index_id for index_id in content.index_ids() if index_id not in self._known]
+                self._known.update(new)
+                self.index_ids += new
+
+
+class Sweeper:
+    """`run` must be running. `read_index` gives the content of an index chunk, from any member."""
+
+    def __init__(self, me: str, state: ReplicatedState, epoch: Epoch, links: PeerLinks, holdings: Holdings,
+                 storage: SegmentStore, in_use: InUse, surplus: Surplus, read_index: ReadIndex) -> None:
+        self._me, self._state, self._epoch, self._links = me, state, epoch, links
+        self._holdings, self._storage, self._in_use, self._read_index = holdings, storage, in_use, read_index
+        self._surplus = surplus
+        self._names: Names | None = None
+        self._changed = trio.Event()
+        self._changed.set()
+        self._expired = self._turn = 0
+        self.dropped_chunks = self.dropped_bytes = 0
+        """Since this node runs."""
+        self.trouble = ""
+        """Why the last pass could not be ended; "" if it was."""
+        state.subscribe(self._applied)
+        state.on_installed(self._installed)
+        links.handle(OPERATION, self._answer)
+
+    async def run(self) -> None:
+        """Looks after whatever may have freed content, until cancelled."""
+        held, pause_s = 0, LOOK_EVERY_S
+        while True:
+            # No entry tells that an owner has got its copy of a stray. It is asked again, ever more seldom.
+            await self._until_due(held, pause_s if self._surplus.is_waiting else LONGEST_PAUSE_S)
+            await trio.sleep(SETTLE_S)
+            is_retry = self._surplus.is_waiting and not self._changed.is_set()
+            pause_s = min(2 * pause_s, LONGEST_PAUSE_S) if is_retry else LOOK_EVERY_S
+            self._changed = trio.Event()
+            quiet, has_surplus = 0, True
+            while self._may_delete() and quiet < QUIET_PASSES:
+                began = trio.current_time()
+                try:
+                    found = await self.look()
+                    if has_surplus or found:
+                        held = len(self._storage)
+                        has_surplus = bool(await self._surplus.look())
+                    quiet = 0 if found or has_surplus else quiet + 1
+                    self.trouble = ""
+                except (RaftmftError, OSError) as trouble:
+                    if str(trouble) != self.trouble:
+                        log.info("what nobody needs any more is deleted later: %s", trouble)
+                    self.trouble = str(trouble)
+                    await trio.sleep(AGAIN_S)
+                took = trio.current_time() - began
+                await trio.sleep(max(PAUSE_S, took / WORK_SHARE - took))
+
+    def _may_delete(self) -> bool:
+        """Whether there is something to look through, and all members know this rule."""
+        machine = self._state.machine
+        return bool(len(self._storage)) and machine.is_bootstrapped and machine.settings.level >= SECOND
+
+    async def _until_due(self, held: int, pause_s: float) -> None:
+        """Something changed, a copy came after there were `held`, or the pause is over."""
+        due = trio.current_time() + pause_s
+        while not self._changed.is_set() and len(self._storage) == held and trio.current_time() < due:
+            with trio.move_on_after(LOOK_EVERY_S):
+                await self._changed.wait()
+
+    async def look(self) -> int:
+        """One pass; gives how many copies were dropped. RaftmftError if it cannot be ended now: some may be dropped."""
+        names = self._names = Names()
+        self._turn += 1
+        try:
+            marks = await self._mark()
+            condemned = await self._condemn(await trio.to_thread.run_sync(self._unmarked, marks))
+            if not condemned:
+                return 0
+            await self._epoch.barrier()
+            await self._spare_what_is_used(condemned)
+            await self._epoch.barrier()
+            return await self._drop(condemned, names)
+        finally:
+            self._holdings.condemned.clear()
+            self._names = None
+
+    # --- steps -----------------------------------------------------------------------------------
+    async def _mark(self) -> Marks:
+        """All that the state names."""
+        marks = Marks(len(self._storage), self._turn)
+        for index_id in await trio.to_thread.run_sync(self._mark_contents, marks):
+            await trio.to_thread.run_sync(marks.add, bytes(await self._read_index(index_id)))
+        return marks
+
+    def _mark_contents(self, marks: Marks) -> list[bytes]:
+        """For a thread: marks what the state names itself, and gives the index chunks, which name the rest."""
+        index_ids: dict[bytes, None] = {}
+        reader, restraint = open_reader(self._state.machine.path), Restraint()
+        try:
+            for page in all_contents(reader):
+                marks.add(b"".join([content.ids for _, content in page]))
+                for _, content in page:
+                    if content.depth:
+                        index_ids.update(dict.fromkeys(content.index_ids()))
+                restraint.rest()
+        finally:
+            reader.close()
+        return list(index_ids)
+
+    def _unmarked(self, marks: Marks) -> list[bytes]:
+        """For a thread: copies here of what is not marked, at most MAX_CONDEMNED. Each turn begins elsewhere, so that a
+        huge upload, whose chunks are found each time and spared, hides nothing.
+        """
+        found: list[bytes] = []
+        some: list[bytes] = []
+        restraint = Restraint()
+        for chunk_id in self._storage.index.ids(self._turn * STRIDE):
+            some.append(chunk_id)
+            if len(some) == SLICE * 4:
+                found += marks.unmarked(some)
+                some.clear()
+                restraint.rest()
+                if len(found) > MAX_CONDEMNED:
+                    break
+        return (found + marks.unmarked(some))[:MAX_CONDEMNED]
+
+    async def _condemn(self, ids: list[bytes]) -> dict[bytes, list[Location]]:
+        """The chunks are condemned; gives the places of the copies that this is about. Later ones are not."""
+        condemned: dict[bytes, list[Location]] = {}
+        for start in range(0, len(ids), SLICE):
+            for chunk_id in ids[start : start + SLICE]:
+                condemned[chunk_id] = self._storage.index.all(chunk_id)
+                self._holdings.condemned.add(chunk_id)
+            await trio.lowlevel.checkpoint()
+        return condemned
+
+    async def _spare_what_is_used(self, condemned: dict[bytes, list[Location]]) -> None:
+        """What clients of any member have in hand is not condemned any more."""
+        machine = self._state.machine
+        members = [(row.id, row.name) for row in machine.members.list()
+                   if machine.sessions.count(row.id) or machine.writers.has(row.id)]
+        by_key = {key_of(chunk_id): chunk_id for chunk_id in condemned}
+        keys = list(by_key)
+        used: set[int] = set()
+
+        async def ask(member: str, name: str) -> None:
+            for start in range(0, len(keys), MAX_KEYS):
+                question: dict[str, Any] = {"keys": pack_keys(keys[start : start + MAX_KEYS])}
+                try:
+                    answer = (await self._answer(member, question) if member == self._me else
+                              await self._links.request(member, OPERATION, question, timeout_s=ASK_LIMIT_S))
+                    used.update(unpack_keys(answer))
+                except (RaftmftError, ValueError) as trouble:
+                    silent[name] = str(trouble)
+                    return
+
+        silent: dict[str, str] = {}
+        async with trio.open_nursery() as nursery:
+            for member, name in members:
+                nursery.start_soon(ask, member, name)
+        if silent:
+            name, why = next(iter(silent.items()))
+            raise RaftmftError(f"{name} does not say what its clients use ({why})")
+        for key in used.intersection(by_key):
+            self._holdings.condemned.discard(by_key[key])
+
+    async def _drop(self, condemned: dict[bytes, list[Location]], names: Names) -> int:
+        """What is still condemned and was not named is gone from the index. Gives the number of copies."""
+        ids, chunks, size = list(condemned), 0, 0
+        try:
+            for start in range(0, len(ids), SLICE):
+                while names.index_ids:
+                    names.keys.update(keys_of(bytes(await self._read_index(names.index_ids[-1]))))
+                    names.index_ids.pop()
+                if not names.is_whole:
+                    raise RaftmftError("this member was given a newer state in the middle")
+                # Nothing may be awaited between the look at the names and the drops.
+                for chunk_id in ids[start : start + SLICE]:
+                    if chunk_id in self._holdings.condemned and key_of(chunk_id) not in names.keys:
+                        for place in condemned[chunk_id]:
+                            self._storage.drop(chunk_id, place)
+                            chunks, size = chunks + 1, size + place.length
+                self._holdings.dropped += chunks
+                await trio.lowlevel.checkpoint()
+        finally:
+            if chunks:
+                self.dropped_chunks, self.dropped_bytes = self.dropped_chunks + chunks, self.dropped_bytes + size
+                log.info("%d chunks that nobody needs any more were deleted here (%d MiB)", chunks, size >> 20,
+                         extra=fields(count=chunks))
+        return chunks
+
+    async def _answer(self, _: str, args: dict[str, Any]) -> bytes:
+        """What clients of this node use, of the chunks that another member would delete."""
+        keys = unpack_keys(args.get("keys"))
+        if not self._epoch.begun.is_set():
+            raise RaftmftError("it has only just begun")  # uploads of its former life may still be published
+        await self._epoch.barrier()
+        return pack_keys(list(await self._in_use.among(keys)))
+
+    # --- what is applied -------------------------------------------------------------------------
+    def _applied(self, entries: Sequence[Entry], _: Sequence[Outcome]) -> None:
+        if self._names is not None:
+            self._names.applied(entries)
+        if not self._changed.is_set():
+            expired = self._state.machine.partials.expired
+            if expired != self._expired or any(
+                    type(entry.envelope.command) not in _FREES_NOTHING for entry in entries):
+                self._expired = expired
+                self._changed.set()
+
+    def _installed(self) -> None:
+        if self._names is not None:
+            self._names.is_whole = False
+        self._changed.set()

@@ -1,0 +1,184 @@
+"""Which directory speaks for a name, and the account that follows what it says.
+
+An account belongs to the directory in its field `directory`, and no other is asked about it; a local one belongs to
+none. A name without an account is shown to the directories by their names, and belongs to the first that knows it. If
+one of them cannot say, nobody can.
+
+A cached entry is used only where the account agrees with it. So a node never undoes what another one has learnt since,
+and what one node learns of groups and keys holds on all.
+"""
+
+from __future__ import annotations
+
+import base64
+from collections import Counter
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from typing import Any
+
+import trio
+
+from raftmft.cluster.certificates import SealBroken
+from raftmft.core.bans import parse_host
+from raftmft.core.errors import NotApplied
+from raftmft.core.keylimits import admits, parse_key_line
+from raftmft.core.keys import fingerprint_of
+from raftmft.core.names import user_name_problem
+from raftmft.core.outcome import Code
+from raftmft.core.tenants.terms import DIRECTORY, GROUP, USER, Change, Fields
+from raftmft.node.directory.entries import NOBODY, Entry, account_name
+from raftmft.node.directory.servers import Servers
+from raftmft.node.directory.settings import DEFAULTS, SEALED, Directory
+from raftmft.node.errors import Rejected
+from raftmft.node.keys.vault import Vault
+from raftmft.node.state import ReplicatedState
+
+MAX_WAITING, MAX_ADDRESSES_WAITING = 48, 80
+"""Logins that wait for directories; beyond the first number only one of each address. Each holds a request of a
+worker's link, which sessions need too.
+"""
+LOGIN_LIMIT_S = 25.0
+"""For all servers of all directories together."""
+REMOVED = Entry(problem="it was removed")
+
+
+@dataclass(frozen=True, slots=True)
+class Vouched:
+    """What a directory says of a user."""
+
+    entry: Entry
+    directory: str = ""
+    template: Fields = field(default_factory=dict)
+
+    def has_key(self, key: bytes, address: str) -> bool:
+        """Whether the entry has this key, for this address. For a user without an account, of whom core knows none."""
+        return any(fingerprint == fingerprint_of(key) and admits(limits.sources, parse_host(address))
+                   for _, fingerprint, limits in map(parse_key_line, self.entry.keys))
+
+
+class Directories:
+    """All of them, at one node. It reads the local state: pass a barrier first."""
+
+    def __init__(self, state: ReplicatedState, vault: Vault,
+                 arrange: Callable[[list[Change], str], Awaitable[Any]]) -> None:
+        self._state, self._vault, self._arrange = state, vault, arrange
+        self._servers: dict[str, tuple[Fields, Servers]] = {}
+        self._waiting: Counter[str] = Counter()  # by the client's host
+
+    def account(self, user: str) -> str:
+        """The account that a client means: the one of this very name, or else a directory's in small letters."""
+        if self._state.machine.users.get(user) is None and self.speak_for(name := account_name(user)):
+            return name
+        return user
+
+    def speak_for(self, user: str) -> bool:
+        """Whether this account, there or not, is for a directory to judge."""
+        if self._state.machine.users.get(user) is not None:
+            return bool(self._owner(user))
+        return (bool(self._state.machine.catalog.names(DIRECTORY)) and user == account_name(user)
+                and user_name_problem(user) is None)
+
+    def is_orphan(self, user: str) -> bool:
+        """Whether the account's directory was removed."""
+        return bool(owner := self._owner(user)) and not self._state.machine.catalog.has(DIRECTORY, owner)
+
+    async def vouch(self, user: str, password: bytes | None, address: str) -> Vouched:
+        """What is said of a user that they speak for. It changes nothing. NotApplied: try again later."""
+        if self.is_orphan(user):
+            return Vouched(REMOVED)
+        names = [owner] if (owner := self._owner(user)) else self._state.machine.catalog.names(DIRECTORY)
+        with self._place(address), trio.move_on_after(LOGIN_LIMIT_S):
+            for name in names:
+                if (vouched := await self._ask(name, user, password)).entry != NOBODY:
+                    return vouched
+            return Vouched(NOBODY)
+        raise NotApplied(f"no directory has answered within {LOGIN_LIMIT_S:.0f} s")
+
+    async def follow(self, user: str, vouched: Vouched, *, may_add: bool) -> int:
+        """Makes the account, or brings its groups and keys up to date; gives its credential number, 0 if there is none
+        or the directory refuses it. Rejected if the name has become another's meanwhile; RaftmftError. Cancelled: it is
+        done wholly or not at all.
+        """
+        is_new = self._state.machine.users.get(user) is None
+        if vouched.entry.problem or is_new and not may_add:
+            return 0
+        if is_new:
+            await self._change("add", user, vouched, {
+                **vouched.template, **self._news(user, vouched), "directory": vouched.directory})
+        if self._owner(user) == vouched.directory and (news := self._news(user, vouched)):
+            await self._change("set", user, vouched, news)
+        row = self._state.machine.users.get(user)
+        if row is None or self._owner(user) != vouched.directory:
+            raise Rejected(Code.STALE_CREDENTIAL, "the user is being changed; try again")
+        return row.credential
+
+    def servers(self, name: str) -> Servers:
+        """Of a directory as it is set now. RaftmftError."""
+        catalog = self._state.machine.catalog
+        fields = catalog.show(DIRECTORY, name)
+        if fields is None:
+            raise NotApplied(f"the directory {name} was removed meanwhile")
+        if name not in self._servers or self._servers[name][0] != fields:
+            directory = Directory(**{key: value for key, value in fields.items() if key in DEFAULTS})
+            secret = self._opened(name, fields.get(SEALED, "")) if directory.bind_dn else b""
+            self._servers = {other: kept for other, kept in self._servers.items() if catalog.has(DIRECTORY, other)}
+            self._servers[name] = fields, Servers(name, directory, secret)
+        return self._servers[name][1]
+
+    async def sealed(self, name: str, password: str) -> str:
+        """A bind password as the field SEALED has it."""
+        return base64.b64encode(await self._vault.seal(f"directory {name}", password.encode())).decode()
+
+    def _opened(self, name: str, sealed: str) -> bytes:
+        try:
+            return self._vault.open(f"directory {name}", base64.b64decode(sealed))
+        except (SealBroken, ValueError):
+            raise NotApplied(f"the bind password {'cannot be opened' if sealed else 'is missing'}; give it: "
+                             f"raftmft directory set {name} --bind-password-stdin") from None
+
+    def _owner(self, user: str) -> str:
+        return str(self._state.machine.catalog.terms(USER, user).get("directory", ""))
+
+    async def _ask(self, name: str, user: str, password: bytes | None) -> Vouched:
+        servers = self.servers(name)
+        template = servers.directory.template
+
+        def agrees(entry: Entry) -> bool:
+            return (bool(entry.problem) or self._state.machine.users.get(user) is None
+                    or not self._news(user, Vouched(entry, name, template)))
+
+        entry = await servers.entry(account_name(user), password, agrees)
+        if self.servers(name) is not servers:
+            raise NotApplied(f"the directory {name} was changed meanwhile")
+        return Vouched(entry, name, template)
+
+    def _news(self, user: str, vouched: Vouched) -> Fields:
+        """Groups and keys, where the account has others or is not there."""
+        catalog, entry = self._state.machine.catalog, vouched.entry
+        account = catalog.show(USER, user)
+        groups = {group for group in (*vouched.template.get("groups", ()), *entry.groups) if catalog.has(GROUP, group)}
+        news: Fields = {}
+        if account is None or set(account["groups"]) != groups:
+            news["groups"] = sorted(groups)
+        if account is None or set(map(parse_key_line, account["keys"])) != set(map(parse_key_line, entry.keys)):
+            news["keys"] = list(entry.keys)
+        return news
+
+    async def _change(self, verb: str, user: str, vouched: Vouched, fields: Fields) -> None:
+        try:
+            await self._arrange([Change(verb, USER, user, fields)], f"directory:{vouched.directory}")
+        except Rejected as refusal:
+            if refusal.code != Code.EXISTS:  # then another login was first
+                raise NotApplied(f"the account cannot follow the directory {vouched.directory}: {refusal}") from None
+
+    @contextmanager
+    def _place(self, address: str) -> Iterator[None]:
+        host, waiting = address.rpartition(":")[0], self._waiting.total()
+        if waiting >= MAX_WAITING and (self._waiting[host] or waiting >= MAX_ADDRESSES_WAITING):
+            raise NotApplied("too many logins wait for a directory")
+        self._waiting[host] += 1
+        try:
+            yield
+        finally:
+            self._waiting -= Counter([host])

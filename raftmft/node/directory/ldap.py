@@ -1,0 +1,196 @@
+"""One question to one server, on a connection of its own, by ldap3. It blocks: import it and call it in a thread.
+
+Where ldap3's defaults would not do: it verifies no certificate, follows referrals with the password in hand, changes
+passwords by SASLprep, and bounds each read but neither the time nor the size of an answer.
+"""
+
+from __future__ import annotations
+
+import functools
+import socket
+import ssl
+import time
+import warnings
+from dataclasses import replace
+from typing import Any
+from urllib.parse import urlsplit
+
+from raftmft.core.errors import NotApplied
+from raftmft.core.names import clipped
+from raftmft.node.directory.entries import NOBODY, SEVERAL, STANDING, Attributes, Entry, entry_of
+from raftmft.node.directory.settings import PORTS, Directory
+
+with warnings.catch_warnings(action="ignore", category=DeprecationWarning):  # of the names it takes from pyasn1
+    import ldap3
+    from ldap3.core import results
+    from ldap3.utils.conv import escape_filter_chars
+    from ldap3.utils.dn import escape_rdn
+
+MAX_ANSWER_BYTES = 4 << 20
+MAX_CONTEXTS = 16
+USERS = {"ldap": "", "ad": "(objectCategory=person)(objectClass=user)"}
+GROUPS = {"ldap": "(|(member={dn})(uniqueMember={dn})(memberUid={user}))",
+          "ad": "(member:1.2.840.113556.1.4.1941:={dn})"}
+"""The filters that hold where none is set. The number is the rule that follows groups in groups."""
+_REFUSALS = (results.RESULT_INVALID_CREDENTIALS, results.RESULT_INAPPROPRIATE_AUTHENTICATION,
+             results.RESULT_NO_SUCH_OBJECT, results.RESULT_CONSTRAINT_VIOLATION, results.RESULT_UNWILLING_TO_PERFORM)
+"""What servers say to a bind with a wrong password or name, or of a locked account. All else is no verdict."""
+
+
+def ask(directory: Directory, url: str, secret: bytes, name: str, password: bytes | None) -> Entry:
+    """What this server knows of an account name, and whether the password is right. Without a name, only whether it
+    can be asked. `secret`: the password of `bind_dn`. NotApplied, with one line, if there is no clear answer in time.
+    """
+    talk = _Talk(directory, url)
+    try:
+        talk.open()
+        return talk.about(secret, name, password)
+    except NotApplied:
+        raise
+    except Exception as error:  # ldap3 decodes what a server sends unchecked, so that anything may come of it
+        raise NotApplied(talk.why(error)) from None
+    finally:
+        talk.close()
+
+
+class _Talk:
+    def __init__(self, directory: Directory, url: str) -> None:
+        self._directory, self._url = directory, urlsplit(url)
+        self._wire = _Wire(directory, self._url.hostname or "")
+        self._ldap: Any = None
+
+    def open(self) -> None:
+        url, limit_s = self._url, self._directory.timeout_seconds
+        server = ldap3.Server(url.hostname, url.port or PORTS[url.scheme], use_ssl=url.scheme == "ldaps",
+                              tls=self._wire, get_info=ldap3.NONE, connect_timeout=limit_s, allowed_referral_hosts=[])
+        self._ldap = ldap3.Connection(server, auto_referrals=False, read_only=True, check_names=False,
+                                      auto_escape=False)
+        self._ldap.open(read_server_info=False)
+        self._wire.take(self._ldap)
+        if url.scheme == "ldap" and not self._directory.plain and not self._ldap.start_tls(read_server_info=False):
+            raise NotApplied("it did not begin TLS")
+
+    def close(self) -> None:
+        if self._ldap is not None and self._ldap.socket is not None:
+            self._ldap.socket.close()
+
+    def why(self, error: Exception) -> str:
+        if self._wire.distrust:
+            return f"its certificate is not trusted ({self._wire.distrust}); check the host's name and ca_certificate"
+        if time.monotonic() >= self._wire.deadline_s:
+            return f"no answer within {self._directory.timeout_seconds} s"
+        return clipped(str(self._ldap and self._ldap.last_error or error), 160)
+
+    def about(self, secret: bytes, name: str, password: bytes | None) -> Entry:
+        it = self._directory
+        if it.bind_dn and not self._bind(it.bind_dn, secret):
+            raise NotApplied("it refuses bind_dn with its password; see raftmft directory set --help")
+        if not name:
+            for base in filter(None, (it.base, it.group_base) if it.can_look_up else ()):
+                self._search(base, "(objectClass=*)", [ldap3.NO_ATTRIBUTES], ldap3.BASE)
+            return NOBODY
+        own_dn = it.bind_pattern.replace("{user}", escape_rdn(name)) if "=" in it.bind_pattern else ""
+        if not it.can_look_up and not self._bind(own_dn or it.bind_pattern.replace("{user}", name), password):
+            return NOBODY
+        entry = self._entry(name, own_dn)
+        if entry.problem:
+            return entry
+        # After a bind as anna@example.com another one follows: that may be the name of another entry than anna's.
+        return replace(entry, is_proven=bool(own_dn and not it.can_look_up) or self._bind(entry.dn, password))
+
+    def _entry(self, name: str, own_dn: str) -> Entry:
+        it = self._directory
+        wanted = list(filter(None, (it.named_by, it.key_attribute, "memberOf", *STANDING)))
+        which = _filled(f"(&({it.named_by}={{user}}){it.filter or USERS[it.kind]})", name)
+        found = self._search(own_dn or it.base, which, wanted, ldap3.BASE if own_dn else ldap3.SUBTREE, most=2,
+                             may_lack=bool(own_dn))
+        if len(found) != 1:
+            return SEVERAL if found else NOBODY
+        ((dn, attributes),) = found
+        groups = attributes.get("memberof", [])
+        if it.group_base:
+            which = _filled(it.group_filter or GROUPS[it.kind], name, dn)
+            groups = [group for group, _ in self._search(it.group_base, which, [ldap3.NO_ATTRIBUTES], ldap3.SUBTREE)]
+        return entry_of(it, name, dn, attributes, groups, time.time())
+
+    def _bind(self, who: str, password: bytes | None) -> bool:
+        # Without a password a bind is anonymous, and succeeds (RFC 4513, 5.1.2). Servers in C stop at a zero byte.
+        if not password or b"\0" in password:
+            return False
+        self._ldap.authentication, self._ldap.user, self._ldap.password = ldap3.SIMPLE, who, password
+        self._ldap.bind(read_server_info=False)
+        result = self._ldap.result
+        if result["result"] not in (results.RESULT_SUCCESS, *_REFUSALS):
+            raise NotApplied(f"it answers a bind with {result['description']}")
+        return bool(result["result"] == results.RESULT_SUCCESS)
+
+    def _search(self, base: str, which: str, wanted: list[str], scope: str, *, most: int = 0, may_lack: bool = False,
+                ) -> list[tuple[str, Attributes]]:
+        """All entries that fit, or `most` of them; never fewer because the server has a limit."""
+        self._ldap.search(base, which, scope, ldap3.DEREF_NEVER, wanted, most, self._directory.timeout_seconds)
+        found = [one for one in self._ldap.response if one["type"] == "searchResEntry"]
+        code = self._ldap.result["result"]
+        if not (code == results.RESULT_SUCCESS or 0 < most <= len(found)
+                or may_lack and code == results.RESULT_NO_SUCH_OBJECT):
+            raise NotApplied(f"it answers a search in {clipped(base, 80)} with {self._ldap.result['description']}")
+        return [(one["dn"], {name.lower(): [value.decode(errors="replace") for value in values or ()]
+                             for name, values in one["raw_attributes"].items()}) for one in found]
+
+
+class _Wire(ldap3.Tls):
+    """Stands for ldap3's socket, to bound time and bytes, and for its TLS, to have OpenSSL verify the host's name."""
+
+    def __init__(self, directory: Directory, host: str) -> None:
+        super().__init__(validate=ssl.CERT_REQUIRED)
+        self._authority, self._host, self._left_bytes = directory.ca_certificate, host, MAX_ANSWER_BYTES
+        self._socket: socket.socket
+        self.deadline_s = time.monotonic() + directory.timeout_seconds
+        self.distrust = ""
+
+    def take(self, connection: Any) -> None:
+        if connection.socket is not self:
+            self._socket, connection.socket = connection.socket, self
+            self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+
+    def wrap_socket(self, connection: Any, do_handshake: bool = True) -> None:
+        self.take(connection)
+        try:
+            self._socket = _context(self._authority).wrap_socket(self._timed(), server_hostname=self._host)
+        except ssl.SSLCertVerificationError as error:
+            self.distrust = error.verify_message.rstrip(".")
+            raise
+
+    def sendall(self, data: bytes) -> None:
+        self._timed().sendall(data)
+
+    def recv(self, size: int) -> bytes:
+        data = self._timed().recv(size)
+        self._left_bytes -= len(data)
+        if self._left_bytes < 0:
+            raise OSError(f"over {MAX_ANSWER_BYTES} bytes")
+        return data
+
+    def shutdown(self, how: int) -> None:
+        self._socket.shutdown(how)
+
+    def close(self) -> None:
+        self._socket.close()
+
+    def _timed(self) -> socket.socket:
+        left_s = self.deadline_s - time.monotonic()
+        if left_s <= 0:
+            raise TimeoutError
+        self._socket.settimeout(left_s)
+        return self._socket
+
+
+@functools.lru_cache(MAX_CONTEXTS)
+def _context(authority: str) -> ssl.SSLContext:
+    return ssl.create_default_context(cadata=authority or None)
+
+
+def _filled(template: str, name: str, dn: str = "") -> str:
+    def escaped(text: str) -> str:  # ldap3 looks for operators in values, too; and a name may be "{dn}"
+        return str(escape_filter_chars(text)).translate({ord(mark): f"\\{ord(mark):02x}" for mark in "<>~:=&|!{ "})
+
+    return template.replace("{user}", escaped(name)).replace("{dn}", escaped(dn))

@@ -1,0 +1,147 @@
+"""The servers of one directory as one node sees them: whom to ask next, and what they said lately.
+
+Nothing here is shared with local users: threads and queues are its own. What was cached counts for `cache_seconds` from
+when it was asked, and never longer, whatever becomes of the servers. Of a password only an argon2id digest is kept, in
+memory, and the first other password drops it: else it could be guessed, uncounted, while no server answers.
+"""
+
+from __future__ import annotations
+
+import logging
+import secrets
+from collections.abc import Callable
+from dataclasses import replace
+from hmac import compare_digest
+from typing import Generic, TypeVar
+
+import trio
+from argon2.low_level import Type, hash_secret_raw
+
+from raftmft.core.errors import NotApplied
+from raftmft.node.directory.entries import NOBODY, Entry
+from raftmft.node.directory.settings import Directory
+from raftmft.wire.loglines import fields
+
+log = logging.getLogger(__name__)
+T = TypeVar("T")
+
+MAX_ASKING = 16
+MAX_THREADS = 2 * MAX_ASKING
+"""With those that were given up, and still wait for a name server."""
+MAX_HASHING = 1
+MAX_CACHED = 10_000
+REFUSAL_CACHED_S = 2.0
+"""Long enough for the many keys that one client offers."""
+SHUNNED_S = 30.0
+"""For so long a server that failed is asked last."""
+PROBE_WAIT_S = 0.5
+"""While all servers fail, one login at a time tries them, and the others wait so long for its news."""
+THREAD_GRACE_S = 2.0
+
+Ask = Callable[[Directory, str, bytes, str, bytes | None], Entry]
+
+
+def _by_ldap(directory: Directory, url: str, secret: bytes, name: str, password: bytes | None) -> Entry:
+    from raftmft.node.directory import ldap  # slow to import, and most nodes never need it
+
+    return ldap.ask(directory, url, secret, name, password)
+
+
+class Servers:
+    """Made anew when a field of the directory changes. Cancelled: a thread goes on until its own time is over."""
+
+    def __init__(self, name: str, directory: Directory, secret: bytes, ask: Ask = _by_ldap) -> None:
+        self.name, self.directory, self._secret, self._ask = name, directory, secret, ask
+        self._asking, self._threads = trio.Semaphore(MAX_ASKING), trio.CapacityLimiter(MAX_THREADS)
+        self._hashing, self._salt = trio.CapacityLimiter(MAX_HASHING), secrets.token_bytes(16)
+        self._entries: _Cache[Entry] = _Cache()
+        self._digests: _Cache[bytes] = _Cache()
+        self._failed_s: dict[str, float] = {}
+        self._probe: trio.Event | None = None
+
+    async def entry(self, name: str, password: bytes | None, may_be_cached: Callable[[Entry], bool]) -> Entry:
+        """What the directory says of an account name, and of its password if one is given. NotApplied: nothing."""
+        if password is None and not self.directory.can_look_up:
+            return NOBODY
+        digest = b"" if password is None else await trio.to_thread.run_sync(
+            self._digest, name, password, limiter=self._hashing)
+        if digest and not compare_digest(digest, self._digests.get(name) or b""):
+            self._digests.drop(name)
+        elif (cached := self._entries.get(name)) is not None and may_be_cached(cached):
+            return replace(cached, is_proven=bool(digest) and not cached.problem)
+        asked_s, lasts_s = trio.current_time(), self.directory.cache_seconds
+        entry = await self._of_any(name, password)
+        self._entries.put(name, entry, asked_s + (min(lasts_s, REFUSAL_CACHED_S) if entry.problem else lasts_s))
+        if entry.is_proven:
+            self._digests.put(name, digest, asked_s + lasts_s)
+        elif digest or entry.problem:
+            self._digests.drop(name)
+        return entry
+
+    async def of_one(self, url: str, name: str, password: bytes | None) -> Entry:
+        """What this server says now. NotApplied."""
+        with trio.move_on_after(self.directory.timeout_seconds + THREAD_GRACE_S):
+            return await trio.to_thread.run_sync(self._ask, self.directory, url, self._secret, name, password,
+                                                 limiter=self._threads, abandon_on_cancel=True)
+        raise NotApplied(f"no answer within {self.directory.timeout_seconds} s")
+
+    @property
+    def _is_down(self) -> bool:
+        return len(self._failed_s) == len(self.directory.servers)
+
+    async def _of_any(self, name: str, password: bytes | None) -> Entry:
+        async with self._asking:
+            if self._is_down and self._probe is not None:
+                with trio.move_on_after(PROBE_WAIT_S):
+                    await self._probe.wait()
+                if self._is_down:
+                    raise self._silence()
+            if not self._is_down:
+                return await self._in_turn(name, password)
+            self._probe = probe = trio.Event()
+            try:
+                return await self._in_turn(name, password)
+            finally:
+                self._probe = None
+                probe.set()
+
+    async def _in_turn(self, name: str, password: bytes | None) -> Entry:
+        forgiven_s = trio.current_time() - SHUNNED_S
+        for url in sorted(self.directory.servers, key=lambda url: max(self._failed_s.get(url, forgiven_s), forgiven_s)):
+            try:
+                entry = await self.of_one(url, name, password)
+            except NotApplied as trouble:
+                if url not in self._failed_s:
+                    log.warning("directory %s: %s: %s", self.name, url, trouble, extra=fields(address=url))
+                self._failed_s[url] = trio.current_time()
+                continue
+            if self._failed_s.pop(url, None) is not None:
+                log.info("directory %s: %s answers again", self.name, url, extra=fields(address=url))
+            return entry
+        raise self._silence()
+
+    def _silence(self) -> NotApplied:
+        return NotApplied(f"no server of a directory answers; see raftmft directory test {self.name}")
+
+    def _digest(self, name: str, password: bytes) -> bytes:
+        """As dear as a local user's hash."""
+        return hash_secret_raw(password, self._salt + name.encode(), time_cost=2, memory_cost=19 * 1024, parallelism=1,
+                               hash_len=32, type=Type.ID)
+
+
+class _Cache(Generic[T]):
+    def __init__(self) -> None:
+        self._kept: dict[str, tuple[T, float]] = {}
+
+    def get(self, name: str) -> T | None:
+        kept = self._kept.get(name)
+        return kept[0] if kept is not None and trio.current_time() < kept[1] else None
+
+    def put(self, name: str, value: T, until_s: float) -> None:
+        self.drop(name)
+        self._kept[name] = value, until_s
+        while self._kept and (self.get(oldest := next(iter(self._kept))) is None or len(self._kept) > MAX_CACHED):
+            self.drop(oldest)
+
+    def drop(self, name: str) -> None:
+        self._kept.pop(name, None)

@@ -1,0 +1,1 @@
+"""The SFTP port: who may connect, and which member serves whom."""

@@ -1,0 +1,1 @@
+"""The audit log as a node packs it, signs it and sends it on."""

@@ -1,0 +1,63 @@
+"""Who may read a shared folder, and who did."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import trio
+
+from raftmft.core.audit import AuditLog
+from raftmft.core.evidence.formats import iso
+from raftmft.core.evidence.wanted import Wanted
+from raftmft.core.machine import Machine
+from raftmft.core.names import path_text
+from raftmft.core.tenants.rights import READ
+from raftmft.core.tenants.terms import GROUP, moment_ms
+
+NEVER = {"opens": 0, "in_place": 0, "first": None, "last": None}
+NOTHING: dict[str, list[str]] = {"may_read": [], "except": [], "groups": []}
+
+
+def who_did(audit: AuditLog, wanted: Wanted) -> dict[str, dict[str, Any]]:
+    """For a thread: how often each user opened to read, or to write `in_place` with the content there to be read; and
+    the first and the last time.
+    """
+    seen: dict[str, dict[str, Any]] = {}
+    for record in audit.records(wanted):
+        to_write = record["outcome"].endswith("to write")
+        if record["size"] or not to_write:
+            one = seen.setdefault(record["user"], {**NEVER, "first": record["time"]})
+            one["in_place" if to_write else "opens"] += 1
+            one["last"] = record["time"]
+    return {user: {**one, "first": iso(one["first"]), "last": iso(one["last"])} for user, one in seen.items()}
+
+
+async def who_may(machine: Machine, folder: str) -> dict[str, dict[str, list[str]]]:
+    """Of each user who may read something there: from which paths downward, from which not, and by which groups."""
+    granted = {(grant["kind"], grant["name"]) for grant in machine.catalog.grants_of(folder)}
+    users = {user for kind, name in granted for user in (machine.catalog.members(name) if kind == GROUP else [name])}
+    found = {}
+    for user in users:
+        await trio.lowlevel.checkpoint()
+        if (profile := machine.profiles.get(user)) is None:
+            continue
+        view = profile.view
+        rules = [rule for rule in view.rules.values() if rule.mount.folder == folder]
+        # A folder may be mounted twice: what one mount denies, another may give.
+        may = {names: any(view.rule(path).rights & READ for path in view.paths(rules[0].mount.root, names))
+               for names in sorted(rule.path[len(rule.mount.at):] for rule in rules)}
+        if given := [names for names in may if may[names]]:
+            found[user] = {
+                "may_read": [path_text(names) for names in given],
+                "except": [path_text(names) for names in may
+                           if not may[names] and any(names[:len(above)] == above for above in given)],
+                "groups": sorted({group for rule in rules if rule.rights & READ for group in rule.groups})}
+    return found
+
+
+def account_of(machine: Machine, user: str, now_ms: int) -> str:
+    """enabled, disabled, expired or removed."""
+    if (row := machine.users.get(user)) is None:
+        return "removed"
+    expires = machine.profiles.of(user).own.get("expires")
+    return "disabled" if not row.enabled else "expired" if expires and moment_ms(expires) <= now_ms else "enabled"

@@ -1,0 +1,84 @@
+"""The leader moves old audit records out of the state, into packs (core/evidence/packs.py)."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import AsyncIterator, Callable
+
+import trio
+
+from raftmft.core.audit import AuditLog
+from raftmft.core.audit_tree import Draft, draft
+from raftmft.core.command_base import FIFTH
+from raftmft.core.errors import RaftmftError
+from raftmft.core.evidence.packs import fitting
+from raftmft.core.evidence_commands import AuditPack
+from raftmft.core.options import KEEP_RECORDS_KEY
+from raftmft.node.chunks.contents import Contents
+from raftmft.node.chunks.restraint import WORK_SHARE
+from raftmft.node.epoch import Epoch
+from raftmft.node.errors import Rejected
+from raftmft.node.evidence.reading import AuditReader
+from raftmft.node.state import ReplicatedState
+
+log = logging.getLogger(__name__)
+
+AGAIN_S = 10.0
+MAX_REST_S = 1.0
+STORE_LIMIT_S = 60.0
+
+
+class Packer:
+    """Two members that both believe that they lead do no harm: the second pack of the same records is rejected."""
+
+    def __init__(self, state: ReplicatedState, epoch: Epoch, reader: AuditReader, contents: Contents,
+                 leads: Callable[[], bool]) -> None:
+        self._machine, self._epoch, self._reader = state.machine, epoch, reader
+        self._contents, self._leads = contents, leads
+        self._packed = 0
+        """At least so many records are."""
+        self._due = trio.Event()
+        state.subscribe(lambda *_: self._due.set() if self._is_due() else None)
+
+    async def run(self) -> None:
+        """Until cancelled."""
+        told = ""
+        while True:
+            self._due, self._packed = trio.Event(), self._machine.audit.packed()[0]
+            if not self._is_due():
+                await self._due.wait()
+                continue
+            began = trio.current_time()
+            try:
+                await self._pack(self._machine.options.get(KEEP_RECORDS_KEY))
+            except (RaftmftError, Rejected, OSError) as trouble:
+                if told != (told := str(trouble)):
+                    log.warning("old audit records are packed later: %s", trouble)
+                await trio.sleep(AGAIN_S)
+            took = trio.current_time() - began
+            await trio.sleep(min(MAX_REST_S, took / WORK_SHARE - took))
+
+    def _is_due(self) -> bool:
+        machine = self._machine
+        return machine.settings.level >= FIFTH and _has_surplus(
+            machine.custody.records, self._packed, machine.options.get(KEEP_RECORDS_KEY)) and self._leads()
+
+    async def _pack(self, keep: int) -> None:
+        def drafted(audit: AuditLog) -> Draft | None:
+            return draft(audit, keep) if _has_surplus(audit.count, audit.packed()[0], keep) else None
+
+        if (made := await self._reader.read(drafted)) is None:
+            return
+        with trio.move_on_after(STORE_LIMIT_S):
+            await self._contents.store(_once(made.data), lambda content, _, placement: self._epoch.value(
+                AuditPack(made.records, made.head, made.root, made.bloom, content, placement)), encrypts=False)
+            return
+        raise RaftmftError(f"a pack was not stored within {STORE_LIMIT_S:.0f} s")
+
+
+def _has_surplus(records: int, packed: int, keep: int) -> bool:
+    return keep > 0 and records - packed >= keep + fitting(packed, keep)
+
+
+async def _once(data: bytes) -> AsyncIterator[bytes]:
+    yield data

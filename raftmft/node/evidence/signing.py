@@ -1,0 +1,71 @@
+"""Audit checkpoints: the cluster's signed word that its log began with so many records, which have this Merkle root.
+
+The signature is Ed25519 over a JSON array of the values of SIGNED, written as a record's line is. The key is sealed in
+the vault, and signs nothing else.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from cryptography.exceptions import InvalidSignature
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey, Ed25519PublicKey
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat, load_ssh_public_key
+
+from raftmft.core.audit import FIELDS, line_of
+from raftmft.core.errors import RaftmftError
+from raftmft.core.evidence.merkle import climb, leaf_of
+from raftmft.core.evidence.wanted import Record
+
+FORMAT = "raftmft audit checkpoint 1"
+SIGNED = {"format": str, "cluster": str, "cluster_id": str, "time": str, "records": int, "root": str}
+_HASH_BYTES = 32
+
+
+def public_line(key: Ed25519PrivateKey) -> str:
+    """What a verifier keeps, as OpenSSH writes public keys."""
+    return key.public_key().public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH).decode()
+
+
+def sign(key: Ed25519PrivateKey, **values: Any) -> dict[str, Any]:
+    """The checkpoint with these values of SIGNED."""
+    checkpoint = {"format": FORMAT, **values}
+    return {**checkpoint, "signature": key.sign(_statement(checkpoint)).hex()}
+
+
+def verified(document: Any, public: str) -> tuple[dict[str, Any], list[Record]]:
+    """The checkpoint of a document that `audit prove` or `audit checkpoint` wrote, and the records that it proves.
+    RaftmftError unless the key vouches for all of it.
+    """
+    if not public.startswith("ssh-ed25519 ") or not isinstance(
+            key := load_ssh_public_key(public.encode()), Ed25519PublicKey):
+        raise RaftmftError("this is no audit key; give the one that raftmft audit key printed")
+    try:
+        checkpoint = document["checkpoint"]
+        if checkpoint["format"] != FORMAT or set(checkpoint) != {*SIGNED, "signature"}:
+            raise ValueError
+        key.verify(bytes.fromhex(checkpoint["signature"]), _statement(checkpoint))
+        return checkpoint, [_proven(proof, _hash(checkpoint["root"])) for proof in document["proofs"]]
+    except InvalidSignature:
+        raise RaftmftError("the checkpoint was changed, or signed with another key; do not rely on it") from None
+    except (ValueError, KeyError, TypeError, RecursionError):
+        raise RaftmftError("this is no proof or checkpoint; make one with raftmft audit prove") from None
+
+
+def _proven(proof: Any, root: bytes) -> Record:
+    record: Record = proof["record"]
+    leaf = leaf_of(_hash(proof["salt"]), line_of([record[field] for field in FIELDS]))
+    if len(record) != len(FIELDS) or climb(leaf, [(side, _hash(one)) for side, one in proof["siblings"]]) != root:
+        raise RaftmftError("a record of this proof is not in the log that was signed; do not rely on it")
+    return record
+
+
+def _statement(checkpoint: dict[str, Any]) -> bytes:
+    return line_of([checkpoint[name] for name in SIGNED])
+
+
+def _hash(text: str) -> bytes:
+    digest = bytes.fromhex(text)
+    if len(digest) != _HASH_BYTES:  # or the border between a hash and what follows could be moved
+        raise ValueError
+    return digest

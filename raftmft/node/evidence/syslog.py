@@ -1,0 +1,182 @@
+"""The leader sends the audit log to a syslog receiver over TLS (RFC 5425), each record at least once.
+
+The log itself is the queue, and the replicated state holds the cursor. Syslog acknowledges nothing, and a write that
+succeeded says only that a kernel has the bytes. What does tell is the end of a connection: a receiver that ends with
+bytes unread resets it. So records leave at once, but in *rounds* of one connection each, and the cursor moves only when
+a round has ended in order: the receiver closed its side, and all was acknowledged without a reset. One that closes
+without TLS's close_notify looks like one that read all and crashed, so it must also take another connection.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import logging
+import os
+import socket
+import ssl
+import termios
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import asynccontextmanager, suppress
+from functools import partial
+
+import trio
+
+from raftmft import __version__
+from raftmft.cluster.certificates import SealBroken
+from raftmft.core.addresses import address_of
+from raftmft.core.audit import AuditLog
+from raftmft.core.custody import Receiver
+from raftmft.core.errors import ConfigError, RaftmftError
+from raftmft.core.evidence.formats import cef_line, json_line, syslog_frame
+from raftmft.core.evidence_commands import SyslogSent, SyslogSet
+from raftmft.core.machine import Entry
+from raftmft.core.names import clipped
+from raftmft.node.epoch import Epoch
+from raftmft.node.errors import Rejected
+from raftmft.node.evidence.reading import AuditReader
+from raftmft.node.keys.vault import Vault
+from raftmft.node.state import ReplicatedState
+from raftmft.wire.loglines import fields
+
+log = logging.getLogger(__name__)
+
+IDENTITY = "syslog identity"
+"""The name under which the client's certificate and key are sealed."""
+ROUND_S, LOOK_S, LEADS_S = 2.0, 0.1, 0.5
+FIRST_RETRY_S, MAX_RETRY_S = 0.5, 30.0
+CONNECT_LIMIT_S, ROUND_LIMIT_S = 10.0, 120.0
+PAGE, MAX_PAGES = 2000, 20
+"""Records that are read at once, and how often in one round: no more than that is sent again after a failure."""
+MAX_ERROR_CHARS = 400
+
+Stream = trio.SSLStream[trio.SocketStream]
+
+
+def tls_context(ca: str, identity: bytes) -> ssl.SSLContext:
+    """Trusts only `ca`; shows `identity`, a certificate and its key, if there is one. Both are PEM. ConfigError."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.options &= ~getattr(ssl, "OP_IGNORE_UNEXPECTED_EOF", 0)
+    try:
+        context.load_verify_locations(cadata=ca.encode("ascii", "ignore").decode())
+    except (ssl.SSLError, ValueError):
+        raise ConfigError("ca holds no certificate; give that of the receiver's authority, as PEM") from None
+    if identity:
+        with open(os.memfd_create(IDENTITY), "wb", buffering=0) as memory:  # ssl reads keys only from files
+            memory.write(identity)
+            try:
+                context.load_cert_chain(f"/proc/self/fd/{memory.fileno()}", password="")
+            except ssl.SSLError:
+                raise ConfigError("identity must hold a certificate and its key, as PEM without a passphrase") from None
+    return context
+
+
+class Sender:
+    """`run` must be running on every member."""
+
+    def __init__(self, state: ReplicatedState, epoch: Epoch, reader: AuditReader, vault: Vault,
+                 leads: Callable[[], bool]) -> None:
+        self._machine, self._epoch, self._reader, self._vault, self._leads = state.machine, epoch, reader, vault, leads
+        self._setting = trio.CancelScope()
+        state.subscribe(self._applied)
+        state.on_installed(lambda: self._setting.cancel())
+
+    async def run(self) -> None:
+        """Until cancelled; the round under way is then sent again by whoever leads next."""
+        while True:
+            with trio.CancelScope() as self._setting:
+                await self._serve()
+                await trio.sleep_forever()
+
+    def _applied(self, entries: Sequence[Entry], _: object) -> None:
+        if any(type(entry.envelope.command) is SyslogSet for entry in entries):
+            self._setting.cancel()
+
+    async def _serve(self) -> None:
+        retry_s = FIRST_RETRY_S
+        while (receiver := self._machine.custody.receiver()) is not None:
+            if not self._leads() or self._machine.audit.last_index <= receiver.sent:
+                await trio.sleep(LEADS_S)
+                continue
+            try:
+                with trio.fail_after(ROUND_LIMIT_S):
+                    through = await self._round(receiver)
+                await self._epoch.value(SyslogSent(receiver.version, through))
+                retry_s = FIRST_RETRY_S
+            except (RaftmftError, Rejected, SealBroken, OSError, trio.BrokenResourceError, trio.TooSlowError) as error:
+                await self._tell(receiver, _reason(error))
+                await trio.sleep(retry_s)
+                retry_s = min(2 * retry_s, MAX_RETRY_S)
+
+    async def _tell(self, receiver: Receiver, reason: str) -> None:
+        if reason != receiver.error:
+            log.warning("audit records wait for the syslog receiver %s: %s", receiver.address, reason,
+                        extra=fields(address=receiver.address, reason=reason))
+            with suppress(RaftmftError, Rejected):  # the next failure tells it again
+                await self._epoch.value(SyslogSent(receiver.version, receiver.sent, reason))
+
+    async def _round(self, receiver: Receiver) -> int:
+        """Gives the index through which the receiver has read."""
+        identity = receiver.sealed_identity and self._vault.open(IDENTITY, receiver.sealed_identity)
+        context, at = await trio.to_thread.run_sync(tls_context, receiver.ca, identity), receiver.sent
+        async with _connected(receiver.address, context) as stream:
+            until = trio.current_time() + ROUND_S
+            for _ in range(MAX_PAGES):
+                if self._machine.audit.last_index > at:
+                    data, at = await self._reader.read(partial(_frames, receiver, self._machine.settings.cluster, at))
+                    await stream.send_all(data)
+                if trio.current_time() >= until:
+                    break
+                await trio.sleep(LOOK_S)
+            has_answered = await _end(stream)
+        if not has_answered:
+            async with _connected(receiver.address, context) as stream:
+                await _end(stream)
+        return at
+
+
+def _frames(receiver: Receiver, cluster: str, after: int, audit: AuditLog) -> tuple[bytes, int]:
+    records = audit.query(after_index=after, limit=PAGE)
+    frames = [syslog_frame(one, cluster, cef_line(one, __version__) if receiver.format == "cef" else json_line(one))
+              for one in records]
+    return b"".join(frames), records[-1]["index"] if records else after
+
+
+@asynccontextmanager
+async def _connected(address: str, context: ssl.SSLContext) -> AsyncIterator[Stream]:
+    host, port = address_of(address)
+    with trio.fail_after(CONNECT_LIMIT_S):
+        tcp = await trio.open_tcp_stream(host, port)
+    with tcp.socket:
+        stream = trio.SSLStream(tcp, context, server_hostname=host)
+        with trio.fail_after(CONNECT_LIMIT_S):
+            await stream.do_handshake()
+        yield stream
+
+
+async def _end(stream: Stream) -> bool:
+    """Returns only if the receiver has read all; whether it answered with close_notify."""
+    tcp, has_answered = stream.transport_stream, True
+    try:
+        await stream.unwrap()
+    except trio.BrokenResourceError as error:
+        cause = error.__cause__  # how an end without close_notify is told depends on Python and OpenSSL
+        if not (isinstance(cause, ssl.SSLEOFError | ssl.SSLSyscallError) or "UNEXPECTED_EOF" in str(cause)):
+            raise
+        has_answered = False
+    await tcp.send_eof()
+    while await tcp.receive_some():
+        pass
+    # Its end may have crossed our last bytes on the way. Those are then never acknowledged, and a reset follows.
+    while not (code := tcp.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)):
+        if not any(fcntl.ioctl(tcp.socket.fileno(), termios.TIOCOUTQ, bytes(4))):
+            return has_answered
+        await trio.sleep(LOOK_S)
+    raise OSError(code, os.strerror(code))
+
+
+def _reason(error: BaseException) -> str:
+    if isinstance(error, trio.TooSlowError):
+        return "it does not answer, or does not read"
+    if isinstance(error, SealBroken):
+        return "the client's key cannot be opened; give it again by raftmft audit syslog set"
+    return clipped(str(error) or str(error.__cause__), MAX_ERROR_CHARS)

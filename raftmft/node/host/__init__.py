@@ -1,0 +1,1 @@
+"""One host: its data directory, settings, ports, log files and service manager."""

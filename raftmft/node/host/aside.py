@@ -1,0 +1,40 @@
+"""Damaged files, kept for whoever wants to look at them: one folder of bounded size in the data directory.
+
+Nothing reads them again, and they may be removed at any time. Keys never come here.
+"""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+MAX_ASIDE_BYTES = 64 << 20
+MAX_ASIDE_FILES = 100
+
+
+def set_aside(folder: Path, *files: Path) -> Path:
+    """Moves files into the folder, as far as they are there and fit; the oldest that lie there go for them. Gives the
+    folder. OSError.
+    """
+    if not files:
+        return folder
+    folder.mkdir(mode=0o700, exist_ok=True)
+    held = sorted(folder.iterdir(), key=lambda path: path.stat().st_ctime_ns)
+    number = max((int(path.name.partition(".")[0]) for path in held if path.name.partition(".")[0].isdigit()),
+                 default=0)
+    sizes = {path: path.stat().st_size for path in held}
+    room = MAX_ASIDE_BYTES
+    for file in files:
+        if not file.exists() or (size := file.stat().st_size) > room or len(sizes) > 2 * MAX_ASIDE_FILES:
+            continue
+        number += 1
+        place = folder / f"{number}.{file.name}"
+        os.rename(file, place)
+        sizes[place] = size
+        room -= size
+    for path in held:
+        if sum(sizes.values()) <= MAX_ASIDE_BYTES and len(sizes) <= MAX_ASIDE_FILES:
+            break
+        path.unlink()
+        del sizes[path]
+    return folder

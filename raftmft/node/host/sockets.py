@@ -1,0 +1,65 @@
+"""All ports of a node, opened before anything else begins: a port in use is one line and nothing was changed."""
+
+from __future__ import annotations
+
+import os
+import socket
+from dataclasses import dataclass
+from pathlib import Path
+
+from raftmft.cluster.listener import open_port
+from raftmft.core.addresses import address_text
+from raftmft.core.errors import ConfigError
+from raftmft.node.host.datadir import DataDir
+from raftmft.node.host.settings import Settings
+
+MAX_SOCKET_PATH_BYTES = 107
+
+
+@dataclass(frozen=True, slots=True)
+class Listeners:
+    """Listening sockets."""
+
+    sftp: socket.socket
+    peer: socket.socket
+    admin: socket.socket
+    admin_unix: socket.socket
+
+    def close(self) -> None:
+        """Closes them all; twice is fine."""
+        for listener in (self.sftp, self.peer, self.admin, self.admin_unix):
+            listener.close()
+
+
+def open_listeners(settings: Settings, data_dir: DataDir) -> Listeners:
+    """Opens them all. Raises ConfigError that names the setting and the port."""
+    def tcp(setting: str, host: str, port: int) -> socket.socket:
+        try:
+            return open_port(host, port)
+        except OSError as error:
+            raise ConfigError(f"{setting} {address_text(host, port)} cannot be opened: {error.strerror}; choose "
+                              f"another in {data_dir.path}/raftmft.toml or stop what uses it") from None
+
+    return Listeners(tcp("sftp_port", settings.listen, settings.sftp_port),
+                     tcp("peer_port", settings.listen, settings.peer_port),
+                     tcp("admin_port", settings.admin_listen, settings.admin_port),
+                     listen_unix(data_dir.admin_socket))
+
+
+def listen_unix(path: Path) -> socket.socket:
+    """A listening Unix socket with mode 0600; one left by an earlier run is replaced. Raises ConfigError."""
+    if len(os.fsencode(path)) > MAX_SOCKET_PATH_BYTES:
+        raise ConfigError(f"{path} is too long for a Unix socket ({MAX_SOCKET_PATH_BYTES} bytes); use a shorter data "
+                          "directory")
+    path.unlink(missing_ok=True)
+    listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+    before = os.umask(0o177)
+    try:
+        listener.bind(str(path))
+    except OSError as error:
+        listener.close()
+        raise ConfigError(f"{path} cannot be made: {error.strerror}") from None
+    finally:
+        os.umask(before)
+    listener.listen(64)
+    return listener

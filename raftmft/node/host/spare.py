@@ -1,0 +1,192 @@
+"""A spare copy of the small files that say who this member is, so that a few flipped bits there cost nothing.
+
+seed.json, the certificates and the member's private key are a few KB that nothing can make again, and they do not
+change for weeks. So a running node keeps a copy of them in one file with a checksum, and a start takes from there what
+is damaged. Beside them it tells where the other members are, and by which certificates they are known: a member whose
+state is lost needs that to come back (offline/comeback.py).
+
+    file   "RMFTSPAR" | u32 version | u32 crc32 of the body | msgpack body: [seed, ca, certificate, key, others]
+
+The cluster key is not copied, since a rotation must erase it: a member that has lost it asks the others. The copy
+follows a renewed certificate within LOOK_EVERY_S, and with it the old private key is gone.
+"""
+
+from __future__ import annotations
+
+import logging
+import struct
+import zlib
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from pathlib import Path
+
+import msgpack
+import trio
+from cryptography import x509
+from cryptography.exceptions import InvalidSignature
+
+from raftmft.cluster.certificates import load_member, write_file
+from raftmft.cluster.keyring import KeyRing, KeysLost
+from raftmft.cluster.renewing import settle
+from raftmft.core.errors import RaftmftError
+from raftmft.node.host.aside import set_aside
+from raftmft.node.host.datadir import DataDir, SeedDamaged
+from raftmft.wire.frames import FrameError, unpack
+from raftmft.wire.loglines import fields
+
+log = logging.getLogger(__name__)
+
+MAGIC, VERSION = b"RMFTSPAR", 1
+LOOK_EVERY_S = 5.0
+MAX_FLIPPED = 8
+"""A seed that differs from its copy in so few bytes was not written anew: another cluster id alone differs in more."""
+_HEAD = struct.Struct(">8sII")
+
+
+@dataclass(frozen=True, slots=True)
+class Other:
+    """Another member: the certificate by which it is known, and where its peer port is."""
+
+    fingerprint: str
+    host: str
+    port: int
+
+
+@dataclass(frozen=True, slots=True)
+class Spare:
+    """The files' bytes, and the other members."""
+
+    seed: bytes
+    authority: bytes
+    certificate: bytes
+    key: bytes = field(repr=False)
+    others: tuple[Other, ...]
+
+
+def read_spare(data_dir: DataDir) -> Spare | None:
+    """The copy; None if there is none, or it is damaged itself: it is made anew while the node runs."""
+    try:
+        data = data_dir.spare.read_bytes()
+    except FileNotFoundError:
+        return None
+    try:
+        magic, version, checksum = _HEAD.unpack_from(data)
+        body = data[_HEAD.size:]
+        if (magic, version, checksum) == (MAGIC, VERSION, zlib.crc32(body)):
+            seed, authority, certificate, key, others = unpack(body)
+            return Spare(seed, authority, certificate, key, tuple(Other(*other) for other in others))
+    except (struct.error, FrameError, ValueError, TypeError):
+        pass
+    log.warning("%s is no copy of this version; it is made anew", data_dir.spare, extra=fields(file=data_dir.spare))
+    return None
+
+
+def write_spare(data_dir: DataDir, others: tuple[Other, ...]) -> bool:
+    """Copies the files as they are, if they are sound; whether they are. OSError."""
+    files = data_dir.certificates
+    try:
+        data_dir.read_seed()
+        if not _fit(data_dir):
+            return False
+    except RaftmftError:
+        return False
+    body = msgpack.packb([
+        *(path.read_bytes() for path in (data_dir.seed, files.authority, files.certificate, files.key)),
+        [[other.fingerprint, other.host, other.port] for other in others]])
+    write_file(data_dir.spare, _HEAD.pack(MAGIC, VERSION, zlib.crc32(body)) + body)
+    return True
+
+
+def mend(data_dir: DataDir) -> None:
+    """At start, before anything is read: what is damaged of the small files is taken from the copy. Without a copy, or
+    where nothing is damaged, nothing is changed. OSError.
+    """
+    spare = read_spare(data_dir)
+    if spare is None or not data_dir.seed.exists():
+        return
+    files = data_dir.certificates
+    settle(files)  # a renewal that was cut short is no damage
+    if _seed_is_damaged(data_dir, spare.seed):
+        _replace(data_dir, data_dir.seed, spare.seed)
+    if not _fit(data_dir) or _is_flipped(files.certificate.read_bytes(), spare.certificate):
+        for path, copy in ((files.authority, spare.authority), (files.certificate, spare.certificate),
+                           (files.key, spare.key)):
+            if not path.exists() or path.read_bytes() != copy:
+                _replace(data_dir, path, copy)
+    if spare.others:
+        _mend_ring(data_dir)
+
+
+def _mend_ring(data_dir: DataDir) -> None:
+    path = data_dir.cluster_key
+    try:
+        KeyRing.load(path)
+    except (KeysLost, FileNotFoundError):
+        KeyRing.make_empty(path)
+        log.error("%s is damaged; the other members are asked for the cluster key", path, extra=fields(file=path))
+    except RaftmftError:
+        return  # another version's, or open to others: the node says so
+
+
+def _replace(data_dir: DataDir, path: Path, copy: bytes) -> None:
+    log.error("%s is damaged; its copy takes its place", path, extra=fields(file=path))
+    if path != data_dir.certificates.key:
+        set_aside(data_dir.damaged, path)
+    write_file(path, copy, mode=0o644 if path.suffix == ".crt" else 0o600)
+
+
+def _seed_is_damaged(data_dir: DataDir, copy: bytes) -> bool:
+    if _is_flipped(data_dir.seed.read_bytes(), copy):
+        return True
+    try:
+        data_dir.read_seed()
+    except SeedDamaged:
+        return True
+    except RaftmftError:
+        return False
+    return False
+
+
+def _is_flipped(present: bytes, copy: bytes) -> bool:
+    return len(present) == len(copy) and 0 < sum(a != b for a, b in zip(present, copy, strict=True)) <= MAX_FLIPPED
+
+
+def _fit(data_dir: DataDir) -> bool:
+    """Whether authority, certificate and key are sound and belong together."""
+    files = data_dir.certificates
+    try:
+        issued = load_member(files)
+        authority = x509.load_pem_x509_certificate(files.authority.read_bytes())
+        authority.verify_directly_issued_by(authority)
+        x509.load_pem_x509_certificate(issued.certificate).verify_directly_issued_by(authority)
+        return True
+    except (RaftmftError, ValueError, TypeError, InvalidSignature, FileNotFoundError):
+        return False
+
+
+class SpareKeeper:
+    """Keeps the copy up to date; `others` gives the other members' (certificate, host, peer port)."""
+
+    def __init__(self, data_dir: DataDir, others: Callable[[], tuple[Other, ...]]) -> None:
+        self._data_dir, self._others = data_dir, others
+        self._copied: object = None
+        self._kicked = trio.Event()
+
+    def kick(self) -> None:
+        """The members changed: until the copy tells of that, this one may not find its way back."""
+        self._kicked.set()
+
+    async def run(self) -> None:
+        """Looks every LOOK_EVERY_S until cancelled. A disk that takes no copy is no reason to stop."""
+        while True:
+            self._kicked = trio.Event()
+            files, others = self._data_dir.certificates, self._others()
+            try:
+                present = others, [(info.st_ino, info.st_mtime_ns, info.st_size) for info in (
+                    path.stat() for path in (self._data_dir.seed, files.authority, files.certificate, files.key))]
+                if present != self._copied and await trio.to_thread.run_sync(write_spare, self._data_dir, others):
+                    self._copied = present
+            except OSError as error:
+                log.info("the copy of this member's small files is put off: %s", error.strerror or error)
+            with trio.move_on_after(LOOK_EVERY_S):
+                await self._kicked.wait()

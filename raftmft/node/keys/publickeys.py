@@ -1,0 +1,124 @@
+"""Public keys as people have them: OpenSSH lines and authorized_keys, also wrapped and quoted by mail programs, RFC
+4716 (PuTTYgen and ssh.com), and PEM. What comes out are OpenSSH lines, for core/keylimits.py to judge.
+"""
+
+from __future__ import annotations
+
+import base64
+import binascii
+import re
+import struct
+
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives import serialization
+
+from raftmft.core.keylimits import split_options
+from raftmft.core.keys import KEY_TYPES, MAX_LINE_CHARS, fields_of
+from raftmft.core.texts import unquoted
+
+MAX_CHARS = 1 << 20
+_PRIVATE = re.compile(r"PRIVATE KEY-----|PRIVATE KEY ----|^PuTTY-User-Key-File", re.MULTILINE)
+_BLOCK = re.compile(r"-----BEGIN (?:RSA )?PUBLIC KEY-----.*?-----END (?:RSA )?PUBLIC KEY-----|"
+                    r"---- BEGIN SSH2 PUBLIC KEY ----(.*?)---- END SSH2 PUBLIC KEY ----", re.DOTALL)
+_QUOTES = "\"'`\u201c\u201d\u201e\u2018\u2019\u00ab\u00bb"
+_CERTIFICATE = "-cert-v01@openssh.com"
+_TYPE = "|".join(map(re.escape, KEY_TYPES))
+_IN_QUOTES = re.compile(rf"[{_QUOTES}]+(?=(?:{_TYPE})\s)")
+_PROSE = re.compile(r'(?!.*="|.*[A-Za-z0-9+/]{40}|\S*(?:ssh-|ecdsa-|sk-)\S*\s)')
+"""A line that can be neither a key, nor a part of one, nor its limits."""
+
+
+def read_public_keys(text: str) -> list[str]:
+    """OpenSSH lines with the options that stand before them, one for each key. ValueError of one line, which quotes
+    nothing of the text, if there is none, or one that cannot be read.
+    """
+    if _PRIVATE.search(text):
+        raise ValueError("this is a private key: give the public one, the .pub file beside it, never the private key; "
+                         "ssh-keygen -y -f FILE prints it, and PuTTYgen shows it for a .ppk")
+    if len(text) > MAX_CHARS:
+        raise ValueError(f"this is too long for public keys: at most {MAX_CHARS} characters")
+    if "\0" in text:
+        raise ValueError("the text is damaged, since there are zero bytes in it; copy the key again")
+    text = unquoted(text.replace("\u00a0", " ").replace("\r\n", "\n"))
+    found: list[str] = []
+    end = 0
+    for block in _BLOCK.finditer(text):
+        found += _lines(text, end, block.start())
+        found.append(_of_pem(block[0]) if block[1] is None else _of_ssh2(block[1]))
+        end = block.end()
+    found += _lines(text, end, len(text))
+    if not found:
+        raise ValueError("there is no public key in it; give the .pub file, a line like 'ssh-ed25519 AAAA... name'")
+    return found
+
+
+def read_public_key(text: str) -> str:
+    """The only one. ValueError of one line."""
+    keys = read_public_keys(text)
+    if len(keys) > 1:
+        raise ValueError(f"there are {len(keys)} public keys in it; give one")
+    return keys[0]
+
+
+def _lines(text: str, start: int, end: int) -> list[str]:
+    first = text.count("\n", 0, start) + 1
+    lines = [line.strip() for line in text[start:end].split("\n")]
+    found, at = [], 0
+    while at < len(lines):
+        line, at = lines[at], at + 1
+        if not line or line.startswith("#"):
+            continue
+        if _IN_QUOTES.match(line):
+            line = line.strip(_QUOTES)
+        options, key = split_options(line)
+        kind, blob, comment = (*key.split(None, 2), "", "", "")[:3]
+        if kind not in KEY_TYPES:
+            if _PROSE.match(line):
+                continue
+            if _CERTIFICATE in (options[-len(_CERTIFICATE):], kind[-len(_CERTIFICATE):]):
+                raise ValueError("this is a certificate, not a key: give the key's own .pub file, or its authority's "
+                                 "to raftmft user-ca add")
+            raise ValueError(f"line {first + at - 1} is no public key; one is 'type base64 comment' with a type of "
+                             f"{', '.join(KEY_TYPES)}")
+        while not comment and "".join(lines[at : at + 1]) and len(blob) < MAX_LINE_CHARS and not _is_whole(kind, blob):
+            more, comment = (*lines[at].split(None, 1), "")[:2]
+            blob, at = blob.rstrip("=") + more.strip(_QUOTES), at + 1
+        found.append(" ".join(part for part in (options, kind, blob, comment) if part))
+    return found
+
+
+def _is_whole(kind: str, blob: str) -> bool:
+    """Whether the base64 has all fields of such a key. A mail program may have cut it anywhere."""
+    try:
+        fields = fields_of(base64.b64decode(blob + "=" * (-len(blob) % 4), validate=True))
+    except (binascii.Error, ValueError):
+        return False
+    return fields is not None and len(fields) == KEY_TYPES[kind]
+
+
+def _of_ssh2(body: str) -> str:
+    """RFC 4716: headers, of which a long one goes on behind a backslash, and base64."""
+    comment, data = "", []
+    for line in re.sub(r"\\\s*\n\s*", "", body).split("\n"):
+        name, colon, value = line.partition(":")
+        if not colon:
+            data.append(line.strip())
+        elif name.strip().lower() == "comment":
+            comment = value.strip().strip('"')
+    try:
+        blob = base64.b64decode("".join(data), validate=True)
+        (size,) = struct.unpack_from(">I", blob)
+        kind = blob[4 : 4 + size].decode("ascii")
+    except (binascii.Error, ValueError, struct.error):
+        raise ValueError("the public key (RFC 4716) is damaged; copy the whole of it") from None
+    return f"{kind} {base64.b64encode(blob).decode()} {comment}".strip()
+
+
+def _of_pem(block: str) -> str:
+    text = "\n".join(line.strip() for line in block.split("\n"))
+    try:
+        key = serialization.load_pem_public_key(text.encode("ascii", "replace"))
+        return key.public_bytes(serialization.Encoding.OpenSSH, serialization.PublicFormat.OpenSSH).decode()
+    except (ValueError, UnsupportedAlgorithm):
+        raise ValueError("the public key (PEM) is damaged or of a type that is not taken; take an Ed25519, ECDSA or "
+                         "RSA key") from None

@@ -1,0 +1,118 @@
+"""SSH private keys as the cluster keeps them: OpenSSH's own format, without a passphrase, one after the other.
+
+Whoever keeps them seals them. A key is known by its public line ("type base64", no comment).
+"""
+
+from __future__ import annotations
+
+import base64
+import binascii
+import re
+import struct
+from collections.abc import Iterable, Mapping
+
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+
+from raftmft.core.errors import ConfigError
+from raftmft.core.hostkeys import ECDSA, ED25519, RSA
+from raftmft.core.keys import parse_key
+from raftmft.core.state import Refuse
+
+MAX_BYTES = 16_384
+"""Of a private key file: one of 16,384 bits RSA has 12 KiB."""
+RSA_BITS = 3072
+SSHKey = tuple[bytes, str]
+"""(OpenSSH private key, public line)."""
+_Private = Ed25519PrivateKey | ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
+_CURVES: dict[str, type[ec.SECP256R1 | ec.SECP384R1 | ec.SECP521R1]] = {
+    "ecdsa-sha2-nistp256": ec.SECP256R1, "ecdsa-sha2-nistp384": ec.SECP384R1, "ecdsa-sha2-nistp521": ec.SECP521R1}
+_BLOCK = re.compile(rb"-----BEGIN OPENSSH PRIVATE KEY-----\n(.*?)-----END OPENSSH PRIVATE KEY-----\n", re.DOTALL)
+_NEEDS_PASSPHRASE = "the key is under a passphrase: give a file with it by --passphrase-file"
+_MAGIC = b"openssh-key-v1\0"
+
+
+def make_ssh_key(kind: str = ED25519) -> SSHKey:
+    """A new key of a type out of core/hostkeys.py's TYPES. RSA takes up to seconds."""
+    if kind == RSA:
+        return _written(rsa.generate_private_key(65537, RSA_BITS))
+    return _written(Ed25519PrivateKey.generate() if kind == ED25519 else ec.generate_private_key(_CURVES[kind]()))
+
+
+def make_host_keys(first: str = ED25519) -> tuple[SSHKey, ...]:
+    """A new cluster's host keys, the one of the type `first` before the others: Ed25519 for most clients, ECDSA and RSA
+    for those that do not know it, like JSch before Java 15. RSA takes up to seconds.
+    """
+    return tuple(make_ssh_key(kind) for kind in sorted((ED25519, ECDSA, RSA), key=lambda kind: kind != first))
+
+
+def read_ssh_key(data: bytes, passphrase: bytes | None = None) -> SSHKey:
+    """The key in a private key file of OpenSSH, of its present format or an older one (PEM). ConfigError with one line
+    if it is none, of a type or size that no client should trust, or does not open with the passphrase.
+    """
+    if data.startswith(b"PuTTY-User-Key-File"):
+        raise ConfigError("this is a key in PuTTY's format: puttygen FILE -O private-openssh -o NEW makes one that is "
+                          "taken")
+    if len(data) > MAX_BYTES or b"PRIVATE KEY-----" not in data:
+        raise ConfigError("this is no private key file: give the one without .pub, like /etc/ssh/ssh_host_rsa_key")
+    is_openssh = b"BEGIN OPENSSH PRIVATE KEY" in data
+    load = serialization.load_ssh_private_key if is_openssh else serialization.load_pem_private_key
+    try:
+        key = load(data, passphrase)
+    except TypeError:  # says cryptography of a passphrase too few or too many
+        raise ConfigError(_NEEDS_PASSPHRASE if passphrase is None
+                          else "the key is under no passphrase: leave --passphrase-file out") from None
+    except (ValueError, UnsupportedAlgorithm) as error:
+        if passphrase is not None:
+            raise ConfigError("the key does not open: the passphrase is wrong, or the file damaged") from None
+        if "assword" in str(error):
+            raise ConfigError(_NEEDS_PASSPHRASE) from None
+        raise ConfigError("the private key is damaged or of a type that is not taken; take an Ed25519, ECDSA or RSA key"
+                          ) from None
+    if not isinstance(key, _Private):
+        raise ConfigError("a host key must be an Ed25519, ECDSA or RSA key")
+    private, line = _written(key)
+    try:
+        parse_key(line)
+    except Refuse as refusal:
+        raise ConfigError(refusal.rejection.text) from None
+    return private, line
+
+
+def join_keys(keys: Iterable[bytes]) -> bytes:
+    """Several private keys as one value."""
+    return b"".join(keys)
+
+
+def split_keys(joined: bytes) -> Mapping[str, bytes]:
+    """Public line -> private key, of what `join_keys` made. ValueError if it is something else."""
+    found = {_line_of(block[1]): block[0] for block in _BLOCK.finditer(joined)}
+    if not found or sum(map(len, found.values())) != len(joined):
+        raise ValueError("these are no SSH private keys")
+    return found
+
+
+def _line_of(body: bytes) -> str:
+    """The public line, which stands in clear at the begin of the format (OpenSSH's PROTOCOL.key)."""
+    try:
+        data = base64.b64decode(body)
+        if not data.startswith(_MAGIC):
+            raise ValueError("these are no SSH private keys")
+        at = len(_MAGIC)
+        for _ in range(3):  # cipher, key derivation, its options
+            at += 4 + struct.unpack_from(">I", data, at)[0]
+        size, = struct.unpack_from(">I", data, at + 4)  # behind the number of keys
+        blob = data[at + 8 : at + 8 + size]
+        length, = struct.unpack_from(">I", blob)
+        return f"{blob[4 : 4 + length].decode('ascii')} {base64.b64encode(blob).decode()}"
+    except (struct.error, binascii.Error) as error:
+        raise ValueError(f"a damaged SSH private key ({type(error).__name__})") from None
+
+
+def _written(key: _Private) -> SSHKey:
+    private = key.private_bytes(serialization.Encoding.PEM, serialization.PrivateFormat.OpenSSH,
+                                serialization.NoEncryption())
+    public = key.public_key().public_bytes(serialization.Encoding.OpenSSH, serialization.PublicFormat.OpenSSH)
+    return private, public.decode()

@@ -1,0 +1,96 @@
+"""What a member does to itself in a drill. Every fault ends by itself, whatever becomes of whoever asked for it.
+
+The member decides, not the command. It marks itself, and then asks all others whether they are marked: of two that
+begin at once at least one gives way, and one that is dead or paused does not answer.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Any
+
+import trio
+
+from raftmft.cluster.links import PeerLinks
+from raftmft.core.errors import RaftmftError
+from raftmft.node.members.sparing import why_needed
+from raftmft.node.members.status import Facts, describe
+
+log = logging.getLogger(__name__)
+
+KILL, RESTART, PAUSE, DISK_FULL, PARTITION = KINDS = "kill", "restart", "pause", "disk-full", "partition"
+MAX_SECONDS = 60
+BEGIN, STANDING = "drill.begin", "drill.standing"
+ANSWER_LIMIT_S = 2.0
+ANSWER_LEAVES_S = 0.3
+Harm = Callable[[float], Awaitable[None]]
+
+
+def why_not(facts: Facts, member: str) -> str:
+    """Why the cluster could not bear the loss of this member now; "" if it could."""
+    for one in facts.members:
+        if (state := facts.states.get(one.id, "dead")) != "alive" or not one.joined:
+            return f"{one.name} is {state if one.joined else 'joining'}"
+    return why_needed(facts, member) or ("" if describe(facts)["can_lose"]["disks"] else "it can lose no disk")
+
+
+class Faults:
+    """`harms`: what may be done here, by kind. `not_ready()`: why this node is not well yet, if it is not."""
+
+    def __init__(self, me: str, links: PeerLinks, facts: Callable[[], Facts], harms: Mapping[str, Harm],
+                 not_ready: Callable[[], str | None]) -> None:
+        self._me, self._links, self._facts, self._harms, self._not_ready = me, links, facts, harms, not_ready
+        self._present = ""
+        self._order, self._orders = trio.open_memory_channel[float](1)
+        links.handle(BEGIN, self._begin)
+        links.handle(STANDING, self._standing)
+
+    async def run(self) -> None:
+        """Until cancelled."""
+        async for seconds in self._orders:
+            await trio.sleep(ANSWER_LEAVES_S)
+            log.warning("drill: %s", self._present)
+            await self._harms[self._present](seconds)
+            log.warning("drill: %s is over", self._present)
+            self._present = ""
+
+    async def begin(self, member: str, kind: str, seconds: int) -> str:
+        """Why the member refuses; "" if the fault begins in a moment."""
+        order = {"kind": kind, "seconds": seconds}
+        return str(await (self._begin(member, order) if member == self._me else
+                          self._links.request(member, BEGIN, order, timeout_s=3 * ANSWER_LIMIT_S)))
+
+    async def standing(self, member: str) -> dict[str, Any]:
+        """A member's present fault, why it is not ready, and which faults it takes. RaftmftError if it is silent."""
+        return dict(await (self._standing(member, {}) if member == self._me else
+                           self._links.request(member, STANDING, timeout_s=ANSWER_LIMIT_S)))
+
+    async def _standing(self, _: str, __: dict[str, Any]) -> dict[str, Any]:
+        return {"fault": self._present, "not_ready": self._not_ready() or "", "kinds": list(self._harms)}
+
+    async def _begin(self, _: str, order: dict[str, Any]) -> str:
+        kind, seconds = order["kind"], max(0, min(MAX_SECONDS, int(order["seconds"])))
+        if kind not in self._harms:
+            return "that is for clusters of raftmft dev alone"
+        if self._present:
+            return "it is in a drill already"
+        self._present, refusal = kind, "cancelled"
+        try:
+            refusal = why_not(self._facts(), self._me) or await self._objection()
+        finally:
+            if refusal:
+                self._present = ""
+        if not refusal:
+            self._order.send_nowait(seconds)
+        return refusal
+
+    async def _objection(self) -> str:
+        for other in (member for member in self._facts().members if member.id != self._me):
+            try:
+                told = await self.standing(other.id)
+            except RaftmftError:
+                return f"{other.name} does not answer, or runs a version without drills"
+            if told["fault"] or told["not_ready"]:
+                return f"{other.name} is {'in a drill' if told['fault'] else 'not ready'}"
+        return ""

@@ -1,0 +1,117 @@
+"""What steering members takes beside commands: handing leadership over, and waiting until a leaving member's chunks lie
+elsewhere. Each member answers for itself over the control links; the one that was asked by a person puts it together.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+import trio
+
+from raftmft.cluster.hello import PeerUnreachable
+from raftmft.cluster.links import PeerLinks, RequestFailed, RequestLost
+from raftmft.cluster.repairer import Repairer
+from raftmft.core.errors import NoQuorum, RaftmftError
+from raftmft.core.manifest import CHUNK_SIZE
+from raftmft.node.members.roster import Roster
+from raftmft.raft.driver import RaftDriver
+
+HAND_OVER, STANDING = "raft.hand_over", "repair.standing"
+HAND_OVER_LIMIT_S = 4.0
+LOOK_EVERY_S = 0.05
+ANSWER_LIMIT_S = 2.0
+COPYING, STUCK, SILENT, DEAD = "copying", "stuck", "silent", "dead"
+
+
+@dataclass(frozen=True, slots=True)
+class Lacking:
+    """A member that does not hold yet what it should. `state`: "copying"; "stuck", if no member that answers has what
+    it lacks; "silent" or "dead", if it does not answer. `chunks` and `bytes` as far as they are known, else None.
+    """
+
+    name: str
+    state: str
+    chunks: int | None = None
+    bytes: int | None = None
+
+
+class Handover:
+    """This member's part in it. `states` gives member id -> alive, suspect or dead. `handle` for the links is
+    registered at once.
+    """
+
+    def __init__(self, me: str, links: PeerLinks, driver: RaftDriver, roster: Roster, repairer: Repairer,
+                 states: Callable[[], Mapping[str, str]]) -> None:
+        self._me, self._links, self._driver, self._roster, self._repairer = me, links, driver, roster, repairer
+        self.states = states
+        links.handle(HAND_OVER, self._asked_to_hand_over)
+        links.handle(STANDING, self._asked_for_standing)
+
+    async def lead(self, member: str | None, *, other_than: str = "") -> None:
+        """Returns when `member` leads, or, without one, when `other_than` does not. Done already: at once.
+
+        RaftmftError if it did not come about in HAND_OVER_LIMIT_S; then nothing is changed for good.
+        """
+        with trio.move_on_after(HAND_OVER_LIMIT_S):
+            while True:
+                leader = self._driver.status().leader
+                if leader is not None and (leader == member or (member is None and leader != other_than)):
+                    return
+                if leader == self._me:
+                    with trio.move_on_after(1.0):
+                        await self._driver.hand_over(member)
+                elif leader is not None:
+                    try:
+                        await self._links.request(leader, HAND_OVER, {"to": member}, timeout_s=ANSWER_LIMIT_S)
+                    except (PeerUnreachable, RequestFailed, RequestLost):
+                        pass  # whoever leads in a moment is asked next
+                await trio.sleep(LOOK_EVERY_S)
+        if self._driver.status().leader is None:
+            raise NoQuorum("no quorum: nobody leads, so that leadership cannot be handed over")
+        raise RaftmftError("the leader did not hand over in time: is the other member alive, and a voter? "
+                           "See raftmft status")
+
+    async def lacking(self, placement: int, index: int) -> list[Lacking]:
+        """The storing members that do not hold yet, durably, what is theirs under the placement epoch `placement` (or a
+        later one) of all that was published through `index`, by name.
+        """
+        lacking: list[Lacking] = []
+
+        async def ask(member: str, name: str) -> None:
+            try:
+                standing = (self._standing() if member == self._me else
+                            await self._links.request(member, STANDING, timeout_s=ANSWER_LIMIT_S))
+                if standing["placement"] < placement or standing["through"] < index or standing["missing"]:
+                    # Version 0.1.0 says no more than that.
+                    is_stuck = bool(standing.get("nowhere"))
+                    lacking.append(Lacking(name, STUCK if is_stuck else COPYING, standing.get("chunks"),
+                                           standing.get("bytes")))
+            except (PeerUnreachable, RequestFailed, RequestLost, KeyError, TypeError):
+                lacking.append(Lacking(name, DEAD if self.states().get(member) == "dead" else SILENT))
+
+        async with trio.open_nursery() as nursery:
+            for row in self._roster.rows():
+                if row.stores:
+                    nursery.start_soon(ask, row.id, row.name)
+        return sorted(lacking, key=lambda one: one.name)
+
+    async def _asked_to_hand_over(self, _: str, args: dict[str, Any]) -> dict[str, Any]:
+        to = args.get("to")
+        if to is not None and not isinstance(to, str):
+            raise ValueError("`to` must be a member's id")
+        with trio.move_on_after(ANSWER_LIMIT_S / 2):
+            await self._driver.hand_over(to)
+        return {}
+
+    async def _asked_for_standing(self, _: str, __: dict[str, Any]) -> dict[str, Any]:
+        return self._standing()
+
+    def _standing(self) -> dict[str, Any]:
+        repairer = self._repairer
+        repairer.kick()
+        is_stuck = 0 < repairer.lacking <= repairer.given_up
+        return {"placement": repairer.held_placement, "through": repairer.held_through, "missing": repairer.missing,
+                "nowhere": is_stuck, "chunks": repairer.lacking,
+                "bytes": repairer.shortfall.bytes + repairer.missing * CHUNK_SIZE}

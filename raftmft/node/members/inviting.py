@@ -1,0 +1,50 @@
+"""Makes join tokens: for `raftmft token create`, and for containers that show the join secret."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import replace
+
+import trio
+
+from raftmft.cluster.certificates import CertificateFiles, fingerprint_of_pem
+from raftmft.cluster.secret_door import LIMIT_S, Standing
+from raftmft.core.addresses import address_text
+from raftmft.core.commands import TokenCreate
+from raftmft.core.errors import RaftmftError
+from raftmft.node.epoch import Epoch
+from raftmft.node.host.datadir import Seed
+from raftmft.node.members.view import ClusterView
+from raftmft.wire.joining import proof_key
+from raftmft.wire.token import MAX_ADDRESSES, SECRET_BYTES, JoinToken, encode_token, hash_of
+
+BY_SECRET_TTL_S = 120
+
+
+class Inviting:
+    """`cluster_key` gives the key in force."""
+
+    def __init__(self, seed: Seed, files: CertificateFiles, epoch: Epoch, view: ClusterView,
+                 cluster_key: Callable[[], bytes]) -> None:
+        self._seed, self._epoch, self._view, self._cluster_key = seed, epoch, view, cluster_key
+        self._authority = fingerprint_of_pem(files.authority.read_bytes())
+
+    async def token(self, mode: str, ttl_s: int, actor: str) -> JoinToken:
+        """A committed token; it names living members first."""
+        secret = secrets.token_bytes(SECRET_BYTES)
+        members = sorted(self._view.members(), key=lambda m: (m.id != self._seed.me, not self._view.alive(m.id)))
+        addresses = tuple(address_text(m.host, m.peer_port) for m in members)[:MAX_ADDRESSES]
+        token = JoinToken(self._seed.cluster_id, self._authority, secret, 0, addresses,
+                          proof_key(self._cluster_key(), hash_of(secret)))
+        made = await self._epoch.value(TokenCreate(token.hash, mode, ttl_s * 1000, actor))
+        return replace(token, expires_ms=int(made["expires_ms"]))
+
+    async def standing(self) -> Standing:
+        """What is told to whoever has shown the join secret."""
+        token = ""
+        if self._view.has_quorum():
+            with trio.move_on_after(LIMIT_S / 2), suppress(RaftmftError):
+                token = encode_token(await self.token("active", BY_SECRET_TTL_S, "join secret"))
+        return Standing(self._seed.member(self._seed.me).name, False, token)

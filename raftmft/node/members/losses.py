@@ -1,0 +1,73 @@
+"""Which zone the cluster could lose now, its votes and its content, and why another not. Pure, as status.py is.
+
+Content survives the loss of a zone if each chunk has a copy elsewhere. The placement (core/placement.py) says how many
+copies of a chunk a zone has at most. The others are elsewhere, unless they are still to be made, or lie on a member
+that is dead.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from raftmft.core.members import MemberRow
+from raftmft.core.names import counted
+
+
+def zones(members: Sequence[MemberRow], voters: Sequence[str], states: Mapping[str, str], replicas: int,
+          to_copy: int) -> list[dict[str, Any]]:
+    """Each zone by name, with "members", "can_lose" and "reason" ("" if it can be lost); none where none is set.
+
+    `replicas` is the effective R, `to_copy` how many chunks the living members still lack.
+    """
+    alive = {member.id for member in members if states.get(member.id) != "dead"}
+    storing = [member for member in members if member.stores]
+
+    def reason(zone: str) -> str:
+        left = [voter for voter in voters if voter in alive and _zone(members, voter) != zone]
+        if len(left) <= len(voters) // 2:
+            return "without it no majority of votes is left"
+        if not any(member.zone == zone for member in storing):
+            return ""
+        elsewhere = replicas - _most_copies(zone, storing, replicas)
+        dead = [member.name for member in storing if member.id not in alive and member.zone != zone]
+        if elsewhere <= 0:
+            return "it may have all copies of a chunk"
+        if to_copy:
+            return f"{counted(to_copy, 'chunk')} {'is' if to_copy == 1 else 'are'} still to be copied"
+        return f"other copies may lie on {' and '.join(dead)} alone" if len(dead) >= elsewhere else ""
+
+    found = []
+    for zone in sorted({member.zone for member in members} - {""}):
+        why_not = reason(zone)
+        found.append({"name": zone, "members": sorted(member.name for member in members if member.zone == zone),
+                      "can_lose": not why_not, "reason": why_not})
+    return found
+
+
+def told(found: Sequence[Mapping[str, Any]]) -> list[str]:
+    """The same in lines for people."""
+    def name(zone: Mapping[str, Any]) -> str:
+        return f"{zone['name']} ({', '.join(zone['members'])})"
+
+    able = [name(zone) for zone in found if zone["can_lose"]]
+    lines = [f"zone {name(zone)} cannot be lost: {zone['reason']}" for zone in found if not zone["can_lose"]]
+    if able:
+        lines.insert(0, f"any one zone can be lost: {', '.join(able)}" if len(able) == len(found) > 1 else
+                     f"zone {' or '.join(able)} can be lost")
+    return lines
+
+
+def _zone(members: Sequence[MemberRow], member_id: str) -> str:
+    return next((member.zone for member in members if member.id == member_id), "")
+
+
+def _most_copies(zone: str, storing: Sequence[MemberRow], replicas: int) -> int:
+    """How many copies of one chunk lie in the zone at most."""
+    room = Counter(member.zone or f"\0{member.id}" for member in storing if member.weight)
+    rounds, left = 0, replicas
+    while left > 0 and (taking := sum(size > rounds for size in room.values())):
+        rounds, left = rounds + 1, left - taking
+    spare = sum(member.zone == zone for member in storing if not member.weight)
+    return min(room[zone], rounds) + max(0, min(left, spare))

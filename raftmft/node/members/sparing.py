@@ -1,0 +1,56 @@
+"""Whether the cluster can spare a member now: what `member drain --wait`, a drill and a pod that leaves ask first."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from raftmft.cluster.links import PeerLinks, RequestFailed
+from raftmft.core.errors import RaftmftError
+from raftmft.core.members import MemberRow
+from raftmft.core.names import counted
+from raftmft.core.placement import least_holders, write_quorum
+from raftmft.node.members.status import Facts, hindrance
+
+RELAYS = "door.relays"
+ANSWER_LIMIT_S = 2.0
+
+
+def why_needed(facts: Facts, member: str) -> str:
+    """What the cluster could not do without this member; "" if it would serve on."""
+    others = [m for m in facts.members if m.id != member and facts.states.get(m.id) == "alive"]
+    if not facts.has_quorum or 2 * sum(m.id in facts.voters for m in others) <= len(facts.voters):
+        return "the others would be no majority"
+    if all(hindrance(facts, m) for m in others):
+        return "no other member takes sessions"
+    storing = sum(m.stores for m in facts.members)
+    wanted = min(write_quorum(min(facts.replicas, storing)), least_holders(storing, len(facts.voters)))
+    if sum(m.stores and facts.load_of(m).disk.has_room for m in others) < wanted:
+        return "too few others could store uploads"
+    away = storing - sum(m.stores for m in others)
+    return "some files may have no copy on the others" if away >= facts.replicas else ""
+
+
+class Sparing:
+    """`relays()`: how many lasting connections this member passes on to others."""
+
+    def __init__(self, me: str, links: PeerLinks, facts: Callable[[], Facts], relays: Callable[[], int]) -> None:
+        self._me, self._links, self._facts, self._relays = me, links, facts, relays
+        links.handle(RELAYS, self._tell)
+
+    async def obstacles(self, member: MemberRow) -> dict[str, Any]:
+        """`needed`: as `why_needed`. `waiting_for`: what a stop would cut."""
+        facts = self._facts()
+        waiting = [counted(sessions, "session")] if (sessions := facts.recorded_sessions.get(member.id)) else []
+        try:
+            relays = self._relays() if member.id == self._me else await self._links.request(
+                member.id, RELAYS, timeout_s=ANSWER_LIMIT_S)
+            waiting += [f"{counted(relays, 'connection')} that it passes on"] if relays else []
+        except RequestFailed:
+            pass  # version 0.1.0 does not tell
+        except RaftmftError:
+            waiting += [] if facts.states.get(member.id) == "dead" else ["its answer"]
+        return {"needed": why_needed(facts, member.id), "waiting_for": waiting}
+
+    async def _tell(self, _: str, __: dict[str, Any]) -> int:
+        return self._relays()

@@ -1,0 +1,171 @@
+"""The cluster as one member sees it, and what it can lose now (docs/surface.md, "JSON"). Pure: facts in, a dict out.
+
+What is *missing* on a member is not always under-replicated: while its disk is full others stand in for it, if there
+are enough of them, and there are as many copies as there should be.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from raftmft.core import routing
+from raftmft.core.features import FIRST
+from raftmft.core.members import MemberRow
+from raftmft.core.membership import Disk, Load
+from raftmft.core.names import counted
+from raftmft.node.chunks.space import files_bytes, percent_full, told
+from raftmft.node.members import losses
+
+
+@dataclass(frozen=True, slots=True)
+class Facts:
+    """What status is made of. `loads`: the gossiped load of a member as a dict, {} if none came yet. `states`:
+    alive, suspect or dead. `recorded_sessions`: live sessions a member has in the replicated state. `level`: the
+    feature level in force. `content_bytes`: what all files have together, in `chunk_count` chunks. `without_udp`:
+    members with which this one can gossip only over TCP.
+    """
+
+    cluster: str
+    members: Sequence[MemberRow]
+    states: Mapping[str, str]
+    loads: Mapping[str, Mapping[str, Any]]
+    recorded_sessions: Mapping[str, int]
+    leader: str | None
+    term: int
+    commit_index: int
+    has_quorum: bool
+    replicas: int
+    chunk_count: int
+    voters: Sequence[str] = ()
+    level: int = FIRST
+    content_bytes: int = 0
+    without_udp: Sequence[str] = ()
+
+    def load_of(self, member: MemberRow) -> Load:
+        """What it last said of itself."""
+        return Load(**self.loads.get(member.id, {}))
+
+
+def describe(facts: Facts) -> dict[str, Any]:
+    """The status document."""
+    storing = [m for m in facts.members if m.stores]
+    dead = [m for m in facts.members if facts.states.get(m.id) == "dead"]
+    dead_storing = [m for m in dead if m.stores]
+    replicas = max(1, min(facts.replicas, len(storing)))
+    quorum = replicas // 2 + 1
+    here = [m for m in storing if m not in dead]
+    roomy = [m for m in here if _disk(facts, m).has_room]
+    missing = sum(_load(facts, m, "missing_chunks") for m in (roomy if len(roomy) >= replicas else here))
+    # What lay on a dead member has a copy less; it may come back with all it had, so this is the worst case.
+    under_replicated = max(missing, facts.chunk_count if dead_storing else 0)
+    reasons = [f"member {m.name} is dead" for m in dead]
+    reasons += [f"member {m.name} is suspect" for m in facts.members if facts.states.get(m.id) == "suspect"]
+    if missing:
+        reasons.append(f"{counted(missing, 'chunk')} {'is' if missing == 1 else 'are'} still to be copied "
+                       "(raftmft file list --damaged names the files)")
+    disks_told = {m: _told(facts, m) for m in facts.members if m not in dead}
+    is_well = not reasons and all(_disk(facts, m) <= Disk.FILLING for m in disks_told)
+    reasons += filter(None, disks_told.values())
+    reasons += [f"member {m.name} answers by TCP but not by UDP: firewall? (raftmft doctor)"
+                for m in facts.members if m.id in facts.without_udp and m not in dead]
+    serving = _serving(facts)
+    verdict = "ok" if is_well else "degraded"
+    if not facts.has_quorum or facts.leader is None:
+        verdict = "no-quorum"
+        reasons.insert(0, "no majority of members answers")
+    voting = [m for m in facts.members if m.id in facts.voters]
+    majority = len(voting) // 2 + 1
+    disks = replicas - 1 if not under_replicated else max(0, quorum - 1 - len(dead_storing))
+    names = {m.id: m.name for m in facts.members}
+    return {
+        "cluster": facts.cluster, "verdict": verdict, "reasons": reasons,
+        "leader": names.get(facts.leader or "", None), "term": facts.term, "commit_index": facts.commit_index,
+        "can_lose": {"members": max(0, len([m for m in voting if m not in dead]) - majority) if facts.has_quorum else 0,
+                     "disks": disks},
+        "under_replicated": under_replicated, "feature_level": facts.level,
+        "zones": losses.zones(facts.members, facts.voters, facts.states, replicas, missing),
+        "live_bytes": sum(_load(facts, m, "live_mib") for m in storing) << 20,
+        "reclaimable_bytes": sum(_load(facts, m, "reclaimable_mib") for m in storing) << 20,
+        "room_bytes": files_bytes([_room(facts, m) for m in here], min(replicas, len(here))),
+        "to_copy": _to_copy(facts, here),
+        "members": [_member(facts, m) | serving[m.id] for m in sorted(facts.members, key=lambda m: m.name)],
+    }
+
+
+def hindrance(facts: Facts, member: MemberRow) -> str:
+    """Why it can take no session; "" if it can."""
+    if (state := facts.states.get(member.id, "dead")) != "alive":
+        return state
+    return routing.hindrance(member, facts.load_of(member)) if member.joined else "joining"
+
+
+def _serving(facts: Facts) -> dict[str, dict[str, Any]]:
+    """Member id -> whether new sessions go there, and why or why not."""
+    ranks = {m.id: routing.rank(m, facts.load_of(m)) for m in facts.members if not hindrance(facts, m)}
+    best = min(ranks.values(), default=None)
+
+    def why(member: MemberRow) -> str:
+        if member.id not in ranks:
+            return hindrance(facts, member)
+        if ranks[member.id] != best:
+            return "standby" if member.mode == "standby" else "its disk is full or does not answer"
+        if member.mode == "standby":
+            return "standby, and no active member can"
+        return "active" if member.weight == routing.STANDARD_WEIGHT else f"active, weight {member.weight}"
+
+    return {m.id: {"serves": m.id in ranks and ranks[m.id] == best, "why": why(m)} for m in facts.members}
+
+
+def _load(facts: Facts, member: MemberRow, what: str) -> int:
+    return int(facts.loads.get(member.id, {}).get(what, 0))
+
+
+def _room(facts: Facts, member: MemberRow) -> int:
+    """Version 0.1.0 tells only what is free."""
+    return _load(facts, member, "room_mib") << 20 if _load(facts, member, "disk_mib") else _load(
+        facts, member, "disk_free")
+
+
+def _disk(facts: Facts, member: MemberRow) -> Disk:
+    return Disk(_load(facts, member, "disk"))
+
+
+def _told(facts: Facts, member: MemberRow) -> str:
+    size = _load(facts, member, "disk_mib") << 20
+    return told(member.name, _disk(facts, member), percent_full(size, _load(facts, member, "disk_free")))
+
+
+def _to_copy(facts: Facts, members: Sequence[MemberRow]) -> dict[str, Any]:
+    """What these members lack, and how long the slowest of them will take at its present pace; None if nothing moves.
+    """
+    missing = {m: _load(facts, m, "missing_chunks") for m in members}
+    chunks = sum(missing.values())
+    waits = [60 * lacks // pace if (pace := _load(facts, m, "copied_per_min")) else None
+             for m, lacks in missing.items() if lacks]
+    return {"chunks": chunks, "bytes": chunks * facts.content_bytes // max(1, facts.chunk_count),
+            "seconds": None if None in waits else max((wait for wait in waits if wait is not None), default=0)}
+
+
+def _member(facts: Facts, member: MemberRow) -> dict[str, Any]:
+    load = facts.loads.get(member.id, {})
+    if member.id == facts.leader:
+        role = "leader"
+    elif member.id not in facts.voters:
+        role = "learner"
+    else:
+        role = "witness" if member.mode == "witness" else "follower"
+    sessions = load.get("sessions")
+    return {
+        "name": member.name, "zone": member.zone, "mode": member.mode, "role": role,
+        "state": facts.states.get(member.id, "dead"),
+        "applied_index": load.get("applied_index", 0),
+        "sessions": facts.recorded_sessions.get(member.id, 0) if sessions is None else sessions,
+        "load": round(float(load.get("cpu", 0.0)), 3), "disk_free_bytes": load.get("disk_free", 0),
+        "version": load.get("version") or member.version, "feature_level": member.supports,
+        "disk": _disk(facts, member).name.lower(), "disk_size_bytes": _load(facts, member, "disk_mib") << 20,
+        "room_bytes": _room(facts, member), "live_bytes": _load(facts, member, "live_mib") << 20,
+        "reclaimable_bytes": _load(facts, member, "reclaimable_mib") << 20,
+        "missing_chunks": _load(facts, member, "missing_chunks"),
+    }

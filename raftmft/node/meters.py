@@ -1,0 +1,40 @@
+"""What this process counts and times as it happens. Whatever can be read off at any moment is in admin/metrics.py."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+from prometheus_client import CollectorRegistry, Counter, Histogram, disable_created_metrics
+
+from raftmft.wire.link import RESULTS
+
+_TRANSFER_S = (0.01, 0.05, 0.25, 1, 5, 30, 120, 600, 3600)
+_ROUND_S = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5)
+_RESULTS = ("ok; refused at its opening (no such file, no right, quota); failed (the client got an error later); "
+            "interrupted (the client went away)")
+
+disable_created_metrics()
+REGISTRY = CollectorRegistry()
+COMMITS = Histogram(
+    "raftmft_commit_duration_seconds", "How long a change waited for a majority of disks. Usually milliseconds; more "
+    "means a slow disk or network", buckets=_ROUND_S, registry=REGISTRY)
+READS = Histogram(
+    "raftmft_read_duration_seconds", "How long a look-up waited to be sure that this node is up to date. Usually one "
+    "round trip to the leader", buckets=_ROUND_S, registry=REGISTRY)
+_UPLOADS = Histogram("raftmft_upload_duration_seconds", f"Uploads from opening to end, by result: {_RESULTS}",
+                     ["result"], buckets=_TRANSFER_S, registry=REGISTRY)
+_DOWNLOADS = Histogram("raftmft_download_duration_seconds", f"Downloads from opening to end, by result: {_RESULTS}",
+                       ["result"], buckets=_TRANSFER_S, registry=REGISTRY)
+_LOGINS = Counter("raftmft_logins", "SFTP logins on this node, by result; the audit log says who was refused and why",
+                  ["result"], registry=REGISTRY)
+# Every series is there from the start: Prometheus sees no increase in the first sample of one.
+LOGINS_OK, LOGINS_REFUSED = _LOGINS.labels("ok"), _LOGINS.labels("refused")
+_TRANSFERS = {(histogram is _UPLOADS, result): histogram.labels(result)
+              for histogram in (_UPLOADS, _DOWNLOADS) for result in RESULTS}
+
+
+def transferred(told: Iterable[Any]) -> None:
+    """Takes what a worker reported (sftp/traffic.py). KeyError, TypeError, ValueError if it is nonsense."""
+    for is_upload, result, seconds in told:
+        _TRANSFERS[is_upload, result].observe(min(max(0.0, seconds), 1e9))

@@ -1,0 +1,229 @@
+"""Backups of the replicated state: snapshot files (raft/snapshots.py), checked, and a new cluster made out of one.
+
+Behind the blocks of the state, a backup has one for each pack of the audit log. A snapshot that a member made for
+itself (raft/snapshot.* in its data directory) is a backup without those.
+"""
+
+from __future__ import annotations
+
+import secrets
+import sqlite3
+import time
+from collections.abc import Sequence
+from contextlib import closing
+from dataclasses import asdict, dataclass, field, replace
+from pathlib import Path
+from typing import Any, BinaryIO
+
+from blake3 import blake3
+
+from raftmft.cluster.certificates import (
+    CLUSTER_KEY_SIZE,
+    SealBroken,
+    expires_at,
+    issue_member,
+    make_authority,
+    seal,
+    unseal,
+)
+from raftmft.cluster.keyring import RingKey, name_of
+from raftmft.core import features
+from raftmft.core.audit import AuditLog, AuditWriter
+from raftmft.core.commands import Envelope, MemberSpec, Refound
+from raftmft.core.errors import ConfigError, CorruptFile, ProgramTooOld
+from raftmft.core.evidence import packs
+from raftmft.core.hostkeys import ALGORITHMS_KEY, SERVED
+from raftmft.core.machine import discard, open_reader
+from raftmft.core.options import ENCRYPTION_KEY, ON, Options
+from raftmft.core.settings import Settings as StateSettings
+from raftmft.core.state import State
+from raftmft.core.tenants.catalog import Catalog
+from raftmft.node.host.datadir import DataDir, Seed
+from raftmft.node.host.settings import Settings
+from raftmft.node.keys.sshkeys import join_keys, make_host_keys
+from raftmft.node.keys.vault import AUTHORITY_KEY, HOST_KEY, sealed_anew
+from raftmft.node.offline.genesis import write_member
+from raftmft.raft import offline
+from raftmft.raft.configuration import Configuration
+from raftmft.raft.journal import Journal
+from raftmft.raft.snapshots import HEAD_BYTES, Snapshot, SnapshotFolder, SnapshotWriter, blocks_of, read_open, unpack_to
+from raftmft.raft.stamped import command_of
+from raftmft.store.disk import SegmentStore
+from raftmft.wire.frames import FrameError
+
+
+@dataclass(frozen=True, slots=True)
+class Backup:
+    """What a sound backup holds. `key`: the name of the cluster key that seals its secrets. `audit_missing`: how
+    many of the audit records are in packs that it lacks.
+    """
+
+    root: str
+    index: int
+    term: int
+    cluster: str
+    cluster_id: str
+    time_ms: int
+    members: tuple[str, ...]
+    users: int
+    totp_users: int
+    files: int
+    file_bytes: int
+    audit_records: int
+    audit_head: str
+    audit_missing: int
+    replicas: int
+    key: str
+    algorithms: str
+    is_encrypted: bool
+    host_public_key: str = field(repr=False)
+    sealed_host_key: bytes = field(repr=False)
+    sealed_vault: bytes = field(repr=False)
+
+    def told(self) -> dict[str, Any]:
+        """For people and programs."""
+        table = asdict(self)
+        for name in ("key", "algorithms", "host_public_key", "sealed_host_key", "sealed_vault", "replicas", "term",
+                     "is_encrypted"):
+            del table[name]
+        return {**table, "members": list(self.members)}
+
+
+class _Blocks:
+    """Those of an open backup, each checked: the state's as a snapshot, and where each pack lies. CorruptFile."""
+
+    def __init__(self, source: BinaryIO, whole: Snapshot) -> None:
+        self._source, offset = source, HEAD_BYTES
+        self.packs: dict[bytes, tuple[int, int]] = {}
+        for block in blocks_of(source, source.name, whole):
+            if block.startswith(packs.MAGIC):  # as nothing of zlib does
+                self.packs[blake3(block).digest()] = offset, len(block)
+            offset += len(block)
+        self.state = replace(whole, blocks=whole.blocks[:len(whole.blocks) - len(self.packs)])
+
+    def pack(self, chunk_id: bytes) -> bytes:
+        offset, size = self.packs[chunk_id]
+        self._source.seek(offset)
+        return self._source.read(size)
+
+
+def examine(source: BinaryIO, scratch: Path) -> Backup:
+    """Checks everything in an open backup: each block's hash, the database's structure, the audit log's chain. The
+    state is left at `scratch`, a new file, for the caller to use and remove. CorruptFile, OSError.
+    """
+    path, snapshot = source.name, _header(source)
+    blocks = _Blocks(source, snapshot)
+    unpack_to(source, path, blocks.state, str(scratch))
+    try:
+        reader = open_reader(str(scratch))
+        try:
+            return _facts(path, snapshot, reader, blocks)
+        finally:
+            reader.close()
+    except sqlite3.DatabaseError as error:
+        raise CorruptFile(f"{path} holds a state whose database is damaged ({error}); use another backup") from None
+
+
+def _header(source: BinaryIO) -> Snapshot:
+    try:
+        return read_open(source, source.name)
+    except FrameError as error:
+        raise CorruptFile(f"{source.name} is no sound backup: {error}; use another one") from None
+
+
+def _facts(path: str, snapshot: Snapshot, reader: sqlite3.Connection, blocks: _Blocks) -> Backup:
+    (sound,) = reader.execute("PRAGMA integrity_check(1)").fetchone()
+    if sound != "ok":
+        raise CorruptFile(f"{path} holds a state whose database is damaged ({sound}); use another backup")
+    state, audit = State(reader), AuditLog(reader, blocks.pack)
+    settings = StateSettings(state)
+    if state.applied > snapshot.index or not settings.is_bootstrapped:
+        raise CorruptFile(f"{path} is of entry {snapshot.index} and its state of entry {state.applied}: it holds no "
+                          "cluster; use another backup")
+    if settings.level > features.CURRENT.newest:
+        raise ProgramTooOld(features.too_old(settings.level, features.CURRENT.newest))
+    absent = {pack for pack in audit.packs() if pack.chunk_id not in blocks.packs}
+    if (bad := audit.verify(absent=absent)) is not None:
+        raise CorruptFile(f"{path}: the audit record at index {bad} does not fit those before it; use another backup")
+    (users,), (files, size) = reader.execute("SELECT count(*) FROM users").fetchone(), Catalog(state, settings).totals()
+    (totp_users,) = reader.execute("SELECT count(*) FROM totp WHERE sealed <> x''").fetchone()
+    members = tuple(row[0] for row in reader.execute("SELECT name FROM members ORDER BY name"))
+    options = Options(state, settings, AuditWriter(state))
+    return Backup(snapshot.root.hex(), snapshot.index, snapshot.term, settings.cluster, settings.cluster_id,
+                  state.now_ms, members, users, totp_users, files, size, audit.count, audit.head,
+                  sum(pack.records for pack in absent), settings.replicas,
+                  settings.key, options.get(ALGORITHMS_KEY), options.get(ENCRYPTION_KEY) == ON,
+                  settings.host_public_key, settings.sealed_host_key, settings.sealed_vault)
+
+
+def restore(source: BinaryIO, made: DataDir, settings: Settings, keys: Sequence[RingKey] | None, *,
+            incomplete_audit: bool = False) -> Backup:
+    """Fills a directory that `made.made()` has just made with the first member of a new cluster, of the state in an
+    open backup.
+
+    Authority, cluster key and cluster id are new: the old cluster, should it still run, has nothing to do with it. The
+    SSH host keys and users' secrets stay, opened with one of `keys`; None makes new ones, and nobody can open the
+    secrets any more. ConfigError, CorruptFile, OSError.
+    """
+    scratch = made.state.parent / "backup.db"
+    backup = examine(source, scratch)
+    discard(str(scratch))
+    if backup.audit_missing and not incomplete_audit:
+        raise ConfigError(f"{source.name} lacks {backup.audit_missing} old audit records: give a whole backup of "
+                          "raftmft backup create, or go without them by --incomplete-audit")
+    blocks = _Blocks(source, _header(source))
+    authority, cluster_key = make_authority(backup.cluster), secrets.token_bytes(CLUSTER_KEY_SIZE)
+    if keys is None:
+        made_keys, sealed_vault = make_host_keys(SERVED[backup.algorithms][0]), b""
+        host_keys, host_public_key = join_keys(key for key, _ in made_keys), made_keys[0][1]
+    else:
+        key, host_keys = _opened(source.name, backup, keys)
+        host_public_key, sealed_vault = backup.host_public_key, sealed_anew(key, cluster_key, backup.sealed_vault)
+    me, cluster_id, key_name = secrets.token_hex(8), secrets.token_hex(8), name_of(cluster_key)
+    issued = issue_member(authority, me)
+    spec = MemberSpec(me, settings.name, settings.advertise, settings.peer_port, settings.gossip_port,
+                      settings.sftp_port, issued.fingerprint)
+    sealed = seal(cluster_key, HOST_KEY, host_keys), seal(cluster_key, AUTHORITY_KEY, authority.key)
+    _store_packs(blocks, made, settings)
+    _begin(source, blocks.state, made, me, Refound(
+        "restore", spec, int(expires_at(issued.certificate).timestamp() * 1000), cluster_id, backup.key, key_name,
+        *sealed, host_public_key if keys is None else "", sealed_vault))
+    write_member(made, settings, authority.certificate, issued, cluster_key, Seed(
+        backup.cluster, cluster_id, me, (spec,), backup.replicas, host_public_key, sealed[0].hex(), sealed[1].hex(),
+        founder=False), key_name=key_name)
+    return replace(backup, cluster_id=cluster_id, host_public_key=host_public_key)
+
+
+def _opened(path: str, backup: Backup, keys: Sequence[RingKey]) -> tuple[bytes, bytes]:
+    """The cluster key of the backup, and the SSH host keys that it opens."""
+    key = next((entry.key for entry in keys if entry.name == backup.key), None)
+    try:
+        if key is not None:
+            return key, unseal(key, HOST_KEY, backup.sealed_host_key)
+    except SealBroken:
+        pass
+    raise ConfigError(f"the key export does not hold the cluster key {backup.key or '(the first)'}, with which the "
+                      f"secrets in {path} are sealed: give one that was made when the backup was, or --new-host-key "
+                      "(clients will be warned of another host key)")
+
+
+def _store_packs(blocks: _Blocks, made: DataDir, settings: Settings) -> None:
+    if blocks.packs:
+        with closing(SegmentStore(made.chunks, "restored", settings.segment_bytes)) as store:
+            for chunk_id in blocks.packs:
+                store.append(chunk_id, blocks.pack(chunk_id))
+
+
+def _begin(source: BinaryIO, snapshot: Snapshot, made: DataDir, me: str, command: Refound) -> None:
+    """Snapshot and journal: the log begins behind the backup's entry with the command that makes the cluster anew."""
+    folder = SnapshotFolder(str(made.snapshots))
+    with SnapshotWriter(folder, snapshot.index) as writer:
+        for (_, block_id), block in zip(snapshot.blocks, blocks_of(source, source.name, snapshot), strict=True):
+            writer.add(block, block_id)
+        writer.finish(snapshot.term, Configuration((me,)).encode(), snapshot.raw_bytes)
+    journal = Journal(str(made.journal))
+    try:
+        offline.begin_behind(journal, snapshot.index, snapshot.term, me,
+                             command_of(Envelope(command), time.time_ns() // 1_000_000))
+    finally:
+        journal.close()

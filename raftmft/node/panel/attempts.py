@@ -1,0 +1,61 @@
+"""How often strangers may try to sign in at this node, and the record of those who fail."""
+
+from __future__ import annotations
+
+import ipaddress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+
+import trio
+
+from raftmft.core.addresses import address_text
+from raftmft.core.admins import actor_of
+from raftmft.core.errors import RaftmftError
+from raftmft.node.admin.api import TOO_OFTEN, Call
+from raftmft.node.errors import Rejected
+
+MAX_FAILURES, FORGIVEN_EVERY_S = 10, 10.0
+MAX_AT_ONCE = 16
+MAX_ADDRESSES = 16_384
+
+
+class Attempts:
+    """`record(user, address, reason)` puts a refusal into the audit log."""
+
+    def __init__(self, record: Callable[[str, str, str], None]) -> None:
+        self._record = record
+        self._clean_at: dict[bytes, float] = {}
+        self._at_once = 0
+
+    @contextmanager
+    def one(self, call: Call, name: str = "") -> Iterator[str]:
+        """Gives the caller's address. The attempt counts as a failure from the start, so that many at once gain
+        nothing, and is forgiven if it ends well, or for trouble of the cluster's. Rejected if there were too many.
+        """
+        host, port = call.request.client or ("127.0.0.1", 0)
+        ip, address, now = ipaddress.ip_address(host), address_text(host, port), trio.current_time()
+        key = (getattr(ip, "ipv4_mapped", None) or ip).packed[:8]  # a /64 is one address
+        clean_at = max(now, self._clean_at.get(key, now)) + FORGIVEN_EVERY_S
+        if clean_at > now + MAX_FAILURES * FORGIVEN_EVERY_S or self._at_once >= MAX_AT_ONCE:
+            self._record(actor_of(""), address, "too many attempts")
+            raise Rejected(TOO_OFTEN, "too many attempts to sign in; wait a minute")
+        self._clean_at[key] = clean_at
+        if len(self._clean_at) > MAX_ADDRESSES:
+            del self._clean_at[next(iter(self._clean_at))]
+        self._at_once += 1
+        try:
+            yield address
+        except Rejected as refusal:
+            self._record(actor_of(name), address, str(refusal))
+            raise
+        except RaftmftError:
+            self._forgive(key)
+            raise
+        else:
+            self._forgive(key)
+        finally:
+            self._at_once -= 1
+
+    def _forgive(self, key: bytes) -> None:
+        if key in self._clean_at:
+            self._clean_at[key] -= FORGIVEN_EVERY_S

@@ -1,0 +1,131 @@
+"""Signing in at an identity provider. What must be remembered meanwhile is sealed into a cookie, so that the browser
+may come back to another member, and only the browser that began can finish.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+import logging
+from collections.abc import Callable, Mapping
+from importlib import import_module
+from typing import Any
+
+import trio
+from starlette.requests import Request
+from starlette.responses import JSONResponse, RedirectResponse, Response
+from starlette.routing import Route
+
+from raftmft.cluster.certificates import SealBroken, seal, unseal
+from raftmft.cluster.limited_log import LimitedLog
+from raftmft.core.admin_commands import AdminVouched
+from raftmft.core.admins import Provider
+from raftmft.core.errors import RaftmftError
+from raftmft.core.names import clipped, user_name_problem
+from raftmft.core.outcome import Code
+from raftmft.core.prepared import composed
+from raftmft.node.admin.admins import CALLBACK, CLIENT_SECRET
+from raftmft.node.admin.api import ANYBODY, ROLES, STRANGER, Call, Operation
+from raftmft.node.epoch import Epoch
+from raftmft.node.errors import Rejected
+from raftmft.node.host.clock import now_ms
+from raftmft.node.keys.vault import Vault
+from raftmft.node.panel.attempts import Attempts
+from raftmft.node.panel.tickets import Tickets
+from raftmft.node.state import ReplicatedState
+
+log = logging.getLogger(__name__)
+
+LIMIT_S = 600
+"""For the person at the provider."""
+_BEGUN = "oidc sign-in"
+
+
+class Oidc:
+    """`url`: the setting admin_url; without it the browser comes back to where it began."""
+
+    def __init__(self, state: ReplicatedState, epoch: Epoch, vault: Vault, cluster_key: Callable[[], bytes],
+                 tickets: Tickets, attempts: Attempts, url: str) -> None:
+        self._state, self._epoch, self._vault, self._cluster_key = state, epoch, vault, cluster_key
+        self._tickets, self._attempts, self._url = tickets, attempts, url
+        self._cookie, self._threads = f"{tickets.cookie}-oidc", trio.CapacityLimiter(4)
+        self._failures = LimitedLog(log)
+
+    def operations(self) -> list[Operation]:
+        """The way there."""
+        return [Operation("POST", "/panel/oidc", "Where to sign in", self._begin, role=ANYBODY)]
+
+    def open_routes(self) -> list[Route]:
+        """The way back; providers add parameters of their own."""
+        return [Route(CALLBACK, self._back)]
+
+    async def _begin(self, call: Call) -> Any:
+        with self._attempts.one(call):
+            provider = await self._provider()
+            begun = await self._ask("begin", provider, (self._url or str(call.request.base_url)).rstrip("/") + CALLBACK)
+        response = JSONResponse({"url": begun.pop("url")})
+        kept = json.dumps({**begun, "provider": provider.since, "until_ms": now_ms() + 1000 * LIMIT_S})
+        response.set_cookie(self._cookie, base64.b16encode(seal(self._cluster_key(), _BEGUN, kept.encode())).decode(),
+                            LIMIT_S, secure=self._tickets.is_secure, httponly=True, samesite="lax")
+        return response
+
+    async def _back(self, request: Request) -> Response:
+        try:
+            with self._attempts.one(Call({}, {}, {}, STRANGER, request)) as address:
+                response = await self._finish(request, address)
+        except RaftmftError as trouble:
+            self._failures.say("a sign-in at the identity provider failed: %s", trouble)
+            # A word, not the text: whoever makes a link is not to choose what the page says.
+            response = RedirectResponse(f"/#/cluster?refused={getattr(trouble, 'code', Code.INVALID)}", 303)
+        response.delete_cookie(self._cookie, secure=self._tickets.is_secure, httponly=True)
+        return response
+
+    async def _finish(self, request: Request, address: str) -> Response:
+        query = request.query_params
+        try:
+            begun = json.loads(unseal(self._cluster_key(), _BEGUN, base64.b16decode(request.cookies[self._cookie])))
+        except (KeyError, ValueError, SealBroken):
+            raise Rejected(Code.INVALID, "the sign-in was not begun in this browser") from None
+        provider = await self._provider()
+        if (begun["state"], begun["provider"]) != (query.get("state"), provider.since) or begun["until_ms"] < now_ms():
+            raise Rejected(Code.INVALID, "the answer is for another sign-in, or too late")
+        if "code" not in query:
+            raise Rejected(Code.INVALID, f"identity provider: {clipped(query.get('error', 'no code'), 64)}")
+        claims = await self._ask("finish", provider, begun, query["code"])
+        name, role = name_in(claims), role_in(claims, provider)
+        if role is None:
+            raise Rejected(Code.PERMISSION, f"{name} has no role by the claim {provider.claim}")
+        return await self._tickets.begin(
+            lambda ticket: AdminVouched(provider.since, str(claims["sub"]), name, role, ticket, address),
+            RedirectResponse("/#/cluster", 303))
+
+    async def _provider(self) -> Provider:
+        await self._epoch.barrier()
+        provider = self._state.machine.admins.provider()
+        if provider is None:
+            raise Rejected(Code.NOT_FOUND, "there is no identity provider; see raftmft admin oidc set")
+        return provider
+
+    async def _ask(self, step: str, provider: Provider, *args: Any) -> dict[str, Any]:
+        """A function of provider.py. Importing that takes as long as an election: in the thread, too."""
+        secret = self._vault.open(CLIENT_SECRET, provider.sealed_secret).decode()
+        return await trio.to_thread.run_sync(
+            lambda: getattr(import_module("raftmft.node.panel.provider"), step)(provider, secret, *args),
+            limiter=self._threads, abandon_on_cancel=True)
+
+
+def name_in(claims: Mapping[str, Any]) -> str:
+    """What the account of this person is called, if it is new."""
+    names = (composed(str(claims.get(key) or "")) for key in ("preferred_username", "email", "name", "sub"))
+    return next((name for name in names if user_name_problem(name) is None), "")
+
+
+def role_in(claims: Mapping[str, Any], provider: Provider) -> str | None:
+    """The highest that is granted. Dots in the claim's name lead into objects, unless a claim has that very name."""
+    found: Any = claims
+    for key in [provider.claim] if provider.claim in claims else provider.claim.split("."):
+        found = found.get(key) if isinstance(found, Mapping) else None
+    if provider.claim == "email" and claims.get("email_verified") is not True:
+        return None  # anybody may type any address
+    values = found if isinstance(found, list) else [found]
+    return max((role for value, role in provider.grants.items() if value in values), key=ROLES.index, default=None)

@@ -1,0 +1,34 @@
+"""Serves raftmft/web. The files are read at start: a host that is upgraded shows the panel of the program that runs."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from blake3 import blake3
+from starlette.exceptions import HTTPException
+from starlette.requests import Request
+from starlette.responses import Response
+from starlette.routing import Route
+
+from raftmft.node.admin.guard import STATIC
+
+FOLDER = Path(__file__).parents[2] / "web"
+KINDS = {".html": "text/html", ".js": "text/javascript", ".css": "text/css", ".svg": "image/svg+xml",
+         ".txt": "text/plain"}
+
+
+def open_routes() -> list[Route]:
+    """The page, and what it loads."""
+    files = {path.relative_to(FOLDER).as_posix(): (path.read_bytes(), KINDS[path.suffix])
+             for path in FOLDER.rglob("*") if path.suffix in KINDS}
+
+    async def give(request: Request) -> Response:
+        found = files.get(request.path_params.get("name", "index.html"))
+        if found is None:
+            raise HTTPException(404)
+        headers = {"etag": f'"{blake3(found[0]).hexdigest(12)}"', "cache-control": "no-cache"}
+        if request.headers.get("if-none-match") == headers["etag"]:
+            return Response(status_code=304, headers=headers)
+        return Response(found[0], headers=headers, media_type=found[1])
+
+    return [Route("/", give), Route(STATIC + "{name:path}", give)]

@@ -1,0 +1,80 @@
+"""The admin port put together: the API, and the panel on top of it. Routes below /panel/ are for the panel alone."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import trio
+from starlette.responses import JSONResponse
+
+from raftmft.core.amounts import duration_of, size_of
+from raftmft.core.command_base import THIRD
+from raftmft.node.admin import server
+from raftmft.node.admin.admins import is_private_way
+from raftmft.node.admin.api import ANYBODY, MANAGER, Call, Operation, build
+from raftmft.node.admin.app import admin_api
+from raftmft.node.admin.fields import Field
+from raftmft.node.admin.guard import Guard
+from raftmft.node.admin.parts import Parts
+from raftmft.node.admin.tokens import Tokens
+from raftmft.node.errors import BadRequest
+from raftmft.node.host.sockets import Listeners
+from raftmft.node.panel import pages
+from raftmft.node.panel.attempts import Attempts
+from raftmft.node.panel.downloads import Downloads
+from raftmft.node.panel.live import Live
+from raftmft.node.panel.oidc import Oidc
+from raftmft.node.panel.passwords import Passwords
+from raftmft.node.panel.pulse import Pulse
+from raftmft.node.panel.tickets import Tickets
+
+
+class AdminPort:
+    """Made before the node's links run."""
+
+    def __init__(self, node: Parts, listeners: Listeners) -> None:
+        self._node, self._listeners = node, listeners
+        state, epoch, url = node.state, node.epoch, node.admin_tls.url
+        self._tokens = Tokens(node.data_dir.admin_token.read_bytes().strip(), state, epoch.barrier)
+        tickets = self._tickets = Tickets(state, epoch, self._tokens, node.seed.cluster_id, url.startswith("https"))
+        all_on_one_host = is_private_way(f"http://{node.settings.advertise}")
+        self._pulse = Pulse(
+            node.seed.me, node.links, lambda: (*node.workers.moved, node.dispatch.operations, node.workers.sessions),
+            url if tickets.is_secure or all_on_one_host else "", lambda: state.machine.settings.level >= THIRD)
+        # Counted apart: a provider that hangs must not keep out who has a password.
+        attempts, at_provider = Attempts(node.logins.record_refusal), Attempts(node.logins.record_refusal)
+        oidc = Oidc(state, epoch, node.vault, node.keys.present, tickets, at_provider, node.settings.admin_url)
+        api, open_routes = admin_api(node)
+        self._app = build([
+            *api, *oidc.operations(), *Downloads(api).operations(), *Live(node, self._pulse, tickets).operations(),
+            *Passwords(state, epoch, node.vault, self._tokens, tickets, attempts).operations(),
+            Operation("GET", "/panel/me", "Who is signed in, or how one can", self._me, role=ANYBODY),
+            Operation("POST", "/panel/sign-out", "Sign out", self._sign_out, role=MANAGER),
+            Operation("GET", "/panel/amount", "A size or duration as commands read it", _amount, role=MANAGER, query=(
+                Field("kind", "text", "", required=True, choices=("size", "duration")),
+                Field("text", "text", "", required=True))),
+        ], [*open_routes, *oidc.open_routes(), *pages.open_routes()])
+
+    async def run(self) -> None:
+        """Serves the Unix socket and the TCP port until cancelled."""
+        guarded = Guard(self._app, self._tokens.authenticate, self._tickets.recognise)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(server.run, Guard(self._app, None), self._listeners.admin_unix)
+            nursery.start_soon(server.run, guarded, self._listeners.admin, self._node.admin_tls)
+            nursery.start_soon(self._node.admin_tls.run)
+            nursery.start_soon(self._pulse.run)
+
+    async def _me(self, call: Call) -> Any:
+        node, person = self._node, self._tickets.find(call.caller.ticket)
+        return {"name": person and person.name, "role": person and person.role, "cluster": node.seed.cluster,
+                "has_provider": node.state.machine.admins.provider() is not None, "has_quorum": node.view.has_quorum()}
+
+    async def _sign_out(self, call: Call) -> Any:
+        return await self._tickets.end(call.caller, JSONResponse({}))
+
+
+async def _amount(call: Call) -> Any:
+    try:
+        return (size_of if call.query["kind"] == "size" else duration_of)(call.query["text"])
+    except ValueError as error:
+        raise BadRequest(str(error)) from None

@@ -1,0 +1,60 @@
+"""Talks to an OpenID Connect provider, by Authlib: the authorization code flow with PKCE. All of it blocks."""
+
+from __future__ import annotations
+
+import ssl
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any
+
+from authlib.common.errors import AuthlibBaseError
+from authlib.integrations.base_client import BaseApp, FrameworkIntegration, OAuth2Mixin, OpenIDMixin
+from authlib.integrations.requests_client import OAuth2Session
+from joserfc.errors import JoseError
+
+from raftmft.core.admins import Provider
+from raftmft.core.names import clipped
+from raftmft.core.outcome import Code
+from raftmft.node.admin.admins import is_private_way
+from raftmft.node.errors import Rejected
+from raftmft.wire.frames import NONSENSE
+
+ANSWER_LIMIT_S = 10
+
+
+class _App(OAuth2Mixin, OpenIDMixin, BaseApp):
+    client_cls = OAuth2Session
+
+
+def begin(provider: Provider, secret: str, redirect_uri: str) -> dict[str, Any]:
+    """The "url" to send the browser to, and what `finish` must be given again. Rejected."""
+    with _asking(provider, secret) as app:
+        return {**app.create_authorization_url(redirect_uri), "redirect_uri": redirect_uri}
+
+
+def finish(provider: Provider, secret: str, begun: dict[str, Any], code: str) -> dict[str, Any]:
+    """The claims of the ID token, whose signature, issuer, audience, time and nonce are right. Rejected."""
+    with _asking(provider, secret) as app:
+        token = app.fetch_access_token(begun["redirect_uri"], code=code, code_verifier=begun["code_verifier"])
+        claims = app.parse_id_token(token, begun["nonce"])
+        if not claims:
+            raise ValueError("it gave no ID token")
+        return dict(claims)
+
+
+@contextmanager
+def _asking(provider: Provider, secret: str) -> Iterator[_App]:
+    issuer = provider.issuer.rstrip("/")
+    app = _App(FrameworkIntegration("oidc"), client_id=provider.client_id, client_secret=secret or None,
+               server_metadata_url=f"{issuer}/.well-known/openid-configuration", client_kwargs={
+                   "scope": provider.scope, "code_challenge_method": "S256", "default_timeout": ANSWER_LIMIT_S,
+                   "verify": ssl.get_default_verify_paths().cafile or True})
+    try:
+        about = app.load_server_metadata()
+        if about["issuer"].rstrip("/") != issuer:
+            raise ValueError(f"it calls itself {about['issuer']}")
+        if not all(is_private_way(about[key]) for key in ("authorization_endpoint", "token_endpoint", "jwks_uri")):
+            raise ValueError("it names an address without https")
+        yield app
+    except (AuthlibBaseError, JoseError, OSError, *NONSENSE) as error:
+        raise Rejected(Code.INVALID, f"identity provider: {clipped(str(error))}") from None

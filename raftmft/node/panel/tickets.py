@@ -1,0 +1,70 @@
+"""The cookie by which a browser stays signed in. It has the shape of an admin token, and is checked as one is.
+
+Its hash is salted with the cluster's id: what was valid when a backup was made opens no cluster that is restored of it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+
+import trio
+from starlette.requests import HTTPConnection
+from starlette.responses import Response
+
+from raftmft.core.admin_commands import AdminSignOut, AdminStay
+from raftmft.core.admins import actor_of
+from raftmft.core.command_base import Command
+from raftmft.core.errors import RaftmftError
+from raftmft.core.signins import SignIn
+from raftmft.node.admin.api import V1, Caller
+from raftmft.node.admin.tokens import WAIT_LIMIT_S, Tokens, make_secret, render
+from raftmft.node.epoch import Epoch
+from raftmft.node.errors import value_of
+from raftmft.node.host.clock import now_ms
+from raftmft.node.state import ReplicatedState
+
+STAY_AFTER = 1 / 30
+"""The part of its time after which the cluster is told that a sign-in is in use: a commit a minute at most."""
+
+
+class Tickets:
+    """`is_secure`: whether browsers come by https."""
+
+    def __init__(self, state: ReplicatedState, epoch: Epoch, tokens: Tokens, cluster_id: str, is_secure: bool) -> None:
+        self._state, self._epoch, self._tokens, self._cluster_id = state, epoch, tokens, cluster_id
+        self.is_secure = is_secure
+        self.cookie = f"{'__Host-' if is_secure else ''}raftmft-{cluster_id[:8]}"
+
+    def find(self, ticket: str) -> SignIn | None:
+        """As far as this node knows now."""
+        return self._state.machine.sign_ins.find(ticket, now_ms())
+
+    async def recognise(self, request: HTTPConnection) -> Caller | None:
+        """Who is signed in. Asking the API keeps a person signed in; a panel that is merely open does not."""
+        given = request.cookies.get(self.cookie, "").encode()
+        ticket = await self._tokens.confirmed(given, self.find, self._cluster_id)
+        found = self.find(ticket)
+        if found is None:
+            return None
+        is_due = now_ms() - found.used_ms > STAY_AFTER * (found.until_ms - found.used_ms)
+        if is_due and request.scope["path"].startswith(V1):
+            with trio.move_on_after(WAIT_LIMIT_S), suppress(RaftmftError):
+                await self._epoch.execute(AdminStay(ticket))
+        return Caller(actor_of(found.name), found.role, ticket)
+
+    async def begin(self, command: Callable[[str], Command], response: Response) -> Response:
+        """Commits the sign-in that `command` makes of a new ticket, and adds the cookie to the answer. Rejected."""
+        secret, ticket = make_secret(self._cluster_id)
+        outcome = await self._epoch.execute(command(ticket))
+        value_of(outcome)
+        response.set_cookie(self.cookie, render(outcome.index, secret), secure=self.is_secure, httponly=True,
+                            samesite="strict")
+        return response
+
+    async def end(self, caller: Caller, response: Response) -> Response:
+        """The browser forgets the cookie, even if the cluster cannot be told: then it runs out unused."""
+        with suppress(RaftmftError):
+            await self._epoch.execute(AdminSignOut(caller.ticket))
+        response.delete_cookie(self.cookie, secure=self.is_secure, httponly=True, samesite="strict")
+        return response

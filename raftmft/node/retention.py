@@ -1,0 +1,66 @@
+"""Has files expire, also where no client does anything: the leader lets time pass, and asks for the steps that are due.
+
+It goes by the monotonic clock, and proposes nothing while no tree has a policy.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Sequence
+
+import trio
+
+from raftmft.core.errors import RaftmftError
+from raftmft.core.machine import Entry
+from raftmft.core.outcome import Outcome
+from raftmft.core.retention_commands import HoldAdd, HoldRelease, RetentionSet, RetentionStep, RetentionTick
+from raftmft.node.epoch import Epoch
+from raftmft.node.state import ReplicatedState
+
+log = logging.getLogger(__name__)
+
+LOOK_EVERY_S = 5.0
+"""Whether this member leads by now, or trouble is over."""
+LEAST_PAUSE_S = 1.0
+REST_FACTOR = 3
+"""While much is due, the pause after a round is so many times as long as the round: clients come first."""
+
+
+class RetentionDuty:
+    """Runs on every member, and acts on the one that `leads`."""
+
+    def __init__(self, state: ReplicatedState, epoch: Epoch, leads: Callable[[], bool]) -> None:
+        self._retention, self._epoch, self._leads = state.machine.retention, epoch, leads
+        self._changed = trio.Event()
+        state.subscribe(self._applied)
+        state.on_installed(self._wake)
+
+    async def run(self) -> None:
+        """Until cancelled."""
+        while True:
+            self._changed, pause_s = trio.Event(), LOOK_EVERY_S
+            if not self._retention.is_in_use():
+                pause_s = float("inf")
+            elif self._leads():
+                try:
+                    pause_s = await self._round()
+                except RaftmftError as trouble:
+                    log.info("retention is put off: %s", trouble)
+            with trio.move_on_after(pause_s):
+                await self._changed.wait()
+
+    async def _round(self) -> float:
+        began = trio.current_time()
+        found = await self._epoch.value(RetentionTick())
+        if not found["due"]:
+            return max(LEAST_PAUSE_S, float(found["wait_ms"]) / 1000)
+        outcomes = [await self._epoch.execute(RetentionStep(tree)) for tree in found["due"]]
+        rest_s = REST_FACTOR * (trio.current_time() - began)
+        return min(rest_s, LOOK_EVERY_S) if all(outcome.ok for outcome in outcomes) else LOOK_EVERY_S
+
+    def _applied(self, entries: Sequence[Entry], _: Sequence[Outcome]) -> None:
+        if any(isinstance(entry.envelope.command, (RetentionSet, HoldAdd, HoldRelease)) for entry in entries):
+            self._wake()
+
+    def _wake(self) -> None:
+        self._changed.set()

@@ -1,0 +1,163 @@
+"""Runs the inspectors that the state machine will ask for: while a client waits, or for files that are held back.
+
+A held file needs no change of owner. Its member inspects it; while that one is away, the living share its files. Two
+may inspect one file, and the first verdict counts.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+import secrets
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import suppress
+from functools import partial
+
+import trio
+
+from raftmft.core.amounts import duration_of
+from raftmft.core.commands import Path
+from raftmft.core.errors import RaftmftError
+from raftmft.core.machine import Entry
+from raftmft.core.names import clipped
+from raftmft.core.rule_commands import RuleSet
+from raftmft.core.rules.book import Rule
+from raftmft.core.rules.triggers import INSPECT
+from raftmft.core.screening.scope import Case
+from raftmft.core.screening_commands import HeldVerdict, Verdict
+from raftmft.node.actions.base import Failed, Job
+from raftmft.node.actions.inspectors import INSPECTORS, Objection
+from raftmft.node.chunks.contents import Contents
+from raftmft.node.epoch import Epoch
+from raftmft.node.host.clock import now_ms
+from raftmft.node.host.settings import Settings
+from raftmft.node.keys.vault import Vault
+from raftmft.node.rules.delivery import delay_ms, told
+from raftmft.node.rules.specs import opened
+from raftmft.node.state import ReplicatedState
+
+log = logging.getLogger(__name__)
+
+MAX_WAITING = 128
+"""Clients that wait for a verdict: each takes one of the requests that a worker may have under way."""
+MAX_RUNNING = 64
+"""Held files in work."""
+LOOK_EVERY_S, PAUSE_S, MAX_DELAY_S, SETTLE_LIMIT_S = 1.0, 0.05, 300.0, 10.0
+
+
+class Screener:
+    """`run` until cancelled. `living` gives the members that store and are alive."""
+
+    def __init__(self, me: str, state: ReplicatedState, epoch: Epoch, vault: Vault, contents: Contents,
+                 settings: Settings, living: Callable[[], list[str]]) -> None:
+        self._me, self._machine, self._epoch, self._living = me, state.machine, epoch, living
+        self._vault, self._contents, self._settings = vault, contents, settings
+        self._slots: dict[str, trio.CapacityLimiter] = {}
+        self._waiting = 0
+        self._running: set[int] = set()
+        self._put_off: dict[int, tuple[int, float]] = {}  # failures, and until when
+        self._wake = trio.Event()
+        state.subscribe(self._applied)
+        state.on_installed(lambda: self._wake.set())
+
+    # --- while a client waits --------------------------------------------------------------------
+    async def verdict(self, case: Case) -> Verdict:
+        """Within the sum of the inspectors' time limits. RaftmftError if too many wait."""
+        if case.rules and self._waiting >= MAX_WAITING:
+            raise RaftmftError("too many files wait for their inspection; try again later")
+        self._waiting += 1
+        try:
+            return await self._judge(case, is_awaited=True)
+        finally:
+            self._waiting -= 1
+
+    async def settled(self, user: str, path: Path) -> None:
+        """Gives a held file of this user's some time for its verdict: clients open again what they just closed."""
+        if self._waiting < MAX_WAITING and self._machine.screening.held.own(user, path):
+            self._waiting += 1
+            try:
+                with trio.move_on_after(SETTLE_LIMIT_S):
+                    while self._machine.screening.held.own(user, path):
+                        await trio.sleep(PAUSE_S)
+            finally:
+                self._waiting -= 1
+
+    # --- held files ------------------------------------------------------------------------------
+    async def run(self) -> None:
+        """Sleeps while nothing is held."""
+        async with trio.open_nursery() as nursery:
+            while True:
+                self._wake = trio.Event()
+                owners, living, now = self._machine.screening.held.owners(), self._living(), trio.current_time()
+                self._put_off = {number: when for number, when in self._put_off.items() if number in owners}
+                for number, member in owners.items():
+                    owner = member if member in living or not living else living[number % len(living)]
+                    if (owner == self._me and number not in self._running and len(self._running) < MAX_RUNNING
+                            and self._put_off.get(number, (0, now))[1] <= now):
+                        self._running.add(number)
+                        nursery.start_soon(self._attend, number)
+                await trio.sleep(PAUSE_S)
+                with trio.move_on_after(LOOK_EVERY_S if owners else math.inf):
+                    await self._wake.wait()
+
+    def _applied(self, entries: Sequence[Entry], _: object) -> None:
+        held = self._machine.screening.held
+        if self._put_off and any(type(entry.envelope.command) is RuleSet for entry in entries):
+            self._put_off.clear()
+        if held.is_stirred:
+            held.is_stirred = False
+            self._wake.set()
+
+    async def _attend(self, number: int) -> None:
+        screening = self._machine.screening
+        with suppress(RaftmftError):
+            await self._epoch.barrier()
+            if (row := screening.held.get(number)) is not None:
+                verdict = await self._judge(screening.case_of_held(row), is_awaited=False)
+                if not verdict.is_doubt or verdict.text != row.error:
+                    await self._epoch.execute(HeldVerdict(number, verdict))
+        failures = self._put_off.get(number, (0, 0.0))[0] + 1  # forgotten if it is not held any more
+        self._put_off[number] = failures, trio.current_time() + min(delay_ms(failures) / 1000, MAX_DELAY_S)
+        self._running.discard(number)
+        self._wake.set()
+
+    # --- inspectors ------------------------------------------------------------------------------
+    async def _judge(self, case: Case, *, is_awaited: bool) -> Verdict:
+        for rule in case.rules:
+            try:
+                for step in range(len(rule.spec["actions"])):
+                    await self._inspect(case, rule, step, is_awaited)
+            except (Objection, Failed, RaftmftError, OSError) as trouble:
+                reason = clipped(str(trouble).encode(errors="replace").decode())
+                return Verdict((), rule.name, reason, not isinstance(trouble, Objection))
+            except Exception:  # it would stop each member that takes the file over
+                log.exception("an inspector of rule %s met a bug", rule.name)
+                return Verdict((), rule.name, "internal error; see the member's log", True)
+        return Verdict(tuple(rule.version for rule in case.rules))
+
+    async def _inspect(self, case: Case, rule: Rule, step: int, is_awaited: bool) -> None:
+        machine = self._machine
+        name, _, options = opened(rule.spec["actions"][step], self._vault)
+        kind = INSPECTORS[name]
+        assert kind.perform is not None
+        key = f"{machine.settings.cluster_id[:12]}-inspect-{secrets.token_hex(8)}"
+        facts = told(machine, rule.name, {**case.facts, "event": INSPECT, "key": key, "index": machine.applied,
+                                          "time": now_ms(), "member": self._me})
+        job = Job(key, facts, machine, self._settings, partial(self._contents.read, case.content), _no_write)
+        limit_s = duration_of(options["timeout"])
+        with trio.move_on_after(limit_s if is_awaited else math.inf):  # for a client, the queue counts too
+            async with self._slots_of(rule):
+                with trio.move_on_after(limit_s):
+                    return await kind.perform(options, job)
+        raise Failed(f"{name} did not end within {options['timeout']}")
+
+    def _slots_of(self, rule: Rule) -> trio.CapacityLimiter:
+        if rule.name not in self._slots:
+            self._slots = {name: slots for name, slots in self._slots.items() if name in self._machine.rules.all}
+        slots = self._slots.setdefault(rule.name, trio.CapacityLimiter(1))
+        slots.total_tokens = rule.spec["parallel"]
+        return slots
+
+
+async def _no_write(_path: str, _content: AsyncIterator[bytes], _overwrite: bool) -> None:
+    raise AssertionError("an inspector writes nothing")

@@ -1,0 +1,105 @@
+"""What the leader does for rules: it tells of schedules, ends and deaths, and gives orphaned events new owners.
+
+Each is proposed with a mark, of which the state machine takes only a new one: two leaders in a row tell once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
+from datetime import UTC, datetime
+
+import trio
+
+from raftmft.beat import beat
+from raftmft.core.certificates import LISTED
+from raftmft.core.errors import RaftmftError
+from raftmft.core.machine import Machine
+from raftmft.core.rule_commands import EventsTake, Happened
+from raftmft.core.rules.triggers import EXPIRY, MEMBER_DOWN, SCHEDULE
+from raftmft.core.tenants.terms import moment_ms
+from raftmft.node.epoch import Epoch
+from raftmft.node.host.clock import now_ms
+from raftmft.node.rules.specs import runs
+from raftmft.raft.driver import RaftDriver
+
+LOOK_EVERY_S, ENDS_EVERY_S = 1.0, 30.0
+SOON_MS = 14 * 86_400_000
+DEAD_AFTER_S, CUT_OFF_AFTER_S = 3.0, 15.0
+"""Without a Raft acknowledgement: with gossip's word, and without."""
+
+
+class Watch:
+    """`dead`: as for the leader's other duties. `ends_s`: when this host's other certificates end, by name."""
+
+    def __init__(self, machine: Machine, epoch: Epoch, driver: RaftDriver, dead: Callable[[], Mapping[str, float]],
+                 ends_s: Callable[[], Mapping[str, float]]) -> None:
+        self._machine, self._epoch, self._driver, self._dead, self._ends_s = machine, epoch, driver, dead, ends_s
+        self._ends_at = float("-inf")
+
+    async def run(self) -> None:
+        """Until cancelled."""
+        while True:
+            await beat(LOOK_EVERY_S)
+            if self._machine.rules.all:
+                with suppress(RaftmftError):  # all is looked at anew
+                    await self.look(now_ms())
+
+    async def look(self, now: int) -> None:
+        """Once. Each member looks at its own certificates."""
+        machine, status, news = self._machine, self._driver.status(), list[Happened]()
+        leads = status.role == "leader"
+        if machine.rules.on(EXPIRY) and trio.current_time() >= self._ends_at:
+            self._ends_at = trio.current_time() + ENDS_EVERY_S
+            news += self._ends(now, leads)
+        if leads:
+            gone = {member for member, silent_s in self._dead().items() if silent_s >= DEAD_AFTER_S}
+            news += [*self._runs(now), *self._deaths(gone)]
+            await self._share_out(gone | {member for member, silent_s in status.contacts.items()
+                                          if silent_s >= CUT_OFF_AFTER_S})
+        for one in news:
+            if machine.events.mark(one.rule, one.subject) != one.mark:
+                await self._epoch.execute(one)
+
+    def _runs(self, now: int) -> Iterator[Happened]:
+        """Of the runs that fell into an outage, the last."""
+        for rule in self._machine.rules.on(SCHEDULE):
+            with suppress(ValueError):  # a zone that this host does not know must not stop it
+                last, subject = runs(rule.spec["schedule"], now + 1000, back=True), f"{SCHEDULE} {rule.version}"
+                if last > max(rule.since_ms, self._machine.events.mark(rule.name, subject)):
+                    yield Happened(rule.name, SCHEDULE, subject, last, _text(last))
+
+    def _deaths(self, gone: set[str]) -> Iterator[Happened]:
+        """The mark is 1 while a member is down. One that is back is told of again when it dies again."""
+        contacts = self._driver.status().contacts
+        for rule in self._machine.rules.on(MEMBER_DOWN):
+            for row in self._machine.members.list():
+                if row.joined and (row.id in gone or (row.id not in self._dead() and contacts.get(row.id, 0) < 1)):
+                    yield Happened(rule.name, MEMBER_DOWN, f"{MEMBER_DOWN} {row.id}", int(row.id in gone),
+                                   f"the member {row.name} is down")
+
+    def _ends(self, now: int, leads: bool) -> Iterator[Happened]:
+        machine = self._machine
+        ends = {(what, ""): int(1000 * end_s) for what, end_s in self._ends_s().items()}
+        if leads:
+            ends |= {(f"the certificate of {row.name}", ""): row.not_after_ms for row in machine.certificates.list()
+                     if row.state == LISTED}
+            ends |= {(f"the account {user}", user): moment_ms(text) for user, text in machine.catalog.rows(
+                "SELECT name, json_extract(fields, '$.expires') AS until FROM terms WHERE kind = 'user' AND until > '' "
+                "AND until <= ?", _text(now + SOON_MS))}
+            ends |= {(f"the key {key} of {user}", user): end for user, key, end in machine.catalog.rows(
+                "SELECT name, fingerprint, expires_ms FROM user_keys JOIN users USING (uid) WHERE expires_ms > 0")}
+        for (what, user), end in ends.items():
+            if 0 < end - now < SOON_MS:
+                for rule in machine.rules.matching(EXPIRY, machine.rules.facts(user=user)):
+                    yield Happened(rule.name, EXPIRY, what, end, f"{what} ends at {_text(end)}", user)
+
+    async def _share_out(self, gone: set[str]) -> None:
+        here = [row for row in self._machine.members.list() if row.id not in gone]
+        heirs = tuple(row.id for row in here if row.stores)
+        for owner in set(self._machine.events.owners()) - {row.id for row in here} if heirs else ():
+            await self._epoch.execute(EventsTake(owner, heirs))
+
+
+def _text(moment: int) -> str:
+    return f"{datetime.fromtimestamp(moment // 1000, UTC):%Y-%m-%dT%H:%M:%SZ}"

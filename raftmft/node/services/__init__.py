@@ -1,0 +1,1 @@
+"""What workers ask for: logins, names, reads, one-time codes."""

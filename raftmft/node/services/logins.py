@@ -1,0 +1,298 @@
+"""Which users may log in. Passwords are checked here (argon2id, in threads, at most two at once), keys by the worker.
+
+The proof is checked against the local state after a barrier, so that a user just added can log in anywhere; the Login
+command carries the credential number it was checked against and is rejected if that changed meanwhile. An unknown user
+costs the same time as a wrong password. A user who needs one-time codes too gives one after that (totp.py). In which
+forms a password may be right depends on that password alone (core/prepared.py), and all of them are tried.
+
+For a directory's user the directory is asked first, whatever the proof (node/directory/accounts.py). The account is
+made once the proof is good: for a key that is in `login`, since `offered` comes before the signature.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import Counter
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Any
+
+import trio
+from argon2 import PasswordHasher, Type
+
+from raftmft.core.bans import parse_host
+from raftmft.core.commands import Login, LoginRefused
+from raftmft.core.errors import OutcomeUnknown
+from raftmft.core.options import KINDS_KEY, LENGTH_KEY, Options
+from raftmft.core.outcome import Code
+from raftmft.core.prepared import decomposed, password_forms, password_of
+from raftmft.core.tenant_commands import PasswordChange
+from raftmft.core.tenants.passwords import MUST_CHANGE, problem_of
+from raftmft.core.tenants.terms import USER
+from raftmft.core.usercerts import is_certificate
+from raftmft.node import meters
+from raftmft.node.directory.accounts import REMOVED, Directories, Vouched
+from raftmft.node.epoch import Epoch
+from raftmft.node.errors import Rejected
+from raftmft.node.host.clock import now_ms
+from raftmft.node.keys.hashes import fits
+from raftmft.node.keys.vault import Vault
+from raftmft.node.services.batches import Batcher
+from raftmft.node.services.guesses import BY_DIRECTORY, Guesses
+from raftmft.node.services.totp import DIGITS, Codes
+from raftmft.node.state import ReplicatedState
+from raftmft.node.tenants.curfew import shut_out
+from raftmft.node.tenants.proposing import arrange
+from raftmft.wire.loglines import fields
+
+log = logging.getLogger(__name__)
+
+HASHER = PasswordHasher(time_cost=2, memory_cost=19 * 1024, parallelism=1, type=Type.ID)
+DUMMY_HASH = "$argon2id$v=19$m=19456,t=2,p=1$6dAS9VB111E44utxL0c+aw$ZkWvbdm7VNyaKCq8V7hMzGfS9CKu5VQgXxZOMuGPeSI"
+"""Of a random password that nobody kept: what is checked for who has none. Written down, since making it takes long."""
+MAX_VERIFYING = 2
+MAX_WAITING, MAX_ADDRESSES_WAITING = 64, 192
+"""Passwords that wait to be checked. Beyond the first number only one more of each address that has none waiting, up to
+the second: somebody who guesses from one address keeps nobody else out.
+"""
+MAX_REFUSALS_A_SECOND = 100
+MAX_PASSWORD_BYTES = 1024
+CREDENTIAL_ATTEMPTS = 3
+NEWCOMER = -1
+"""The credential number and uid of a directory's user who has no account yet."""
+OTHERS = ("(others)", "(others)", "too many to list")
+
+
+class Logins:
+    """Verifies passwords, commits logins, and records refusals folded to one record a second per address and user."""
+
+    def __init__(self, state: ReplicatedState, epoch: Epoch, member: str, cluster_key: Callable[[], bytes],
+                 vacancy: Callable[[str], Awaitable[None]] | None = None) -> None:
+        self._vacancy, self._guesses = vacancy, Guesses(state.machine, epoch)
+        self._state, self._epoch, self._member = state, epoch, member
+        vault = Vault(state, epoch, cluster_key)
+        self.codes = Codes(state, epoch, vault, member)
+        self.directories = Directories(state, vault, partial(arrange, epoch))
+        self._threads = trio.CapacityLimiter(MAX_VERIFYING)
+        self._waiting: Counter[str] = Counter()  # by the client's host
+        self._refused: dict[tuple[str, str, str], int] = {}
+        self.refused_count = 0
+        """How many logins were refused here since the start."""
+        self._refusals: Batcher[None] = Batcher(self._commit_refusals, delay_s=1.0, most_at_once=1, most_waiting=1)
+
+    async def run(self) -> None:
+        """Commits refusals once a second until cancelled."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._refusals.run)
+            nursery.start_soon(self._guesses.run)
+
+    async def finish(self) -> None:
+        """Commits the refusals that wait, at a clean stop."""
+        await self._refusals.finish()
+
+    def known_as(self, user: str) -> str:
+        """The name of the user that a client means. Names arrive composed; older ones are kept as they were typed."""
+        apart = decomposed(user)
+        return apart if apart != user and self._state.machine.users.get(apart) is not None else user
+
+    async def password(self, user: str, password: str, address: str, new: str | None = None) -> dict[str, Any]:
+        """Checks a password and commits the login; Rejected otherwise, and the refusal is recorded. A user who needs
+        one-time codes gives one right behind the password, for clients that ask for nothing else.
+        """
+        for _ in range(CREDENTIAL_ATTEMPTS):
+            await self._epoch.barrier()
+            user = self.directories.account(user)
+            code = password[-DIGITS:] if self.codes.is_needed(user) else None
+            credential = await self._proven(user, password if code is None else password[:-DIGITS], address)
+            if not credential and self.codes.is_used:
+                code = password[-DIGITS:]  # as if this user needed one
+            try:
+                return await self.login(user, address, "password", credential, code=code, new=new)
+            except Rejected as refusal:
+                if refusal.code != Code.STALE_CREDENTIAL:
+                    raise
+        raise Rejected(Code.STALE_CREDENTIAL, "the user is being changed; try again")
+
+    async def check(self, user: str, password: str, address: str) -> dict[str, Any]:
+        """The `credential` that a password was right for, 0 if it was wrong; and whether `login` wants a `code`, too.
+        So as not to tell which passwords are right, it does after every wrong one if any user needs codes.
+        """
+        await self._epoch.barrier()
+        user = self.directories.account(user)
+        credential = await self._proven(user, password, address)
+        return {"credential": credential, "code": self.codes.is_needed(user) if credential else self.codes.is_used}
+
+    async def _proven(self, user: str, password: str, address: str) -> int:
+        """The user's credential number, or 0 if the password is wrong, which is recorded."""
+        await self._guesses.delay(user, address)
+        if self.directories.speak_for(user):
+            return await self._proven_to_directory(user, password, address)
+        host, waiting = address.rpartition(":")[0], self._waiting.total()
+        if waiting >= MAX_WAITING and (self._waiting[host] or waiting >= MAX_ADDRESSES_WAITING):
+            self.refused(user, address, "too many logins at once")
+            raise Rejected(Code.LIMIT, "too many logins at once; try again")
+        row = self._state.machine.users.get(user)
+        known = row is not None and row.enabled
+        stored = (row.password_hash if row is not None and known else None) or DUMMY_HASH
+        self._waiting[host] += 1
+        try:
+            right = await trio.to_thread.run_sync(verify, stored, password, limiter=self._threads)
+        finally:
+            self._waiting[host] -= 1
+            self._waiting += Counter()  # forgets users that have none
+        if row is not None and known and row.password_hash and right:
+            return row.credential
+        self.refused(user, address, "unknown user" if row is None else "disabled" if not known else "wrong password")
+        return 0
+
+    async def _proven_to_directory(self, user: str, password: str, address: str) -> int:
+        typed = password.encode("utf-8", "surrogatepass")
+        vouched = await self.directories.vouch(user, typed if len(typed) <= MAX_PASSWORD_BYTES else b"", address)
+        credential = await self.directories.follow(user, vouched, may_add=vouched.entry.is_proven)
+        row = self._state.machine.users.get(user)
+        if vouched.entry.is_proven and row is not None and row.enabled:
+            return credential
+        self.refused(user, address, _problem(vouched) or ("disabled" if vouched.entry.is_proven else "wrong password"))
+        return 0
+
+    async def offered(self, user: str, key: bytes, address: str) -> dict[str, Any]:
+        """Whether a key or certificate would let the user in: the reason why not, or "", the credential number, and
+        whether `login` wants a `code`, too.
+        """
+        await self._epoch.barrier()
+        user = self.directories.account(user)
+        if self.directories.speak_for(user):
+            vouched = await self.directories.vouch(user, None, address)
+            if not await self.directories.follow(user, vouched, may_add=False):
+                problem = _problem(vouched) or await self._problem_of_newcomer(user, key, address, vouched)
+                return {"problem": problem, "credential": 0 if problem else NEWCOMER, "code": False}
+        row, proofs = self._state.machine.users.get(user), self._state.machine.sessions.proofs
+        if row is None or not row.enabled:
+            return {"problem": "unknown user" if row is None else "disabled", "credential": 0, "code": False}
+        verdict = proofs.judge(row.uid, user, key, address)
+        if verdict.is_timed:
+            # The state's time stands still while nothing is committed. Wait for the present one only where it counts.
+            await self._epoch.barrier(timed=True)
+            verdict = proofs.judge(row.uid, user, key, address)
+        return {"problem": verdict.problem, "credential": row.credential, "code": self.codes.is_needed(user)}
+
+    async def _problem_of_newcomer(self, user: str, key: bytes, address: str, vouched: Vouched) -> str:
+        if not is_certificate(key):
+            return "" if vouched.has_key(key, address) else "no key of this user"
+        await self._epoch.barrier(timed=True)
+        return self._state.machine.sessions.proofs.judge(NEWCOMER, user, key, address).problem
+
+    async def _still_vouched(self, user: str, address: str, credential: int, key: bytes | None) -> int:
+        """The credential of a directory's user, who may have taken a while over the signature or code. Rejected."""
+        await self._epoch.barrier()
+        if self.directories.is_orphan(user):
+            raise Rejected(Code.PERMISSION, BY_DIRECTORY + REMOVED.problem)
+        if key is None:
+            return credential
+        vouched = await self.directories.vouch(user, None, address)
+        if problem := _problem(vouched):
+            raise Rejected(Code.PERMISSION, problem)
+        return await self.directories.follow(user, vouched, may_add=True)  # Login judges the key once more
+
+    async def login(self, user: str, address: str, method: str, credential: int, key: bytes | None = None,
+                    code: str | None = None, new: str | None = None) -> dict[str, Any]:
+        """Commits a login whose proof was checked against `credential`; `key`: the one that was proven, if any; `code`:
+        one-time, if one is needed. Credential 0 is of a wrong proof, recorded before: it is Rejected after as much time
+        as a wrong code. `new`: the password that the user chose, having been told that it MUST_CHANGE.
+        """
+        step, user = 0, self.directories.account(user)
+        try:
+            if credential and self.directories.speak_for(user):
+                credential = await self._still_vouched(user, address, credential, key)
+            if credential and self._vacancy is not None:
+                await self._vacancy(user)
+            if code is not None:
+                step, method = await self.codes.check(user, address, credential, code), f"{method}+totp"
+            if credential:
+                if why := shut_out(self._state.machine, user, address):
+                    raise Rejected(Code.PERMISSION, why)
+                if key is None:
+                    credential = await self._renewed(user, address, credential, new)
+                return {"user": user} | await self._epoch.value(
+                    Login(self._member, self._epoch.number, user, address, method, credential, key, step))
+        except Rejected as refusal:
+            if credential:
+                if refusal.code != Code.STALE_CREDENTIAL:
+                    is_told = code is not None or refusal.code == Code.PERMISSION
+                    self.refused(user, address, str(refusal) if is_told else refusal.code)
+                raise
+        raise Rejected(Code.PERMISSION, "wrong user or password")
+
+    async def _renewed(self, user: str, address: str, credential: int, new: str | None) -> int:
+        """The credential to log in by, after the change of password that is due. Only then is one taken."""
+        machine = self._state.machine
+        row, terms = machine.users.get(user), machine.catalog.terms(USER, user)
+        if row is None or not terms.get(MUST_CHANGE) or terms.get("directory"):
+            if new is not None:
+                raise Rejected(Code.PERMISSION, "a new password that was not asked for")
+            return credential
+        if machine.bans.match(parse_host(address), now_ms()):  # being asked would tell that a guess was right
+            raise Rejected(Code.PERMISSION, "address banned")
+        if new is None:
+            raise Rejected(MUST_CHANGE, "You must choose a new password.")
+        if problem := password_problem(machine.options, user, new):
+            raise Rejected(MUST_CHANGE, f"Choose another: {problem}.")
+        if await trio.to_thread.run_sync(verify, row.password_hash or "", new, limiter=self._threads):
+            raise Rejected(MUST_CHANGE, "Choose another: this is the old password.")
+        hashed = await trio.to_thread.run_sync(hash_password, new, limiter=self._threads)
+        return int((await self._epoch.value(PasswordChange(user, credential, hashed, address)))["credential"])
+
+    def refused(self, user: str, address: str, reason: str) -> None:
+        """Counts a refused SFTP login, and records it."""
+        self.refused_count += 1
+        meters.LOGINS_REFUSED.inc()
+        self._guesses.refused(self.directories.account(self.known_as(user)), address, reason)
+        self.record_refusal(user, address, reason)
+
+    def record_refusal(self, user: str, address: str, reason: str) -> None:
+        """It is committed within about a second."""
+        host = address.rsplit(":", 1)[0]
+        key = (host, user[:64], reason[:64])
+        if key not in self._refused and len(self._refused) >= MAX_REFUSALS_A_SECOND:
+            key = OTHERS
+        self._refused[key] = self._refused.get(key, 0) + 1
+        self._refusals.add(None)
+
+    async def _commit_refusals(self, _: list[None]) -> None:
+        taken, self._refused = self._refused, {}
+        if not taken:
+            return
+        try:
+            await self._epoch.execute(
+                LoginRefused(self._member, tuple((*key, count) for key, count in taken.items())))
+        except OutcomeUnknown:
+            # Under a new id it could be recorded twice: one record too few is the lesser lie about strangers.
+            log.warning("%d refused logins may not be in the audit log: the outcome is unknown", sum(taken.values()),
+                        extra=fields(count=sum(taken.values())))
+        except BaseException:
+            for key, count in taken.items():
+                self._refused[key] = self._refused.get(key, 0) + count
+            raise
+
+
+def _problem(vouched: Vouched) -> str:
+    return vouched.entry.problem and BY_DIRECTORY + vouched.entry.problem
+
+
+def password_problem(options: Options, user: str, password: str) -> str | None:
+    """Why this cannot be the user's new password, or None."""
+    if len(password.encode()) > MAX_PASSWORD_BYTES:
+        return f"a password has at most {MAX_PASSWORD_BYTES} bytes"
+    return problem_of(password, user, options.get(LENGTH_KEY), options.get(KINDS_KEY))
+
+
+def hash_password(password: str) -> str:
+    """The argon2id hash to store (19 MiB, t=2, p=1). Takes tens of milliseconds: call it in a thread."""
+    return HASHER.hash(password_of(password))
+
+
+def verify(stored: str, password: str) -> bool:
+    """Whether the password fits; False for anything malformed."""
+    if len(password.encode("utf-8", "surrogatepass")) > MAX_PASSWORD_BYTES:
+        return False
+    return any([fits(stored, form) for form in password_forms(password)])  # a list: each takes its time, right or not

@@ -1,0 +1,50 @@
+"""Ends the sessions of this node whose account has expired, or whose hours or networks no longer allow them."""
+
+from __future__ import annotations
+
+import logging
+from datetime import datetime
+from functools import lru_cache
+from zoneinfo import ZoneInfo
+
+from raftmft.beat import beat
+from raftmft.core.machine import Machine
+from raftmft.core.tenants.hours import parse_hours
+from raftmft.node.host.clock import now_ms
+from raftmft.node.workers.workers import Workers
+from raftmft.wire.loglines import fields
+
+log = logging.getLogger(__name__)
+
+LOOK_EVERY_S = 1.0
+
+
+def shut_out(machine: Machine, user: str, address: str) -> str:
+    """Why the user may have no session now, by this host's clock; "" if it may."""
+    profile, now = machine.profiles.get(user), now_ms()
+    if profile is None:
+        return ""
+    is_time = all(_hold(hours, now // 60_000) for hours in profile.each("hours"))
+    return profile.shut_out(address, now) if is_time else "outside the allowed hours"
+
+
+async def keep_curfew(machine: Machine, workers: Workers) -> None:
+    """Until cancelled."""
+    while True:
+        await beat(LOOK_EVERY_S)
+        due = [(session, why, worker.about(session))
+               for worker in workers.live.values() for session, user in worker.sessions.items()
+               if (why := shut_out(machine, user, worker.addresses[session]))]
+        for session, why, about in due:
+            log.info("session %d ends: %s", session, why, extra=fields(reason=why, **about))
+            await workers.kill_session(session, why)
+
+
+@lru_cache(1024)
+def _hold(text: str, minute: int) -> bool:
+    hours = parse_hours(text)
+    try:
+        return hours.hold(datetime.fromtimestamp(60 * minute, ZoneInfo(hours.zone)))
+    except (KeyError, ValueError, OSError):
+        log.error("this host does not know the time zone %s, and lets none of its users in: update tzdata", hours.zone)
+        return False

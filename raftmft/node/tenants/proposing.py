@@ -1,0 +1,37 @@
+"""Has changes made in one step, however many they are."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Any
+
+from raftmft.core.errors import NotApplied, OutcomeUnknown, RaftmftError
+from raftmft.core.tenant_commands import Arrange, Stage
+from raftmft.core.tenants.staging import PART_BYTES
+from raftmft.core.tenants.terms import Change, encode
+from raftmft.node.epoch import Epoch
+from raftmft.node.errors import Rejected
+
+LONG_LIMIT_S = 30.0
+
+
+async def arrange(epoch: Epoch, changes: Sequence[Change], actor: str) -> dict[str, Any]:
+    """Arrange's value. Raises as `Epoch.value`. What a cancelled call has staged is swept."""
+    data = encode(changes)
+    *parts, rest = (data[at : at + PART_BYTES] for at in range(0, len(data), PART_BYTES))
+    if not parts:
+        return await epoch.value(Arrange(rest, actor))
+    plan = secrets.token_hex(16)
+    try:
+        try:
+            for number, part in enumerate(parts):
+                await epoch.value(Stage(plan, number, part))
+        except OutcomeUnknown:
+            raise NotApplied("the cluster did not take the changes in time, and none was made; try again") from None
+        return await epoch.value(Arrange(rest, actor, plan, len(parts)), timeout_s=LONG_LIMIT_S)
+    except (Rejected, NotApplied):
+        with suppress(RaftmftError):
+            await epoch.execute(Stage(plan))
+        raise

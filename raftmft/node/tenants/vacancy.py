@@ -1,0 +1,73 @@
+"""A login that meets a limit of sessions waits for those that died with a node, and is not refused for them.
+
+The leader ends a dead member's own a few seconds after the death (members/leader.py). Ending them sooner would cut the
+transfers of a member that is only slow. Those that the dead member relayed are ended here, by who serves them: after a
+power cut TCP would take a quarter of an hour to tell.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import trio
+
+from raftmft.cluster.links import PeerLinks, RequestFailed
+from raftmft.core.errors import RaftmftError
+from raftmft.core.machine import Machine
+from raftmft.node.epoch import Epoch
+from raftmft.node.workers.workers import Workers
+
+OPERATION = "sessions.alive"
+ASK_LIMIT_S, WAIT_LIMIT_S, LOOK_EVERY_S = 1.0, 10.0, 0.1
+MAX_WAITING = 96
+
+
+class Vacancy:
+    """`came_by` gives the member that relays a client's address, if any does."""
+
+    def __init__(self, me: str, machine: Machine, links: PeerLinks, epoch: Epoch, workers: Workers,
+                 came_by: Callable[[str], str], is_dead: Callable[[str], bool]) -> None:
+        self._me, self._machine, self._links, self._epoch = me, machine, links, epoch
+        self._workers, self._came_by, self._is_dead = workers, came_by, is_dead
+        self._waiting = trio.CapacityLimiter(MAX_WAITING)
+        links.handle(OPERATION, self._answer)
+
+    async def wait(self, user: str) -> None:
+        """Returns when the user may have a session, or all that count are alive, or WAIT_LIMIT_S is over."""
+        crowd = self._machine.sessions.crowd
+        if not crowd(user)[0] or not self._waiting.available_tokens:
+            return
+        alive: set[str] = set()
+        with trio.move_on_after(WAIT_LIMIT_S):
+            async with self._waiting:
+                while member := min(crowd(user)[1] - alive, default=""):
+                    if await (self._relays_live() if member == self._me else self._ask(member, relays=True)):
+                        alive.add(member)
+                    else:
+                        await trio.sleep(LOOK_EVERY_S)
+
+    async def _ask(self, member: str, *, relays: bool) -> bool:
+        try:
+            return bool(await self._links.request(member, OPERATION, {"relays": relays}, timeout_s=ASK_LIMIT_S))
+        except RaftmftError as trouble:
+            return isinstance(trouble, RequestFailed)  # of an older version
+
+    async def _answer(self, _: str, args: dict[str, Any]) -> bool:
+        """A member that was just started again has no epoch yet, and its old sessions still count."""
+        return bool(self._epoch.number) and (not args.get("relays") or await self._relays_live())
+
+    async def _relays_live(self) -> bool:
+        relayed: dict[str, list[int]] = {}
+        for worker in self._workers.live.values():
+            for session, address in worker.addresses.items():
+                if member := self._came_by(address):
+                    relayed.setdefault(member, []).append(session)
+        for member, sessions in relayed.items():
+            if self._is_dead(member):
+                for session in sessions:
+                    await self._workers.kill_session(session, "the member that relayed it is dead")
+            elif await self._ask(member, relays=False):
+                continue
+            return False
+        return True

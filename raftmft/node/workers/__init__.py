@@ -1,0 +1,1 @@
+"""Session workers: their processes, the links to them, and what they are told."""

@@ -1,0 +1,110 @@
+"""What workers go by: host keys, algorithms, and the keys of stored content; brought to all whenever the state changes.
+
+New connections go by it from then on, and new chunks; connections that are there keep what they began with.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
+
+import trio
+
+from raftmft.cluster.keyring import KeyMissing
+from raftmft.core.commands import Bootstrap, ConfigSet, FeatureRaise, HostKeyChange, KeyRotate, Refound, VaultMake
+from raftmft.core.errors import RaftmftError
+from raftmft.core.hostkeys import ALGORITHMS_KEY, NEXT
+from raftmft.core.machine import Entry
+from raftmft.core.options import ENCRYPTION_KEY, KEEPALIVE_KEY, ON
+from raftmft.core.outcome import Outcome
+from raftmft.core.tenant_commands import Arrange
+from raftmft.node.state import ReplicatedState
+from raftmft.node.workers.workers import Worker, Workers
+from raftmft.wire.loglines import fields
+
+log = logging.getLogger(__name__)
+
+TRY_AGAIN_S = 0.1
+ANSWER_LIMIT_S = 5.0
+_CHANGES = (Arrange, Bootstrap, ConfigSet, FeatureRaise, HostKeyChange, KeyRotate, Refound, VaultMake)
+
+
+class Briefing:
+    """`private` gives the private host keys by their public lines, `content_keys` those of stored content, the newest
+    last; both or KeyMissing. `run` must be running.
+    """
+
+    def __init__(self, state: ReplicatedState, private: Callable[[], Mapping[str, bytes]],
+                 content_keys: Callable[[], Sequence[bytes]], workers: Workers) -> None:
+        self._state, self._private, self._content_keys, self._workers = state, private, content_keys, workers
+        self._table: dict[str, Any] = {}
+        self._read = -1  # the version that _table is of
+        self._version = 0
+        self._changed = trio.Event()
+        self._sending = trio.Lock()
+        state.subscribe(self._applied)
+        state.on_installed(self._change)
+
+    def greet(self, worker: Worker) -> dict[str, Any]:
+        """The settings for a worker that begins."""
+        self._refresh()
+        worker.briefing = self._read
+        return self._table
+
+    async def settled(self) -> None:
+        """Returns once all workers go by what is applied here now. Waits for a cluster key that is missing."""
+        wanted = self._version
+        while True:
+            async with self._sending:
+                self._refresh()
+                late = [worker for worker in list(self._workers.live.values()) if worker.briefing < self._read]
+                async with trio.open_nursery() as nursery:
+                    for worker in late:
+                        nursery.start_soon(self._tell, worker, self._read, self._table)
+                if self._read >= wanted and all(w.briefing >= wanted for w in self._workers.live.values()):
+                    return
+            await trio.sleep(TRY_AGAIN_S)
+
+    async def run(self) -> None:
+        """Until cancelled."""
+        while True:
+            await self._changed.wait()
+            self._changed = trio.Event()
+            await self.settled()
+
+    def _applied(self, entries: Sequence[Entry], outcomes: Sequence[Outcome]) -> None:
+        if any(outcome.ok and isinstance(entry.envelope.command, _CHANGES)
+               for entry, outcome in zip(entries, outcomes, strict=True)):
+            self._change()
+
+    def _change(self) -> None:
+        self._version += 1
+        self._changed.set()
+
+    def _refresh(self) -> None:
+        """Reads what is applied; while the key that opens it is missing, what was read before stays."""
+        if self._read == self._version:
+            return
+        try:
+            private, content_keys = self._private(), self._content_keys()
+        except KeyMissing:
+            return
+        machine = self._state.machine
+        following = {key.line for key in machine.host_keys.list() if key.state == NEXT}
+        self._table = {"algorithms": machine.options.get(ALGORITHMS_KEY),
+                       "host_keys": [key for line, key in private.items() if line not in following],
+                       "next_host_keys": [key for line, key in private.items() if line in following],
+                       "keepalive_s": machine.options.get(KEEPALIVE_KEY),
+                       "content_keys": content_keys, "encrypts": machine.options.get(ENCRYPTION_KEY) == ON}
+        self._read = self._version
+
+    async def _tell(self, worker: Worker, version: int, table: dict[str, Any]) -> None:
+        try:
+            with trio.fail_after(ANSWER_LIMIT_S):
+                await worker.link.request("settings", table)
+            worker.briefing = version
+        except (RaftmftError, trio.TooSlowError, trio.BrokenResourceError, trio.ClosedResourceError) as trouble:
+            # One that is not ready yet, or ends; a live one is told again.
+            log.info("worker %d does not go by the new settings yet: %s", worker.number, trouble,
+                     extra=fields(worker=worker.number))

@@ -1,0 +1,178 @@
+"""The node's end of the link to one worker: requests both ways over a local stream socket (wire/link.py).
+
+At most MAX_REQUESTS of the worker's requests are in work; beyond that the link is not read, which is the worker's
+backpressure. A frame goes to the kernel in the call that makes it. What the kernel does not take waits for a writer;
+how much that can be, the worker's own window of requests bounds, and DEAF_AFTER_S.
+"""
+
+from __future__ import annotations
+
+import logging
+import socket
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import Any
+
+import trio
+
+from raftmft.core.errors import NoQuorum, OutcomeUnknown, RaftmftError
+from raftmft.node.errors import Rejected
+from raftmft.wire import frames
+from raftmft.wire import link as wire
+from raftmft.wire.loglines import fields
+
+log = logging.getLogger(__name__)
+
+MAX_REQUESTS = 512
+READ_BYTES = 64 << 10
+DEAF_AFTER_S = 10.0
+"""A worker that takes nothing of what waits for so long has lost its link."""
+MAX_FRAME_BYTES = (1 << 20) + (64 << 10)
+"""The longest thing that a worker says is a chunk for which this disk has no room. What a frame holds can take 70 times
+its size.
+"""
+
+
+class Link:
+    """One link. `run` serves it until the worker is gone; `request` and `notify` go the other way."""
+
+    def __init__(self, sock: socket.socket) -> None:
+        sock.setblocking(False)
+        self._sock = sock
+        self._unsent, self._has_unsent = bytearray(), trio.Event()
+        self._next_id = 0
+        self._replies: dict[int, list[Any]] = {}
+        self._arrived: dict[int, trio.Event] = {}
+        self._gone = False
+
+    async def run(self, handler: Callable[[str, dict[str, Any]], Awaitable[Any]]) -> None:
+        """Serves requests until EOF, an error or cancellation; requests in work are cancelled then."""
+        reader = frames.FrameReader(MAX_FRAME_BYTES)
+        slots = trio.Semaphore(MAX_REQUESTS)
+        try:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._write_rest)
+                while data := await self._receive():
+                    for number, message in enumerate(reader.feed(data)):
+                        if number:  # tasks that are started in one turn of the loop begin in any order
+                            await trio.lowlevel.checkpoint()
+                        await self._take(message, handler, nursery, slots)
+                nursery.cancel_scope.cancel()
+        except* (trio.BrokenResourceError, trio.ClosedResourceError):
+            pass  # the worker died with bytes on the way: the same as EOF
+        except* frames.FrameError as group:
+            log.error("a worker's link is garbled, it is ended: %s", group.exceptions[0])
+        finally:
+            self._gone = True
+            for event in self._arrived.values():
+                event.set()
+            self._sock.close()
+
+    async def request(self, op: str, args: dict[str, Any]) -> Any:
+        """Asks the worker; trio.BrokenResourceError if it is gone, RaftmftError if it failed. Cancelled: the answer
+        is dropped when it comes.
+        """
+        if self._gone:
+            raise trio.BrokenResourceError("the worker is gone")
+        self._next_id += 1
+        number = self._next_id
+        event = self._arrived[number] = trio.Event()
+        try:
+            self._send(wire.request(number, op, args))
+            await event.wait()
+            if number not in self._replies:
+                raise trio.BrokenResourceError("the worker is gone")
+            status, value = self._replies[number]
+            if status != wire.OK:
+                raise RaftmftError(str(value))
+            return value
+        finally:
+            self._arrived.pop(number, None)
+            self._replies.pop(number, None)
+
+    def notify(self, op: str, args: dict[str, Any]) -> None:
+        """Tells the worker something, before whatever is sent later; lost if it is gone."""
+        if not self._gone:
+            with suppress(trio.BrokenResourceError):
+                self._send(wire.notification(op, args))
+
+    async def _take(self, message: Any, handler: Callable[[str, dict[str, Any]], Awaitable[Any]],
+                    nursery: trio.Nursery, slots: trio.Semaphore) -> None:
+        match wire.parse(message):
+            case wire.Request(number, op, args):
+                await _take_slot(slots)
+                nursery.start_soon(self._serve, number, op, args, handler, slots)
+            case wire.Reply(number, status, value):
+                if number in self._arrived:
+                    self._replies[number] = [status, value]
+                    self._arrived[number].set()
+            case wire.Notification(op, args):
+                # In order and before anything that was sent later: a read's end precedes its session's end.
+                await _take_slot(slots)
+                await self._serve(None, op, args, handler, slots)
+
+    async def _serve(self, number: int | None, op: str, args: dict[str, Any],
+                     handler: Callable[[str, dict[str, Any]], Awaitable[Any]], slots: trio.Semaphore) -> None:
+        status, value = wire.OK, None
+        try:
+            value = await handler(op, args)
+        except Rejected as refusal:
+            status, value = wire.REJECTED, {"code": refusal.code, "text": str(refusal)}
+        except NoQuorum as trouble:
+            status, value = wire.NO_QUORUM, str(trouble)
+        except OutcomeUnknown as trouble:
+            status, value = wire.UNKNOWN, str(trouble)
+        except RaftmftError as trouble:
+            status, value = wire.FAILED, str(trouble)
+        except frames.NONSENSE as error:
+            # Either the worker sent nonsense or we have a bug: say so loudly, answer, and live.
+            log.exception("request %s from a worker failed", op, extra=fields(
+                request=op, op=args.get("op") or "", session=args.get("session"), upload=args.get("upload")))
+            status, value = wire.FAILED, f"{op} failed inside the node ({type(error).__name__}); see its log"
+        finally:
+            slots.release()
+        if number is not None:
+            self._send(wire.reply(number, status, value))
+
+    async def _receive(self) -> bytes:
+        while True:
+            await trio.lowlevel.wait_readable(self._sock)
+            try:
+                return self._sock.recv(READ_BYTES)
+            except BlockingIOError:
+                continue
+            except OSError:
+                return b""
+
+    def _send(self, frame: bytes) -> None:
+        self._unsent += frame
+        if not self._has_unsent.is_set():
+            self._write()
+            if self._unsent:
+                self._has_unsent.set()
+
+    def _write(self) -> None:
+        try:
+            del self._unsent[: self._sock.send(self._unsent)]
+        except BlockingIOError:
+            pass
+        except OSError:
+            raise trio.BrokenResourceError("the worker is gone") from None
+
+    async def _write_rest(self) -> None:
+        while True:
+            await self._has_unsent.wait()
+            while self._unsent:
+                with trio.move_on_after(DEAF_AFTER_S) as patience:
+                    await trio.lowlevel.wait_writable(self._sock)
+                if patience.cancelled_caught:
+                    raise trio.BrokenResourceError("the worker does not read its link")
+                self._write()
+            self._has_unsent = trio.Event()
+
+
+async def _take_slot(slots: trio.Semaphore) -> None:
+    if slots.value:
+        slots.acquire_nowait()  # `acquire` would go round the loop even then
+    else:
+        await slots.acquire()

@@ -1,0 +1,58 @@
+"""Where the journal's entries lie on disk, and reading old ones back. See journal.py."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from raftmft.core.errors import PromisesLost
+from raftmft.raft import segment
+from raftmft.raft.disk import File
+from raftmft.raft.messages import LogEntry
+
+
+class Segment:
+    """One file. `can_begin`: the log may begin here, since where it ended then was never made void."""
+
+    __slots__ = ("base", "can_begin", "file", "path", "salt", "size")
+
+    def __init__(self, path: str, salt: int, base: tuple[int, int, bytes]) -> None:
+        self.path, self.salt, self.base = path, salt, base
+        self.file: File | None = None
+        self.size = 0
+        self.can_begin = True
+
+
+@dataclass(slots=True, eq=False)
+class Stretch:
+    """Batches that stand one behind the other in a segment, from `offset` to `end`. The log's entries from `first` on,
+    up to the next stretch's, are found by replaying them.
+    """
+
+    first: int
+    segment: Segment
+    offset: int
+    end: int
+
+
+def read_stretch(stretch: Stretch, end: int) -> list[LogEntry]:
+    """The entries that the stretch leaves behind through the batch that ends at `end`, in order and without a gap.
+    PromisesLost if it is damaged.
+    """
+    part = stretch.segment
+    assert part.file is not None
+    data = part.file.read_at(stretch.offset, end - stretch.offset)
+    view, at, found = memoryview(data), 0, dict[int, LogEntry]()
+    while stretch.offset + at < end:
+        records = segment.batch_at(view, part.salt, at, stretch.offset + at)
+        if records is None:
+            raise PromisesLost(f"{part.path} is damaged at byte {stretch.offset + at}: what is there fails its "
+                               "checksum")
+        at += segment.BATCH_SIZE + len(records)
+        for kind, body in segment.split(records):
+            if kind == segment.ENTRY:
+                index, term = segment.pair(body)
+                found[index] = (bytes(body[16:]), index, term)
+            elif kind == segment.TRUNCATE:
+                void = segment.number(body)
+                found = {index: entry for index, entry in found.items() if index < void}
+    return [found[index] for index in sorted(found) if index >= stretch.first]

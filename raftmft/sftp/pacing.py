@@ -1,0 +1,173 @@
+"""Bandwidth in a worker: a channel of a limited session moves only bytes that the leader leased to it.
+
+The theory is in core/bandwidth.py. Bytes are paid for before they are stored or sent, so a client that leaves owes
+nothing. A channel wants what it waits for, and as much again as it moved lately: below its limit it hardly ever waits.
+While no limited channel moves bytes there is no timer and no message.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import math
+import random
+import time
+from collections import Counter
+from collections.abc import AsyncIterator, Callable
+from typing import Any
+
+from raftmft.core.bandwidth import LEASE_S, round_s
+from raftmft.wire import leases
+from raftmft.wire.leases import MAX_AMOUNTS, Amount, Note
+
+LATELY_S = 0.25
+IDLE_S = 0.3
+"""A channel that moved nothing for so long gives back what it holds."""
+ASK_AGAIN_S = 0.1
+MAX_WANTS_A_ROUND = 3
+
+
+class Pace:
+    """One direction of one channel, for one task at a time."""
+
+    def __init__(self, pacer: Pacer, session: int, direction: int) -> None:
+        self._pacer, self._key = pacer, (session, direction)
+        self.number, self.direction, self.user = next(pacer.numbers), direction, ""
+        self._held = self._awaited = 0
+        self._good_until_s = self._moved_s = self._lately = 0.0
+        self._is_closed = False
+        self.changed = asyncio.Event()
+
+    @property
+    def is_limited(self) -> bool:
+        """Whether bytes must be paid for now."""
+        return self._key in self._pacer.limited
+
+    async def pieces(self, data: bytes | bytearray | memoryview) -> AsyncIterator[memoryview]:
+        """The bytes, each piece as soon as it is paid for. After `close` the rest never comes."""
+        rest = memoryview(data)
+        while rest and (size := await self._some(len(rest))):
+            yield rest[:size]
+            rest = rest[size:]
+
+    async def pay(self, size: int) -> bool:
+        """Waits until so many bytes are paid for; False after `close`. Cancelled: what was paid is spent."""
+        while size and not self._is_closed:
+            size -= await self._some(size)
+        return not self._is_closed
+
+    def close(self) -> None:
+        """The channel is gone: nothing waits any longer."""
+        self._is_closed = True
+        self.changed.set()
+
+    async def _some(self, most: int) -> int:
+        while not self._is_closed:
+            if not self.is_limited:
+                return most
+            now = self._pacer.clock()
+            if self._held and now < self._good_until_s:
+                size = min(most, self._held)
+                self._held -= size
+                self._lately, self._moved_s = self._moved_lately(now) + size, now
+                return size
+            self.user, self._awaited = self._pacer.limited[self._key], most
+            self.changed.clear()
+            self._pacer.waits(self)
+            try:
+                await self.changed.wait()
+            finally:
+                self._awaited = 0
+        return 0
+
+    def _moved_lately(self, now: float) -> float:
+        return self._lately * math.exp((self._moved_s - now) / LATELY_S)
+
+    # --- for the pacer ---------------------------------------------------------------------------
+    def is_idle(self, now: float) -> bool:
+        """Whether it has no use for leases."""
+        return self._is_closed or (not self._awaited and now - self._moved_s > IDLE_S)
+
+    def wanted(self, now: float) -> int:
+        """The bytes to ask for."""
+        return max(0, self._awaited + int(self._moved_lately(now)) - self._held)
+
+    def leased(self, size: int, good_until_s: float) -> None:
+        """A lease came, which also renews what is left of the one before."""
+        self._held += size
+        self._good_until_s = good_until_s
+        self.changed.set()
+
+    def give_back(self, now: float) -> int:
+        """The bytes that it will not or may not use, and holds no longer."""
+        size = self._held if self.is_idle(now) or now >= self._good_until_s else 0
+        self._held -= size
+        return size
+
+
+class Pacer:
+    """Asks for the leases of all channels of a worker. `notify` tells the node; `told` takes what it tells."""
+
+    def __init__(self, notify: Callable[[str, dict[str, Any]], None],
+                 clock: Callable[[], float] = time.monotonic) -> None:
+        self._notify, self.clock = notify, clock
+        self.numbers = itertools.count()
+        self.limited: dict[tuple[int, int], str] = {}
+        """The user, by session and direction."""
+        self._active: dict[int, Pace] = {}
+        self._unused: Counter[tuple[str, int]] = Counter()
+        self._timer: asyncio.TimerHandle | None = None
+        self._is_hurried = False
+        self._asked_s = -math.inf
+
+    def paces(self, session: int) -> tuple[Pace, Pace]:
+        """Up and down, for a new channel."""
+        return Pace(self, session, leases.UP), Pace(self, session, leases.DOWN)
+
+    def told(self, op: str, args: dict[str, Any]) -> None:
+        """A notification of the node."""
+        if op == leases.LIMITED:
+            self.limited = {(session, direction): user for session, user, direction in args["sessions"]}
+            for pace in self._active.values():
+                if not pace.is_limited:
+                    pace.changed.set()
+        elif op == leases.LEASE:
+            note = leases.decode(args["note"])
+            for number, user, direction, size in note.amounts:
+                if number in self._active:
+                    self._active[number].leased(size, note.asked_s + LEASE_S)
+                else:
+                    self._unused[user, direction] += size
+            self._ask_soon()
+
+    def waits(self, pace: Pace) -> None:
+        """A channel has run dry."""
+        self._active[pace.number] = pace
+        self._ask_soon()
+
+    def _ask_soon(self) -> None:
+        if self._is_hurried:
+            return
+        if self._timer is not None:
+            self._timer.cancel()
+        self._is_hurried = True
+        pause_s = self._asked_s + round_s(len(self._active)) / MAX_WANTS_A_ROUND - self.clock()
+        self._timer = asyncio.get_running_loop().call_later(max(0.0, pause_s), self._ask)
+
+    def _ask(self) -> None:
+        now = self._asked_s = self.clock()
+        wants = []
+        for pace in list(self._active.values()):
+            if size := pace.give_back(now):
+                self._unused[pace.user, pace.direction] += size
+            if pace.is_idle(now):
+                del self._active[pace.number]
+            elif size := pace.wanted(now):
+                wants.append(Amount(pace.number, pace.user, pace.direction, size))
+        if len(wants) > MAX_AMOUNTS:
+            wants = random.sample(wants, MAX_AMOUNTS)
+        unused = [Amount(0, *whose, size) for whose, size in self._unused.most_common(MAX_AMOUNTS)]
+        self._unused.clear()
+        self._notify(leases.WANT, {"note": leases.encode(Note("", now, wants, unused))})
+        self._is_hurried = False
+        self._timer = asyncio.get_running_loop().call_later(ASK_AGAIN_S, self._ask) if self._active else None

@@ -1,0 +1,1 @@
+"""SSH: all that imports asyncssh, and what a connection is before its first SFTP packet."""

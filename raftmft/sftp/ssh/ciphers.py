@@ -1,0 +1,132 @@
+"""One key of one direction of an SSH connection, for encryption.py: made once, and fed views.
+
+Each kind goes on from where asyncssh's own stands, which must not be used any more, and takes its place. Whatever
+options.py offers must have its kind here.
+"""
+
+from __future__ import annotations
+
+import hmac
+from abc import ABC, abstractmethod
+from typing import Any
+
+import asyncssh
+from asyncssh.encryption import BasicEncryption, ETMEncryption, GCMEncryption
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+from cryptography.hazmat.primitives.ciphers.modes import CTR
+
+HEADER_BYTES = 4
+_CHANGED = "MAC verification failed"
+
+
+class PacketCipher(ABC):
+    """On the line a packet is a header with its length, the packet, and a tag."""
+
+    tag_bytes = 16
+    padded_header_bytes = 0
+    """How much of the header counts when a packet is filled up to whole blocks."""
+    opened: bytes | None = None
+    """The packet that asyncssh is about to ask for."""
+
+    def length(self, header: memoryview) -> int:
+        """What the next packet's header says; may be asked again and again until it is opened."""
+        return int.from_bytes(header, "big")
+
+    @abstractmethod
+    def encrypt(self, seq: int, header: bytes, packet: bytes) -> tuple[bytes, ...]:
+        """What goes on the line, in pieces."""
+
+    @abstractmethod
+    def open(self, seq: int, line: memoryview) -> bytes:
+        """The packet in what `encrypt` gave. MACError if that was changed."""
+
+    def encrypt_packet(self, seq: int, header: bytes, packet: bytes) -> tuple[bytes, bytes]:
+        """For asyncssh."""
+        return b"".join(self.encrypt(seq, header, packet)), b""
+
+    def decrypt_packet(self, seq: int, first: bytes, rest: bytes, header_len: int, mac: bytes) -> bytes | None:
+        """For asyncssh: what was opened already."""
+        packet, self.opened = self.opened, None
+        return packet
+
+
+class _Gcm(PacketCipher):
+    """RFC 5647, with OpenSSH's framing (PROTOCOL, 1.6)."""
+
+    def __init__(self, stock: Any) -> None:
+        self._aead, nonce = AESGCM(stock._cipher._key), stock._cipher._iv
+        self._fixed, self._count = nonce[:4], int.from_bytes(nonce[4:], "big")
+
+    def encrypt(self, seq: int, header: bytes, packet: bytes) -> tuple[bytes, ...]:
+        return header, self._aead.encrypt(self._nonce(), packet, header)
+
+    def open(self, seq: int, line: memoryview) -> bytes:
+        try:
+            return self._aead.decrypt(self._nonce(), line[HEADER_BYTES:], line[:HEADER_BYTES])
+        except InvalidTag:
+            raise asyncssh.MACError(_CHANGED) from None
+
+    def _nonce(self) -> bytes:
+        count, self._count = self._count, (self._count + 1) & 0xFFFFFFFFFFFFFFFF
+        return self._fixed + count.to_bytes(8, "big")
+
+
+class _Ctr(PacketCipher):
+    """AES-CTR with an HMAC."""
+
+    def __init__(self, stock: Any) -> None:
+        assert isinstance(stock._cipher._cipher.mode, CTR), "no other mode is offered"
+        self._stream, self.tag_bytes = stock._cipher, stock._mac._hash_size
+        self._keyed = hmac.new(stock._mac._key, digestmod=stock._mac._hash_alg)
+
+    def _tag(self, seq: int, header: bytes, body: bytes | memoryview) -> bytes:
+        mac = self._keyed.copy()
+        mac.update(seq.to_bytes(4, "big") + header)
+        mac.update(body)
+        return mac.digest()[: self.tag_bytes]
+
+    def _verify(self, tag: bytes, line: memoryview) -> None:
+        if not hmac.compare_digest(tag, line[-self.tag_bytes :]):
+            raise asyncssh.MACError(_CHANGED)
+
+
+class _EncryptThenMac(_Ctr):
+    """OpenSSH's PROTOCOL, 1.5."""
+
+    def encrypt(self, seq: int, header: bytes, packet: bytes) -> tuple[bytes, ...]:
+        encrypted = self._stream.encrypt(packet)
+        return header, encrypted, self._tag(seq, header, encrypted)
+
+    def open(self, seq: int, line: memoryview) -> bytes:
+        self._verify(self._tag(seq, b"", line[: -self.tag_bytes]), line)
+        return self._stream.decrypt(line[HEADER_BYTES : -self.tag_bytes])
+
+
+class _EncryptAndMac(_Ctr):
+    """RFC 4253, 6: the header is encrypted, too, and the tag is of the plain bytes."""
+
+    padded_header_bytes = HEADER_BYTES
+    _header = b""
+
+    def length(self, header: memoryview) -> int:
+        self._header = self._header or self._stream.decrypt(header)
+        return int.from_bytes(self._header, "big")
+
+    def encrypt(self, seq: int, header: bytes, packet: bytes) -> tuple[bytes, ...]:
+        return self._stream.encrypt(header), self._stream.encrypt(packet), self._tag(seq, header, packet)
+
+    def open(self, seq: int, line: memoryview) -> bytes:
+        header, self._header = self._header, b""
+        packet = self._stream.decrypt(line[HEADER_BYTES : -self.tag_bytes])
+        self._verify(self._tag(seq, header, packet), line)
+        return packet
+
+
+_KINDS: dict[type, Any] = {GCMEncryption: _Gcm, ETMEncryption: _EncryptThenMac, BasicEncryption: _EncryptAndMac}
+
+
+def in_place_of(present: Any) -> PacketCipher | None:
+    """Ours for what a connection has now: asyncssh's, ours already, or None before the first keys."""
+    kind = _KINDS.get(type(present))
+    return present if kind is None else kind(present)

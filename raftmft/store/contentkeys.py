@@ -1,0 +1,102 @@
+"""Encryption at rest: what disks and other members get of a file's content, and how a worker reads it again.
+
+A worker encrypts each chunk of a file before it is hashed and stored, and decrypts it after it was read and verified.
+So a chunk's id is the hash of encrypted bytes: without the keys nobody can tell which content it stands for. And all
+below the worker (store, copies, repair, scrub, sweep) handles bytes as they are, and needs no key for it.
+
+    encrypted chunk    8 B name of the key | 12 B nonce | AES-256-GCM of the content, with its 16 B tag
+
+The nonce is a keyed hash of the content, so no two contents share one; and equal content gives equal bytes under one
+key, so that it is still stored once. A stored chunk is encrypted if it is longer by just that than the file says.
+
+The node gives the keys, made of those in the vault (node/keys/vault.py). The newest one encrypts, all decrypt: a change
+of the cluster key brings a new one, and nothing has to be written anew. Index chunks hold no content but ids, and the
+node reads them: they stay as they are.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from blake3 import blake3
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.ciphers import Cipher
+from cryptography.hazmat.primitives.ciphers.algorithms import AES256
+from cryptography.hazmat.primitives.ciphers.modes import GCM
+
+from raftmft.core.errors import RaftmftError
+from raftmft.core.manifest import ENCRYPTION_BYTES
+
+Buffer = bytes | bytearray
+Bytes = bytes | memoryview
+
+NAME_SIZE, NONCE_SIZE, TAG_SIZE = 8, 12, 16
+_HEAD = NAME_SIZE + NONCE_SIZE
+_CONTEXT = "raftmft 2026-12 {} of stored content v1"
+
+
+class KeyUnknown(RaftmftError):
+    """The chunk is encrypted with a key that this worker was not told of, or that the cluster has lost."""
+
+
+class _Key:
+    """One key of the cluster, as it is used."""
+
+    def __init__(self, secret: bytes) -> None:
+        self.name = blake3(secret, derive_key_context=_CONTEXT.format("key name")).digest(NAME_SIZE)
+        self._for_nonces = blake3(secret, derive_key_context=_CONTEXT.format("nonces")).digest()
+        self._key = AES256(blake3(secret, derive_key_context=_CONTEXT.format("encryption")).digest())
+
+    def encrypt(self, content: Buffer, room: memoryview) -> memoryview:
+        end = _HEAD + len(content)
+        nonce = blake3(content, key=self._for_nonces).digest(NONCE_SIZE)
+        room[:_HEAD] = self.name + nonce
+        encryptor = Cipher(self._key, GCM(nonce)).encryptor()
+        encryptor.update_into(content, room[_HEAD : end + TAG_SIZE])
+        encryptor.finalize()
+        room[end : end + TAG_SIZE] = encryptor.tag
+        return room[: end + TAG_SIZE]
+
+    def decrypt(self, stored: memoryview, room: memoryview) -> memoryview:
+        end = len(stored) - TAG_SIZE
+        decryptor = Cipher(self._key, GCM(bytes(stored[NAME_SIZE:_HEAD]), bytes(stored[end:]))).decryptor()
+        length = decryptor.update_into(stored[_HEAD:end], room)
+        decryptor.finalize()
+        return room[:length]
+
+
+class ContentKeys:
+    """A worker's keys. `go_by` is called on the loop, the others by any thread."""
+
+    def __init__(self) -> None:
+        self._keys: dict[bytes, _Key] = {}
+        self._newest: _Key | None = None
+
+    def go_by(self, secrets: Sequence[bytes], *, encrypts: bool) -> None:
+        """The cluster's keys are these now, the newest last; new content is encrypted if `encrypts`."""
+        keys = [_Key(secret) for secret in secrets]
+        self._keys = {key.name: key for key in keys}
+        self._newest = keys[-1] if keys and encrypts else None
+
+    def encrypt(self, content: Buffer, room: memoryview) -> Buffer | memoryview:
+        """What is to be stored of a file's chunk: the content itself, or what stands in `room` (of MAX_STORED bytes)
+        then. A megabyte of fresh memory for each chunk would cost three times as much as encrypting it.
+        """
+        newest = self._newest
+        return content if newest is None else newest.encrypt(content, room)
+
+    def decrypt(self, stored: Bytes, length: int, room: memoryview | None = None) -> Bytes:
+        """The content of `length` bytes that a verified chunk holds: what is stored itself, or what stands in `room`
+        (of MAX_STORED bytes) then. KeyUnknown; RaftmftError if it holds no such.
+        """
+        if len(stored) == length:
+            return stored
+        if len(stored) != length + ENCRYPTION_BYTES:
+            raise RaftmftError("a chunk of this file has the wrong length: its manifest is damaged")
+        key = self._keys.get(bytes(stored[:NAME_SIZE]))
+        if key is None:
+            raise KeyUnknown("this file's content is encrypted with a key that this cluster does not have")
+        try:
+            return key.decrypt(memoryview(stored), memoryview(bytearray(len(stored))) if room is None else room)
+        except InvalidTag:
+            raise RaftmftError("a chunk of this file cannot be decrypted: its manifest is damaged") from None

@@ -1,0 +1,21 @@
+"""Holes in files: space given back in the middle of one, which keeps its size (fallocate(2); os has no such call)."""
+
+from __future__ import annotations
+
+import ctypes
+import os
+
+KEEP_SIZE, PUNCH_HOLE = 1, 2
+
+_LIBC = ctypes.CDLL(None, use_errno=True)
+_FALLOCATE = getattr(_LIBC, "fallocate64", None) or _LIBC.fallocate
+_FALLOCATE.argtypes = (ctypes.c_int, ctypes.c_int, ctypes.c_int64, ctypes.c_int64)
+
+
+def punch(fd: int, start: int, end: int) -> None:
+    """The bytes from `start` to `end` read as zeros, and their whole pages take no space. OSError: EOPNOTSUPP where the
+    file system has no holes.
+    """
+    if _FALLOCATE(fd, PUNCH_HOLE | KEEP_SIZE, start, end - start):
+        number = ctypes.get_errno()
+        raise OSError(number, os.strerror(number))

@@ -1,0 +1,69 @@
+"""OpenTelemetry, for the node and its workers. Until `start` nothing of it is imported, and `span` does nothing.
+
+The library's own variables count: OTEL_TRACES_SAMPLER, OTEL_EXPORTER_OTLP_HEADERS and the others. Spans wait in its
+bounded queue, and are dropped when the collector does not take them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import AbstractContextManager, nullcontext
+from typing import Any
+from urllib.parse import urlsplit
+
+from raftmft import __version__
+from raftmft.core.errors import ConfigError
+
+SEND_EVERY_MS = 1000
+PARENT = "traceparent"
+"""The key, in a worker's request, of the span that it belongs to (W3C Trace Context)."""
+_NOTHING = nullcontext()
+_carrier: Any = None
+tracer: Any = None
+"""None while traces are off."""
+
+
+def start(endpoint: str, service: str, member: str) -> None:
+    """This process sends its spans to a collector (OTLP over HTTP) from now on. ConfigError without the library."""
+    global tracer, _carrier
+    try:
+        from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
+        from opentelemetry.sdk.resources import Resource
+        from opentelemetry.sdk.trace import TracerProvider
+        from opentelemetry.sdk.trace.export import BatchSpanProcessor
+        from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
+    except ImportError:
+        raise ConfigError('traces_endpoint needs OpenTelemetry: run pip install ".[traces]" in the checkout, or take '
+                          "the setting out of raftmft.toml") from None
+    if not urlsplit(endpoint).path.strip("/"):
+        endpoint = f"{endpoint.rstrip('/')}/v1/traces"
+    about = {"service.name": service, "service.instance.id": member, "service.version": __version__}
+    provider = TracerProvider(resource=Resource.create(about), shutdown_on_exit=False)  # a stop waits for no collector
+    provider.add_span_processor(BatchSpanProcessor(OTLPSpanExporter(endpoint), schedule_delay_millis=SEND_EVERY_MS))
+    tracer, _carrier = provider.get_tracer("raftmft"), TraceContextTextMapPropagator()
+
+
+def span(name: str, **attributes: str | int) -> AbstractContextManager[object]:
+    """A span below the present one of this task."""
+    if tracer is None:
+        return _NOTHING
+    return tracer.start_as_current_span(name, attributes=attributes, record_exception=False)
+
+
+def passed(name: str, began_ns: int, **attributes: str | int) -> None:
+    """A span that ends now. Only while traces are on."""
+    tracer.start_span(name, attributes=attributes, start_time=began_ns).end()
+
+
+def carried(args: dict[str, Any]) -> dict[str, Any]:
+    """A request to another process, which names the present span."""
+    if tracer is not None:
+        _carrier.inject(args := dict(args))
+    return args
+
+
+def continued(name: str, args: Mapping[str, Any]) -> AbstractContextManager[object]:
+    """A span below the one that a request names, if it names any."""
+    if tracer is None or not isinstance(args.get(PARENT), str):
+        return _NOTHING
+    return tracer.start_as_current_span(name, _carrier.extract({PARENT: args[PARENT]}), record_exception=False)

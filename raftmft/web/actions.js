@@ -1,0 +1,297 @@
+// All that the panel can change: the route of each action, and the command that does the same. Words are in texts.js.
+//
+// An action's values are those of its subject and its fields. {names} in `route` and `command` stand for them.
+// `body` is sent besides the fields. `confirm`: the value that must be typed. `result`: keys of the answer to show.
+// `run` takes the place of the one request. An action without `route` is done on a host, by its command.
+// `edits`: the fields begin with the subject's values, and only those that were changed count.
+// `confirmIf`: the field without which nothing must be typed. `trial`: the body of a dry run, which is shown first.
+// `reword` makes what is shown of the answer.
+
+import { ask } from "./api.js";
+import { exactSize, localTime, quoted } from "./format.js";
+import { checkAudit, checkFiles, doctor, removeMember } from "./jobs.js";
+import { T } from "./texts.js";
+
+const ROLES = ["viewer", "operator", "admin"];
+const MODES = ["active", "standby", "witness"];
+const RIGHTS = ["read-only", "drop-box", "pick-up", "all", "none"];
+export const MANAGER = "manager";
+
+/** A manager stands beside the ladder of ROLES: it does some of an operator's work, and sees less than a viewer. */
+export const mayDo = (role, needed) =>
+  role === needed || ROLES.indexOf(role) >= ROLES.indexOf(needed === MANAGER ? "operator" : needed);
+
+/**
+ * `option` is added to the command if the field is filled; {} in it stands for the value. If an edit empties the field,
+ * `otherwise` is added, or `option` with the word `emptied`.
+ */
+const field = (name, option, more) => ({ name, option, ...more });
+const needed = (name, option, more) => field(name, option, { required: true, ...more });
+const [viewer, operator, admin, manager] = [...ROLES, MANAGER].map((role) => (route, command, more) =>
+  ({ role, route, command, fields: [], ...more }));
+
+const flag = { type: "checkbox" };
+const whole = { type: "number" };
+const lines = { type: "lines" };
+const secret = { type: "password" };
+const period = { amount: "duration" };
+const byKeepers = { result: ["outcome"], reword: ({ done }) => ({ outcome: done ? T.inForce : T.needsSecond }) };
+const ttl = field("ttl_s", "--ttl {}", { amount: "duration" });
+const role = (option) => needed("role", option, { choices: [...ROLES, MANAGER] });
+const bytes = { amount: "size" };
+const list = { ...lines, read: linesOf };
+const folded = (...fields) => fields.map((one) => ({ ...one, isFolded: true }));
+const limit = (name, option, more) => field(name, option, { emptied: "none", ...more });
+const password = field("password", "--password-stdin", secret);
+const note = field("note", "--note {}");
+const quota = field("quota_bytes", "--quota {}", bytes);
+const maxFiles = field("max_files", "--max-files {}", whole);
+const limits = folded(
+  field("max_sessions", "--max-sessions {}", whole), field("max_upload_bytes", "--max-upload {}", bytes),
+  field("upload_rate", "--upload-rate {}", bytes), field("download_rate", "--download-rate {}", bytes),
+  limit("names", "--names {}"), limit("networks", "--networks {}"), limit("hours", "--hours {}"));
+const ofUser = [
+  password, field("must_change_password", "--must-change-password", { ...flag, otherwise: "--may-keep-password" }),
+  limit("groups", "--group {}", list), quota, field("read_only", "--read-only", { ...flag, otherwise: "--read-write" }),
+  ...folded(note, limit("expires", "--expires {}", { type: "datetime-local" }), maxFiles), ...limits];
+const ofGroup = [note, limit("managers", "--manager {}", list), ...limits];
+const ofFolder = [note, quota, maxFiles];
+const either = (name, word) => field(name, `--${word}`, { ...flag, otherwise: `--no-${word}` });
+const texts = (...names) => names.map((name) => field(name, `--${name.replace("_", "-")} {}`));
+const ofRule = [
+  needed("on", "--on {}", list), needed("actions", "--do {}", list), limit("folders", "--folder {}", list),
+  limit("names", "--names {}"), field("attempts", "--attempts {}", whole),
+  ...folded(limit("users", "--user {}", list), limit("groups", "--group {}", list), limit("networks", "--networks {}"),
+    field("min_bytes", "--min-size {}", bytes), field("max_bytes", "--max-size {}", bytes),
+    field("hold", "--hold", { ...flag, otherwise: "--wait" }), limit("quarantine", "--quarantine {}"),
+    limit("schedule", "--schedule {}"), field("parallel", "--parallel {}", whole), note)];
+const whichEvents = [field("id", "{}", whole), field("rule", "--rule {}"), field("waiting", "--waiting", flag)];
+const ofDirectory = [
+  needed("kind", "--kind {}", { choices: ["ldap", "ad"] }), needed("servers", "--server {}", list),
+  ...texts("base", "bind_dn"), field("bind_password", "--bind-password-stdin", secret),
+  field("group_map", "--group-map {}", list), either("require_group", "require-group"),
+  ...folded(
+    field("ca_certificate", "--ca-file FILE", { ...lines, otherwise: "--ca-file ''" }), either("plain", "plain"),
+    ...texts("bind_pattern", "filter", "name_attribute", "key_attribute", "group_base", "group_filter"),
+    field("template", "--template {}", list), field("cache_seconds", "--cache {}s", whole),
+    field("timeout_seconds", "--timeout {}s", whole), note)];
+const grant = (kind) => operator("POST /folders/{folder}/grants", "folder grant {folder}", {
+  fields: [needed(kind, `--${kind} {}`), needed("rights", "--rights {}", { offers: RIGHTS }), field("at", "--at {}"),
+    field("inside", "--path {}", { sentAs: "path" })] });
+const revoke = (kind) => operator(`DELETE /folders/{folder}/grants?${kind}={name}&at={at}&path={path}`,
+  `folder revoke {folder} --${kind} {name} --at {at} --path {path}`);
+
+export const ACTIONS = {
+  join: admin("POST /join-tokens", "token create", {
+    fields: [needed("mode", "--mode {}", { choices: MODES }), ttl], result: ["token", "expires"] }),
+  drain: operator("PATCH /members/{name}", "member drain {name}", { body: { mode: "draining" } }),
+  undrain: operator("PATCH /members/{name}", "member undrain {name}", { body: { mode: "undrain" } }),
+  mode: operator("PATCH /members/{name}", "member set-mode {name} {mode}", {
+    fields: [needed("mode", "", { choices: MODES })] }),
+  weight: operator("PATCH /members/{name}", "member set-weight {name} {weight}", {
+    fields: [needed("weight", "", whole)] }),
+  zone: operator("PATCH /members/{name}", "member set-zone {name} {zone}", {
+    fields: [field("zone")], body: { zone: "" } }),
+  lead: operator("POST /members/{name}/lead", "member transfer-leader {name}"),
+  memberRemove: admin("DELETE /members/{name}", "member remove {name}", {
+    fields: [field("at_once", "--force", flag)], confirm: "name", run: removeMember, leadsTo: "cluster" }),
+
+  sessionEnd: manager("DELETE /sessions/{id}", "sessions kill {id}"),
+  banAdd: operator("POST /bans", "ban add {network}", {
+    fields: [needed("network"), ttl, field("reason", "--reason {}"), field("force", "--force", flag)] }),
+  banRemove: operator("DELETE /bans?network={network}", "ban remove {network}"),
+
+  userAdd: manager("POST /users", "user add {name}", {
+    fields: [needed("name"), field("keys", "--key FILE", { ...lines, read: keyTexts }), ...ofUser] }),
+  userSet: manager("PATCH /users/{name}", "user set {name}", { fields: ofUser, edits: true }),
+  userDisable: manager("PATCH /users/{name}", "user disable {name}", { body: { enabled: false } }),
+  userEnable: manager("PATCH /users/{name}", "user enable {name}", { body: { enabled: true } }),
+  userRemove: manager("DELETE /users/{name}", "user remove {name}", { confirm: "name", leadsTo: "users" }),
+  keyAdd: manager("POST /users/{name}/keys", "user key add {name} FILE", {
+    fields: [needed("key", "", lines), field("from", "--from {}"),
+      field("expires", "--expires {}", { type: "datetime-local" })] }),
+  keyRemove: manager("DELETE /users/{name}/keys?fingerprint={fingerprint}", "user key remove {name} {fingerprint}"),
+  totpEnable: manager("POST /users/{name}/totp", "user totp enable {name}", {
+    fields: [field("secret", "--seed-file FILE", secret)], result: ["secret", "uri"] }),
+  totpDisable: manager("DELETE /users/{name}/totp", "user totp disable {name}"),
+  caAdd: operator("POST /user-cas", "user-ca add FILE", {
+    fields: [needed("name", "--name {}"), needed("key", "", lines)] }),
+  caRevoke: operator("POST /user-cas/{name}/revoked", "user-ca revoke {name}", {
+    fields: [field("serial", "--serial {}", whole), field("key_id", "--key-id {}"),
+      field("fingerprint", "--key {}", { sentAs: "key" }), field("lift", "--lift", flag)], confirm: "name" }),
+  caRemove: operator("DELETE /user-cas/{name}", "user-ca remove {name}", { confirm: "name" }),
+
+  groupAdd: operator("POST /groups", "group add {name}", { fields: [needed("name"), ...ofGroup] }),
+  groupSet: operator("PATCH /groups/{name}", "group set {name}", { fields: ofGroup, edits: true }),
+  groupRemove: operator("DELETE /groups/{name}", "group remove {name}", { confirm: "name", leadsTo: "groups" }),
+  groupJoin: operator("POST /groups/{name}/members", "group member add {name}", {
+    fields: [needed("users", "{}", list)] }),
+  groupLeave: operator("DELETE /groups/{name}/members?user={user}", "group member remove {name} {user}"),
+  folderAdd: operator("POST /folders", "folder add {name}", { fields: [needed("name"), ...ofFolder] }),
+  folderSet: operator("PATCH /folders/{name}", "folder set {name}", { fields: ofFolder, edits: true }),
+  folderRemove: operator("DELETE /folders/{name}?force={with_files}", "folder remove {name}", {
+    fields: [field("with_files", "--force", { ...flag, inRoute: true })], confirm: "name", leadsTo: "folders" }),
+  groupGrant: grant("group"),
+  userGrant: grant("user"),
+  groupRevoke: revoke("group"),
+  userRevoke: revoke("user"),
+  ruleAdd: admin("POST /rules", "rule add {name}", { fields: [needed("name"), ...ofRule], body: { enabled: true } }),
+  ruleSet: admin("PATCH /rules/{name}", "rule set {name}", {
+    fields: [field("enabled", "--enabled", { ...flag, otherwise: "--disabled" }), ...ofRule], edits: true }),
+  ruleRemove: admin("DELETE /rules/{name}", "rule remove {name}", { confirm: "name", leadsTo: "rules" }),
+  inspectionRelease: admin("POST /inspections/release", "inspection release", { fields: [needed("id", "{}", whole)] }),
+  inspectionDrop: admin("POST /inspections/drop", "inspection drop", { fields: [needed("id", "{}", whole)] }),
+  eventRetry: operator("POST /events/retry", "event retry", { fields: whichEvents }),
+  eventDrop: admin("POST /events/drop", "event drop", { fields: whichEvents }),
+  directoryAdd: admin("POST /directories", "directory add {name}", { fields: [needed("name"), ...ofDirectory] }),
+  directorySet: admin("PATCH /directories/{name}", "directory set {name}", { fields: ofDirectory, edits: true }),
+  directoryTest: admin("POST /directories/{name}/test", "directory test {name}", {
+    fields: [field("user", "--user {}"), password], result: ["outcome"],
+    reword: (answer) => ({ outcome: T.tested(answer) }) }),
+  directoryRemove: admin("DELETE /directories/{name}", "directory remove {name}", {
+    confirm: "name", leadsTo: "directories" }),
+  apply: operator("POST /apply", "apply", {
+    fields: [needed("document", "-f FILE", { ...lines, read: documentOf }), field("prune", "--prune", flag),
+      field("only_new", "", { ...flag, hasNoCommand: true })],
+    trial: { dry_run: true }, confirm: "cluster", confirmIf: "prune", result: ["changes", "skipped"] }),
+
+  retentionDelete: admin("PATCH /retention", "retention set {path}", {
+    fields: [needed("path"), needed("expire_s", "--delete-after {}", period)], body: { archive: "" },
+    confirm: "cluster" }),
+  retentionArchive: admin("PATCH /retention", "retention set {path}", {
+    fields: [needed("path"), needed("expire_s", "--archive-after {}", period), needed("archive", "--to {}")] }),
+  retentionKeep: admin("PATCH /retention", "retention set {path}", {
+    fields: [needed("path"), field("versions", "--versions {}", whole), field("trash_s", "--trash {}", period),
+      field("max_kept_bytes", "--max-kept {}", { amount: "size" })] }),
+  retentionLock: admin("PATCH /retention", "retention set {path}", {
+    fields: [needed("path"), needed("write_once_s", "--write-once {}", period)], confirm: "cluster", ...byKeepers }),
+  retentionRemove: admin("DELETE /retention?path={path}", "retention remove {path}", { confirm: "path", ...byKeepers }),
+  keepersSet: admin("PUT /retention/keepers", "retention keepers", {
+    fields: [needed("keepers", "{}", { ...lines, read: linesOf })], ...byKeepers }),
+  requestCancel: admin("DELETE /retention/requests/{id}", "retention cancel {id}"),
+  holdAdd: admin("POST /holds", "hold add {name} {path}", {
+    fields: [needed("name"), needed("path"), field("reason", "--reason {}")] }),
+  holdRelease: admin("DELETE /holds/{name}", "hold release {name}", { confirm: "name", ...byKeepers }),
+  fileRestore: operator("POST /file/restore", "file restore {path}", {
+    fields: [needed("path"), field("version", "--version {}", whole), field("to", "--to {}"),
+      field("overwrite", "--overwrite", flag)] }),
+
+  scrub: operator("POST /scrub", "scrub --now", { fields: [field("member", "--member {}")] }),
+  checkFiles: viewer("GET /check", "check sync", { run: checkFiles, result: ["outcome"] }),
+  checkAudit: viewer("GET /audit/verify", "audit verify", { run: checkAudit, result: ["outcome"] }),
+  auditKey: viewer("GET /audit/key", "audit key", { result: ["key"] }),
+  auditKeyRenew: admin("POST /audit/key", "audit key --renew", { confirm: "cluster", result: ["key"] }),
+  syslogSet: admin("PUT /audit/syslog", "audit syslog set {address}", {
+    fields: [needed("address"), needed("receiver_ca", "--ca FILE", { ...lines, sentAs: "ca" }),
+      field("identity", "--identity FILE", lines), needed("format", "--format {}", { choices: ["json", "cef"] }),
+      field("after_index", "--after {}", { ...whole, sentAs: "after" })] }),
+  syslogShow: viewer("GET /audit/syslog", "audit syslog show", {
+    result: ["outcome"], reword: (answer) => ({ outcome: T.syslogState(answer) }) }),
+  syslogRemove: admin("DELETE /audit/syslog", "audit syslog remove", { confirm: "cluster" }),
+  doctor: operator("GET /doctor", "doctor", { run: doctor, result: ["outcome"] }),
+  optionSet: admin("PUT /config/{key}", "config set {key} {value}", { fields: [field("value")], body: { value: "" } }),
+
+  hostKeyAdd: admin("POST /hostkeys", "hostkey add {type}", {
+    fields: [needed("type", "", { choices: ["ed25519", "ecdsa", "rsa"] })] }),
+  hostKeyImport: admin("POST /hostkeys", "hostkey import FILE", {
+    fields: [needed("private_key", "", lines)], confirm: "cluster" }),
+  hostKeyRotate: admin("POST /hostkeys/rotation", "hostkey rotate", {
+    fields: [field("overlap_s", "--overlap {}", { amount: "duration" })], confirm: "cluster" }),
+  hostKeyNow: admin("DELETE /hostkeys/rotation", "hostkey rotate --now", { confirm: "cluster" }),
+  hostKeyRemove: admin("DELETE /hostkeys?fingerprint={fingerprint}", "hostkey remove {fingerprint}", {
+    confirm: "type" }),
+  certRenew: operator("POST /certs", "cert renew"),
+  certRevoke: admin("DELETE /certs/{fingerprint}", "cert revoke {fingerprint}", { confirm: "name" }),
+
+  tokenAdd: admin("POST /admin-tokens", "admin-token create {name}", {
+    fields: [needed("name"), role("--role {}")], result: ["token"] }),
+  tokenRevoke: admin("DELETE /admin-tokens/{name}", "admin-token revoke {name}", { confirm: "name" }),
+  adminAdd: admin("POST /admins", "admin add {name}", { fields: [needed("name"), role("--role {}")] }),
+  adminInvite: admin("POST /admins/{name}/invitation", "admin invite {name}", {
+    fields: [ttl], result: ["link", "expires"] }),
+  adminReset: admin("POST /admins/{name}/invitation", "admin reset {name}", {
+    fields: [ttl], body: { reset: true }, result: ["link", "expires"], confirm: "name" }),
+  adminRole: admin("PATCH /admins/{name}", "admin set-role {name} {role}", { fields: [role()] }),
+  adminDisable: admin("PATCH /admins/{name}", "admin disable {name}", { body: { enabled: false } }),
+  adminEnable: admin("PATCH /admins/{name}", "admin enable {name}", { body: { enabled: true } }),
+  adminRemove: admin("DELETE /admins/{name}", "admin remove {name}", { confirm: "name" }),
+  oidcSet: admin("PUT /oidc", "admin oidc set {issuer}", {
+    fields: [needed("issuer"), needed("client_id", "--client-id {}"),
+      field("client_secret", "--secret-file FILE", secret),
+      needed("grants", "--grant {}", list), field("claim", "--claim {}"),
+      field("scope", "--scope {}")] }),
+  oidcRemove: admin("DELETE /oidc", "admin oidc remove", { confirm: "cluster" }),
+
+  drill: admin(null, "drill all --yes"),
+  recover: admin(null, "recover --data-dir /var/lib/raftmft --i-accept-data-loss {cluster}", { confirm: "cluster" }),
+};
+
+function linesOf(text) {
+  return text.split("\n").map((line) => line.trim()).filter(Boolean);
+}
+
+/** The node finds the keys in a text of any form, but takes no long one. */
+function keyTexts(text) {
+  return text.length > 4096 ? linesOf(text) : [text];
+}
+
+function documentOf(text) {
+  try {
+    return JSON.parse(text.trim());
+  } catch ({ message }) {
+    throw new Error(T.noJson(message));
+  }
+}
+
+/** A value of the API as somebody would type it into the field. */
+export function typedOf({ type, amount }, value) {
+  if (Array.isArray(value)) return value.join("\n");
+  if (value && amount === "size") return exactSize(value);
+  return value && type === "datetime-local" ? localTime(value).slice(0, 16) : value;
+}
+
+function valueOf({ type, read }, typed) {
+  if (type === "datetime-local") return typed && new Date(typed).toISOString();
+  return read ? read(typed) : typed;
+}
+
+const isFilled = (value) => (value ?? "") !== "" && value !== false;
+const isNumber = ({ type, amount }) => type === "number" || !!amount;
+
+/** Nothing else is sent: it would undo what others changed meanwhile, and an older cluster refuses newer fields. */
+const given = (action, values, before) =>
+  action.fields.filter(({ name }) => (action.edits ? values[name] !== before[name] : isFilled(values[name])));
+
+/** The words after "raftmft". Secrets are never among them. `before`: what the fields began with. */
+export function commandOf(action, values, before = {}) {
+  const options = given(action, values, before).flatMap((one) => {
+    if (!isFilled(values[one.name])) {
+      return one.otherwise ?? one.option.replace("{}", isNumber(one) ? "0" : one.emptied ?? "''");
+    }
+    if (!one.option?.includes("{}")) return one.option;
+    return [valueOf(one, values[one.name])].flat().map((value) => one.option.replace("{}", () => quoted(value)));
+  });
+  const word = (_, key) => quoted(isFilled(values[key]) ? values[key] : action.body?.[key] ?? key.toUpperCase());
+  return [action.command.replace(/{(\w+)}/g, word), ...options].filter(Boolean).join(" ");
+}
+
+/** Does it; `tell` gets lines of progress. */
+export async function perform(action, values, before, tell, signal) {
+  const [method, path] = action.route.replace(/{(\w+)}/g, (_, key) => encodeURIComponent(values[key])).split(" ");
+  if (action.run) return action.run({ path, values, tell, signal });
+  const body = { ...action.body };
+  const fields = given(action, values, before).filter(({ inRoute }) => !inRoute);
+  if (action.edits && !fields.length) throw new Error(T.unchanged);
+  for (const one of fields) {
+    body[one.sentAs ?? one.name] = await sent(one, values[one.name]);
+  }
+  return ask(method, path, { body: Object.keys(body).length ? body : undefined }).then(action.reword);
+}
+
+function sent(one, typed) {
+  if (typed === "" && isNumber(one)) return 0;
+  if (one.amount) return ask("GET", "/panel/amount", { query: { kind: one.amount, text: typed } });
+  if (one.type !== "number") return valueOf(one, typed);
+  // A serial number has 64 bits. Rounded it would be another certificate's; as text it is refused.
+  return Number.isSafeInteger(Number(typed)) ? Number(typed) : JSON.rawJSON?.(typed) ?? typed;
+}

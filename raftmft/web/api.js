@@ -1,0 +1,47 @@
+// Asking the node.
+
+import { Panel, useContext, useEffect, useState } from "./preact.js";
+import { T } from "./texts.js";
+
+const READ_LIMIT_MS = 15_000;
+
+/** "?a=1&b=2" of the values that are given. */
+export function queryText(query = {}) {
+  const given = Object.entries(query).filter(([, value]) => (value ?? "") !== "");
+  return given.length ? `?${new URLSearchParams(given)}` : "";
+}
+
+/** The answer of the admin API, or of a route below /panel/. Throws an Error with one line. */
+export async function ask(method, path, { query, body, signal } = {}) {
+  let response, value;
+  try {
+    response = await fetch((path.startsWith("/panel/") ? "" : "/api/v1") + path + queryText(query), {
+      method,
+      headers: { "content-type": "application/json", "x-raftmft-panel": "1" },
+      body: body && JSON.stringify(body),
+      signal: signal ?? (method === "GET" ? AbortSignal.timeout(READ_LIMIT_MS) : null),
+    });
+    value = await response.json();
+  } catch {
+    throw new Error(method === "GET" ? T.noAnswer : T.outcomeUnknown);
+  }
+  if (response.status === 401) dispatchEvent(new Event("signedout"));
+  if (!response.ok) throw new Error(value.error);
+  return value;
+}
+
+/** `{value, error, time}` of `load(tell, signal)`, which may tell values before its last. Never that of another key. */
+export function useLoaded(key, load) {
+  const { version } = useContext(Panel);
+  const [state, setState] = useState({});
+  useEffect(() => {
+    const end = new AbortController();
+    const set = (news) => end.signal.aborted || setState({ key, time: Date.now(), ...news });
+    const tell = (value) => set({ value });
+    load(tell, end.signal).then(tell, (error) => set({ error: error.message }));
+    return () => end.abort();
+  }, [key, version]);
+  return state.key === key ? state : {};
+}
+
+export const useAnswer = (path, query) => useLoaded(path + queryText(query), () => ask("GET", path, { query }));

@@ -1,0 +1,93 @@
+// The one dialog of all actions: what will happen, the fields, the command, and what came of it.
+
+import { ACTIONS, commandOf, perform, typedOf } from "./actions.js";
+import { html, useLayoutEffect, useRef, useState } from "./preact.js";
+import { T } from "./texts.js";
+import { code, command, facts, href, Input, lines, text, trouble, valuesOf, when } from "./widgets.js";
+
+/** `onDone(line)` is called if it was done, `onClose` in any case. */
+export function Dialog({ name, subject, about, onDone, onClose }) {
+  const [action, words] = [ACTIONS[name], T.actions[name]];
+  const dialog = useRef();
+  const [end] = useState(() => new AbortController());
+  const [typed, setTyped] = useState({});
+  const [before, setBefore] = useState(subject);
+  const [{ busy, error, answer, trial }, setState] = useState({});
+  const values = { ...subject, ...typed };
+  const title = about ? `${words.label}: ${about}` : words.label;
+  const wanted = action.confirm && (!action.confirmIf || typed[action.confirmIf]) && String(subject[action.confirm]);
+  const isConfirmed = !wanted || typed.confirmed?.trim().normalize() === wanted.normalize();
+  const isTried = trial && action.fields.every(({ name }) => trial.of[name] === typed[name]);
+  const mustTry = action.trial && !isTried;
+  const mayGo = mustTry || isConfirmed;
+  const close = () => dialog.current?.close();
+
+  useLayoutEffect(() => {
+    dialog.current.showModal();
+    const first = valuesOf(dialog.current.querySelector("form"));
+    setTyped(first);
+    setBefore(first);
+    return () => end.abort();
+  }, []);
+  useLayoutEffect(() => answer && dialog.current.querySelector(".result").focus(), [answer]);
+  useLayoutEffect(() => dialog.current.querySelector(".trial")?.focus(), [trial]);
+
+  async function submit(event) {
+    event.preventDefault();
+    if (busy || !mayGo) return;
+    if (!action.route) return setState({ answer: {} });
+    const tell = (line) => setState({ busy: line });
+    tell(T.working);
+    try {
+      const now = { ...subject, ...valuesOf(event.target) };
+      const answer = await perform(mustTry ? { ...action, body: action.trial } : action, now, before, tell, end.signal);
+      if (mustTry) return setState({ trial: { of: now, answer } });
+      if (action.leadsTo) location.hash = href(action.leadsTo);
+      onDone(T.done(title));
+      action.result ? setState({ answer }) : close();
+    } catch ({ message }) {
+      setState({ error: message });
+    }
+  }
+
+  const input = ({ name, type, choices, offers, required, amount }) => html`
+    <${Input} ...${{ name, type, choices, offers, required }} value=${typedOf({ type, amount }, subject[name])}
+      hint=${words.hints?.[name]} autocomplete=${type === "password" ? "new-password" : "off"} />`;
+  const folded = action.fields.filter(({ isFolded }) => isFolded);
+  const unfold = (event) => (event.currentTarget.open = true); // or the browser cannot say which field is wrong
+  const once = (event) => isTried && event.detail > 1 && event.preventDefault(); // a double click has read nothing
+  const hasCommand = action.route && !action.fields.some(({ name, hasNoCommand }) => hasNoCommand && typed[name]);
+  const told = (answer) => facts(Object.fromEntries(action.result.map((key) => [key, shown(key, answer[key])])));
+  const form = () => html`
+    <form onSubmit=${submit} onInput=${(event) => setTyped(valuesOf(event.currentTarget))}>
+      <p id="effect" class=${wanted && "notice bad"}>${text(words.effect(subject))}</p>
+      ${action.fields.filter(({ isFolded }) => !isFolded).map(input)}
+      ${folded.length > 0 && html`
+        <details onInvalidCapture=${unfold}><summary>${T.more}</summary>${folded.map(input)}</details>`}
+      ${isTried && html`<div class="trial" tabindex="-1"><p>${T.tried}</p>${told(trial.answer)}</div>`}
+      ${wanted && html`<${Input} name="confirmed" label=${T.confirm(wanted)} />`}
+      ${hasCommand && command(commandOf(action, values, before) + (mustTry ? " --dry-run" : ""))}
+      ${trouble(error)}
+      <p role="status">${busy}</p>
+      <div class="buttons">
+        <button type="button" onClick=${close}>${busy ? T.close : T.cancel}</button>
+        <button class=${wanted ? "primary danger" : "primary"} disabled=${!mayGo} onClick=${once}>
+          ${mustTry ? T.tryFirst : words.label}
+        </button>
+      </div>
+    </form>`;
+  const result = () => html`
+    <div class="result" id="effect" tabindex="-1">
+      <p>${words.after}</p>
+      ${action.route ? told(answer) : html`<p>${code(`raftmft ${commandOf(action, values)}`)}</p>`}
+    </div>
+    <div class="buttons"><button onClick=${close}>${T.close}</button></div>`;
+  return html`
+    <dialog ref=${dialog} onClose=${onClose} aria-labelledby="action" aria-describedby="effect">
+      <h2 id="action">${text(title)}</h2>
+      ${answer ? result() : form()}
+    </dialog>`;
+}
+
+const shown = (key, value) =>
+  (Array.isArray(value) ? lines(T.labels[key], value) : ({ expires: when, outcome: text }[key] ?? code)(value));

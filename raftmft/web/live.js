@@ -1,0 +1,67 @@
+// What the node tells without being asked (node/panel/live.py), and since when it has not.
+
+import { MANAGER } from "./actions.js";
+import { ask } from "./api.js";
+import { useEffect, useState } from "./preact.js";
+
+const SILENT_MS = 7000;
+const AGAIN_MS = 2000;
+const LOOK_MS = 5000;
+export const KEPT_S = 3600;
+
+/** Tells the frame if the sign-in has ended, or if the person became a manager or ceased to be one. */
+const lookAtMe = (isManager) => ask("GET", "/panel/me").then(({ name, role }) => {
+  if (!name) dispatchEvent(new Event("signedout"));
+  else if (isManager !== (role === MANAGER)) dispatchEvent(new Event("rolechanged"));
+}, () => {});
+
+/** The last event, with the `samples` of the last hour, and `blindSince` while no node answers. None for a manager. */
+export function useLive(isManager) {
+  const [live, setLive] = useState({ samples: [] });
+  useEffect(() => {
+    if (isManager) {
+      const looking = setInterval(() => document.hidden || lookAtMe(true), LOOK_MS);
+      return () => clearInterval(looking);
+    }
+    let source, timer;
+    let heardAt = Date.now();
+    const after = (ms, step) => {
+      clearTimeout(timer);
+      timer = setTimeout(step, ms);
+    };
+    const stop = () => {
+      clearTimeout(timer);
+      source?.close();
+    };
+    const lose = () => {
+      stop();
+      setLive((last) => ({ ...last, blindSince: heardAt }));
+      lookAtMe(false);
+      after(AGAIN_MS, connect);
+    };
+    const hear = ({ data }) => {
+      const event = JSON.parse(data);
+      heardAt = Date.now();
+      source.onerror = connect; // streams are ended now and then, and behind a balancer another node goes on
+      after(SILENT_MS, lose);
+      setLive(({ samples }) => ({ ...event, samples: joined(event.is_first ? [] : samples, event) }));
+    };
+    function connect() {
+      stop();
+      if (document.hidden) return; // a browser has six connections to a host, for all its tabs
+      source = Object.assign(new EventSource("/panel/events"), { onmessage: hear, onerror: lose });
+      after(SILENT_MS, lose);
+    }
+    connect();
+    document.addEventListener("visibilitychange", connect);
+    return () => {
+      document.removeEventListener("visibilitychange", connect);
+      stop();
+    };
+  }, []);
+  return live;
+}
+
+function joined(before, { samples, now_ms }) {
+  return samples.length ? [...before, ...samples].filter(([second]) => second > now_ms / 1000 - KEPT_S) : before;
+}

@@ -1,0 +1,41 @@
+// Who may use the panel and the API.
+
+import { useAnswer } from "../api.js";
+import { html, Panel, useContext } from "../preact.js";
+import { T } from "../texts.js";
+import { badge, buttons, code, facts, List, Loaded, when, word } from "../widgets.js";
+
+export function Admins() {
+  const { me } = useContext(Panel);
+  // Nobody locks themselves out here by a slip; the commands can.
+  const actions = (_, one) => (one.name === me.name ? T.you : buttons([
+    one.enabled && { password: "adminReset", invitation: "adminInvite", nothing: "adminInvite" }[one.signs_in_by],
+    one.signs_in_by !== "oidc" && "adminRole", one.enabled ? "adminDisable" : "adminEnable", "adminRemove",
+  ], one, one.name));
+  const show = ({ provider, redirect_uri }) => html`
+    ${facts({ ...(provider ? { ...provider, grants: provider.grants.join(", ") } : { issuer: T.none }),
+      redirect_uri: code(redirect_uri) })}
+    ${buttons(["oidcSet", provider && "oidcRemove"], { ...provider, grants: provider?.grants.join("\n") })}`;
+  return html`
+    ${buttons(["adminAdd"])}
+    <${List} path="/admins" of="admins" label=${T.pages.admins} words="admin list" columns=${{
+      name: null,
+      role: word,
+      state: (_, { enabled }) => badge(enabled ? "enabled" : "disabled"),
+      signs_in_by: word,
+      last_sign_in: (last) => when(last),
+      actions,
+    }} />
+    <h2>${T.provider}</h2>
+    <${Loaded} state=${useAnswer("/oidc")} show=${show} words="admin oidc show" />`;
+}
+
+export const Tokens = () => html`
+  ${buttons(["tokenAdd"])}
+  <${List} path="/admin-tokens" of="tokens" label=${T.pages.tokens} words="admin-token list" columns=${{
+    name: null,
+    role: word,
+    since: (since) => when(since),
+    by: null,
+    actions: (_, token) => buttons(["tokenRevoke"], token, token.name),
+  }} />`;

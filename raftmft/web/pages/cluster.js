@@ -1,0 +1,85 @@
+// The cluster as this node sees it now, and what to do about it.
+
+import { useAnswer } from "../api.js";
+import { Charts } from "../charts.js";
+import { number, size, time } from "../format.js";
+import { html, Panel, useContext } from "../preact.js";
+import { T } from "../texts.js";
+import { badge, buttons, command, facts, link, Loaded, Table, text, trouble, when, word } from "../widgets.js";
+
+/** A certificate renews 30 days before its end. */
+const LATE_MS = 21 * 86_400_000;
+const isOut = (member) => ["draining", "leaving"].includes(member.mode);
+const membersOf = (live) => live.status.members.map((member) => ({ ...member, ...live.members[member.name] }));
+
+export function Cluster() {
+  const { live } = useContext(Panel);
+  if (!live.status) return html`<p class="empty" aria-busy="true">${T.loading}</p>`;
+  const { status } = live;
+  const verdict = live.blindSince ? "blind" : status.verdict;
+  const lines = live.blindSince ? [] : advice(live);
+  const newest = Math.max(...status.members.map((member) => member.applied_index));
+  const known = (show) => (value, member) => (member.state === "dead" ? T.unknown : show(value, member));
+  return html`
+    <section class="verdict" data-is=${verdict}>
+      <h2>${T.verdicts[verdict]}</h2>
+      ${lines.length > 0 && html`<ul>${lines.map((line) => html`<li>${text(line)}</li>`)}</ul>`}
+      ${(verdict === "ok" || verdict === "degraded") && html`
+        <p>${T.canLose(status.can_lose)}</p>
+        <p>${text(T.serving(status.members))}</p>
+        ${status.zones.map((zone) => html`<p>${text(T.zone(zone))}</p>`)}`}
+    </section>
+    ${facts({
+      live_bytes: size(status.live_bytes), room_bytes: size(status.room_bytes),
+      reclaimable_bytes: size(status.reclaimable_bytes), to_copy: status.to_copy.chunks, here: live.here,
+    })}
+    <h2>${T.members}</h2>
+    <${Table} label=${T.members} rows=${membersOf(live)} columns=${{
+      name: (name) => link(name, "member", { name }),
+      state: badge,
+      mode: word,
+      role: known(word),
+      sessions: known(number),
+      load: known((load) => T.percent(load)),
+      lag: known((_, member) => newest - member.applied_index),
+      disk: known((disk, member) => html`${badge(disk)} ${T.room(size(member.room_bytes))}`),
+      version: null,
+      certificate_end: (end) => (end ? html`<time title=${time(end)}>${time(end).slice(0, 10)}</time>` : T.unknown),
+      actions: (_, member) => buttons([isOut(member) ? "undrain" : "drain"], member, member.name),
+    }} />
+    <div class="below">${command("status")}${buttons(["doctor", "drill", "join"])}</div>
+    <h2>${T.lastHour}</h2>
+    <${Charts} live=${live} />`;
+}
+
+function advice(live) {
+  const { status } = live;
+  const members = membersOf(live);
+  if (status.verdict === "no-quorum") {
+    return T.advice.noQuorum(live.here, members.filter(({ state }) => state !== "alive").map(({ name }) => name));
+  }
+  const lines = members.flatMap(({ name, state, disk, mode, certificate_end: end }) =>
+    (state === "alive" ? [disk, mode, end && Date.parse(end) < live.now_ms + LATE_MS && "certificate"] : [state])
+      .map((what) => T.advice[what]?.(name)));
+  lines.push(...status.reasons.filter((reason) => reason.includes("firewall?")));
+  if (status.to_copy.chunks) lines.push(T.advice.toCopy(status.to_copy));
+  const newest = Math.max(...members.map((member) => member.feature_level));
+  lines.push(...members.filter((member) => member.feature_level < newest).map(({ name }) => T.advice.older(name)));
+  return lines.filter(Boolean);
+}
+
+export function Member({ query: { name = "" } }) {
+  const { live } = useContext(Panel);
+  const show = ({ members }) => {
+    const member = members.find((one) => one.name === name);
+    if (!member) return trouble(T.noSuchMember);
+    const { id, mode, weight, zone, host, version, feature_level } = member;
+    return html`
+      <h2>${text(name)}</h2>
+      ${facts({ mode: word(mode), weight, zone: zone || T.none, host, sftp_port: String(member.sftp_port), version,
+        feature_level, id, certificate_end: when(live.members?.[name]?.certificate_end, T.unknown) })}
+      ${buttons([isOut(member) ? "undrain" : "drain", "lead", "mode", "weight", "zone", "memberRemove"],
+        member, name)}`;
+  };
+  return html`<${Loaded} state=${useAnswer("/members")} show=${show} words="member list" />`;
+}

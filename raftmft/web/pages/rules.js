@@ -1,0 +1,48 @@
+// Rules, and their events.
+
+import { useAnswer } from "../api.js";
+import { quoted } from "../format.js";
+import { html } from "../preact.js";
+import { T } from "../texts.js";
+import { buttons, facts, Filter, Input, lines, link, List, Loaded, pager, Table, text, when } from "../widgets.js";
+
+const counted = (state) => (count, { name }) => link(String(count), "events", { rule: name, state });
+
+export const Rules = () => html`
+  ${buttons(["ruleAdd"])}
+  <${List} path="/rules" of="rules" label=${T.pages.rules} words="rule list" columns=${{
+    name: (name) => link(name, "rule", { name }),
+    on: (all) => all.join(", "),
+    enabled: null, waiting: counted("waiting"), failed: counted("failed"), done: counted("done"), missed: null,
+  }} />`;
+
+export function Rule({ query: { name = "?" } }) {
+  const show = (rule) => {
+    const { name, actions, next_run, ...rest } = rule;
+    const said = Object.entries(rest).map(([key, value]) => [key, value?.join?.(", ") ?? value]);
+    return html`
+      <h2>${text(name)}</h2>
+      ${facts({ ...Object.fromEntries(said.filter(([, value]) => value)), enabled: rule.enabled,
+        ...(next_run && { next_run: when(next_run) }) })}
+      ${lines(T.labels.actions, actions)}
+      ${buttons(["ruleSet", "ruleRemove"], rule, name)}`;
+  };
+  return html`<${Loaded} state=${useAnswer(`/rules/${encodeURIComponent(name)}`)} show=${show}
+    words="rule show ${quoted(name)}" />`;
+}
+
+export function Events({ query }) {
+  const show = ({ events, more }) => html`
+    <${Table} label=${T.pages.events} rows=${events} columns=${{
+      id: String, time: (_, one) => when(one.facts.time), rule: null, state: null,
+      what: (_, { facts }) => `${facts.event} ${facts.file || facts.user || facts.detail}`, error: null,
+    }} />
+    ${pager("before", more && events.at(-1).id)}`;
+  return html`
+    ${buttons(["eventRetry", "eventDrop"])}
+    <${Filter}>
+      <${Input} name="rule" value=${query.rule} />
+      <${Input} name="state" choices=${["", "waiting", "failed", "done"]} value=${query.state} />
+    <//>
+    <${Loaded} state=${useAnswer("/events", query)} show=${show} words="event list" />`;
+}

@@ -1,0 +1,69 @@
+// What is set once and seldom changed.
+
+import { useAnswer } from "../api.js";
+import { html, Panel, useContext } from "../preact.js";
+import { T } from "../texts.js";
+import { badge, buttons, code, command, List, Loaded, Table, when } from "../widgets.js";
+
+export const Options = () => html`
+  <${List} path="/config" of="options" label=${T.pages.options} words="config list" columns=${{
+    option: (_, { key }) => code(key),
+    value: null,
+    default: null,
+    help: null,
+    actions: (_, option) => buttons(["optionSet"], option, option.key),
+  }} />`;
+
+export const Documents = () => html`
+  <p>${T.documents.what}</p>
+  ${buttons(["apply"])}
+  ${useContext(Panel).role === "admin" && html`
+    <h2>${T.exports}</h2>
+    <p><a class="button" download href="/panel/export.json">${T.documents.export}</a></p>
+    ${command("export -o json")}
+    <p><a class="button" download href="/panel/export.json?hashes=true">${T.documents.withHashes}</a></p>
+    ${command("export --with-hashes -o json")}`}`;
+
+export function HostKeys() {
+  const members = useAnswer("/members").value?.members;
+  const hosts = members?.map(({ host, sftp_port }) => (sftp_port === 22 ? host : `[${host}]:${sftp_port}`));
+  const show = ({ host_keys: keys }) => html`
+    ${buttons(["hostKeyAdd", "hostKeyImport", keys.some((key) => key.current_from) ? "hostKeyNow" : "hostKeyRotate"])}
+    <${Table} label=${T.pages.hostkeys} rows=${keys} columns=${{
+      type: null,
+      fingerprint: code,
+      state: badge,
+      current_from: (from, key) => when(from ?? key.since),
+      actions: (_, key) => buttons(["hostKeyRemove"], key, key.fingerprint),
+    }} />
+    ${hosts && html`
+      <details>
+        <summary>${T.knownHosts}</summary>
+        <pre>${keys.filter((key) => key.state !== "previous").map((key) => `${hosts} ${key.line}\n`)}</pre>
+        ${command("hostkey known-hosts")}
+      </details>`}`;
+  return html`<${Loaded} state=${useAnswer("/hostkeys")} show=${show} words="hostkey list" />`;
+}
+
+export const Certificates = () => html`
+  ${buttons(["certRenew"])}
+  <${List} path="/certs" of="certs" label=${T.pages.certificates} words="cert list" columns=${{
+    member: (_, { name }) => name,
+    fingerprint: code,
+    state: badge,
+    expires: (_, { not_after }) => when(not_after, T.unknown),
+    actions: (_, one) => buttons([one.state === "listed" && "certRevoke"], one, one.name),
+  }} />`;
+
+export const Backups = () => html`
+  <p>${T.backups.what}</p>
+  <p><a class="button primary" download href="/panel/backup">${T.backups.download}</a></p>
+  ${command("backup create")}
+  <h2>${T.backups.onHost}</h2>
+  <p>${T.backups.why}</p>
+  <${Table} label=${T.backups.onHost} columns=${{ what: null, command: code }} rows=${[
+    { what: T.backups.verify, command: "raftmft backup verify FILE" },
+    { what: T.backups.key, command: "raftmft key export --data-dir /var/lib/raftmft --passphrase-file - --out FILE" },
+    { what: T.backups.restore, command: "raftmft restore --help" },
+  ]} />
+  ${buttons(["recover"])}`;

@@ -1,0 +1,63 @@
+// Groups, and the folders that people share.
+
+import { useAnswer } from "../api.js";
+import { quoted, size } from "../format.js";
+import { html } from "../preact.js";
+import { T } from "../texts.js";
+import { buttons, facts, Filter, Input, link, Loaded, PagedTable, text, word } from "../widgets.js";
+import { Grants, grantsTable, quota, termsOf } from "./terms.js";
+
+const names = (all) => all.join(", ") || T.none;
+const count = (all) => all.length;
+
+function All({ kind, of, query: { text: part = "" }, columns }) {
+  const fits = ({ name }) => name.toLowerCase().includes(part.normalize().toLowerCase());
+  const show = ({ [of]: rows }) => html`
+    <${PagedTable} label=${T.pages[of]} rows=${rows.filter(fits)}
+      columns=${{ name: (name) => link(name, kind, { name }), ...columns, grants: count, note: null }} />`;
+  return html`
+    <div class="above">
+      <${Filter}><${Input} name="text" label=${T.findUser} value=${part} /><//>
+      ${buttons([`${kind}Add`])}
+    </div>
+    <${Loaded} state=${useAnswer(`/${of}`)} show=${show} words="${kind} list" />`;
+}
+
+export const Groups = ({ query }) => html`
+  <${All} kind="group" of="groups" query=${query}
+    columns=${{ users: (_, { members }) => count(members), managers: names }} />`;
+
+export const Folders = ({ query }) => html`
+  <${All} kind="folder" of="folders" query=${query}
+    columns=${{ files: null, used_bytes: size, quota_bytes: quota }} />`;
+
+export function Group({ query: { name = "?" } }) {
+  const show = (group) => html`
+    <h2>${text(name)}</h2>
+    ${facts({ users: count(group.members), managers: names(group.managers), ...termsOf(group) })}
+    ${buttons(["groupSet", "groupJoin", "groupRemove"], group, name)}
+    <${Grants} kind="group" holder=${group} />
+    <h2>${T.labels.users}</h2>
+    <${PagedTable} label=${T.labels.users} rows=${group.members.map((user) => ({ user }))} columns=${{
+      user: (user) => link(user, "user", { name: user }),
+      actions: (_, { user }) => buttons(["groupLeave"], { name, user }, user),
+    }} />`;
+  return html`<${Loaded} state=${useAnswer(`/groups/${encodeURIComponent(name)}`)} show=${show}
+    words="group show ${quoted(name)}" />`;
+}
+
+export function Folder({ query: { name = "?" } }) {
+  const show = (folder) => html`
+    <h2>${text(name)}</h2>
+    ${facts({ files: folder.files, used_bytes: size(folder.used_bytes), quota_bytes: quota(folder.quota_bytes),
+      ...termsOf(folder) })}
+    <p class="links">${link(T.pages.files, "files", { path: `/:${folder.name}` })}</p>
+    ${buttons(["folderSet", "folderRemove"], folder, name)}
+    <h2>${T.labels.grants}</h2>
+    <p>${T.whichGrant}</p>
+    ${buttons(["groupGrant", "userGrant"], { folder: name }, name)}
+    ${grantsTable(folder.grants.map((grant) => ({ ...grant, folder: name })),
+      { kind: word, name: (name, { kind }) => link(name, kind, { name }) })}`;
+  return html`<${Loaded} state=${useAnswer(`/folders/${encodeURIComponent(name)}`)} show=${show}
+    words="folder show ${quoted(name)}" />`;
+}

@@ -1,0 +1,66 @@
+// The pages for somebody who is not signed in.
+
+import { ask } from "../api.js";
+import { html, useEffect, useState } from "../preact.js";
+import { T } from "../texts.js";
+import { code, href, Input, text, trouble, valuesOf } from "../widgets.js";
+
+const codeInput = () => html`<${Input} name="code" required inputmode="numeric" autocomplete="one-time-code" />`;
+
+/** The last error, and what makes an event's handler of `work`. A second click would use up a code's only try. */
+function useAttempt() {
+  const [{ error, isBusy }, setState] = useState({});
+  return [error, (work) => (event) => {
+    event?.preventDefault();
+    if (isBusy) return;
+    setState({ isBusy: true });
+    work(event?.target).then(() => setState({}), ({ message }) => setState({ error: message }));
+  }];
+}
+
+const door = (title, content) => html`
+  <main class="door"><img src="/static/icon.svg" alt="raftmft" /><h1>${text(title)}</h1>${content}</main>`;
+
+export function SignIn({ me, refused, onIn }) {
+  const [error, attempt] = useAttempt();
+  const submit = attempt((form) => ask("POST", "/panel/sign-in", { body: valuesOf(form) }).then(onIn));
+  const goToProvider = attempt(() => ask("POST", "/panel/oidc").then(({ url }) => location.assign(url)));
+  const refusal = refused && T.refused[Object.hasOwn(T.refused, refused) ? refused : "invalid"];
+  return door(T.signInTo(me.cluster), html`
+    ${me.ended && html`<p role="status" class="notice">${T.signedOut}</p>`}
+    ${trouble(error ?? refusal ?? (!me.has_quorum && T.noQuorumToSignIn))}
+    ${me.has_provider && html`<p><button onClick=${goToProvider}>${T.atProvider}</button></p>`}
+    <form onSubmit=${submit}>
+      <${Input} name="name" required autofocus autocomplete="username" />
+      <${Input} name="password" type="password" required autocomplete="current-password" />
+      ${codeInput()}
+      <button class="primary">${T.signIn}</button>
+    </form>
+    <p class="command">${T.noAccount} ${code("raftmft admin invite NAME --role admin")}</p>`);
+}
+
+export function Invitation({ me, token = "", onIn }) {
+  const [offer, setOffer] = useState();
+  const [error, attempt] = useAttempt();
+  useEffect(attempt(() => ask("POST", "/panel/invitation", { body: { token } }).then(setOffer)), []);
+  const submit = attempt(async (form) => {
+    const { password, again, code } = valuesOf(form);
+    if (password !== again) throw new Error(T.passwordsDiffer);
+    await ask("PUT", "/panel/invitation", { body: { token, password, code, seed: offer.seed } });
+    await onIn();
+    location.replace(href("cluster"));
+  });
+  if (!offer) return door(T.welcome(me.cluster), html`${trouble(error)}<a href=${href("cluster")}>${T.signIn}</a>`);
+  return door(T.welcome(me.cluster), html`
+    <form onSubmit=${submit}>
+      <${Input} name="name" value=${offer.name} readonly autocomplete="username" />
+      <${Input} name="password" type="password" required autocomplete="new-password" hint=${T.newPassword} />
+      <${Input} name="again" type="password" required autocomplete="new-password" />
+      <p>${T.scan}</p>
+      <img class="qr" src=${offer.picture} alt=${T.qrCode} />
+      <p id="seed">${code(offer.seed.match(/.{4}/g).join(" "))}</p>
+      ${codeInput()}
+      ${trouble(error)}
+      <button class="primary">${T.signIn}</button>
+    </form>`);
+}

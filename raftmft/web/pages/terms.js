@@ -1,0 +1,42 @@
+// Limits and grants, as the pages of users, groups and folders all show them.
+
+import { MANAGER } from "../actions.js";
+import { size } from "../format.js";
+import { html, Panel, useContext } from "../preact.js";
+import { T } from "../texts.js";
+import { buttons, link, PagedTable, text, when } from "../widgets.js";
+
+const TERMS = ["directory", "must_change_password", "expires", "max_files", "max_sessions", "max_upload_bytes",
+  "upload_rate", "download_rate", "names", "networks", "hours", "note"];
+
+export const quota = (bytes) => (bytes ? size(bytes) : T.none);
+
+export function limit(key, value) {
+  if (key.endsWith("_bytes")) return size(value);
+  if (key.endsWith("_rate")) return T.aSecond(size(value));
+  return key === "expires" ? when(value) : value;
+}
+
+/** Those that are set, for `facts`. */
+export const termsOf = (one) =>
+  Object.fromEntries(TERMS.filter((key) => one[key]).map((key) => [key, limit(key, one[key])]));
+
+export const groupLinks = (names) =>
+  (names.length ? names.map((name, at) => [at > 0 && ", ", link(name, "group", { name })]) : T.none);
+
+const FolderLink = ({ name }) => (useContext(Panel).role === MANAGER ? text(name) : link(name, "folder", { name }));
+export const folderLink = (name) => html`<${FolderLink} name=${name} />`;
+
+/** `rows` have the `folder`, and the `kind` and `name` of who holds the grant. `first`: the columns that differ. */
+export const grantsTable = (rows, first) => html`
+  <${PagedTable} by="grant" label=${T.labels.grants} rows=${rows} columns=${{
+    ...first,
+    at: null,
+    inside: (_, { path }) => path,
+    rights: (rights) => rights.replaceAll(",", ", "),
+    actions: (_, grant) => buttons([`${grant.kind}Revoke`], grant, T.grant(grant)),
+  }} />`;
+
+export const Grants = ({ kind, holder: { name, grants } }) => html`
+  <h2>${T.labels.grants}</h2>
+  ${grantsTable(grants.map((grant) => ({ ...grant, kind, name })), { folder: folderLink })}`;

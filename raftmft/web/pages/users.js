@@ -1,0 +1,102 @@
+// Partners, and what they log in with.
+
+import { MANAGER } from "../actions.js";
+import { useAnswer } from "../api.js";
+import { quoted, size } from "../format.js";
+import { html, Panel, useContext } from "../preact.js";
+import { T } from "../texts.js";
+import {
+  badge, buttons, code, facts, Filter, Input, link, List, Loaded, PagedTable, Table, text, when,
+} from "../widgets.js";
+import { folderLink, Grants, groupLinks, limit, quota, termsOf } from "./terms.js";
+
+const stateOf = ({ enabled, expires }) =>
+  badge(!enabled ? "disabled" : Date.parse(expires) <= Date.now() ? "expired" : "enabled");
+
+export const Users = ({ query: { text: contains, after } }) => html`
+  <div class="above">
+    <${Filter}><${Input} name="text" label=${T.findUser} value=${contains} /><//>
+    ${buttons(["userAdd"])}
+  </div>
+  <${List} path="/users" of="users" query=${{ contains, after }} pagedBy="name" label=${T.pages.users}
+    words="user list" columns=${{
+      name: (name) => link(name, "user", { name }),
+      state: (_, user) => stateOf(user),
+      groups: groupLinks,
+      has_password: null,
+      keys: (keys) => keys.length,
+      has_totp: null,
+      sessions: null,
+      files: null,
+      used_bytes: size,
+      quota_bytes: quota,
+    }} />`;
+
+export function User({ query: { name = "?", at } }) {
+  const seesAll = useContext(Panel).role !== MANAGER;
+  const show = (user) => {
+    const { name, has_password, has_totp, read_only, sessions, files } = user;
+    return html`
+      <h2>${text(name)}</h2>
+      ${facts({ state: stateOf(user), has_password, has_totp, read_only, sessions,
+        groups: groupLinks(user.groups), files, used_bytes: size(user.used_bytes),
+        quota_bytes: quota(user.quota_bytes), ...termsOf(user) })}
+      <p class="links">
+        ${seesAll && link(T.pages.files, "files", { path: `/${name}` })}
+        ${link(T.pages.sessions, "sessions", { text: name })}
+        ${seesAll && link(T.pages.audit, "audit", { user: name })}
+      </p>
+      ${buttons(["userSet", "totpEnable", has_totp && "totpDisable",
+        user.enabled ? "userDisable" : "userEnable", "userRemove"], user, name)}
+      <h2>${T.labels.keys}</h2>
+      ${buttons(["keyAdd"], { name }, name)}
+      <${Table} label=${T.labels.keys} rows=${user.keys} columns=${{
+        fingerprint: code,
+        type: (_, { key }) => key.split(" ")[0],
+        comment: (_, { key }) => key.split(" ").slice(2).join(" "),
+        from: (networks) => networks.join(", ") || T.anywhere,
+        expires: (end) => when(end),
+        actions: (_, { fingerprint }) => buttons(["keyRemove"], { name, fingerprint }, fingerprint),
+      }} />
+      ${user.grants.length > 0 && html`<${Grants} kind="user" holder=${user} />`}`;
+  };
+  const state = useAnswer(`/users/${encodeURIComponent(name)}`);
+  return html`
+    <${Loaded} state=${state} show=${show} words="user show ${quoted(name)}" />
+    ${state.value && html`<${Effective} name=${name} at=${at} />`}`;
+}
+
+function Effective({ name, at }) {
+  const show = ({ rules, limits }) => html`
+    <${PagedTable} label=${T.rightsInForce} rows=${rules} columns=${{
+      path: null,
+      folder: (folder) => (folder ? folderLink(folder) : T.home),
+      rights: (rights) => rights.join(", ") || T.none,
+      rule: null,
+      of: (_, { groups }) => (groups.length ? groupLinks(groups) : T.itself),
+    }} />
+    <h2>${T.limitsInForce}</h2>
+    <${Table} label=${T.limitsInForce} rows=${limits} columns=${{
+      limit: (key) => T.labels[key],
+      value: (value, row) => limit(row.limit, value),
+      of: (holder) => (holder === "user" ? T.itself : holder),
+    }} />`;
+  return html`
+    <h2>${T.rightsInForce}</h2>
+    <${Filter}>
+      <input type="hidden" name="name" value=${name} />
+      <${Input} name="at" label=${T.atPath} hint=${null} value=${at} />
+    <//>
+    <${Loaded} state=${useAnswer(`/users/${encodeURIComponent(name)}/effective`, { path: at })} show=${show}
+      words="user show --effective ${[name, at].filter(Boolean).map(quoted).join(" ")}" />`;
+}
+
+export const Authorities = () => html`
+  ${buttons(["caAdd"])}
+  <${List} path="/user-cas" of="user_cas" label=${T.pages.authorities} words="user-ca list" columns=${{
+    name: null,
+    fingerprint: code,
+    since: (since) => when(since),
+    revoked: (all) => all.join(", "),
+    actions: (_, { name }) => buttons(["caRevoke", "caRemove"], { name }, name),
+  }} />`;

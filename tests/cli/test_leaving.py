@@ -1,0 +1,105 @@
+"""`member remove` says what it waits for, and ends where waiting is of no use."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+
+import click
+import pytest
+
+from raftmft.cli import leaving
+from raftmft.core.errors import RaftmftError
+
+MIB = 1 << 20
+
+
+def one(name: str, state: str = "copying", chunks: int | None = None) -> dict[str, Any]:
+    return {"name": name, "state": state, "chunks": chunks, "bytes": None if chunks is None else chunks * MIB}
+
+
+def answer(*lacking: dict[str, Any], sessions: int = 0, state: str = "alive") -> dict[str, Any]:
+    return {"mode": "leaving", "state": state, "sessions": sessions, "waiting_for": [o["name"] for o in lacking],
+            "lacking": list(lacking)}
+
+
+class Node:
+    """Gives these answers, and then the last one for ever."""
+
+    def __init__(self, *answers: Any) -> None:
+        self.answers, self.last = iter(answers), answers[-1]
+
+    def get(self, path: str) -> Any:
+        assert path == "/n4/leaving"
+        found = next(self.answers, self.last)
+        if isinstance(found, BaseException):
+            raise found
+        return found
+
+
+@pytest.fixture
+def clock(monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
+    """Time that goes on only while somebody sleeps."""
+    time = SimpleNamespace(now=1000.0)
+    time.monotonic = lambda: time.now
+    time.sleep = lambda seconds: setattr(time, "now", time.now + seconds)
+    monkeypatch.setattr(leaving, "time", time)
+    return time
+
+
+def wait(*answers: Any, timeout_s: float = 3600) -> None:
+    leaving.wait_until_copied(Node(*answers), "n4", "/n4", timeout_s, 20)  # type: ignore[arg-type]
+
+
+def test_it_says_now_and_then_who_lacks_how_much(clock: SimpleNamespace, capsys: pytest.CaptureFixture[str]) -> None:
+    wait(*[answer(one("n1", chunks=300 - n), one("n2", chunks=12)) for n in range(60)], answer())
+    told = capsys.readouterr().err.splitlines()
+    assert told[0] == "removing n4: 312 chunks (312.0 MiB) to copy: n1 lacks 300, n2 lacks 12"
+    assert len(told) == 2, "every 10 s"
+
+
+def test_sessions_get_their_time(clock: SimpleNamespace) -> None:
+    wait(answer(sessions=3))
+    assert clock.now == pytest.approx(1020, abs=1)
+
+
+def test_a_dead_member_is_waited_for_only_while_it_may_be_starting(clock: SimpleNamespace) -> None:
+    dead = one("n3", "dead")
+    wait(*[answer(dead)] * 50, answer())
+    clock.now = 1000.0
+    with pytest.raises(RaftmftError) as error:
+        wait(answer(one("n1", chunks=5), dead))
+    assert clock.now < 1020
+    for told in ("n3 is dead", "start n3 again", "raftmft member remove n3 --force", "raftmft member undrain n4"):
+        assert told in str(error.value)
+
+
+def test_what_nobody_has_is_not_waited_for(clock: SimpleNamespace) -> None:
+    stuck = one("n1", "stuck", 2)
+    with pytest.raises(RaftmftError, match="2 chunks are on no member that answers .*use --force, which loses nothing"):
+        wait(answer(stuck))
+    with pytest.raises(RaftmftError, match="and n4 is dead: start it again, or use --force, which gives up"):
+        wait(answer(stuck, state="dead"))
+    with pytest.raises(RaftmftError, match="at least 3 chunks are on no member that answers"):
+        wait(answer(stuck, one("n2", "stuck", 3), state="dead"))
+    with pytest.raises(RaftmftError, match="after 60 s still waiting for n1, n2"):
+        wait(answer(stuck, one("n2", chunks=7)), timeout_s=60)
+
+
+def test_ctrl_c_says_whether_the_removal_goes_on(clock: SimpleNamespace, capsys: pytest.CaptureFixture[str]) -> None:
+    with pytest.raises(click.Abort):
+        wait(answer(one("n1", chunks=5)), KeyboardInterrupt())
+    assert "n4 is still a member, and what it holds goes on being copied" in capsys.readouterr().err
+
+
+def test_a_node_of_the_first_release_tells_names(clock: SimpleNamespace, capsys: pytest.CaptureFixture[str]) -> None:
+    wait({"mode": "leaving", "waiting_for": ["n1"], "sessions": 0}, {"mode": "x", "waiting_for": [], "sessions": 0})
+    assert capsys.readouterr().err == "removing n4: waiting for n1\n"
+
+
+def test_many_members_fit_a_line() -> None:
+    assert leaving.summary([one(f"n{n}", "silent") for n in range(9)]).endswith("n3 does not answer, and 5 more")
+
+
+def test_who_has_yet_to_look_says_nothing() -> None:
+    assert leaving.summary([one("n1"), one("n2", chunks=0)]) == "looking for what is to be copied"

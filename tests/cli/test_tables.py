@@ -1,0 +1,41 @@
+"""Tables fit, lose nothing, and break no word."""
+
+from click.testing import CliRunner
+from hypothesis import given
+from hypothesis import strategies as st
+from rich.cells import cell_len
+
+from raftmft.cli.client import Client
+from raftmft.cli.status import status
+from raftmft.cli.tables import table_lines, wrapped
+
+WORD = st.text("abc/+:日", min_size=1, max_size=30) | st.just("f" * 64) | st.integers(0, 1 << 64)
+
+
+@given(st.lists(st.lists(WORD, min_size=6, max_size=6), max_size=4))
+def test_every_cell_is_there_whole_within_80_columns(rows) -> None:
+    lines = table_lines(("name", "fingerprint", "a", "b", "c", "valid until"), rows, 80)
+    assert max(map(cell_len, lines)) <= 80
+    assert {str(cell) for row in rows for cell in row} <= set(" ".join(lines).split())
+
+
+def test_what_does_not_fit_goes_below_its_row_but_not_in_a_pipe() -> None:
+    table = ("name", "digest", "size"), [("a", "f" * 20, 5), ("b\x1b", None, 1000)]
+    assert table_lines(*table, 26) == [
+        "name     size", "a           5", "    digest:", "    " + "f" * 20, "b\\u001b  1000"]
+    assert len(table_lines(*table, None)) == 3
+
+
+def test_a_number_stays_with_its_unit() -> None:
+    assert wrapped("room for 1.5 GiB of files", 13) == ["room for", "1.5 GiB of", "files"]
+    assert wrapped("SHA256:ab0 SHA256:cd", 13) == ["SHA256:ab0", "SHA256:cd"]
+
+
+def test_status_shows_what_a_node_of_the_first_release_answers(monkeypatch) -> None:
+    monkeypatch.setattr(Client, "get", lambda *_: {
+        "cluster": "files", "verdict": "ok", "reasons": [], "leader": "a", "term": 1, "commit_index": 9,
+        "can_lose": {"members": 0, "disks": 0}, "under_replicated": 0, "feature_level": 1, "members": [
+            {"name": "a", "mode": "active", "role": "leader", "state": "alive", "applied_index": 9, "sessions": 0,
+             "load": 0.0, "disk_free_bytes": 1536, "version": "0.1.0", "feature_level": 1}]})
+    shown = CliRunner().invoke(status, ["--data-dir", "d"], catch_exceptions=False).output
+    assert shown.startswith("cluster files: ok") and "1.5 KiB" in shown.splitlines()[-1]

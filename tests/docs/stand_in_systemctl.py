@@ -1,0 +1,60 @@
+#!/usr/bin/env python3
+"""What `systemctl start|stop|restart raftmft` means where the pages' commands are tried: there is no service, but the
+node of the terminal's RAFTMFT_DATA_DIR. As with Type=notify, a start returns when the node is ready.
+"""
+
+import os
+import signal
+import socket
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+LIMIT_S = 60
+DATA_DIR = Path(os.environ["RAFTMFT_DATA_DIR"])
+LOG = DATA_DIR.with_suffix(".log")
+
+
+def runs(pid: int) -> bool:
+    try:
+        return Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()[0] != "Z"
+    except (FileNotFoundError, ProcessLookupError):
+        return False
+
+
+def stop() -> None:
+    file = DATA_DIR / "node.pid"
+    if not file.exists() or not runs(pid := int(file.read_text())):
+        return
+    os.kill(pid, signal.SIGTERM)
+    deadline = time.monotonic() + LIMIT_S
+    while runs(pid):
+        if time.monotonic() > deadline:
+            sys.exit(f"systemctl: the node did not stop in {LIMIT_S} s")
+        time.sleep(0.02)
+
+
+def start() -> None:
+    name = f"\0raftmft-docs-{os.getpid()}"
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notify, open(LOG, "ab") as log:
+        notify.bind(name)
+        notify.settimeout(0.1)
+        process = subprocess.Popen(["raftmft", "node"], stdin=subprocess.DEVNULL, stdout=log, stderr=log, cwd="/",
+                                   start_new_session=True, env={**os.environ, "NOTIFY_SOCKET": "@" + name[1:]})
+        deadline = time.monotonic() + LIMIT_S
+        while time.monotonic() < deadline and process.poll() is None:
+            try:
+                if b"READY=1" in notify.recv(4096).split(b"\n"):
+                    return
+            except TimeoutError:
+                continue
+    sys.exit(f"systemctl: the node is not ready: {LOG.read_text()[-2000:]}")
+
+
+if len(sys.argv) != 3 or sys.argv[1] not in ("start", "stop", "restart") or sys.argv[2] != "raftmft":
+    sys.exit(f"systemctl: this stand-in knows nothing of {sys.argv[1:]}")
+if sys.argv[1] != "start":
+    stop()
+if sys.argv[1] != "stop":
+    start()

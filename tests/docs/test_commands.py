@@ -1,0 +1,101 @@
+"""Every `raftmft` command that a document names exists with these options, and every link leads somewhere."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from pathlib import Path
+
+import click
+import pytest
+
+from raftmft.cli.main import cli
+from tests.docs.fences import CHECKOUT, PAGES, blocks
+
+_SPAN = re.compile(r"(?<!`)`([^`]+)`(?!`)")
+_LINK = re.compile(r"(?<!!)\[[^\]]*\]\(([^)\s]+)\)")
+_IN_A_LINE = re.compile(r"(?:^\s*|[(;&|]\s*|\bsudo )(?:\S*/)?raftmft ((?:[^;&|)`#]|\|(?=\w))+)")
+
+
+def outside_blocks(page: str) -> str:
+    return re.sub(r"^( *)```(?:.*\n)*?\1```$", "", (CHECKOUT / page).read_text(), flags=re.MULTILINE)
+
+
+def named_commands(page: str) -> list[str]:
+    """What follows `raftmft` in the page's blocks and code."""
+    code = [block.text.replace("\\\n", " ") for block in blocks(page) if block.kind == "sh"]
+    code += [" ".join(span.split()) for span in _SPAN.findall(outside_blocks(page)) if span.startswith("raftmft ")]
+    return [found.strip() for text in code for line in text.splitlines() for found in _IN_A_LINE.findall(line)]
+
+
+def problem(words: list[str]) -> str | None:
+    """What is wrong with a command's words; a|b stands for several commands."""
+    command: click.Command = cli
+    for at, word in enumerate(words):
+        if isinstance(command, click.Group) and not word.startswith("-"):
+            found = [command.get_command(click.Context(command), name) for name in word.split("|")]
+            if None in found:
+                return f"there is no command {word}"
+            if len(found) > 1:
+                return next(filter(None, (problem_of(c, words[at + 1:]) for c in found[:1] if c)), None)
+            command = found[0]  # type: ignore[assignment]
+        else:
+            return problem_of(command, words[at:])
+    return None
+
+
+def problem_of(command: click.Command, words: list[str]) -> str | None:
+    known = {name for parameter in command.params for name in (*parameter.opts, *parameter.secondary_opts)} | {"--help"}
+    given = {option for word in words for option in re.findall(r"^\[?(--?[a-z][a-z-]*)", word)}
+    unknown = given - known
+    return f"{command.name} has no {', '.join(sorted(unknown))}" if unknown else None
+
+
+@pytest.mark.parametrize("page", PAGES)
+def test_commands_exist_with_these_options(page: str) -> None:
+    wrong = []
+    for text in named_commands(page):
+        lexer = shlex.shlex(text, posix=True, punctuation_chars=False)
+        lexer.whitespace_split, lexer.commenters = True, ""
+        try:
+            words = list(lexer)
+        except ValueError:
+            words = text.split()
+        if trouble := problem(words):
+            wrong.append(f"raftmft {text}: {trouble}")
+    assert not wrong, "\n".join(wrong)
+
+
+def anchors(page: Path) -> set[str]:
+    """What GitHub makes of the headings."""
+    text = re.sub(r"^```(?:.*\n)*?```$", "", page.read_text(), flags=re.MULTILINE)
+    headings = re.findall(r"^#+ (.+)$", text, re.MULTILINE)
+    return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
+
+
+@pytest.mark.parametrize("page", PAGES)
+def test_links_lead_somewhere(page: str) -> None:
+    broken = []
+    for link in _LINK.findall(_SPAN.sub("", outside_blocks(page))):
+        if re.match(r"[a-z]+:", link):
+            continue
+        path, _, anchor = link.partition("#")
+        target = (CHECKOUT / page).parent / path if path else CHECKOUT / page
+        if not target.exists() or (anchor and anchor not in anchors(target)):
+            broken.append(link)
+    assert not broken, broken
+
+
+@pytest.mark.parametrize("page", PAGES)
+def test_scripts_exist(page: str) -> None:
+    text = (CHECKOUT / page).read_text()
+    named = set(re.findall(r"(?<![\w/])(?:\./)?((?:scripts|bench|tests|raftmft|deploy)/[\w/.*]*\w)", text))
+    missing = [path for path in sorted(named) if not any(CHECKOUT.glob(path))]
+    assert not missing, missing
+
+
+def test_the_readme_gets_a_newcomer_running_and_leaves_the_rest_to_the_pages() -> None:
+    text = (CHECKOUT / "README.md").read_text()
+    assert text.count("\n") <= 100
+    unlisted = [page for page in PAGES if page.startswith("docs/") and f"]({page})" not in text]
+    assert not unlisted, unlisted

@@ -1,0 +1,62 @@
+"""Users of a real LDAP server at three nodes, by OpenSSH's client. The rules one by one: tests/directory."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+
+from tests.directory.slapd import PEOPLE, SECRET, Slapd
+from tests.e2e.harness import Cluster, wait_for
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def slapd(shared_cluster: Cluster, tmp_path: Path) -> Iterator[Slapd]:
+    shared_cluster.wait_risen()
+    with Slapd(tmp_path) as server:
+        server.add_to(shared_cluster, "corp")
+        yield server
+    shared_cluster.run("directory", "remove", "corp")
+
+
+def test_a_first_login_at_three_nodes_at_once_then_the_server_gone_and_back(
+        shared_cluster: Cluster, slapd: Slapd) -> None:
+    cluster = shared_cluster
+    key = subprocess.check_output(["ssh-keygen", "-yf", cluster.about["users"][0]["key"]], text=True)
+    slapd.person("Dora", sshPublicKey=key)
+    cluster.run("directory", "set", "corp", "--cache", "0s", "--template", "quota_bytes=1 MiB")
+    assert b"SHA256:" in cluster.run("directory", "test", "corp", "--user", "dora").stdout
+    with ThreadPoolExecutor(3) as pool:
+        list(pool.map(lambda node, user: cluster.sftp(node, f"mkdir by-{node}\n", user=user), cluster.names,
+                      ("dora", "Dora", "DORA")))
+    assert json.loads(cluster.run("user", "show", "dora", "-o", "json").stdout)["quota_bytes"] == 1 << 20
+    for words in (("export",), ("directory", "show", "corp"), ("directory", "list")):
+        out = cluster.run(*words).stdout.decode()
+        assert slapd.ldaps in out and SECRET not in out and "sealed" not in out
+
+    slapd.stop()
+    assert cluster.run("directory", "test", "corp", check=False).returncode == 1
+    for node in cluster.names:
+        assert b"try again later" in cluster.sftp_with_password(node, "", "right", "dora", "-v").stderr
+    cluster.sftp(cluster.names[0], "pwd\n")
+    slapd.start()
+    for node in cluster.names:
+        assert cluster.sftp_with_password(node, "ls\n", "right", "Dora").stdout.count(b"by-") == 3
+    cluster.run("user", "remove", "dora", "--yes")
+
+
+def test_keys_offered_before_a_password_that_nobody_can_judge_are_no_guess(
+        shared_cluster: Cluster, slapd: Slapd) -> None:
+    cluster = shared_cluster
+    cluster.run("directory", "set", "corp", "--bind-dn", "", "--bind-pattern", f"uid={{user}},{PEOPLE}")
+    slapd.stop()
+    cluster.sftp_with_password(cluster.names[0], "", "right", "dirk", "-i", cluster.about["users"][0]["key"],
+                               "-oIdentitiesOnly=yes", "-oPreferredAuthentications=publickey,keyboard-interactive")
+    records = wait_for("the refusal", lambda: cluster.audit("--user", "dirk"))
+    assert [record["outcome"] for record in records] == ["no answer"]

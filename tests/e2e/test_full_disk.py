@@ -1,0 +1,191 @@
+"""Small disks that somebody else fills to the last and frees again, under load: nothing is lost, and nobody ends."""
+
+from __future__ import annotations
+
+import os
+import threading
+import time
+from collections.abc import Iterator
+from hashlib import sha256
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.harness import wait_for
+from tests.e2e.power import PowerDisk, PoweredCluster, why_not
+
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(bool(why_not()), reason=why_not())]
+MIB = 1 << 20
+
+
+class SmallDisk(PowerDisk):
+    """300 MB, and a way to fill them."""
+
+    size_bytes = 300 * MIB
+
+    @property
+    def free_bytes(self) -> int:
+        """As `df` tells it."""
+        disk = os.statvfs(self.folder)
+        return disk.f_bavail * disk.f_frsize
+
+    def fill(self, leave_bytes: int) -> None:
+        """Somebody else takes what is free but for so much."""
+        with open(self.folder / "ballast", "ab") as file:
+            size = self.free_bytes - leave_bytes
+            if size > 0:
+                os.posix_fallocate(file.fileno(), file.tell(), size)
+
+    def free(self) -> None:
+        """And gives it back."""
+        (self.folder / "ballast").unlink()
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[PoweredCluster]:
+    cluster = PoweredCluster(tmp_path / "c", kind=SmallDisk)
+    try:
+        yield cluster.start()
+    finally:
+        cluster.close()
+
+
+class Uploads(threading.Thread):
+    """Uploads through one node, one after the other, until `stop`."""
+
+    def __init__(self, cluster: PoweredCluster, node: str, folder: Path) -> None:
+        super().__init__(daemon=True)
+        self.cluster, self.node, self.folder = cluster, node, folder
+        self.done: dict[str, str] = {}
+        self.failed: list[str] = []
+        self.longest_s = 0.0
+        self._over = threading.Event()
+        self.start()
+
+    def run(self) -> None:
+        number = 0
+        while not self._over.is_set():
+            number += 1
+            name = f"{self.node}-{number}"
+            content = os.urandom(700_000)
+            (self.folder / name).write_bytes(content)
+            began = time.monotonic()
+            done = self.cluster.sftp(self.node, f"put {self.folder / name} {name}\n", check=False)
+            self.longest_s = max(self.longest_s, time.monotonic() - began)
+            (self.folder / name).unlink()
+            if done.returncode:
+                self.failed.append(done.stderr.decode())
+            else:
+                self.done[name] = sha256(content).hexdigest()
+
+    def stop(self) -> None:
+        self._over.set()
+        self.join(60)
+        assert not self.is_alive()
+
+    def more(self, count: int) -> None:
+        """Returns when so many more uploads were acknowledged."""
+        wanted = len(self.done) + count
+        wait_for(f"{count} uploads through {self.node}", lambda: len(self.done) >= wanted, 60)
+
+
+def disk_of(cluster: PoweredCluster, name: str) -> SmallDisk:
+    disk = cluster.disks[name]
+    assert isinstance(disk, SmallDisk)
+    return disk
+
+
+def state_of(cluster: PoweredCluster, name: str, asked: str) -> str:
+    return next(str(m["disk"]) for m in cluster.status(asked)["members"] if m["name"] == name)
+
+
+def test_a_disk_is_filled_by_somebody_else_and_freed_again(cluster: PoweredCluster, tmp_path: Path) -> None:
+    one, two, three = cluster.names
+    disk = disk_of(cluster, three)
+    uploads = [Uploads(cluster, name, tmp_path) for name in (one, two, three)]
+    for load in uploads:
+        load.more(2)
+
+    disk.fill(leave_bytes=20 * MIB)  # below the reserve, and the journal still has room
+    wait_for("a full disk to be told", lambda: state_of(cluster, three, one) == "full")
+    document = cluster.status(two)
+    assert document["verdict"] == "degraded" and f"{three}: disk full, takes no new content" in document["reasons"]
+    for load in uploads:
+        load.more(3)
+
+    disk.fill(leave_bytes=0)
+    wait_for("a disk without any room to be told", lambda: state_of(cluster, three, one) == "stuck")
+    for load in uploads[:2]:
+        load.more(8)
+    assert cluster.nodes[three].poll() is None, cluster.log(three)[-2000:]
+
+    disk.free()
+    wait_for("room", lambda: state_of(cluster, three, one) in ("fine", "filling"))
+    uploads[2].more(2)
+    for load in uploads:
+        load.stop()
+    cluster.wait_ready()
+    wait_for("every copy", lambda: cluster.status(one)["verdict"] == "ok", 60)
+    print({load.node: (len(load.done), round(load.longest_s, 1), load.failed) for load in uploads})
+    assert not uploads[0].failed and not uploads[1].failed
+    for load in uploads:
+        for name, digest in load.done.items():
+            cluster.sftp(three, f"get {name} {tmp_path / name}\n")
+            assert sha256((tmp_path / name).read_bytes()).hexdigest() == digest
+    for name in cluster.names:
+        assert cluster.nodes[name].poll() is None
+        assert "Traceback" not in cluster.log(name) and "bug" not in cluster.log(name)
+
+
+def test_clients_fill_all_disks_and_make_room_again(cluster: PoweredCluster, tmp_path: Path) -> None:
+    one, two, three = cluster.names
+    cluster.wait_risen()
+    files: dict[str, str] = {}
+    refused = ""
+    for number in range(40):
+        content = os.urandom(16 * MIB)
+        (tmp_path / "new").write_bytes(content)
+        done = cluster.sftp(cluster.names[number % 3], f"put {tmp_path / 'new'} f{number}\n", check=False)
+        if done.returncode:
+            refused = done.stderr.decode()
+            break
+        files[f"f{number}"] = sha256(content).hexdigest()
+    print(len(files), "files;", refused)
+    assert len(files) * 16 >= 150, "the disks were put to use"
+    assert "Failure" in refused, "as OpenSSH's server tells of a full disk"
+    assert any("No space left" in cluster.log(name) for name in cluster.names)
+    document = cluster.status(two)
+    print(document["reasons"], [m["disk"] for m in document["members"]])
+    assert document["verdict"] == "degraded" and any("disk full" in reason for reason in document["reasons"])
+    for name in (one, two, three):  # names can be made, and files read and removed
+        cluster.sftp(name, f"mkdir by-{name}\nget f1 {tmp_path / 'got'}\n")
+        assert sha256((tmp_path / "got").read_bytes()).hexdigest() == files["f1"]
+    gone = [name for number, name in enumerate(files) if number % 2]
+    cluster.sftp(one, "".join(f"rm {name}\n" for name in gone))
+    began = time.monotonic()
+    wait_for("room", lambda: all(m["disk"] == "fine" for m in cluster.status(one)["members"]), 150)
+    print(f"room again after {time.monotonic() - began:.0f} s")
+    cluster.sftp(two, f"put {tmp_path / 'new'} again\n")
+    for name in files.keys() - set(gone):
+        cluster.sftp(three, f"get {name} {tmp_path / 'got'}\n")
+        assert sha256((tmp_path / "got").read_bytes()).hexdigest() == files[name]
+    for name in cluster.names:
+        assert cluster.nodes[name].poll() is None and "Traceback" not in cluster.log(name)
+
+
+def test_a_node_that_is_started_on_a_full_disk_waits_for_room(cluster: PoweredCluster, tmp_path: Path) -> None:
+    one, _, three = cluster.names
+    (tmp_path / "file").write_bytes(os.urandom(700_000))
+    cluster.sftp(three, f"put {tmp_path / 'file'} before\n")
+    disk_of(cluster, three).fill(leave_bytes=0)
+    cluster.kill_nodes(three)
+    cluster.switch_on(three)
+    wait_for("a node that waits", lambda: "full to the last, and this node waits" in cluster.log(three))
+    cluster.sftp(one, f"put {tmp_path / 'file'} meanwhile\n")
+    assert cluster.nodes[three].poll() is None
+    disk_of(cluster, three).free()
+    cluster.wait_ready(three)
+    for name in ("before", "meanwhile"):
+        cluster.sftp(three, f"get {name} {tmp_path / 'got'}\n")
+        assert (tmp_path / "got").read_bytes() == (tmp_path / "file").read_bytes()
+    assert "Traceback" not in cluster.log(three)

@@ -1,0 +1,44 @@
+"""What a dead member held is copied to others after a while, and those let go when it is back."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.harness import Cluster, wait_for
+
+MIB = 1 << 20
+
+
+@pytest.fixture
+def four(tmp_path: Path) -> Iterator[Cluster]:
+    """Four nodes, and two copies of each chunk."""
+    cluster = Cluster(tmp_path / "c", 4, "--replicas", "2")
+    try:
+        yield cluster.start()
+    finally:
+        cluster.stop()
+
+
+def test_the_share_of_a_dead_member_is_copied_until_it_is_back(four: Cluster, tmp_path: Path) -> None:
+    file = tmp_path / "file"
+    file.write_bytes(os.urandom(24 * MIB))
+    dead, *others = sorted(four.names, key=lambda name: name == four.leader())
+    four.wait_risen()
+    four.run("config", "set", "repair.after_s", "1")
+    four.sftp(others[0], f"put {file} file\n")
+
+    def holders() -> list[tuple[set[str], set[str]]]:
+        shown = json.loads(four.run("file", "show", "/demo/file", "-o", "json", node=others[0], check=False).stdout)
+        return [(set(chunk["owners"]), set(chunk["holders"])) for chunk in shown["chunks"]]
+
+    wait_for("all copies, and no more", lambda: all(owners == held for owners, held in holders()), 120)
+    assert any(dead in owners for owners, _ in holders())
+    four.kill(dead)
+    wait_for("copies in its place", lambda: all(len(held - {dead}) >= 2 for _, held in holders()), 120)
+    four.restart(dead)
+    wait_for("the owners' copies alone", lambda: all(owners == held for owners, held in holders()), 120)

@@ -1,0 +1,119 @@
+"""`raftmft node --auto` and `raftmft pre-stop` through the life of a StatefulSet; a firewall between its pods."""
+
+import json
+import os
+import shutil
+import signal
+import ssl
+import subprocess
+import threading
+from http.server import BaseHTTPRequestHandler, HTTPServer
+
+import pytest
+import trustme
+
+from tests.e2e.harness import wait_for
+from tests.e2e.machines import why_not
+from tests.e2e.pods import begin, stateful_set
+
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(bool(why_not()), reason=why_not())]
+
+
+@pytest.fixture(scope="module")
+def pods(tmp_path_factory):
+    with stateful_set(tmp_path_factory.mktemp("set")) as pods:
+        begin(pods, 1)
+        subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", pods.folder / "key"], check=True)
+        pods.hosts.json(pods[0], "user", "add", "ann", "--key", str(pods.folder / "key.pub"))
+        yield pods
+
+
+def sftp(pods, ordinal, batch):
+    pods.inside(ordinal, "sftp", "-b-", "-F/dev/null", "-P2222", f"-i{pods.folder}/key",
+                f"-oUserKnownHostsFile={pods.folder}/known", "-oStrictHostKeyChecking=accept-new", "ann@127.0.0.1",
+                input=f"lcd {pods.folder}\n{batch}\n".encode())
+
+
+def put(pods, ordinal, name):
+    (pods.folder / name).write_bytes(os.urandom(12 << 20))
+    sftp(pods, ordinal, f"put {name}")
+
+
+def is_whole(pods, ordinal, name):
+    sftp(pods, ordinal, f"get {name} back")
+    return (pods.folder / "back").read_bytes() == (pods.folder / name).read_bytes()
+
+
+def pre_stop(pods, ordinal, replicas):
+    """The hook, with an API server that wants so many pods."""
+    class Api(BaseHTTPRequestHandler):
+        def do_GET(self):
+            assert self.path == "/apis/apps/v1/namespaces/mft/statefulsets/files/scale"
+            assert self.headers["Authorization"] == "Bearer the-token"
+            body = json.dumps({"kind": "Scale", "spec": {"replicas": replicas} if replicas else {}}).encode()
+            self.wfile.write(b"HTTP/1.0 200 OK\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
+
+    authority, context = trustme.CA(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    authority.issue_cert("127.0.0.1").configure_cert(context)
+    account = pods[ordinal].data_dir.parent
+    authority.cert_pem.write_to_path(account / "ca.crt")
+    (account / "token").write_text("the-token")
+    (account / "namespace").write_text("mft")
+    with HTTPServer(("127.0.0.1", 0), Api) as server:
+        server.socket = context.wrap_socket(server.socket, server_side=True)
+        threading.Thread(target=server.handle_request, daemon=True).start()
+        done = pods.hosts.run(
+            "pre-stop", f"--data-dir={pods[ordinal].data_dir}", f"--account={account}", timeout_s=120, env=os.environ
+            | {"KUBERNETES_SERVICE_HOST": "127.0.0.1", "KUBERNETES_SERVICE_PORT": str(server.server_port)})
+    assert done.returncode == 0, done.stderr
+    return done.stdout.decode()
+
+
+def test_without_udp_nobody_is_dead_and_the_firewall_is_named(pods):
+    def doctor():
+        done = pods.hosts.run("doctor", "-ojson", f"--data-dir={pods[0].data_dir}")
+        return {one["check"]: one["advice"] for one in json.loads(done.stdout)["findings"]
+                if one["verdict"] == "problem" and one["check"] != "disk sync"}
+
+    def told():
+        status = json.loads(pods.hosts.run("status", "-ojson", f"--data-dir={pods[0].data_dir}").stdout)
+        return [member["serves"] for member in status["members"]], " ".join(status["reasons"]).count("firewall?")
+
+    wait_for("no problem", lambda: not doctor())
+    pods.inside(2, "ip", "rule", "add", "ipproto", "udp", "dport", "7400", "blackhole")
+    try:
+        wait_for("all to serve, and the reason", lambda: told() == ([True] * 3, 1))
+        wait_for("the doctor's word", lambda: {check: "firewall?" in advice for check, advice in doctor().items()}
+                 == {"UDP to files-2": True})
+    finally:
+        pods.inside(2, "ip", "rule", "del", "ipproto", "udp", "dport", "7400", "blackhole")
+    wait_for("the reason to go", lambda: told() == ([True] * 3, 0))
+
+
+def test_pod_0_with_an_empty_volume_makes_no_second_cluster_and_replaces_itself(pods):
+    cluster = pods.one_cluster()
+    put(pods, 0, "kept")
+    for ordinal in range(3):
+        pods.end(ordinal)
+    shutil.rmtree(pods[0].data_dir.parent)
+    pods.start(0)
+    wait_for("it to wait", lambda: "not there yet: files-1, files-2" in pods[0].log.read_text())
+    assert pods.end(0, signal.SIGTERM) == 0
+    pods.start(0, 1)
+    wait_for("it to hear of one", lambda: "there is a cluster (of files-1)" in pods[0].log.read_text())
+    pods.start(2)
+    assert pods.one_cluster() == cluster and is_whole(pods, 0, "kept")
+    assert pods.inside(0, "curl", "-sk", "--noproxy", "*", "https://127.0.0.1:7480/servingz") == b"serving\n"
+
+
+def test_a_pod_that_is_scaled_in_leaves_after_its_content_and_can_come_again(pods):
+    pods.start(3)
+    cluster = pods.one_cluster()
+    pods.hosts.json(pods[0], "config", "set", "replicas", "1")  # so that some chunks are on it alone
+    put(pods, 3, "spread")
+    assert "stays" in pre_stop(pods, 3, replicas=4) and "stays" in pre_stop(pods, 3, replicas=0)
+    assert "has left" in pre_stop(pods, 3, replicas=3)
+    assert pods.end(3, None) == 6
+    assert pods.one_cluster() == cluster and is_whole(pods, 1, "spread")
+    pods.start(3)
+    assert pods.one_cluster() == cluster

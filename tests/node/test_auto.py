@@ -1,0 +1,65 @@
+"""What a container is told, whom it believes, and when it may make a cluster."""
+
+import socket
+from contextlib import suppress
+
+import pytest
+import trio
+
+from raftmft.cluster.secret_door import TROUBLE, SecretDoor, Standing
+from raftmft.core.errors import ConfigError
+from raftmft.node.auto.entering import enter, why_not_found
+from raftmft.node.auto.environment import read
+from raftmft.node.host.datadir import DataDir
+from raftmft.wire.frames import FrameError
+
+SECRET = "0123456789abcdef" * 2
+GIVEN = {"RAFTMFT_PEERS": "localhost", "RAFTMFT_JOIN_SECRET": SECRET, "RAFTMFT_SET_NAME": "files-1"}
+ZERO, ONE, TWO = BLANK = [Standing(f"files-{number}", True) for number in range(3)]
+
+
+@pytest.mark.parametrize(("me", "answers", "why"), [
+    (ZERO, BLANK, ""), (ONE, BLANK, "files-0 is to make"), (ZERO, [ONE, ONE, ONE], "not there yet: files-2"),
+    (ZERO, [*BLANK, "a fourth does not answer"], "a fourth"), (Standing("files-0", False), [ONE, TWO], "there is a"),
+    (ZERO, [*BLANK, Standing("files-3", False)], "there is a")])
+def test_only_pod_0_makes_a_cluster_and_only_if_all_say_that_there_is_none(me, answers, why):
+    found = why_not_found(me, read(GIVEN).founders, answers)
+    assert found.startswith(why) and bool(found) == bool(why)
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+async def test_only_the_same_secret_gets_an_answer_however_it_was_saved(nursery, tmp_path, encoding):
+    (tmp_path / "secret").write_text(SECRET + "\r\n", encoding)
+    door, asked = read(GIVEN | {"RAFTMFT_JOIN_SECRET_FILE": str(tmp_path / "secret")}).door, []
+
+    async def standing():
+        asked.append(Standing("files-1", False, "the token"))
+        return asked[-1]
+
+    async def serve():
+        for _ in range(2):
+            await trio.lowlevel.wait_readable(listening)
+            with suppress(*TROUBLE):
+                await door.answer(standing, listening.accept()[0])
+
+    with socket.create_server(("127.0.0.1", 0)) as listening:
+        nursery.start_soon(serve)
+        with pytest.raises(FrameError, match="same join secret"):
+            await SecretDoor(SECRET[::-1]).ask(*listening.getsockname())
+        assert [await SecretDoor(SECRET).ask(*listening.getsockname())] == asked
+
+
+@pytest.mark.parametrize(("name", "value", "said"), [
+    ("PEERS", "", "needs RAFTMFT_PEERS"), ("JOIN_SECRET", "short", "openssl rand"), ("SET_NAME", "web", "numbered"),
+    ("JOIN_SECRET_FILE", "/nowhere", "No such file"), ("FOUNDERS", "0", "1 to 64"), ("SET_WROKERS", "2", "no setting"),
+    ("SET_WORKERS", "two", "whole number"), ("SET_HEAL", "maybe", "true or false")])
+def test_a_wrong_variable_gets_one_line(name, value, said):
+    with pytest.raises(ConfigError, match=said):
+        read(GIVEN | {f"RAFTMFT_{name}": value})
+
+
+def test_a_directory_with_other_files_is_left_alone(tmp_path):
+    (tmp_path / "state").mkdir()
+    with pytest.raises(ConfigError, match="neither empty"):
+        enter(read(GIVEN), DataDir(tmp_path))
+    assert [path.name for path in tmp_path.iterdir()] == ["state"]

@@ -1,0 +1,57 @@
+"""A member fails in a drill only if the cluster can spare it, and never two at once."""
+
+from dataclasses import replace
+
+import pytest
+import trio
+
+from raftmft.core.members import MemberRow
+from raftmft.core.membership import Disk
+from raftmft.node.members.faults import Faults, why_not
+from raftmft.node.members.status import Facts
+
+
+def facts(modes=("active",) * 3, dead="", full="", **more):
+    rows = [MemberRow(name, name, "h", 1, 1, 2, "", mode) for name, mode in zip("abcde", modes, strict=False)]
+    return replace(Facts(
+        "c", rows, {m.id: "dead" if m.id in dead else "alive" for m in rows},
+        {m.id: {"has_quorum": True, "disk": Disk.FULL if m.id in full else Disk.FINE} for m in rows}, {}, "a", 1, 1,
+        True, 3, 10, [m.id for m in rows]), **more)
+
+
+@pytest.mark.parametrize(("given", "why"), [
+    (facts(), ""), (facts(("active", "standby", "witness")), ""), (facts(full="a"), ""),
+    (facts(("active",) * 5, dead="e"), "e is dead"), (facts(("active",) * 2), "the others would be no majority"),
+    (facts(("active", "draining", "draining")), "no other member takes sessions"),
+    (facts(full="b"), "too few others could store uploads"),
+    (facts(replicas=1), "some files may have no copy on the others")])
+def test_when_the_cluster_could_not_bear_it(given, why):
+    assert why_not(given, "a") == why
+
+
+async def test_of_two_that_are_asked_at_once_one_gives_way_and_a_fault_ends_by_itself(nursery, autojump_clock):
+    handlers, refusals = {}, []
+
+    class Links(str):
+        def handle(self, op, handler):
+            handlers[self, op] = handler
+
+        async def request(self, member, op, args=None, timeout_s=0):
+            await trio.sleep(0.01)
+            return await handlers[member, op](self, args)
+
+    async def ask(name):
+        refusals.append(await members["c"].begin(name, "pause", 5))
+
+    members = {name: Faults(name, Links(name), facts, {"pause": trio.sleep}, lambda: None) for name in "abc"}
+    for member in members.values():
+        nursery.start_soon(member.run)
+    for name in "ab":
+        nursery.start_soon(ask, name)
+    await trio.sleep(10)
+    assert any(refusals)
+    for name in "aab":
+        await ask(name)
+    await trio.sleep(10)
+    await ask("b")
+    assert refusals[2:] == ["", "it is in a drill already", "a is in a drill", ""]

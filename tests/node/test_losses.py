@@ -1,0 +1,78 @@
+"""Which zone can be lost, by its votes and by its content; checked against where chunks really lie."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import product
+
+import pytest
+
+from raftmft.core.members import MemberRow
+from raftmft.core.placement import Storing, owners
+from raftmft.node.members.losses import told, zones
+
+
+def members(places: str) -> list[MemberRow]:
+    """One for each word, like a1: its zone is the letter ("-": none); one in upper case is a witness."""
+    return [MemberRow(f"id-{word}", word, "h", 1, 1, 1, "f", "witness" if word[0].isupper() else "active",
+                      zone=word[0].lower().strip("-")) for word in places.split()]
+
+
+def lost(places: str, replicas: int = 3, dead: Sequence[str] = (), to_copy: int = 0) -> dict[str, str]:
+    """Zone -> why it cannot be lost; "" if it can."""
+    rows = members(places)
+    states = {row.id: "dead" if row.name in dead else "alive" for row in rows}
+    storing = sum(row.stores for row in rows)
+    found = zones(rows, [row.id for row in rows], states, min(replicas, storing), to_copy)
+    assert all(zone["can_lose"] == (not zone["reason"]) for zone in found)
+    return {zone["name"]: zone["reason"] for zone in found}
+
+
+VOTES = "without it no majority of votes is left"
+
+
+def test_where_no_zone_is_set_there_is_nothing_to_say() -> None:
+    assert lost("-1 -2 -3") == {} and told([]) == []
+
+
+def test_any_one_of_three_zones_can_be_lost() -> None:
+    assert lost("a1 b1 c1") == {"a": "", "b": "", "c": ""}
+    assert lost("a1 a2 b1 b2 c1 c2", 2) == {"a": "", "b": "", "c": ""}
+    assert lost("a1 -2 -3") == {"a": ""}
+
+
+def test_a_majority_of_votes_must_be_left() -> None:
+    assert lost("a1 a2 b1") == {"a": VOTES, "b": ""}
+    assert lost("a1 b1 c1", dead=["c1"]) == {"a": VOTES, "b": VOTES, "c": ""}
+    assert lost("a1 b1 C1") == {"a": "", "b": "", "c": ""}, "a witness has a vote, too"
+
+
+def test_each_chunk_must_have_a_copy_elsewhere() -> None:
+    copies = "it may have all copies of a chunk"
+    assert lost("a1 b1 c1", 1) == {"a": copies, "b": copies, "c": copies}
+    assert lost("a1 b1 c1", to_copy=1)["a"] == "1 chunk is still to be copied"
+    assert lost("A1 b1 c1", to_copy=7) == {"a": "", **dict.fromkeys("bc", "7 chunks are still to be copied")}
+    assert lost("a1 b1 b2 c1 c2", 2, dead=["b1"])["a"] == "other copies may lie on b1 alone"
+
+
+@pytest.mark.parametrize("replicas", [1, 2, 3, 4])
+def test_what_is_said_of_content_is_what_the_placement_does(replicas: int) -> None:
+    for sizes in product(range(4), repeat=3):
+        places = [f"{zone}{n}" for zone, size in zip("abc", sizes, strict=True) for n in range(size)]
+        if len(places) < replicas:
+            continue
+        storing = [Storing(place, 100, place[0]) for place in places]
+        held = [owners(n.to_bytes(32, "big"), storing, replicas) for n in range(100)]
+        witnesses = [f"W{n}" for n in range(len(places) + 1)]  # so many that votes are no matter
+        for zone, why_not in lost(" ".join([*places, *witnesses]), replicas).items():
+            if zone != "w":
+                assert bool(why_not) == any({place[0] for place in owning} == {zone} for owning in held), places
+
+
+def test_the_lines_for_people() -> None:
+    def lines(places: str, replicas: int = 3) -> list[str]:
+        rows = members(places)
+        return told(zones(rows, [row.id for row in rows], {}, replicas, 0))
+
+    assert lines("a1 b1 c1") == ["any one zone can be lost: a (a1), b (b1), c (c1)"]
+    assert lines("a1 a2 b1") == ["zone b (b1) can be lost", f"zone a (a1, a2) cannot be lost: {VOTES}"]

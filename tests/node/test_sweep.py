@@ -1,0 +1,224 @@
+"""No chunk that anybody can reach is ever deleted, and all refuse is: the rule of node/chunks/sweep.py and surplus.py,
+under random operations, crashes and changes of members. Each part of the rule is broken once, and a test shows it.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable
+from contextlib import nullcontext
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+import trio.testing
+
+from raftmft.cluster.holdings import Holdings
+from raftmft.core.commands import ConfigSet, MemberSet, Publish
+from raftmft.core.errors import RaftmftError
+from raftmft.core.manifest import Manifest
+from raftmft.node.chunks import sweep
+from raftmft.node.chunks.coverage import Coverage
+from raftmft.node.chunks.inuse import InUse
+from raftmft.node.chunks.surplus import Surplus
+from raftmft.node.chunks.sweep import Names, Sweeper
+from tests.node.chunk_cluster import CHUNK_SIZE, CONTENTS, IDS, Client, Cluster, Lost, storm, surplus_and_missing
+
+SEEDS = 9
+MUTANT_SEEDS = 200
+SETTLED_S = 600.0
+"""Virtual seconds after which all must be as it should be."""
+
+
+@pytest.fixture(autouse=True)
+def without_rest(monkeypatch):
+    """Sweeps follow one another, and threads' work is done at once, so that a seed replays."""
+    monkeypatch.setattr(sweep, "SETTLE_S", 0.5)
+    monkeypatch.setattr(sweep, "PAUSE_S", 0.2)
+
+    async def run_sync(work, *args, **_):
+        await trio.lowlevel.checkpoint()
+        return work(*args)
+
+    monkeypatch.setattr(trio.to_thread, "run_sync", run_sync)
+    monkeypatch.setattr(trio._core._run, "_ALLOW_DETERMINISTIC_SCHEDULING", True)
+
+
+def play(folder: Path, seed: int, replicas: int, *, clients: int = 60, crashes: int = 4) -> Cluster:
+    """A storm, and then quiet until all is settled."""
+    trio._core._run._r = random.Random(seed)  # trio shuffles tasks that are ready at once
+    folder.mkdir()
+    cluster = Cluster(folder, seed, replicas)
+
+    async def main() -> None:
+        async with trio.open_nursery() as background:
+            await cluster.start(background)
+            await storm(cluster, clients=clients, crashes=crashes)
+            with trio.move_on_after(SETTLED_S):
+                while any(surplus_and_missing(cluster)):
+                    await trio.sleep(1)
+            background.cancel_scope.cancel()
+
+    trio.run(main, clock=trio.testing.MockClock(autojump_threshold=0))
+    return cluster
+
+
+@pytest.mark.parametrize("seed", range(SEEDS))
+def test_nothing_reachable_is_deleted_and_all_refuse_is(tmp_path, seed):
+    cluster = play(tmp_path / "run", seed, 1 + seed % 3)
+    assert surplus_and_missing(cluster) == ([], [])
+    assert min(cluster.counts[done] for done in ("upload", "read", "remove")) > 0
+    assert any(member.sweeper.dropped_chunks for member in cluster.members)
+
+
+async def _nobody_is_asked(self: Sweeper, condemned: Any) -> None: ...
+
+
+async def _all_confirm(self: Surplus, ids: Any, *_: Any) -> Any:
+    return ids
+
+
+async def _as_it_is(self: Coverage, manifest: Any) -> int:
+    return self.epoch()
+
+
+MUTANTS: dict[str, tuple[int, type, str, Callable[..., Any]]] = {
+    "unreferenced is enough": (31, Sweeper, "_spare_what_is_used", _nobody_is_asked),
+    "open reads do not count": (36, InUse, "opened", lambda *_: None),
+    "what is stored does not count": (31, InUse, "stores", lambda *_: None),
+    "entries meanwhile do not count": (30, Names, "applied", lambda *_: None),
+    "acknowledgements of two placements count": (6, Coverage, "ensure", _as_it_is),
+}
+"""With a seed that notices, which is tried first: after a change of the program it may be another."""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("mutant", MUTANTS)
+def test_each_part_of_the_rule_is_needed(tmp_path, monkeypatch, mutant):
+    likely, *change = MUTANTS[mutant]
+    sound = getattr(*change[:2])
+    monkeypatch.setattr(*change)
+    seeds = dict.fromkeys([likely, *range(MUTANT_SEEDS)])
+    seed = next((seed for seed in seeds if is_wrong(tmp_path / str(seed), seed)), None)
+    assert seed is not None, "no seed noticed"
+    monkeypatch.setattr(*change[:2], sound)
+    assert not is_wrong(tmp_path / "sound", seed), f"seed {seed} fails without the mutant, too"
+
+
+async def a_publish_comes_after_its_upload_was_given_up(cluster: Cluster, client: Client, begun: Any) -> None:
+    content = Manifest(CHUNK_SIZE, 0, await client.store(begun["upload"], 0))
+    client.member.chunks.end(begun["upload"])
+    assert any(surplus_and_missing(cluster))
+    await trio.sleep(SETTLED_S)
+    cluster.append(Publish(client.session, begun["upload"], content, begun["placement"]))
+
+
+async def an_owner_is_late_to_fetch_its_new_share(cluster: Cluster, client: Client, begun: Any) -> None:
+    upload = begun["upload"]
+    await client.publish(upload, ids := b"".join([await client.store(upload, number) for number in range(len(IDS))]))
+    await trio.sleep(10)
+    cluster.append(MemberSet("n3", weight=1000))
+    assert all(surplus_and_missing(cluster))
+    await trio.sleep(120)  # n3 looks after half a minute, and no entry tells the others of that
+    left = surplus_and_missing(cluster)
+    await client.read_all(ids)
+    assert left == ([], [])
+
+
+async def refuse_is_counted_on_right_after_all_were_asked(cluster: Cluster, client: Client, begun: Any) -> None:
+    member, answers = client.member, []
+    (owner,) = [one for one in cluster.members if one.name in member.owners(IDS[0])]
+    ask_all = owner.sweeper._spare_what_is_used
+
+    async def and_then_offer(condemned: Any) -> None:
+        await ask_all(condemned)
+        answers.append(await member.chunks.offer(member.worker, {"upload": begun["upload"], "id": IDS[0]}))
+
+    owner.sweeper._spare_what_is_used = and_then_offer
+    cluster.append(ConfigSet("dedup.scope", "cluster"))
+    await owner.holdings.put(IDS[0], CONTENTS[0])
+    assert any(surplus_and_missing(cluster))
+    await trio.sleep(SETTLED_S)
+    assert answers[0] == {"held": True}
+    await client.publish(begun["upload"], IDS[0])
+
+
+RARE = {
+    a_publish_comes_after_its_upload_was_given_up: (InUse, "ended", lambda self, upload: self._uploads.pop(upload)),
+    an_owner_is_late_to_fetch_its_new_share: (Surplus, "_confirmed", _all_confirm),
+    refuse_is_counted_on_right_after_all_were_asked: (Holdings, "find", lambda self, id_: self._storage.find(id_)),
+}
+"""What hardly any storm brings about, and the mutant that loses content by it."""
+
+
+@pytest.mark.parametrize("is_broken", [False, True])
+@pytest.mark.parametrize("story", RARE)
+def test_each_part_of_the_rule_for_rare_cases_is_needed(tmp_path, monkeypatch, story, is_broken):
+    if is_broken:
+        monkeypatch.setattr(*RARE[story])
+    cluster = Cluster(tmp_path, 1, 1)
+    cluster.random.random = lambda: 0.5  # nothing fails
+
+    async def main() -> None:
+        async with trio.open_nursery() as background:
+            await cluster.start(background)
+            client = Client(cluster.members[0], "ann")
+            await client.log_in()
+            with pytest.raises(Lost) if is_broken else nullcontext():
+                await story(cluster, client, await client.begin(b"file"))
+            background.cancel_scope.cancel()
+
+    trio.run(main, clock=trio.testing.MockClock(autojump_threshold=0))
+
+
+def test_an_owner_vouches_for_its_copy_only_under_the_same_placement(tmp_path):
+    """Else a former owner and a new one, each relying on the other, could both let go."""
+    cluster = Cluster(tmp_path, 1, 1)
+
+    async def main() -> None:
+        async with trio.open_nursery() as background:
+            await cluster.start(background)
+            owner = cluster.members[0]
+            await owner.holdings.put(IDS[0], CONTENTS[0])
+            epoch = owner.machine.settings.placement
+            confirm = owner.handlers["chunks.confirm"]
+            assert await confirm("n1", {"ids": IDS[:2], "placement": epoch}) == [True, False]
+            with pytest.raises(RaftmftError, match="members have changed"):
+                await confirm("n1", {"ids": IDS[:1], "placement": epoch + 1})
+            background.cancel_scope.cancel()
+
+    trio.run(main, clock=trio.testing.MockClock(autojump_threshold=0))
+
+
+def test_a_checkpoint_under_a_new_placement_does_not_vouch_for_the_chunks_behind_it(tmp_path):
+    cluster = Cluster(tmp_path, 1, 1)
+    cluster.random.random = lambda: 0.5  # nothing fails
+
+    async def main() -> None:
+        async with trio.open_nursery() as background:
+            await cluster.start(background)
+            client = Client(cluster.members[0], "ann")
+            await client.log_in()
+            upload = (await client.begin(b"file"))["upload"]
+            ids = b"".join([await client.store(upload, number) for number in range(len(IDS))])
+            before = list(map(client.member.owners, IDS))
+            cluster.append(MemberSet("n3", weight=1000))
+            for member in cluster.members:
+                member.apply(len(cluster.log))
+            assert list(map(client.member.owners, IDS))[1:] != before[1:]
+            await client.ask("fs.checkpoint", upload=upload, size=CHUNK_SIZE, depth=0, ids=IDS[0])
+            await client.publish(upload, ids)  # Lost, if an owner lacks its chunk
+            background.cancel_scope.cancel()
+
+    trio.run(main, clock=trio.testing.MockClock(autojump_threshold=0))
+
+
+def is_wrong(folder: Path, seed: int) -> bool:
+    """Whether something is lost or left. With one copy of each chunk, whatever goes too early is lost."""
+    lost = False
+    try:
+        lost = any(surplus_and_missing(play(folder, seed, 1)))
+    except* Lost:
+        lost = True
+    return lost

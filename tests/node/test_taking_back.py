@@ -1,0 +1,178 @@
+"""The way back of a damaged member, both sides of it: who is taken back, by whom, and what it takes."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, nullcontext
+from dataclasses import replace
+from datetime import timedelta
+from pathlib import Path
+
+import pytest
+import trio
+
+from raftmft.cluster import certificates as certs
+from raftmft.cluster.keyring import FIRST, KeyRing
+from raftmft.core import commands as c
+from raftmft.core.errors import ConfigError, MemberRemoved, PromisesLost, RaftmftError
+from raftmft.core.placement import Storing
+from raftmft.core.returning import NOT_LISTED
+from raftmft.node.chunks.surplus import Surplus
+from raftmft.node.host.datadir import DataDir, Seed
+from raftmft.node.host.settings import Settings
+from raftmft.node.host.spare import Other
+from raftmft.node.members.admitting import Admitting
+from raftmft.node.offline.comeback import Ticket, come_back, read_ticket, write_ticket
+from raftmft.wire import joining
+from tests.node.test_renewal import CLUSTER, KEY, World, now_ms
+
+DAMAGE = PromisesLost("the journal is damaged")
+SETTINGS = Settings("b", "127.0.0.1")
+
+
+class Returning(World):
+    """The world of renewals, where `b` has a data directory with a damaged log, and all know the second level."""
+
+    def __init__(self, folder: Path) -> None:
+        super().__init__(folder, timedelta(days=1))
+        self.data_dir = DataDir(folder / "b-data")
+        with self.data_dir.made():
+            certs.write_member_files(self.data_dir.certificates, self.authority.certificate, self.issued["b"])
+            KeyRing.make(self.data_dir.cluster_key, KEY, FIRST)
+        (self.data_dir.path / "raft" / "journal.00000001").write_bytes(b"damaged")
+        (self.data_dir.chunks / "kept.seg").write_bytes(b"content")
+
+    async def begin(self, port: int) -> Ticket:
+        await self.make()
+        for member in "ab":
+            await self.epoch.value(c.MemberBoot(member, b"n", "1", 2))
+        await self.epoch.value(c.FeatureRaise(2))
+        specs = tuple(c.MemberSpec(name, name, "127.0.0.1", port, 1, 1, issued.fingerprint)
+                      for name, issued in self.issued.items())
+        self.data_dir.write_seed(Seed("files", CLUSTER, "b", specs, 3, "ssh-ed25519 AAAA", "00", "00"))
+        ticket = write_ticket(self.data_dir, DAMAGE)
+        assert ticket is not None and ticket == read_ticket(self.data_dir)
+        return ticket
+
+    def ids(self) -> set[str]:
+        return {member.id for member in self.state.machine.members.list()}
+
+
+@asynccontextmanager
+async def returning(tmp_path: Path) -> AsyncIterator[tuple[Returning, Ticket]]:
+    world = Returning(tmp_path)
+    async with world.door() as address:
+        with trio.fail_after(20):
+            yield world, await world.begin(int(address.rpartition(":")[2]))
+
+
+async def test_a_damaged_member_comes_back_as_another_one_with_its_content(tmp_path: Path) -> None:
+    async with returning(tmp_path) as (world, ticket):
+        await come_back(world.data_dir, SETTINGS, ticket)
+        data_dir = world.data_dir
+        seed = data_dir.read_seed()
+        assert world.ids() == {"a", seed.me} and seed.me.startswith("b~") and not seed.founder
+        pair = certs.load_member(data_dir.certificates)
+        assert world.state.machine.certificates.listed()[pair.fingerprint] == seed.me
+        assert KeyRing.load(data_dir.cluster_key).present(FIRST) == KEY and read_ticket(data_dir) is None
+        assert (data_dir.chunks / "kept.seg").read_bytes() == b"content"
+        assert [file.read_bytes() for file in data_dir.damaged.iterdir()] == [b"damaged"]
+        assert not list(data_dir.journal.parent.iterdir())
+
+
+async def test_the_same_ticket_gives_the_same_member(tmp_path: Path) -> None:
+    async with returning(tmp_path) as (world, ticket):
+        await come_back(world.data_dir, SETTINGS, ticket)
+        first = world.data_dir.read_seed().me
+        await come_back(world.data_dir, SETTINGS, ticket)
+        assert world.data_dir.read_seed().me == first and world.ids() == {"a", first}
+
+
+async def test_a_ticket_that_a_power_cut_brought_back_is_over(tmp_path: Path) -> None:
+    async with returning(tmp_path) as (world, ticket):
+        whole = world.data_dir.return_ticket.read_bytes()
+        await come_back(world.data_dir, SETTINGS, ticket)
+        world.data_dir.return_ticket.write_bytes(whole)
+        assert read_ticket(world.data_dir) is None and not world.data_dir.return_ticket.exists()
+
+
+@pytest.mark.parametrize("how", ["removed", "revoked"])
+async def test_who_was_removed_stays_out(tmp_path: Path, how: str) -> None:
+    async with returning(tmp_path) as (world, ticket):
+        old = world.issued["b"].fingerprint
+        await world.epoch.value(c.CertRevoke(old) if how == "revoked" else c.MemberRemove("b"))
+        before = world.ids()
+        with pytest.raises(MemberRemoved, match="raftmft join --replace"):
+            await come_back(world.data_dir, SETTINGS, ticket)
+        assert world.ids() == before and (world.data_dir.path / "raft" / "journal.00000001").exists()
+
+
+async def test_only_a_member_is_asked(tmp_path: Path) -> None:
+    async with returning(tmp_path) as (world, ticket):
+        KeyRing.make_empty(world.data_dir.cluster_key)
+        stranger = replace(ticket, others=(Other("f" * 64, "127.0.0.1", ticket.others[0].port),))
+        with trio.move_on_after(1.0):
+            await come_back(world.data_dir, SETTINGS, stranger)
+        assert world.ids() == {"a", "b"}
+        KeyRing.make(world.data_dir.cluster_key, KEY, FIRST)  # it proves itself by the cluster key
+        await come_back(world.data_dir, SETTINGS, stranger)
+        assert "b" not in world.ids()
+
+
+def test_who_knows_nobody_has_no_ticket(tmp_path: Path) -> None:
+    world = Returning(tmp_path)
+    spec = c.MemberSpec("b", "b", "127.0.0.1", 1, 1, 1, world.issued["b"].fingerprint)
+    world.data_dir.write_seed(Seed("files", CLUSTER, "b", (spec,), 3, "ssh-ed25519 AAAA", "00", "00"))
+    assert write_ticket(world.data_dir, DAMAGE) is None and read_ticket(world.data_dir) is None
+
+
+Change = Callable[[World, joining.ReturnRequest, bytes, bytes], joining.ReturnRequest]
+
+
+def signed(request: joining.ReturnRequest, old: bytes, new: bytes) -> joining.ReturnRequest:
+    said = joining.return_statement(CLUSTER, request)
+    return replace(request, signature=certs.sign(old, said), proof=certs.sign(new, said))
+
+
+@pytest.mark.parametrize(("change", "why"), [
+    (lambda world, r, old, new: signed(replace(r, asked="f" * 64), old, new), "made for another member"),
+    (lambda world, r, old, new: signed(r, certs.make_key(), new), "not signed by the key of a certificate"),
+    (lambda world, r, old, new: signed(r, old, certs.make_key()), "not signed by the new key"),
+    (lambda world, r, old, new: replace(signed(r, old, new), host="10.9.9.9"), "not signed by the key of"),
+    (lambda world, r, old, new: signed(replace(r, member="a"), old, new), NOT_LISTED),
+    (lambda world, r, old, new: signed(replace(r, clock_ms=5), old, new), "clock differs"),
+], ids=["passed on", "another key", "not its new key", "changed on the way", "another member", "old"])
+async def test_what_a_request_must_prove(tmp_path: Path, change: Change, why: str) -> None:
+    world = Returning(tmp_path)
+    await world.begin(1)
+    admitting = Admitting(world.state, world.epoch, world.files["a"], lambda: KEY, now_ms, lambda _: True)  # type: ignore[arg-type]
+    old, new = world.issued["b"], certs.make_key()
+    request = joining.ReturnRequest("b", old.certificate, certs.public_key_of(new), world.issued["a"].fingerprint,
+                                    "127.0.0.1", 1, 2, 3, now_ms(), "1", 2)
+    asked = change(world, request, old.key, new)
+    with pytest.raises((RaftmftError, ConfigError), match=why):
+        await admitting.take_back({name: getattr(asked, name) for name in asked.__dataclass_fields__})
+    assert world.ids() == {"a", "b"}
+    good = signed(request, old.key, new)
+    await admitting.take_back({name: getattr(good, name) for name in good.__dataclass_fields__})
+    assert "b" not in world.ids()
+
+
+async def test_a_member_that_is_coming_back_keeps_its_copies(tmp_path: Path) -> None:
+    """Until it is joined it owns nothing: then its chunks are strays, and would have to be fetched again."""
+    storing = [Storing("a", 100), Storing("c", 100)]
+
+    def looked(*_: object) -> None:
+        raise LookupError
+
+    for is_coming in (True, False):
+        surplus = Surplus("b~1", Nobody(), None, None, "", lambda: (1, storing, 3), bool, None,  # type: ignore[arg-type]
+                          lambda is_coming=is_coming: is_coming)
+        surplus._strays = looked  # type: ignore[assignment, method-assign]
+        with nullcontext() if is_coming else pytest.raises(LookupError):
+            assert await surplus._drop_strays() == 0
+
+
+class Nobody:
+    def handle(self, *_: object) -> None:
+        """Nobody asks."""

@@ -1,0 +1,75 @@
+"""A small OpenID Connect provider on loopback that signs in whomever a test names; also any other site."""
+
+import base64
+import hashlib
+import json
+import secrets
+import threading
+import time
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from urllib.parse import parse_qsl, urlencode, urlsplit
+
+from joserfc import jwt
+from joserfc.jwk import KeySet, RSAKey
+
+CLIENT, SECRET = "raftmft", "a-secret-of-the-client"
+
+
+def new_key():
+    return RSAKey.generate_key(2048, {"kid": "one"})
+
+
+class Provider(ThreadingHTTPServer):
+    """`claims` are put over those of a right ID token, which `signer` signs."""
+
+    def __init__(self, host, tls=None):
+        super().__init__((host, 0), _Handler)
+        if tls:
+            self.socket = tls.wrap_socket(self.socket, server_side=True, do_handshake_on_connect=False)
+        self.url = f"{'https' if tls else 'http'}://{host}:{self.server_port}"
+        self.key = self.signer = new_key()
+        self.claims, self.codes = {}, {}
+        threading.Thread(target=self.serve_forever, daemon=True).start()
+
+    def __exit__(self, *_):
+        self.shutdown()
+        self.server_close()
+
+    def authorize(self, url):
+        """Where the browser is sent back to."""
+        asked, code = dict(parse_qsl(urlsplit(url).query)), secrets.token_hex()
+        self.codes[code] = asked
+        return f"{asked['redirect_uri']}?{urlencode({'code': code, 'state': asked['state'], 'session_state': 'x'})}"
+
+
+class _Handler(BaseHTTPRequestHandler):
+    def do_GET(self):
+        url = self.server.url
+        if self.path == "/.well-known/openid-configuration":
+            self.answer({"issuer": url, "authorization_endpoint": f"{url}/authorize", "token_endpoint": f"{url}/token",
+                         "jwks_uri": f"{url}/keys"})
+        elif self.path == "/keys":
+            self.answer(KeySet([self.server.key]).as_dict(private=False))
+        else:
+            self.answer(f'<a href="{self.server.authorize(self.path)}">Continue</a>' if "?" in self.path else "<body>")
+
+    def do_POST(self):
+        form = dict(parse_qsl(self.rfile.read(int(self.headers["content-length"])).decode()))
+        asked = self.server.codes.pop(form["code"], {})
+        challenge = base64.urlsafe_b64encode(hashlib.sha256(form["code_verifier"].encode()).digest()).decode()[:-1]
+        if (asked.get("code_challenge"), asked.get("redirect_uri"), self.headers["authorization"]) != (
+                challenge, form["redirect_uri"], f"Basic {base64.b64encode(f'{CLIENT}:{SECRET}'.encode()).decode()}"):
+            return self.answer({"error": "invalid_grant"}, 400)
+        claims = {"iss": self.server.url, "aud": CLIENT, "iat": int(time.time()), "exp": int(time.time()) + 300,
+                  "nonce": asked["nonce"], **self.server.claims}
+        self.answer({"access_token": "a", "token_type": "Bearer",
+                     "id_token": jwt.encode({"alg": "RS256", "kid": "one"}, claims, self.server.signer)})
+
+    def answer(self, value, status=200):
+        self.send_response(status)
+        self.send_header("content-type", "text/html" if isinstance(value, str) else "application/json")
+        self.end_headers()
+        self.wfile.write((value if isinstance(value, str) else json.dumps(value)).encode())
+
+    def log_message(self, *_):
+        pass

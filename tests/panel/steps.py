@@ -1,0 +1,73 @@
+"""What a person does in the browser."""
+
+import os
+import subprocess
+from contextlib import contextmanager
+from pathlib import Path
+
+from playwright.sync_api import Locator, Page, expect
+
+from tests.e2e.harness import Cluster
+
+PICTURES = Path(__file__).parents[2] / "docs" / "pictures"
+MAKES_PICTURES = bool(os.environ.get("RAFTMFT_PICTURES"))
+
+
+def visit(page: Page, place: str) -> None:
+    """Returns when the page has what it asked for."""
+    page.goto(f"/#/{place}")
+    title = page.evaluate("async (name) => (await import('/static/texts.js')).T.pages[name]", place.partition("?")[0])
+    expect(page.locator("h1")).to_have_text(title)
+    expect(page.locator("[aria-busy]")).to_have_count(0)
+
+
+def begin(page: Page, button: str, fields: dict[str, str | bool] | None = None) -> Locator:
+    """Opens an action's dialog, and fills it in."""
+    page.get_by_role("main").get_by_role("button", name=button, exact=True).click()
+    dialog = page.get_by_role("dialog")
+    for label, value in (fields or {}).items():
+        control = dialog.get_by_label(label, exact=True)
+        control.wait_for(state="attached")
+        if not control.is_visible():
+            dialog.get_by_text("More settings").click()
+        if isinstance(value, bool):
+            control.set_checked(value)
+        elif label in ("Role", "Mode", "Type"):
+            control.select_option(value)
+        else:
+            control.fill(value)
+    return dialog
+
+
+def do(page: Page, button: str, fields: dict[str, str | bool] | None = None) -> str:
+    """The whole action, which must succeed; what it shows of its result."""
+    begin(page, button, fields).locator(".primary").click()
+    expect(page.locator("dialog form:not(:has([role=alert]))")).to_have_count(0)
+    assert not page.locator("dialog [role=alert]").all_inner_texts()
+    shown = page.locator("dialog .result bdi").all_inner_texts()
+    if shown:
+        page.get_by_role("button", name="Close").click()
+    expect(page.locator("dialog")).to_have_count(0)
+    return shown[0] if shown else ""
+
+
+def row(page: Page, text: str) -> Locator:
+    return page.locator(".table tbody tr", has_text=text)
+
+
+def picture(page: Page, name: str) -> None:
+    """For the manual."""
+    if MAKES_PICTURES:
+        page.screenshot(path=PICTURES / f"{name}.png", full_page=name == "cluster")
+
+
+@contextmanager
+def client(cluster: Cluster, *options: str, batch: str = "", user: str = "demo"):
+    """OpenSSH's sftp, which stays connected after its batch."""
+    with subprocess.Popen(cluster.sftp_command("n1", *options, user=user), stdin=subprocess.PIPE, bufsize=0,
+                          stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
+        try:
+            process.stdin.write(batch.encode())
+            yield process
+        finally:
+            process.kill()

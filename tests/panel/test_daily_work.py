@@ -1,0 +1,223 @@
+"""What an administrator does in the panel is done in the cluster, under that person's name."""
+
+import json
+import os
+import re
+import shlex
+import subprocess
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import expect
+
+from raftmft.core.audit import KINDS
+from tests.cli.test_commands import LEAVES
+from tests.core.machine_world import key_line
+from tests.e2e.harness import wait_for
+from tests.panel.people import PASSWORD, Person, code, invite
+from tests.panel.steps import MAKES_PICTURES, begin, client, do, picture, row, visit
+
+
+def told(cluster, *words):
+    return json.loads(cluster.run(*words, "-o", "json").stdout)
+
+
+def deeds(cluster, name="ann"):
+    return [record["target"] for record in cluster.audit("--user", f"admin:{name}", "--kind", "admin")]
+
+
+def test_a_first_sign_in_and_a_second_by_keyboard_alone(stranger, cluster):
+    page = stranger
+    page.goto(invite(cluster, "zoë", "operator"))
+    seed = page.locator("#seed").inner_text()
+    page.get_by_label("Password", exact=True).fill(PASSWORD)
+    page.get_by_label("Password again").fill(PASSWORD)
+    page.get_by_label("One-time code").fill(code(seed))
+    page.get_by_role("button", name="Sign in").click()
+    expect(page.get_by_role("heading", name="All is well")).to_be_visible()
+    assert "token" not in page.url and page.evaluate("document.cookie") == ""
+    expect(page.get_by_role("link", name="Administrators")).to_have_count(0)
+
+    page.get_by_role("button", name="Sign out").click()
+    page.get_by_label("Name").focus()
+    for text, key in (("zoë", "Tab"), (PASSWORD, "Tab"), (code(seed, 1), "Enter")):
+        page.keyboard.insert_text(text)
+        page.keyboard.press(key)
+    expect(page.get_by_role("heading", name="Cluster", exact=True)).to_be_focused()
+    drain = page.get_by_role("button", name="Drain: n1")
+    expect(drain).to_be_visible()
+    for key in ("Tab", "Tab", "Tab", "Enter"):  # the table, the member, its button
+        page.keyboard.press(key)
+    expect(page.get_by_role("dialog", name="Drain: n1")).to_be_visible()
+    page.keyboard.press("Escape")
+    expect(drain).to_be_focused()
+    assert deeds(cluster, "zoë") == ["sign-in by invitation", "sign-out", "sign-in by password+totp"]
+
+    cluster.run("admin", "disable", "zoë")
+    expect(page.get_by_text("Your sign-in has ended.")).to_be_visible()
+
+
+def test_a_user_is_added_logs_in_and_is_thrown_out(page, cluster):
+    key = subprocess.check_output(["ssh-keygen", "-yf", cluster.about["users"][0]["key"]], text=True)
+    visit(page, "users")
+    dialog = begin(page, "Add a user", {"Name": "acme", "Public keys": key, "Password": "sesame", "Quota": "lots"})
+    dialog.locator(".primary").click()
+    expect(dialog.get_by_role("alert")).to_contain_text("is not a size")
+    dialog.get_by_label("Quota").fill("1,5 GiB")
+    expect(dialog.locator("code")).to_have_text("raftmft user add acme --key FILE --password-stdin --quota '1,5 GiB'")
+    dialog.locator(".primary").click()
+    expect(row(page, "acme")).to_contain_text("1.5 GiB")
+    assert cluster.sftp_with_password("n2", "mkdir in\n", "sesame", "acme").returncode == 0
+    wait_for("its end", lambda: not told(cluster, "sessions", "list", "--user", "acme"))
+
+    with client(cluster, user="acme") as session:
+        (found,) = wait_for("the session", lambda: told(cluster, "sessions", "list", "--user", "acme"))
+        visit(page, "sessions")
+        page.get_by_label("User, address or member").fill("ACM")
+        page.keyboard.press("Enter")
+        expect(row(page, "")).to_have_text([re.compile(r"acme.*\+05:30")])
+        do(page, f"End: acme ({found['id']})")
+        expect(page.get_by_text("There are none.")).to_be_visible()
+        expect(page.get_by_label("User, address or member")).to_have_value("ACM")
+        page.go_back()
+        expect(page.get_by_label("User, address or member")).to_have_value("")
+        session.communicate(b"mkdir late\n", timeout=60)
+        assert session.returncode
+
+    visit(page, "user?name=acme")
+    dialog = begin(page, "Remove user: acme", {"Type acme to confirm": "acm"})
+    expect(dialog).to_contain_text("cannot be undone")
+    expect(dialog.locator(".primary")).to_be_disabled()
+    page.keyboard.press("Escape")
+    do(page, "Remove user: acme", {"Type acme to confirm": "acme"})
+    assert cluster.sftp("n1", "ls\n", user="acme", check=False).returncode
+    assert {"user add acme", "user remove acme"} <= set(deeds(cluster))
+
+
+def test_a_member_is_drained_and_takes_part_again(page, cluster):
+    visit(page, "cluster")
+    do(page, "Drain: n2")
+    expect(page.get_by_text("n2 is drained and takes no new sessions")).to_be_visible()
+    assert [member["mode"] for member in told(cluster, "member", "list")] == ["active", "draining", "active"]
+    do(page, "Undrain: n2")
+    expect(row(page, "n2")).to_contain_text("active")
+
+
+def test_the_host_is_checked(page):
+    visit(page, "cluster")
+    found = do(page, "Check this host")
+    assert "nothing wrong" in found or " \N{EN DASH} " in found  # advice, where the machine is slow
+
+
+@pytest.mark.slow
+def test_files_their_copies_uploads_and_charts(page, cluster, tmp_path):
+    (tmp_path / "may.csv").write_bytes(os.urandom(2_500_000))
+    with open(tmp_path / "big.iso", "wb") as file:
+        file.truncate(1 << 30)
+    folders = "".join(f"mkdir reports/{number:02d}\n" for number in range(55))
+    cluster.sftp("n2", f"mkdir reports\n{folders}put {tmp_path}/may.csv reports/\n")
+    shown = wait_for("all copies", lambda: (
+        file := told(cluster, "file", "show", "/demo/reports/may.csv"))["health"] == "ok" and file)
+    assert [one["name"] for one in told(cluster, "file", "list", "/demo/reports")][-2:] == ["54", "may.csv"]
+    with client(cluster, "-l", "8000", batch=f"put {tmp_path}/big.iso\n"):
+        visit(page, "files")
+        for name in ("demo", "reports", "Next page", "may.csv"):
+            page.get_by_role("link", name=name, exact=True).click()
+        expect(page.get_by_text(shown["digest"])).to_be_visible()
+        expect(page.locator("td.holders")).to_have_text(["n1, n2, n3"] * 3)
+        page.get_by_role("main").get_by_role("link", name="Audit log").click()
+        expect(row(page, "")).to_have_text([re.compile(f"{kind}.*/reports/may.csv") for kind in ("upload", "open")])
+        wait_for("a checkpoint",
+                 lambda: any(one["saved_bytes"] for one in told(cluster, "file", "list", "--uploading")))
+        visit(page, "uploads")
+        expect(row(page, "/big.iso")).to_contain_text("iB")
+        visit(page, "cluster")
+        chart = page.get_by_role("figure", name="Uploads")
+        expect(chart).to_contain_text("iB/s")
+        expect(chart).not_to_contain_text("–")
+    if MAKES_PICTURES:  # something to see
+        cluster.run("bench", "--sessions", "7", "--sizes", "4k:60,1m:40", "--duration", "90s")
+        expect(page.get_by_role("heading", name="All is well")).to_be_visible()
+        picture(page, "cluster")
+
+
+@pytest.mark.slow
+def test_what_is_downloaded_passes_the_commands_checks(page, cluster):
+    for place, link, check in (("backups", "Download a backup", ("backup", "verify")),
+                               ("audit", "The whole log", ("audit", "verify", "--file"))):
+        visit(page, place)
+        with page.expect_download() as download:
+            page.get_by_role("link", name=link).click()
+        assert told(cluster, *check, str(download.value.path()))["ok"]
+    assert '"user":"admin:ann","path":null,"target":"backup create"' in Path(download.value.path()).read_text()
+    assert "unbroken" in do(page, "Verify the log")
+
+
+@pytest.mark.slow
+def test_the_less_usual_actions(page, cluster):
+    visit(page, "authorities")
+    do(page, "Add an authority", {"Name": "ca", "Public key": key_line(7)})
+    do(page, "Revoke: ca", {"Serial number": str(2**64 - 3), "Type ca to confirm": "ca"})
+    assert told(cluster, "user-ca", "list")[0]["revoked"] == [f"serial {2**64 - 3}"]
+    cluster.run("user", "add", "a #1?", "--quota", "5")
+    visit(page, "user?name=a+%231%3F")
+    do(page, "Add a key: a #1?", {"Public key": key_line(8), "Ends": "2099-01-01T05:30"})
+    do(page, "Change: a #1?", {"Read only": True})
+    user = told(cluster, "user", "show", "a #1?")
+    assert (user["read_only"], user["quota_bytes"], user["keys"][0]["expires"]) == (True, 5, "2099-01-01T00:00:00.000Z")
+    do(page, f"Remove key: {user['keys'][0]['fingerprint']}")
+    expect(page.get_by_text("There are none.")).to_be_visible()
+    visit(page, "bans")
+    do(page, "Ban an address", {"Address or network": "192.0.2.0/24", "Valid for": "7 days"})
+    assert told(cluster, "ban", "list")[0]["until"]
+    do(page, "Lift: 192.0.2.0/24")
+    visit(page, "options")
+    for typed, value in (("2h", b"7200\n"), ("", b"1800\n")):
+        do(page, "Set: panel.idle_s", {"Value": typed})
+        assert cluster.run("config", "get", "panel.idle_s").stdout == value
+    visit(page, "tokens")
+    token = do(page, "Make a token", {"Name": "script", "Role": "operator"})
+    assert Person(cluster).ask("DELETE", "/api/v1/user-cas/ca", authorization=f"Bearer {token}").status == 200
+    visit(page, "admins")
+    do(page, "Add an administrator", {"Name": "bob"})
+    assert Person(cluster).accept(do(page, "Invite: bob")).status == 200
+    visit(page, "health")
+    assert "compared" in do(page, "Compare all files")
+    visit(page, "backups")
+    assert do(page, "Recover", {"Type dev to confirm": "dev"}).endswith("--i-accept-data-loss dev")
+
+
+def test_every_change_of_the_api_is_an_action_with_its_role_its_fields_and_a_real_command(page, ann):
+    visit(page, "cluster")
+    actions = page.evaluate("""async () => {
+      const [{ ACTIONS, commandOf }, { T }] = [await import("/static/actions.js"), await import("/static/texts.js")];
+      const values = (action) => Object.fromEntries(action.fields.map(({ name, type }) =>
+        [name, type === "datetime-local" ? "2099-01-01T00:00" : "it's $(x)"]));
+      return Object.entries(ACTIONS).map(([name, action]) => ({
+        route: action.route, role: action.role, command: commandOf(action, values(action)),
+        sent: action.run ? [] : [...action.fields.filter((f) => !f.inRoute).map((f) => f.sentAs ?? f.name),
+          ...Object.keys({ ...action.body, ...action.trial })],
+        words: [T.actions[name]?.label, ...action.fields.map((field) => T.labels[field.name])] }));
+    }""")
+
+    def shape(route):
+        return re.sub(r"{\w+}|\?.*|/api/v1", "", route.lower())
+
+    api = {shape(f"{method} {path}"): about for path, methods in ann.ask("GET", "/api/v1/openapi.json").json[
+        "paths"].items() for method, about in methods.items()}
+    sent = {"post /backups": set()}  # a download
+    sent["post /members//fault"] = {"kind", "seconds"}  # a step of raftmft drill, which needs SFTP clients
+    for action in actions:
+        words = tuple(shlex.split(action["command"]))
+        (leaf,) = [leaf for leaf in LEAVES if words[: len(leaf)] == leaf]
+        command = LEAVES[leaf]
+        _, left, _ = command.make_parser(command.context_class(command)).parse_args(list(words[len(leaf) :]))
+        assert not left and all(action["words"]), action
+        if action["route"]:
+            assert action["role"] in api[shape(action["route"])]["description"], action
+            sent.setdefault(shape(action["route"]), set()).update(action["sent"])
+    for route, about in api.items():
+        if not route.startswith("get"):
+            body = about.get("requestBody", {}).get("content", {}).get("application/json", {}).get("schema", {})
+            assert sent[route] == set(body.get("properties", ())), route
+    assert page.evaluate("async () => (await import('/static/pages/audit.js')).KINDS") == list(KINDS)

@@ -1,0 +1,71 @@
+"""Signing in at an identity provider: the role is what its claim grants, and nothing else that it says gets in."""
+
+import pytest
+from playwright.sync_api import expect
+
+from tests.panel.people import Person
+from tests.panel.provider import CLIENT, SECRET, Provider, new_key
+
+pytestmark = pytest.mark.slow
+EVE = {"sub": "1", "preferred_username": "eve", "realm": {"roles": ["staff", "cn=ops,dc=example"]}}
+
+
+@pytest.fixture(scope="module")
+def provider(cluster):
+    with Provider("127.0.0.2") as provider:
+        cluster.run("admin", "oidc", "set", provider.url + "/", "--client-id", CLIENT, "--secret-file", "-", "--claim",
+                    "realm.roles", "--grant", "staff=viewer", "--grant", "cn=ops,dc=example=operator",
+                    input=f"{SECRET}\r\n".encode("utf-8-sig"))
+        yield provider
+    cluster.run("admin", "oidc", "remove")
+
+
+def way_back(person, provider, **claims):
+    provider.claims = {**EVE, **claims}
+    return "/" + provider.authorize(person.ask("POST", "/panel/oidc").json["url"]).split("/", 3)[3]
+
+
+def comes_as(person, path):
+    """The role, or why not. The way back leads to another member."""
+    answer = person.ask("GET", path, node="n2", sec_fetch_site="cross-site")
+    assert answer.status == 303
+    return person.ask("GET", "/panel/me").json["role"] or answer.headers["location"].partition("refused=")[2]
+
+
+def test_in_a_browser(stranger, cluster, provider):
+    stranger.goto("/")
+    for roles, seen in (([], "gives you no role"), (EVE["realm"]["roles"], "eve (operator)")):
+        provider.claims = {**EVE, "realm": {"roles": roles}}
+        stranger.get_by_role("button", name="Use single sign-on").click()
+        stranger.get_by_role("link", name="Continue").click()
+        expect(stranger.get_by_text(seen)).to_be_visible()
+    assert cluster.audit("--user", "admin:eve")[-1]["target"] == "sign-in by oidc"
+    assert SECRET.encode() not in cluster.run("admin", "oidc", "show", "-o", "json").stdout
+
+
+@pytest.mark.parametrize(("claims", "outcome"), [
+    ({}, "operator"), ({"realm": {"roles": "staff"}}, "viewer"), ({"realm": {"roles": "no-staff"}}, "permission"),
+    ({"realm": 5}, "permission"), ({"sub": "2", "preferred_username": "ann"}, "exists"), ({"nonce": "old"}, "invalid"),
+    ({"aud": "another"}, "invalid"), ({"aud": "another", "azp": CLIENT}, "invalid"), ({"exp": 1}, "invalid"),
+    ({"iss": "http://127.0.0.2:1"}, "invalid")])
+def test_what_the_token_says(cluster, provider, ann, claims, outcome):
+    person = Person(cluster)
+    assert comes_as(person, way_back(person, provider, **claims)) == outcome
+
+
+def test_a_token_of_another_key_or_an_answer_for_another_browser(cluster, provider, monkeypatch):
+    person, other = Person(cluster), Person(cluster)
+    path = way_back(other, provider)
+    assert comes_as(person, path) == "invalid"
+    way_back(person, provider)
+    assert comes_as(person, path) == "invalid"
+    assert comes_as(other, path) == "operator"
+    monkeypatch.setattr(provider, "signer", new_key())
+    assert comes_as(person, way_back(person, provider)) == "invalid"
+
+
+def test_who_is_disabled_here_stays_out_under_any_name(cluster, provider):
+    person = Person(cluster)
+    assert comes_as(person, way_back(person, provider, sub="3", preferred_username="max")) == "operator"
+    cluster.run("admin", "disable", "max")
+    assert comes_as(person, way_back(person, provider, sub="3", preferred_username="maxi")) == "disabled"

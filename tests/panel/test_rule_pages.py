@@ -1,0 +1,23 @@
+"""Rules and events in the panel."""
+
+import pytest
+from playwright.sync_api import expect
+
+from tests.e2e.harness import wait_for
+from tests.panel.steps import do, row, visit
+from tests.panel.test_for_everybody import faults
+
+
+@pytest.mark.slow
+def test_a_failed_event_is_seen_and_dropped(page, cluster):
+    visit(page, "rules")
+    do(page, "Add a rule", {"Name": "r", "On": "upload", "Actions": "copy to=/:nowhere/", "Attempts": "1"})
+    cluster.sftp("n1", f"put {__file__} '<b>ruled'\nrm '<b>ruled'\n")
+    wait_for("it to fail", lambda: b"nowhere" in cluster.run("event", "list", "--failed").stdout)
+    page.get_by_role("link", name="r", exact=True).click()
+    expect(page.get_by_role("main")).to_contain_text("copy to=/:nowhere/")
+    assert not faults(page)
+    visit(page, "events?state=failed")
+    expect(row(page, "<b>ruled")).to_contain_text("no folder nowhere")
+    do(page, "Drop events", {"Rule": "r"})
+    cluster.run("rule", "remove", "r")

@@ -1,0 +1,165 @@
+"""Groups, folders, directories and documents in the panel, and the part of it that a manager has."""
+
+import json
+import re
+import socket
+from pathlib import Path
+from urllib.parse import quote, urlsplit
+
+import paramiko
+import pytest
+from playwright.sync_api import expect
+
+from raftmft.core.options import ALWAYS_KEY
+from tests.e2e.harness import wait_for
+from tests.panel.people import Person
+from tests.panel.steps import begin, do, row, visit
+from tests.panel.test_for_everybody import faults
+
+pytestmark = pytest.mark.slow
+
+
+def apply(ann, **document):
+    answer = ann.ask("POST", "/api/v1/apply", {"document": document})
+    assert answer.status == 200, answer.body
+
+
+def test_a_folder_is_shared_with_a_group_and_taken_back(page, cluster, ann):
+    team = "<img src=x> & #1"
+    visit(page, "groups")
+    do(page, "Add a group", {"Name": team, "Upload rate": "50 MiB"})
+    page.get_by_role("link", name=team).click()
+    do(page, f"Add users: {team}", {"Users": "demo\n"})
+    visit(page, "folders")
+    do(page, "Add a folder", {"Name": "inbox"})
+    page.get_by_role("link", name="inbox").click()
+    do(page, "Grant to a group: inbox", {"Group": team, "Rights": "drop-box", "Seen at": "/in"})
+    do(page, "Grant to a group: inbox", {"Group": team, "Rights": "none", "Path in the folder": "closed"})
+    do(page, f"Revoke: inbox/closed at /in for group {team}")
+    expect(row(page, team)).to_have_text([re.compile("drop-box")])
+    cluster.sftp("n2", f"put {__file__} /in/may.csv\n")
+    for name in ("Files", "may.csv", "Audit log"):
+        page.get_by_role("main").get_by_role("link", name=name).click()
+    expect(row(page, "upload").first).to_contain_text("may.csv")
+
+    visit(page, "user?name=demo")
+    page.get_by_label("Only at this path").fill("/in/x")
+    page.keyboard.press("Enter")
+    expect(row(page, team)).to_have_text([re.compile("/in/xinboxwrite, mkdir"), re.compile(r"50\sMiB/s")])
+    visit(page, f"group?name={quote(team)}")
+    do(page, "Take out: demo")
+    assert ann.ask("GET", "/api/v1/users/demo").json["groups"] == []
+    do(page, f"Remove group: {team}", {f"Type {team} to confirm": team})
+    visit(page, "folder?name=inbox")
+    dialog = begin(page, "Remove folder: inbox", {"Type inbox to confirm": "inbox"})
+    dialog.locator(".primary").click()
+    expect(dialog.get_by_role("alert")).to_be_visible()
+    dialog.get_by_label("Also delete the files in it").check()
+    dialog.locator(".primary").click()
+    expect(page.locator("h1")).to_have_text("Shared folders")
+    assert ann.ask("GET", "/api/v1/folders/inbox").status == 404
+
+
+def test_a_change_sends_only_what_was_changed_or_emptied(page, ann):
+    apply(ann, users={"edited": {"quota_bytes": 1537, "names": "*.csv", "max_files": 7, "read_only": True,
+                                 "expires": "2099-01-01T23:59:59Z"}})
+    visit(page, "user?name=edited")
+    dialog = begin(page, "Change: edited", {"Read only": False, "File names": "", "File limit": ""})
+    expect(dialog.get_by_label("Ends")).to_have_value("2099-01-02T05:29")
+    expect(dialog.locator("code")).to_have_text("raftmft user set edited --read-write --max-files 0 --names none")
+    with page.expect_response(lambda response: response.request.method == "PATCH") as sent:
+        dialog.locator(".primary").click()
+    assert sent.value.ok and sent.value.request.post_data_json == {"read_only": False, "names": "", "max_files": 0}
+
+
+def test_a_document_is_applied_only_as_it_was_tried(page, ann):
+    visit(page, "documents")
+    dialog = begin(page, "Apply a document", {"Document": "groups:"})
+    dialog.get_by_role("button", name="Show the changes").click()
+    expect(dialog.get_by_role("alert")).to_contain_text("not JSON")
+    for name in ("tried", "applied"):
+        dialog.get_by_label("Document").fill(json.dumps({"groups": {name: {"max_sessions": 3}}}))
+        expect(dialog.locator(".primary")).to_have_text("Show the changes")
+        dialog.locator(".primary").click()
+        expect(dialog.get_by_label("Changes")).to_contain_text(name)
+        assert ann.ask("GET", f"/api/v1/groups/{name}").status == 404
+    assert not faults(page)
+    dialog.get_by_role("button", name="Apply a document").click()
+    expect(dialog).to_contain_text("The document is applied.")
+    page.keyboard.press("Escape")
+    with page.expect_download() as download:
+        page.get_by_role("link", name="Download the document").click()
+    assert json.loads(Path(download.value.path()).read_bytes())["groups"]["applied"] == {"max_sessions": 3}
+
+    dialog = begin(page, "Apply a document",
+                   {"Document": '{"groups": {}}', "Remove what its sections do not list": True})
+    dialog.locator(".primary").click()
+    expect(dialog.get_by_role("button", name="Apply a document")).to_be_disabled()
+
+
+def test_a_directory_is_added_changed_and_tested(page, ann):
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        url = f"ldaps://127.0.0.1:{closed.getsockname()[1]}"
+        visit(page, "directories")
+        try:
+            do(page, "Add a directory", {"Name": "corp", "Servers": url, "Search base": "dc=example",
+                                         "Bind DN": "cn=reader,dc=example", "Bind password": "sesame"})
+            page.get_by_role("link", name="corp").click()
+            do(page, "Change: corp", {"New accounts": "max_files=5"})
+            expect(page.get_by_label("New accounts")).to_have_text("max_files=5")
+            assert ann.ask("GET", "/api/v1/directories/corp").json["has_bind_password"] and not faults(page)
+            begin(page, "Test: corp").locator(".primary").click()
+            expect(page.get_by_label("Outcome")).to_contain_text(re.compile(f"{url}: (?!ok)"))
+        finally:
+            ann.ask("DELETE", "/api/v1/directories/corp")
+
+
+def test_wrong_attempts_stand_beside_the_bans(page, cluster, ann):
+    assert ann.ask("PUT", f"/api/v1/config/{ALWAYS_KEY}", {"value": "192.0.2.1"}).status == 200
+    try:
+        with paramiko.Transport(cluster.node("n1")["sftp"]) as ssh, pytest.raises(paramiko.AuthenticationException):
+            ssh.connect(username="<b>guess", password="wrong")
+        wait_for("its count", lambda: b"guess" in ann.ask("GET", "/api/v1/attempts").body)
+        visit(page, "bans")
+        row(page, "<b>guess").get_by_role("button").click()
+        expect(page.get_by_label("Address or network")).to_have_value(re.compile("^127.0.0.1"))
+    finally:
+        ann.ask("PUT", f"/api/v1/config/{ALWAYS_KEY}", {"value": ""})
+
+
+def test_a_manager_has_its_users_and_nothing_else(stranger, cluster, ann):
+    page, meg, answers = stranger, Person(cluster).enrolled("manager"), []
+    apply(ann, groups={"hers": {"managers": [meg.name]}, "not-hers": {}})
+    page.on("response", lambda response: answers.append((urlsplit(response.url).path, response.status)))
+    meg.sit_down(page)
+    page.goto("/#/audit")
+    expect(page.get_by_role("navigation").get_by_role("link")).to_have_text(["Sessions", "Users", "Groups"])
+    do(page, "Add a user", {"Name": "supplier", "Quota": "1 GiB"})
+    expect(row(page, "")).to_have_text([re.compile("supplier.*hers")])
+    visit(page, "user?name=supplier")
+    expect(page.get_by_role("main").get_by_role("link")).to_have_text(["hers", "Sessions"])
+    visit(page, "group?name=hers")
+    expect(page.get_by_role("main").get_by_role("button")).to_have_text(["Refresh"])
+    visit(page, "groups")
+    expect(row(page, "")).to_have_count(1)
+    visit(page, "sessions")
+    for path in ("events", "audit.csv", "audit.jsonl", "backup", "export.json"):
+        assert meg.ask("GET", f"/panel/{path}").status == 403
+    page.get_by_role("button", name="Sign out").click()
+    expect(page.get_by_label("One-time code")).to_be_visible()
+    assert not [path for path, status in answers if status >= 400]
+    assert meg.sign_in().status == 200
+
+
+def test_the_status_ends_for_one_who_becomes_a_manager(stranger, cluster):
+    page, person = stranger, Person(cluster).enrolled("viewer")
+    person.sit_down(page)
+    visit(page, "users")
+    expect(page.locator("#verdict")).not_to_be_empty()
+    expect(page.get_by_role("button", name="Add a user")).to_have_count(0)
+    with person.asking("GET", "/panel/events") as events:
+        cluster.run("admin", "set-role", person.name, "manager")
+        assert not any(b'"role":"manager"' in line for line in events)
+    expect(page.get_by_role("button", name="Add a user")).to_be_visible()
+    expect(page.locator("#verdict")).to_be_empty()

@@ -1,0 +1,54 @@
+"""The panel and an identity provider as a site has them: both by HTTPS, with certificates of its own authority."""
+
+import ssl
+
+import pytest
+import trustme
+from playwright.sync_api import expect
+
+from tests.e2e.harness import Cluster
+from tests.panel.provider import CLIENT, SECRET, Provider
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def site():
+    return trustme.CA()
+
+
+@pytest.fixture
+def cluster(tmp_path, site, monkeypatch):
+    site.cert_pem.write_to_path(tmp_path / "site.crt")
+    monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "site.crt"))
+    for other in ("REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE"):
+        monkeypatch.delenv(other, raising=False)
+    cluster = Cluster(tmp_path / "c", 1)
+    try:
+        cluster.start().kill("n1")
+        site.issue_cert("127.0.0.1").private_key_and_cert_chain_pem.write_to_path(cluster.folder / "n1/site.pem")
+        with open(cluster.folder / "n1/raftmft.toml", "a") as settings:
+            settings.write('admin_certificate = "site.pem"\n')
+        cluster.restart("n1")
+        cluster.wait_ready()
+        yield cluster
+    finally:
+        cluster.stop()
+
+
+def test_only_a_provider_of_a_known_authority_is_believed_and_the_cookie_is_secure(browser, cluster, site):
+    with browser.new_context(ignore_https_errors=True) as context:
+        page = context.new_page()
+        for authority in (trustme.CA(), site):
+            authority.issue_cert("127.0.0.2").configure_cert(tls := ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER))
+            with Provider("127.0.0.2", tls) as provider:
+                provider.claims = {"sub": "eve", "groups": ["staff"]}
+                told = cluster.run("admin", "oidc", "set", provider.url, "--client-id", CLIENT, "--secret-file", "-",
+                                   "--grant", "staff=viewer", input=SECRET.encode()).stdout.decode()
+                page.goto(told.split()[-1].removesuffix("panel/oidc/callback"))
+                page.get_by_role("button", name="Use single sign-on").click()
+                if authority is site:
+                    page.get_by_role("link", name="Continue").click()
+                expect(page.get_by_text("All is well" if authority is site else "CERTIFICATE_VERIFY")).to_be_visible()
+        (cookie,) = context.cookies()
+        assert cookie["name"].startswith("__Host-") and cookie["secure"] and cookie["httpOnly"]

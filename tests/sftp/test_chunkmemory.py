@@ -1,0 +1,32 @@
+"""Memory that is used again never belongs to two at once."""
+
+from __future__ import annotations
+
+import random
+
+from raftmft.sftp.chunkmemory import MAX_UNUSED, ChunkMemory
+
+
+def test_what_somebody_can_see_is_never_given_to_another() -> None:
+    memory, chance = ChunkMemory(), random.Random(1)
+    held: list[tuple[int, memoryview]] = []
+    for number in range(2000):
+        view = memory.take()
+        view[:8] = view[-8:] = number.to_bytes(8, "big")
+        held.append((number, chance.choice((view, view[:8], view[-100:][-8:]))))
+        del view
+        while held and chance.random() < 0.55:
+            number, seen = held.pop(chance.randrange(len(held)))
+            assert bytes(seen[:8]) == number.to_bytes(8, "big")
+            del seen
+    assert len(memory) < 100
+
+
+def test_what_nobody_needs_is_let_go_of() -> None:
+    memory = ChunkMemory()
+    held = [memory.take() for _ in range(40)]
+    assert len(memory) == 40
+    held.clear()
+    for _ in range(40):
+        memory.take()
+    assert len(memory) == MAX_UNUSED

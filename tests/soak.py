@@ -1,0 +1,71 @@
+"""Long forms of the tests, one round after another until the time is over: ./scripts/soak KIND... [--minutes M].
+
+A round has seeds of its own and is a command that can be run again by itself; the first one that fails ends the soak
+and is shown.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import shlex
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from itertools import chain, count, repeat
+
+Rounds = Iterator[list[str]]
+
+
+def seeds(module: str, each: int, option: str = "--seeds", *more: str) -> Callable[[], Rounds]:
+    """Rounds of `each` further seeds."""
+    return lambda: ([module, "--seed", str(first), option, str(each), *more] for first in count(0, each))
+
+
+KINDS: dict[str, tuple[str, Callable[[], Rounds]]] = {
+    "sim": ("Raft with its disks, network and clocks in virtual time", seeds("tests.sim", 20)),
+    "kills": ("SIGKILL of leader, follower and all nodes under uploads",
+              seeds("tests.e2e.kill_rounds", 10, "--rounds")),
+    "resume": ("uploads whose node is killed go on through another", seeds("tests.e2e.resume_rounds", 10, "--rounds",
+                                                                           "--kind", "all")),
+    "powercut": ("all hosts lose power at once (as root)", seeds("tests.e2e.power_rounds", 10, "--rounds")),
+    "reclaim": ("the same while space is reclaimed", seeds("tests.e2e.power_rounds", 10, "--rounds", "--sweeping")),
+    "pods": ("three containers start at once, and one is killed on the way (as root)",
+             seeds("tests.e2e.pods", 20, "--rounds")),
+    "package": ("the .deb is installed, used and upgraded in a clean Debian with systemd (as root)",
+                lambda: repeat(["tests.e2e.package"])),
+    "table": ("what each session sees of a name, by random operations", seeds("tests.table", 50)),
+    "fuzz": ("hostile bytes for every decoder, a minute each", lambda: repeat(["tests.fuzz", "--seconds", "60"])),
+    "mutants": ("each rule of the consensus broken: some seed must fail", lambda: repeat(["tests.sim.mutate"])),
+    "clients": ("every client through every scenario; the second round is the long form",
+                lambda: chain([["tests.e2e.clients.table"]], repeat(["tests.e2e.clients.table", "--long"]))),
+}
+
+
+def main() -> int:
+    """1 if a round failed."""
+    parser = argparse.ArgumentParser(
+        prog="scripts/soak", description="Goes on where the tests stop.", formatter_class=argparse.RawTextHelpFormatter,
+        epilog="kinds:\n" + "\n".join(f"  {kind:9} {about}" for kind, (about, _) in KINDS.items())
+        + "\n\nexample: ./scripts/soak kills resume --minutes 30")
+    parser.add_argument("kind", nargs="+", choices=KINDS, metavar="KIND")
+    parser.add_argument("--minutes", type=float, default=10.0, help="for each kind; a round that began is finished")
+    options = parser.parse_args()
+    for kind in options.kind:
+        began = time.monotonic()
+        for done, words in enumerate(KINDS[kind][1](), 1):
+            command = [sys.executable, "-m", *words]
+            print(f"--- {kind}, round {done}: {shlex.join(command)}", flush=True)
+            if code := subprocess.run(command, env={**os.environ, "PYTHONHASHSEED": "0"}).returncode:
+                print(f"{kind} failed in round {done} (exit code {code}); the command above runs it again")
+                return 1
+            minutes = (time.monotonic() - began) / 60
+            if minutes >= options.minutes:
+                print(f"--- {kind}: all well after {minutes:.0f} minutes and round {done}", flush=True)
+                break
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,135 @@
+"""The power is cut between any two steps of reclaiming: what lives is there, and nothing looks held that is gone."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from pathlib import Path
+
+import pytest
+
+from raftmft.store import holes, reclaim
+from raftmft.store.disk import SegmentStore
+from raftmft.store.index import ChunkIndex
+from raftmft.store.reader import SegmentReader
+from raftmft.store.writer import SegmentWriter
+from tests.store.test_contract import chunk
+
+SEGMENT = 120_000
+
+
+class PowerCuts:
+    """Knows what of a directory is certainly on disk, and lets `check` see what each cut could leave.
+
+    Written data are there once they were synced; holes and cuts are at once. Names are as they were at the last sync of
+    the directory, or as they are now: both can be.
+    """
+
+    def __init__(self, monkeypatch, directory: Path, left: Path, check):
+        self._directory, self._left, self._check = directory, left, check
+        self._data = {path.stat().st_ino: bytearray(path.read_bytes()) for path in directory.iterdir()}
+        self._names = self._present()
+        self.cuts = 0
+        self._is_looking = False
+        for module, name in ((os, "fsync"), (os, "fdatasync"), (os, "ftruncate"), (os, "unlink"), (os, "rename"),
+                             (holes, "punch")):
+            monkeypatch.setattr(module, name, self._wrap(name, getattr(module, name)))
+
+    def _present(self):
+        return {path.name: path.stat().st_ino for path in self._directory.iterdir()}
+
+    def _wrap(self, name, real):
+        def call(first, *rest, **options):
+            result = real(first, *rest, **options)
+            if not self._is_looking:
+                if isinstance(first, int):
+                    self._happened(name, os.fstat(first).st_ino, first, *rest)
+                self._is_looking = True
+                self._cut()
+                self._is_looking = False
+            return result
+        return call
+
+    def _happened(self, name, number, fd, *rest):
+        if name == "ftruncate":
+            del self._data.setdefault(number, bytearray())[rest[0]:]
+        elif name == "punch":
+            start, end = rest
+            self._data[number][start:end] = bytes(end - start)
+        elif number == self._directory.stat().st_ino:
+            self._names = self._present()
+        else:
+            with open(f"/proc/self/fd/{fd}", "rb") as file:
+                self._data[number] = bytearray(file.read())
+
+    def _cut(self):
+        self.cuts += 1
+        for names in (self._names, self._present()):
+            shutil.rmtree(self._left, ignore_errors=True)
+            self._left.mkdir()
+            for name, number in names.items():
+                (self._left / name).write_bytes(self._data.get(number, b""))
+            self._check(self._left)
+
+
+def reclaim_under_cuts(tmp_path, monkeypatch, punches):
+    """Reclaims three segments, while a look at what each power cut leaves must find all well. Returns the cuts."""
+    store = SegmentStore(tmp_path / "chunks", segment_size=SEGMENT, reserve_bytes=0, punches=punches)
+    sizes = [9000, 300, 20_000, 300, 5000, 300, 12_000]
+    chunks = []
+    for n in range(42):
+        chunks.append((c := chunk(n, sizes[n % 7]), store.append(*c)))
+        store.sync()  # so that records say that those before them were durable, and a scan believes it
+    store.writer.roll()
+    store.sync()
+    segments = sorted({place.segment for _, place in chunks})
+    gone = {n for n, (_, place) in enumerate(chunks) if n % 7 and (place.segment == segments[1] or n % 14 > 2)}
+
+    def check(left: Path):
+        for is_damaged in (False, True):
+            if is_damaged:
+                for hint in left.glob("*.hint"):
+                    hint.write_bytes(b"?" + hint.read_bytes()[1:])
+            losses: list[int] = []
+            index, reader = ChunkIndex(left, on_lost=lambda losses=losses: losses.append(1)), SegmentReader(left)
+            assert is_damaged or not losses and not index.problems
+            for n, ((chunk_id, data), _) in enumerate(chunks):
+                places = index.all(chunk_id)
+                assert n in gone or places, f"chunk {n} is lost"
+                assert all(reader.read(place, chunk_id) == data for place in places)
+            reader.close()
+
+    cuts = PowerCuts(monkeypatch, tmp_path / "chunks", tmp_path / "left", check)
+    for n in gone:
+        store.drop(chunks[n][0][0], chunks[n][1])
+    while store.reclaim():
+        pass
+    usage = store.usage()
+    monkeypatch.undo()
+    store.close()
+    assert usage.on_disk <= 1.25 * usage.live + (16 << 10)
+    return cuts.cuts
+
+
+@pytest.mark.parametrize("punches", [True, False])
+def test_power_may_be_cut_at_any_step(tmp_path, monkeypatch, punches):
+    assert reclaim_under_cuts(tmp_path, monkeypatch, punches) > 20
+
+
+def test_it_would_be_noticed_if_holes_came_before_their_headers_are_durable(tmp_path, monkeypatch):
+    class Hasty:
+        fdatasync = staticmethod(lambda fd: None)
+
+        def __getattr__(self, name):
+            return getattr(os, name)
+
+    monkeypatch.setattr(reclaim, "os", Hasty())
+    with pytest.raises(Exception, match="does not have the hash"):
+        reclaim_under_cuts(tmp_path, monkeypatch, True)
+
+
+def test_it_would_be_noticed_if_a_segment_went_before_its_chunks_are_durable_elsewhere(tmp_path, monkeypatch):
+    real = SegmentWriter.sync
+    monkeypatch.setattr(SegmentWriter, "sync", lambda self: None if self.name.endswith("moved") else real(self))
+    with pytest.raises(AssertionError, match="is lost"):
+        reclaim_under_cuts(tmp_path, monkeypatch, False)

@@ -1,0 +1,21 @@
+"""Periodic tasks keep their periods, and wake together whenever they began."""
+
+import trio
+
+from raftmft.beat import beat
+
+
+async def test_tasks_that_began_apart_wake_together(autojump_clock):
+    woken = {}
+
+    async def task(begin_s, period_s):
+        await trio.sleep(begin_s)
+        for _ in range(3):
+            await beat(period_s)
+            woken.setdefault(period_s, []).append(trio.current_time())
+            await trio.sleep(0.01)  # its work
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(task, 0.07, 0.25)
+        nursery.start_soon(task, 0.49, 0.5)
+    assert woken == {0.25: [0.25, 0.5, 0.75], 0.5: [1.0, 1.5, 2.0]}
