@@ -125,7 +125,7 @@ class Machine:
         self.partials = Partials(state, self.namespace, audit)
         self.uploads = Uploads(state, self.settings, self.namespace, self.partials, audit)
         self.opens = Opens(state, self.options, self.namespace, audit)
-        self.retention = Retention(state, self.namespace, self.inspection, self.partials, audit)
+        self.retention = Retention(state, self.namespace, self.inspection, self.partials, self.uploads, audit)
         self.bans = Bans(state, audit)
         self.guessing = Guessing(state, self.catalog, self.options, self.bans)
         self.totp = Totp(state, self.settings, audit)

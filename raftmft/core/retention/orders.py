@@ -18,6 +18,7 @@ from raftmft.core.retention.expiry import Expiry
 from raftmft.core.retention.keepers import Keepers
 from raftmft.core.retention.shelves import Shelves
 from raftmft.core.state import Refuse, State
+from raftmft.core.uploads import Uploads
 
 MAX_POLICIES = 5000
 MAX_HOLDS = 1000
@@ -27,12 +28,12 @@ class Retention:
     """All of retention, as the machine has it."""
 
     def __init__(self, state: State, namespace: Namespace, inspection: Inspection, partials: Partials,
-                 audit: AuditWriter) -> None:
+                 uploads: Uploads, audit: AuditWriter) -> None:
         self._state, self._namespace, self._locate, self._audit = state, namespace, inspection.locate, audit
         self.policies = namespace.keeping.policies
         self._rows = self.policies.rows
         self.keepers = Keepers(state, self.policies, audit)
-        self.shelves = Shelves(state, namespace, inspection, partials, audit)
+        self.shelves = Shelves(state, namespace, inspection, partials, uploads, audit)
         expiry = Expiry(state, namespace, self.shelves, audit)
         self.handlers: dict[type[Command], Callable[[Any], dict[str, Any]]] = {
             c.RetentionSet: self._set, c.RetentionTick: expiry.tick, c.RetentionStep: expiry.step,

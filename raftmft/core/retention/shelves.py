@@ -16,6 +16,7 @@ from raftmft.core.permissions import Who, charge
 from raftmft.core.retention_commands import FileRestore
 from raftmft.core.state import Refuse, State
 from raftmft.core.tenants.views import View
+from raftmft.core.uploads import Uploads
 
 MAX_ARCHIVED_NAMES = 16
 FIRST_DIRECTORY = 1 << 52
@@ -27,9 +28,9 @@ class Shelves:
     """Symbolic links are never followed: a user could lead a file elsewhere by one."""
 
     def __init__(self, state: State, namespace: Namespace, inspection: Inspection, partials: Partials,
-                 audit: AuditWriter) -> None:
+                 uploads: Uploads, audit: AuditWriter) -> None:
         self._state, self._namespace, self._locate, self._partials = state, namespace, inspection.locate, partials
-        self._audit, self._policies = audit, namespace.keeping.policies
+        self._uploads, self._audit, self._policies = uploads, audit, namespace.keeping.policies
         self._rows = self._policies.rows
 
     def kept(self, where: str, *, trash: bool, after: int, limit: int) -> list[dict[str, Any]] | Rejection:
@@ -135,6 +136,7 @@ class Shelves:
         return parent
 
     def _put_name(self, parent: int, name: bytes, inode: int, kind: int = FILE) -> None:
+        self._uploads.check_settled(parent, name)
         if self._rows("SELECT 1 FROM uploads WHERE file = 0 AND parent = ? AND name = ? LIMIT 1", parent, name):
             raise Refuse(Code.CONFLICT, "an upload to that name is under way; wait for its end")
         self._partials.drop_all(parent=parent, name=name)
