@@ -46,8 +46,8 @@ class Epoch:
         self.begun = trio.Event()
 
     async def begin(self) -> int:
-        """Boots under a new epoch; waits as long as it takes to find a quorum. Commands wait until it is done. Rejected
-        if this member is not listed, or its program too old for the cluster's feature level.
+        """Boots under a new epoch; waits as long as it takes to find a quorum. Rejected if this member is not listed,
+        or its program too old for the cluster's feature level.
         """
         self._proposer = None
         nonce = secrets.token_bytes(16)
@@ -72,8 +72,13 @@ class Epoch:
 
     async def execute(self, command: Command, *, timeout_s: float = OPERATION_LIMIT_S) -> Outcome:
         """Applies a command once. NoQuorum: it certainly did not happen; OutcomeUnknown: it may have. A command of a
-        feature level that is not in force is rejected without being proposed.
+        feature level that is not in force is rejected without being proposed. While this node starts, the command waits
+        within its time: it answers questions, and the others call it alive, a moment before it has its first epoch.
         """
+        if not self.begun.is_set():
+            with trio.move_on_after(timeout_s) as starting:
+                await self.begun.wait()
+            timeout_s = starting.deadline - trio.current_time()
         level = features.CURRENT.level_of(type(command))
         if level > self._level():
             return Outcome(0, rejection=Rejection(Code.CONFLICT, features.not_yet(level, self._level())))

@@ -8,9 +8,9 @@ import trio.testing
 
 from raftmft.core import features
 from raftmft.core.commands import Envelope, MemberBoot, NoOp
-from raftmft.core.errors import OutcomeUnknown
+from raftmft.core.errors import NotApplied, OutcomeUnknown
 from raftmft.core.outcome import Code, Outcome, Rejection
-from raftmft.node.epoch import Epoch
+from raftmft.node.epoch import OPERATION_LIMIT_S, Epoch
 from tests.next_level import FEATURES, NEXT, MarkedMkdir
 
 STALE = Outcome(9, rejection=Rejection(Code.STALE_EPOCH, "the member's epoch is 8"))
@@ -36,6 +36,20 @@ async def test_a_stale_epoch_is_over() -> None:
     epoch = Epoch(FakeDriver(STALE), "m")  # type: ignore[arg-type]
     await epoch.begin()
     assert await epoch.execute(NoOp()) == STALE and epoch.over.is_set()
+
+
+async def test_a_command_waits_for_the_first_boot_within_its_deadline(
+        nursery: trio.Nursery, autojump_clock: trio.testing.MockClock) -> None:
+    async def boot_late() -> None:
+        await trio.sleep(OPERATION_LIMIT_S + 1)
+        await epoch.begin()
+
+    epoch = Epoch(FakeDriver(Outcome(4)), "m")  # type: ignore[arg-type]
+    nursery.start_soon(boot_late)
+    with pytest.raises(NotApplied, match="not joined"):
+        await epoch.execute(NoOp())
+    assert trio.current_time() == OPERATION_LIMIT_S
+    assert await epoch.execute(NoOp()) == Outcome(4)
 
 
 async def test_a_command_of_a_level_that_is_not_in_force_is_not_even_proposed(monkeypatch: pytest.MonkeyPatch) -> None:
