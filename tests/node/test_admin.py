@@ -186,7 +186,7 @@ async def test_a_download_that_meets_trouble_does_not_look_whole() -> None:
             raise NoQuorum("no quorum")
         return {"through": 9, "records": [{"index": 1}]}
 
-    api = [Operation("GET", f"/api/v1/audit/{name}", "", pages) for name in ("chain", "search")]
+    api = [Operation("GET", f"/api/v1/{name}", "", pages) for name in ("audit/chain", "audit/search", "export")]
     sock, port = listen()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(server.run, Guard(build(Downloads(api).operations()), None), sock)

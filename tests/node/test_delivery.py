@@ -13,11 +13,10 @@ from raftmft.core.tenant_commands import Arrange
 from raftmft.core.tenants.terms import Change, encode
 from raftmft.node.actions.base import PLACEHOLDERS, Failed, Kind
 from raftmft.node.actions.files import target_of
-from raftmft.node.actions.kinds import KINDS
 from raftmft.node.admin.rules import RulesApi
 from raftmft.node.evidence.reading import AuditReader
 from raftmft.node.keys.vault import Vault
-from raftmft.node.rules import delivery
+from raftmft.node.rules import delivery, specs
 from raftmft.node.rules.watch import Watch
 
 RULES, DAY_MS = "/api/v1/rules", 86_400_000
@@ -29,7 +28,8 @@ def w(tmp_path, monkeypatch):
         world.tried.append((job.key, options["secret"]))
         await world.behave()
 
-    monkeypatch.setitem(KINDS, "try", Kind({"secret": ""}, len, None, perform, ("secret",)))
+    for kinds in (specs.ACTIONS, specs.KINDS):
+        monkeypatch.setitem(kinds, "try", Kind({"secret": ""}, len, None, perform, ("secret",)))
     world = World(tmp_path)
     for member in MEMBERS:
         world.ok(c.MemberBoot(member.id, b"nonce", "1", FIFTH))
