@@ -37,6 +37,8 @@ KINDS: dict[str, tuple[str, Callable[[], Rounds]]] = {
                 lambda: repeat(["tests.e2e.package"])),
     "table": ("what each session sees of a name, by random operations", seeds("tests.table", 50)),
     "fuzz": ("hostile bytes for every decoder, a minute each", lambda: repeat(["tests.fuzz", "--seconds", "60"])),
+    "api": ("right and wrong requests to each route of the admin API", lambda: (
+        ["pytest", "-q", "tests/e2e/test_api_fuzz.py", f"--hypothesis-seed={seed}"] for seed in count())),
     "mutants": ("each rule of the consensus broken: some seed must fail", lambda: repeat(["tests.sim.mutate"])),
     "clients": ("every client through every scenario; the second round is the long form",
                 lambda: chain([["tests.e2e.clients.table"]], repeat(["tests.e2e.clients.table", "--long"]))),

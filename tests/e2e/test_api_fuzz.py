@@ -26,7 +26,8 @@ from schemathesis.specs.openapi.checks import (
 
 from tests.e2e.harness import Cluster
 
-EXAMPLES = 20
+EXAMPLES, SOAK_EXAMPLES = 5, 30
+"""For each route, right and wrong: in the suite, and with a --hypothesis-seed as ./scripts/soak api gives it."""
 CHECKS = [not_a_server_error, status_code_conformance, content_type_conformance, response_schema_conformance,
           negative_data_rejection, unsupported_method, ignored_auth]
 
@@ -38,16 +39,20 @@ def api(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Any]:
         cluster.start()
         token = Path(cluster.about["admin_token_file"]).read_text().strip()
         headers = {"authorization": f"Bearer {token}"}
-        yield schemathesis.openapi.from_url(
-            f"{cluster.node(cluster.names[0])['admin']}/api/v1/openapi.json", headers=headers), headers, cluster
+        schema = schemathesis.openapi.from_url(
+            f"{cluster.node(cluster.names[0])['admin']}/api/v1/openapi.json", headers=headers)
+        # Each request gets the token, so one that was made without it would not be wrong. `ignored_auth` tries that.
+        schema.config.generation.update(with_security_parameters=False)
+        yield schema, headers, cluster
         assert cluster.status()["verdict"] == "ok"
     finally:
         cluster.stop()
 
 
 @pytest.mark.slow
-def test_no_request_is_answered_wrongly(api: Any) -> None:
+def test_no_request_is_answered_wrongly(api: Any, pytestconfig: pytest.Config) -> None:
     schema, headers, _ = api
+    is_soak = pytestconfig.getoption("hypothesis_seed") is not None
     asked: Counter[int] = Counter()
     for found in schema.get_all_operations():
         operation = found.ok()
@@ -57,8 +62,8 @@ def test_no_request_is_answered_wrongly(api: Any) -> None:
             except Unsatisfiable:
                 continue
 
-            @settings(max_examples=EXAMPLES, deadline=None, suppress_health_check=list(HealthCheck), database=None,
-                      phases=[Phase.explicit, Phase.generate], derandomize=True)
+            @settings(max_examples=SOAK_EXAMPLES if is_soak else EXAMPLES, derandomize=not is_soak, deadline=None,
+                      suppress_health_check=list(HealthCheck), database=None, phases=[Phase.explicit, Phase.generate])
             @given(cases)
             def ask(case: Any) -> None:
                 response = case.call(headers=headers)
