@@ -12,19 +12,17 @@ import asyncio
 import json
 import os
 import signal
-import subprocess
 import tempfile
 import time
 from collections.abc import Callable
-from contextlib import chdir
 from pathlib import Path
-from unittest.mock import patch
 
 from raftmft.cli.client import Client
 from raftmft.cli.target import Target, found_or_started
 from raftmft.drill.traffic import Traffic
 from raftmft.drill.verdict import judge
 from tests.e2e.harness import Cluster, process_is_alive, wait_for
+from tests.e2e.released import RELEASED, start_released
 
 BETWEEN_S = 2.0
 
@@ -61,13 +59,13 @@ async def measure(target: Target, what: str, act: Callable[[Traffic], None]) -> 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--released", default="f2deae8", metavar="COMMIT")
+    parser.add_argument("--released", default=RELEASED, metavar="COMMIT")
     parser.add_argument("--uploads", type=int, default=2000, help="at least, for each of the two")
     parser.add_argument("--drain", action="store_true")
     options = parser.parse_args()
 
     def upgrade(traffic: Traffic) -> None:
-        assert cluster.status()["feature_level"] == 1 or options.released != parser.get_default("released")
+        assert cluster.status()["feature_level"] == 1 or options.released != RELEASED
         roll(cluster, traffic, options.drain, lambda turn: options.uploads * turn // 3)
         cluster.wait_risen()
         wait_for("uploads", lambda: len(traffic.record.acknowledged) >= options.uploads, 600)
@@ -77,12 +75,9 @@ def main() -> None:
             roll(cluster, traffic, drain=False)
 
     with tempfile.TemporaryDirectory() as folder:
-        old = subprocess.check_output(["git", "archive", options.released, "raftmft"])
-        subprocess.run(["tar", "-xC", folder], input=old, check=True)
         cluster = Cluster(Path(folder, "c"))
         try:
-            with chdir(folder), patch.dict(os.environ, PYTHONPATH=folder):
-                cluster.start()
+            start_released(cluster, options.released)
             with found_or_started(Client(cluster.node("n1")["data_dir"], None), None, "bench") as target:
                 for act in (upgrade, restarts):
                     asyncio.run(measure(target, act.__name__, act))

@@ -50,6 +50,7 @@ ALLOWED_SKIPS: tuple[str, ...] = (
     "paramiko4 is missing",
     "axe-core is missing",  # without npm
     "helm is missing",  # without micromamba
+    "the released commit is missing",  # in a shallow clone
     "mounting needs /dev/fuse",
     "needs root for network namespaces",
     "needs root to mount a small disk",

@@ -16,6 +16,7 @@ from contextlib import suppress
 
 
 def main() -> None:
+    """Serves one order; see the module."""
     node = socket.socket(fileno=0)
     node.setblocking(True)
     _, descriptors, _, _ = socket.recv_fds(node, 1, 4)

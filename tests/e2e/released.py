@@ -1,0 +1,34 @@
+"""A dev cluster that runs a released program, taken from the history. Nodes that are started again run this one."""
+
+from __future__ import annotations
+
+import compileall
+import os
+import subprocess
+from contextlib import chdir
+from pathlib import Path
+from unittest.mock import patch
+
+from tests.e2e.harness import Cluster
+
+RELEASED = "f2deae8"
+"""Version 0.1.0."""
+_GIT = ("git", "-C", Path(__file__).parents[2])
+
+
+def is_in_history(commit: str = RELEASED) -> bool:
+    """Not in a shallow clone, or without git."""
+    try:
+        return subprocess.run([*_GIT, "cat-file", "-e", commit], capture_output=True).returncode == 0
+    except FileNotFoundError:
+        return False
+
+
+def start_released(cluster: Cluster, commit: str = RELEASED) -> None:
+    """The program is unpacked beside the cluster's folder."""
+    (program := cluster.folder.with_name("released")).mkdir()
+    archive = subprocess.check_output([*_GIT, "archive", commit, "raftmft"])
+    subprocess.run(["tar", "-xC", program], input=archive, check=True)
+    compileall.compile_dir(program, quiet=1)
+    with chdir(program), patch.dict(os.environ, PYTHONPATH=str(program)):
+        cluster.start()
