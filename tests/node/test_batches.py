@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from itertools import pairwise
+
 import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
@@ -66,3 +68,38 @@ async def test_what_is_added_while_sending_is_sent_too(autojump_clock: MockClock
                 await trio.sleep(0.1)
         await wait_all_tasks_blocked()
         nursery.cancel_scope.cancel()
+
+
+async def test_a_steady_stream_is_sent_once_a_delay_however_slow_the_sending_is(autojump_clock: MockClock) -> None:
+    """Else strangers could write a record with each commit, and each read would cost an entry more."""
+    batches: list[tuple[float, list[float]]] = []
+
+    async def flush(batch: list[float]) -> None:
+        batches.append((trio.current_time(), batch))
+        await trio.sleep(0.3)
+
+    batcher = Batcher(flush, delay_s=1, most_at_once=100, most_waiting=100)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(batcher.run)
+        for _ in range(80):
+            batcher.add(trio.current_time())
+            await trio.sleep(0.125)
+        await trio.sleep(2)
+        nursery.cancel_scope.cancel()
+    assert sum(len(batch) for _, batch in batches) == 80
+    assert all(later - earlier >= 1 for (earlier, _), (later, _) in pairwise(batches))
+    assert all(at - batch[0] == 1 for at, batch in batches), "the oldest waits for the delay, and no longer"
+
+
+async def test_finishing_does_not_wait_for_what_others_go_on_adding() -> None:
+    sent: list[int] = []
+
+    async def flush(batch: list[int]) -> None:
+        sent.extend(batch)
+        if len(sent) < 100:
+            batcher.add(len(sent))
+
+    batcher = Batcher(flush, delay_s=1, most_at_once=10, most_waiting=100)
+    batcher.add(0)
+    await batcher.finish()
+    assert sent == [0]

@@ -17,6 +17,7 @@ Item = TypeVar("Item")
 
 class Batcher(Generic[Item]):
     """Collects items and gives them to `flush` at most `delay_s` later, `most_at_once` at a time.
+    What comes during a flush waits for its own delay, so that a steady stream is one batch a delay, not one a flush.
 
     While `flush` fails the items stay; beyond `most_waiting` the oldest are dropped and counted (`dropped`).
     """
@@ -27,6 +28,7 @@ class Batcher(Generic[Item]):
         self._most_at_once, self._most_waiting = most_at_once, most_waiting
         self._items: list[Item] = []
         self._wake = trio.Event()
+        self._due = 0.0
         self.dropped = 0
 
     def add(self, item: Item) -> None:
@@ -35,25 +37,30 @@ class Batcher(Generic[Item]):
         if len(self._items) > self._most_waiting:
             del self._items[0]
             self.dropped += 1
-        self._wake.set()
+        if not self._wake.is_set():
+            self._due = trio.current_time() + self._delay_s
+            self._wake.set()
 
     async def run(self) -> None:
         """Sends batches until cancelled; what is left then is given to `finish`."""
         while True:
             await self._wake.wait()
-            await trio.sleep(self._delay_s)
+            await trio.sleep_until(self._due)
             self._wake = trio.Event()
             await self.finish()
 
     async def finish(self) -> None:
         """Sends what waits now; keeps what could not be sent."""
-        while self._items:
+        left = len(self._items)
+        while left > 0 and self._items:
             batch = self._items[: self._most_at_once]
             del self._items[: len(batch)]
+            left -= len(batch)
             try:
                 await self._flush(batch)
             except RaftmftError as trouble:
                 self._items[:0] = batch
+                self._due = trio.current_time() + self._delay_s
                 self._wake.set()
                 log.warning("%d records wait to be committed: %s", len(self._items), trouble,
                             extra=fields(count=len(self._items)))
