@@ -39,6 +39,8 @@ KINDS: dict[str, tuple[str, Callable[[], Rounds]]] = {
     "fuzz": ("hostile bytes for every decoder, a minute each", lambda: repeat(["tests.fuzz", "--seconds", "60"])),
     "api": ("right and wrong requests to each route of the admin API", lambda: (
         ["pytest", "-q", "tests/e2e/test_api_fuzz.py", f"--hypothesis-seed={seed}"] for seed in count())),
+    "hiccups": ("all tests, while each process stands still now and then", lambda: repeat(
+        ["pytest", "-q", "-p", "tests.hiccups", "-n", "3", "--dist", "loadgroup", "--no-loadscope-reorder"])),
     "mutants": ("each rule of the consensus broken: some seed must fail", lambda: repeat(["tests.sim.mutate"])),
     "clients": ("every client through every scenario; the second round is the long form",
                 lambda: chain([["tests.e2e.clients.table"]], repeat(["tests.e2e.clients.table", "--long"]))),
