@@ -11,6 +11,7 @@ import gc
 import os
 import signal
 
+import hypothesis
 import pytest
 
 from raftmft.cli.dev import PORTS_VARIABLE, port_range
@@ -72,6 +73,10 @@ _unlisted: list[str] = []
 def pytest_configure(config: pytest.Config) -> None:
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:  # a shell's background job, whose programs would inherit it
         signal.signal(signal.SIGINT, signal.default_int_handler)
+    # How long an example takes says more of the machine than of the code. CI tries the same examples each time.
+    hypothesis.settings.register_profile("raftmft", deadline=None, derandomize=bool(os.environ.get("RAFTMFT_CI")),
+                                         suppress_health_check=[hypothesis.HealthCheck.too_slow])
+    hypothesis.settings.load_profile("raftmft")
     # Processes that make clusters at the same time must not choose the same ports.
     if worker := getattr(config, "workerinput", None):
         low, high = port_range()

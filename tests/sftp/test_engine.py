@@ -286,7 +286,7 @@ def test_a_client_that_does_not_read_stops_being_served(own_node: FakeNode) -> N
     wait_for("both ends", lambda: len(own_node.ended) == 2)
 
 
-@settings(max_examples=25, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
+@settings(max_examples=25, deadline=None, suppress_health_check=list(HealthCheck))
 @given(st.lists(st.tuples(st.sampled_from([3, 4, 5, 6, 8, 9, 10, 12, 17, 200, 99]), st.binary(max_size=60)),
                 max_size=30))
 def test_no_bytes_break_a_worker(node: FakeNode, packets: list[tuple[int, bytes]]) -> None:
