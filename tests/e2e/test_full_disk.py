@@ -6,6 +6,7 @@ import os
 import threading
 import time
 from collections.abc import Iterator
+from contextlib import ExitStack
 from hashlib import sha256
 from pathlib import Path
 
@@ -89,6 +90,16 @@ class Uploads(threading.Thread):
         wait_for(f"{count} uploads through {self.node}", lambda: len(self.done) >= wanted, 60)
 
 
+@pytest.fixture
+def uploads(cluster: PoweredCluster, tmp_path: Path) -> Iterator[list[Uploads]]:
+    """Through each node. They end with the test, also if it fails."""
+    with ExitStack() as stack:
+        loads = [Uploads(cluster, name, tmp_path) for name in cluster.names]
+        for load in loads:
+            stack.callback(load.stop)
+        yield loads
+
+
 def disk_of(cluster: PoweredCluster, name: str) -> SmallDisk:
     disk = cluster.disks[name]
     assert isinstance(disk, SmallDisk)
@@ -99,15 +110,16 @@ def state_of(cluster: PoweredCluster, name: str, asked: str) -> str:
     return next(str(m["disk"]) for m in cluster.status(asked)["members"] if m["name"] == name)
 
 
-def test_a_disk_is_filled_by_somebody_else_and_freed_again(cluster: PoweredCluster, tmp_path: Path) -> None:
+def test_a_disk_is_filled_by_somebody_else_and_freed_again(
+    cluster: PoweredCluster, uploads: list[Uploads], tmp_path: Path
+) -> None:
     one, two, three = cluster.names
     disk = disk_of(cluster, three)
-    uploads = [Uploads(cluster, name, tmp_path) for name in (one, two, three)]
     for load in uploads:
         load.more(2)
 
     disk.fill(leave_bytes=20 * MIB)  # below the reserve, and the journal still has room
-    wait_for("a full disk to be told", lambda: state_of(cluster, three, one) == "full")
+    wait_for("a full disk to be told", lambda: all(state_of(cluster, three, asked) == "full" for asked in (one, two)))
     document = cluster.status(two)
     assert document["verdict"] == "degraded" and f"{three}: disk full, takes no new content" in document["reasons"]
     for load in uploads:
@@ -120,7 +132,7 @@ def test_a_disk_is_filled_by_somebody_else_and_freed_again(cluster: PoweredClust
     assert cluster.nodes[three].poll() is None, cluster.log(three)[-2000:]
 
     disk.free()
-    wait_for("room", lambda: state_of(cluster, three, one) in ("fine", "filling"))
+    wait_for("room", lambda: all(state_of(cluster, three, asked) in ("fine", "filling") for asked in cluster.names))
     uploads[2].more(2)
     for load in uploads:
         load.stop()
@@ -153,17 +165,17 @@ def test_clients_fill_all_disks_and_make_room_again(cluster: PoweredCluster, tmp
     print(len(files), "files;", refused)
     assert len(files) * 16 >= 150, "the disks were put to use"
     assert "Failure" in refused, "as OpenSSH's server tells of a full disk"
-    assert any("No space left" in cluster.log(name) for name in cluster.names)
-    document = cluster.status(two)
-    print(document["reasons"], [m["disk"] for m in document["members"]])
-    assert document["verdict"] == "degraded" and any("disk full" in reason for reason in document["reasons"])
+    wait_for("the reason in a log", lambda: any("No space left" in cluster.log(name) for name in cluster.names))
+    wait_for("a full disk to be told", lambda: (document := cluster.status(two))["verdict"] == "degraded"
+             and any("disk full" in reason for reason in document["reasons"]))
     for name in (one, two, three):  # names can be made, and files read and removed
         cluster.sftp(name, f"mkdir by-{name}\nget f1 {tmp_path / 'got'}\n")
         assert sha256((tmp_path / "got").read_bytes()).hexdigest() == files["f1"]
     gone = [name for number, name in enumerate(files) if number % 2]
     cluster.sftp(one, "".join(f"rm {name}\n" for name in gone))
     began = time.monotonic()
-    wait_for("room", lambda: all(m["disk"] == "fine" for m in cluster.status(one)["members"]), 150)
+    wait_for("room", lambda: all(
+        m["disk"] == "fine" for asked in (one, two) for m in cluster.status(asked)["members"]), 150)
     print(f"room again after {time.monotonic() - began:.0f} s")
     cluster.sftp(two, f"put {tmp_path / 'new'} again\n")
     for name in files.keys() - set(gone):
