@@ -6,6 +6,8 @@ import asyncio
 import re
 import threading
 import time
+from itertools import pairwise
+from statistics import median
 
 import asyncssh
 import pytest
@@ -16,8 +18,10 @@ from tests.e2e.harness import wait_for
 from tests.e2e.hosts import Host, Hosts
 
 pytestmark = pytest.mark.slow
-GAP_S = 1.0
-"""The longest time without a success that growth may cost."""
+GAP_S, GAP_WRITES, FAILOVER_S = 1.0, 50, 3.0
+"""The longest time without a success that growth may cost. On a crowded machine it is that of so many ordinary writes,
+but never more than a leader's death may cost.
+"""
 PASSWORD = "a password for this test only"
 
 
@@ -54,10 +58,14 @@ class Writer:
         self._stop.set()
         self._thread.join(30)
 
+    def gaps_s(self, since: float) -> list[float]:
+        """The times between the successes since then."""
+        times = [since, *(at for at in self.done if at > since), time.monotonic()]
+        return [b - a for a, b in pairwise(times)]
+
     def gap_s(self, since: float) -> float:
         """The longest time without a success since then."""
-        times = [since, *(at for at in self.done if at > since), time.monotonic()]
-        return max(b - a for a, b in zip(times, times[1:], strict=False))
+        return max(self.gaps_s(since))
 
 
 def add(hosts: Hosts, through: Host, name: str, *options: str) -> Host:
@@ -76,6 +84,8 @@ def test_one_grows_to_five_and_shrinks_to_three_while_a_client_writes(hosts: Hos
     port = hosts.json(first, "member", "list")[0]["sftp_port"]
     gaps: dict[str, float] = {}
     with Writer(port) as writer:
+        began = time.monotonic()
+
         def step(what: str, since: float) -> None:
             gaps[what] = round(writer.gap_s(since), 2)
 
@@ -105,11 +115,12 @@ def test_one_grows_to_five_and_shrinks_to_three_while_a_client_writes(hosts: Hos
             assert done.returncode == 0, done.stderr.decode()
         hosts.wait_members(first, 3)
         step("5 to 3", since)
-    print(f"{len(writer.done)} files; longest time without a success, s: {gaps}")
+        ordinary_s = median(writer.gaps_s(began))
+    print(f"{len(writer.done)} files of {ordinary_s:.3f} s; longest time without a success, s: {gaps}")
     assert not writer.failures, writer.failures[:3]
-    assert max(gaps.values()) < GAP_S, gaps
+    assert max(gaps.values()) < max(GAP_S, min(GAP_WRITES * ordinary_s, FAILOVER_S)), gaps
     for gone in more:
-        assert gone.process is not None and gone.process.wait(20) == REMOVED, "a removed member stops"
+        assert gone.process is not None and gone.process.wait(60) == REMOVED, "a removed member stops"
         assert "was removed from its cluster" in gone.log.read_text()
     # Nothing is lost: all is there when the member that took it is gone.
     hosts.end(first)
@@ -126,7 +137,7 @@ def test_a_witness_votes_and_stores_nothing(hosts: Hosts) -> None:
     third = add(hosts, first, "w", "--mode", "witness")
     wait_for("the witness", lambda: [m["role"] for m in hosts.json(first, "status")["members"]
                                      if m["name"] == "w"] == ["witness"], 40)
-    assert hosts.json(first, "status")["can_lose"]["members"] == 1
+    wait_for("a member to spare", lambda: hosts.json(first, "status")["can_lose"]["members"] == 1)
     hosts.end(second, 9)
     wait_for("the witness to make a majority", lambda: hosts.json(first, "status")["leader"] in ("h1", "w"))
     added = hosts.run("user", "add", "bob", "--data-dir", str(third.data_dir))

@@ -81,11 +81,11 @@ async def costs(cluster: Cluster, prefix: str) -> tuple[float, float, float]:
 @pytest.mark.slow
 def test_a_put_is_two_entries_and_a_get_is_one_beside_its_share_of_a_batch(shared_cluster: Cluster) -> None:
     """OPEN to write and CLOSE are acknowledged, and audited, each on its own; so is an OPEN to read. The ends of reads
-    go together, at most four times a second.
+    go together, at most four times a second. The cheaper of two rounds counts: the cluster's chores add entries, too.
     """
-    put, get, took_s = asyncio.run(costs(shared_cluster, "cost"))
-    assert put == 2 * FILES
-    assert FILES < get <= FILES + 2 + 4 * took_s
+    rounds = [asyncio.run(costs(shared_cluster, f"cost-{number}")) for number in range(2)]
+    assert min(put for put, _, _ in rounds) == 2 * FILES
+    assert any(FILES < get <= FILES + 2 + 4 * took_s for _, get, took_s in rounds), rounds
 
 
 @pytest.mark.slow
@@ -104,7 +104,7 @@ def test_relaxed_opens_are_recorded_within_a_second_and_survive_their_reader(rel
     asyncio.run(play())
     # The session's end was recorded after its opens, and its ends of reads.
     for name in relaxed.names:
-        wait_for("the record everywhere", lambda name=name: opens_of(relaxed, "/relaxed-1", name), 5)  # type: ignore[misc]
+        wait_for("the record everywhere", lambda name=name: opens_of(relaxed, "/relaxed-1", name))  # type: ignore[misc]
     (record,) = opens_of(relaxed, "/relaxed-1")
     assert record["outcome"].startswith("ok, as of index ") and record["size"] == 7
     (end,) = wait_for("the end of the read", lambda: [

@@ -47,10 +47,11 @@ def test_an_unfinished_packet_takes_its_own_size_however_small_its_pieces_are() 
     try:
         for at in range(0, len(stream) - 2, 2):
             assert not reader.feed(stream[at : at + 2])
-        taken, _ = tracemalloc.get_traced_memory()
+        snapshot = tracemalloc.take_snapshot()
     finally:
         tracemalloc.stop()
-    assert taken < 2 * len(stream)
+    ours = snapshot.filter_traces([tracemalloc.Filter(True, p.__file__), tracemalloc.Filter(True, __file__)])
+    assert len(body) - 2 <= sum(trace.size for trace in ours.traces) < 2 * len(stream)
     assert reader.feed(stream[-2:]) == [body]
 
 
