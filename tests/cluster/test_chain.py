@@ -14,6 +14,7 @@ from peer_nodes import cluster_of, until
 from raftmft.cluster import bulk, forwarding, replicator
 from raftmft.cluster.hello import PeerUnreachable
 from raftmft.wire import peer
+from tests.sim.steady import steady_clock  # noqa: F401
 
 MIB = 1 << 20
 OWNERS = ("n1", "n2", "n3")
@@ -140,7 +141,8 @@ async def test_a_silent_first_member_is_waited_for_only_so_long(tmp_path, monkey
         with trio.fail_after(2):
             assert await put(n1, chunk()[1], 1) == {"n3"}
         chained = n1.replicator.counts["chained"]
-        with trio.fail_after(0.2):  # and nothing more is chained through it for a while
+        monkeypatch.setattr(replicator, "CHAIN_PATIENCE_S", 60.0)
+        with trio.fail_after(2):  # and nothing more is chained through it for a while
             assert await put(n1, chunk()[1], 1) == {"n3"}
         assert n1.replicator.counts["chained"] == chained == 1
 
@@ -232,7 +234,6 @@ async def test_answers_that_were_not_asked_for_end_the_connection(tmp_path, lies
 
 async def test_the_first_members_budget_and_patience_end_with_its_own_answer(tmp_path, monkeypatch):
     monkeypatch.setattr(bulk, "MAX_IN_FLIGHT_BYTES", 2 * MIB)
-    monkeypatch.setattr(bulk, "PROGRESS_LIMIT_S", 0.1)
     monkeypatch.setattr(bulk, "PROGRESS_LOOK_S", 0.02)
     async with cluster_of(tmp_path, *OWNERS) as cluster:
         n1, n2, _ = cluster.nodes.values()
@@ -248,6 +249,7 @@ async def test_the_first_members_budget_and_patience_end_with_its_own_answer(tmp
             for _ in range(6):
                 assert await put(n1, chunk()[1], 1) == {"n2"}
         assert n1.pool.in_flight_bytes("n2") == 0
+        monkeypatch.setattr(bulk, "PROGRESS_LIMIT_S", 0.1)  # only now: n2's own answers may take longer
         await trio.sleep(0.3)  # longer than nothing may move where something is asked
         answered.set()
         await until(lambda: not any(n1.replicator._background.values()))
@@ -306,7 +308,8 @@ async def test_a_slow_member_that_gets_on_slows_who_puts_and_loses_nothing(tmp_p
 
 async def test_a_member_that_does_not_get_on_is_waited_for_once(tmp_path, monkeypatch):
     monkeypatch.setattr(replicator, "MAX_BACKGROUND_BYTES", 3 * MIB)
-    monkeypatch.setattr(replicator, "STALL_S", 0.3)
+    monkeypatch.setattr(replicator, "STALL_S", 0.9)  # three puts must fit into it
+    monkeypatch.setattr(replicator, "RETRY_S", 0.5)
     gate = threading.Event()
     async with cluster_of(tmp_path, *OWNERS) as cluster:
         n1, _, n3 = cluster.nodes.values()

@@ -26,6 +26,7 @@ from raftmft.core.errors import (
 from raftmft.wire import joining
 from raftmft.wire.joining import Admitted, JoinRequest
 from raftmft.wire.token import JoinToken, hash_of
+from tests.sim.steady import steady_clock  # noqa: F401
 
 KEY, SECRET = b"k" * 32, b"s" * 32
 YEAR_MS = 365 * 86_400_000

@@ -17,6 +17,7 @@ from raftmft.cluster.succession import WAS_REMOVED
 from raftmft.core.errors import RaftmftError
 from raftmft.wire import peer
 from raftmft.wire.frames import FrameError
+from tests.sim.steady import steady_clock  # noqa: F401
 
 
 def record(node, kind: str = "raft") -> list:
@@ -192,16 +193,20 @@ async def test_nobody_believes_that_it_was_removed_who_has_not_proven_who_it_is(
         assert not isinstance(refused.value, PeerRemovedUs)
 
 
-async def test_a_peer_that_falls_silent_is_noticed_within_3_seconds(tmp_path):
+async def test_a_peer_that_falls_silent_is_noticed_within_3_seconds(tmp_path, mock_clock):
+    mock_clock.rate = 1
     async with cluster_of(tmp_path, "n1") as cluster:
         n1 = cluster.nodes["n1"]
         me, fingerprint = make_self(tmp_path / "n2", "n2", cluster.authority)
         cluster.directory[fingerprint] = "n2"
         silent = await hello.dial(me, "n1", n1.address, peer.CONTROL, lambda: cluster.directory)
         await until(lambda: n1.links.connected() == {"n2"})
-        began = trio.current_time()
+        # It may take all of the 3 s, so not even a timer's lateness must count.
+        mock_clock.rate = mock_clock.autojump_threshold = 0
+        began, down_at = n1.links._links["n2"].opened_at, []
+        n1.links._on_down = lambda member: down_at.append(trio.current_time())
         await until(lambda: n1.links.connected() == frozenset())
-        assert 2.0 < trio.current_time() - began <= 3.0
+        assert 2.0 < down_at[0] - began <= 3.0
         silent.close()
 
 

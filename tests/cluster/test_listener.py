@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import os
 import pickle
+import random
 import socket
 import ssl
 
@@ -18,6 +19,7 @@ from raftmft.cluster.hello import PeerRefused, PeerUnreachable
 from raftmft.cluster.limited_log import LimitedLog
 from raftmft.wire import frames, peer
 from raftmft.wire.preface import MAGIC
+from tests.sim.steady import steady_clock  # noqa: F401
 
 
 async def closed_by_server(address, data: bytes, timeout_s: float = 3.0) -> bytes:
@@ -54,7 +56,7 @@ async def test_strangers_are_closed_and_counted(tmp_path, data):
 async def test_hostile_tls_and_frames_are_refused(tmp_path):
     async with cluster_of(tmp_path, "n1", "n2") as cluster:
         node, peer_node = cluster.nodes["n1"], cluster.nodes["n2"]
-        await closed_by_server(node.address, b"\x16\x03\x01\x01\xf0" + os.urandom(500))
+        await closed_by_server(node.address, b"\x16\x03\x01\x01\xf0" + random.Random(1).randbytes(500))
         assert node.listener.counts["refused"] == 1
 
         async def greeting(data: bytes) -> None:

@@ -19,6 +19,7 @@ from raftmft.cluster.fetcher import ChunkUnavailable
 from raftmft.cluster.hello import PeerUnreachable
 from raftmft.cluster.replicator import UNREACHABLE_DEADLINE_S, Alone, NotEnoughHolders
 from raftmft.wire import peer
+from tests.sim.steady import steady_clock  # noqa: F401
 
 MIB = 1 << 20
 

@@ -20,6 +20,7 @@ from raftmft.core.options import Startups
 from raftmft.node.door import early_drop, frontdoor, throttle
 from raftmft.node.door.frontdoor import FrontDoor, format_address
 from raftmft.wire.proxy_header import V2_SIGNATURE
+from tests.sim.steady import steady_clock  # noqa: F401
 
 
 class FakeWorkers:
@@ -373,7 +374,7 @@ async def test_a_new_ban_cuts_what_is_held_and_relayed_for_its_addresses() -> No
 
 
 # --- how many ----------------------------------------------------------------------------------------------------
-async def test_an_address_over_its_rate_waits_and_then_is_refused(monkeypatch: Any) -> None:
+async def test_an_address_over_its_rate_waits_and_then_is_refused(monkeypatch: Any, mock_clock: Any) -> None:
     monkeypatch.setattr(throttle, "BURST_S", 0.1)
     monkeypatch.setattr(throttle, "MAX_DELAY_S", 0.3)
     workers = FakeWorkers()
@@ -382,7 +383,10 @@ async def test_an_address_over_its_rate_waits_and_then_is_refused(monkeypatch: A
     async def talk(stream: trio.SocketStream) -> None:
         address = stream.socket.getpeername()
         streams = [await trio.open_tcp_stream(*address) for _ in range(20)]
-        begun = trio.current_time()
+        while door.accepted < 21:  # the clock stands, so that all come at one moment
+            await trio.testing.wait_all_tasks_blocked()
+        await trio.testing.wait_all_tasks_blocked()
+        begun, mock_clock.rate = trio.current_time(), 1
         async with trio.open_nursery() as nursery:
             for each in [stream, *streams]:
                 nursery.start_soon(everything, each)

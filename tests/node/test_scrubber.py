@@ -17,6 +17,7 @@ from raftmft.node.chunks.scrubber import DAY_S, Mark, MarkFile, Round, Scrubber
 from raftmft.store.disk import SegmentStore
 from raftmft.store.format import Location
 from raftmft.store.walk import Step
+from tests.sim.steady import steady_clock  # noqa: F401
 
 MIB = 1 << 20
 BEGIN_MS = 1_700_000_000_000

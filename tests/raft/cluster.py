@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from random import Random
 
+import pytest
 import trio
 
 from raftmft.core.errors import CorruptFile
@@ -20,6 +22,13 @@ from raftmft.raft.timing import Timing
 from tests.sim.machine import MemoryMachine
 
 QUICK = Timing(tick_s=0.01, heartbeat_s=0.03, election_min_s=0.15, election_max_s=0.3, step_down_s=0.2)
+
+
+@pytest.fixture(autouse=True)
+def quick_disk(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A busy disk takes longer for a vote than QUICK for an election, and no power is cut here: syncs end at once."""
+    for name in ("fsync", "fdatasync"):
+        monkeypatch.setattr(os, name, lambda fd: None)
 
 
 class Host:

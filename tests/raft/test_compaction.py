@@ -20,8 +20,9 @@ from raftmft.core.errors import CorruptFile, ProgramTooOld
 from raftmft.raft import compaction, journal, snapshots, snapshotter
 from raftmft.raft.deflate import Deflater
 from raftmft.raft.snapshots import SnapshotFolder
-from tests.raft.cluster import Host, LiveCluster, until
+from tests.raft.cluster import Host, LiveCluster, quick_disk, until  # noqa: F401
 from tests.sim.machine import MemoryMachine
+from tests.sim.steady import steady_clock  # noqa: F401
 
 
 @pytest.fixture(autouse=True)

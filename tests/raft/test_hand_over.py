@@ -8,8 +8,9 @@ import pytest
 import trio
 
 from raftmft.raft.messages import TimeoutNow, encode
-from tests.raft.cluster import LiveCluster
+from tests.raft.cluster import LiveCluster, quick_disk  # noqa: F401
 from tests.raft.test_driver import command
+from tests.sim.steady import steady_clock  # noqa: F401
 
 
 @pytest.fixture

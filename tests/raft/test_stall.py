@@ -16,8 +16,9 @@ import trio
 from raftmft.core.errors import OutcomeUnknown
 from raftmft.raft.disk import OsDisk, OsFile
 from tests.raft import cluster as live
-from tests.raft.cluster import Host, LiveCluster, until
+from tests.raft.cluster import Host, LiveCluster, quick_disk, until  # noqa: F401
 from tests.raft.test_driver import command
+from tests.sim.steady import steady_clock  # noqa: F401
 
 STALL_S = 1.5
 
