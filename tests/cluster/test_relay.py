@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import socket
 
@@ -301,6 +302,7 @@ async def test_cancelling_closes_both_and_leaks_no_descriptor(nursery):
 
     target = Target(hold)
     address = await nursery.start(target.run)
+    gc.collect()  # else sockets that earlier tests left open may be closed meanwhile
     before = len(os.listdir("/proc/self/fd"))
     near, far = client_pair()
     async with trio.open_nursery() as inner:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import signal
 import threading
@@ -74,13 +75,15 @@ async def test_steps_run_in_one_thread_that_is_not_the_loops_and_their_errors_co
 
 
 async def test_closing_ends_the_thread_and_frees_its_descriptors() -> None:
-    before = set(os.listdir("/proc/self/fd")), threading.active_count()
+    gc.collect()  # else what earlier tests left open may be closed meanwhile
+    files, threads = set(os.listdir("/proc/self/fd")), set(threading.enumerate())
     thread = SyncThread()
-    assert len(os.listdir("/proc/self/fd")) == len(before[0]) + 2
+    assert len(os.listdir("/proc/self/fd")) == len(files) + 2
     await run(thread, lambda: None)
     thread.close()
     thread.close()
-    assert (set(os.listdir("/proc/self/fd")), threading.active_count()) == before
+    assert set(os.listdir("/proc/self/fd")) == files
+    assert set(threading.enumerate()) <= threads  # trio's idle threads end when they like
 
 
 async def test_what_was_broken_off_does_not_hold_up_the_end() -> None:

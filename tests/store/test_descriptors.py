@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import resource
 from collections.abc import Iterator
@@ -13,10 +14,12 @@ from raftmft.store.descriptors import KEPT, are_few, share
 
 @pytest.fixture
 def few() -> Iterator[int]:
-    """This process may have 256 open files."""
+    """This process may have 256 open files beyond those that earlier tests left."""
+    gc.collect()  # so that none of those is closed meanwhile
+    limit = max(map(int, os.listdir("/proc/self/fd"))) + 256
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (256, hard))
-    yield 256
+    resource.setrlimit(resource.RLIMIT_NOFILE, (limit, hard))
+    yield limit
     resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
 
 
