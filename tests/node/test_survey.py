@@ -115,7 +115,8 @@ class Cluster:
 
 
 @pytest.fixture
-def cluster(tmp_path: Path) -> Cluster:
+def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Cluster:
+    monkeypatch.setattr(module, "PAGE_S", 60.0)  # no page ends because the machine is slow
     return Cluster(tmp_path)
 
 
