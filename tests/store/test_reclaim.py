@@ -178,15 +178,17 @@ def test_readers_find_every_chunk_at_any_moment(tmp_path, punches):
     readers = [threading.Thread(target=read, args=(n,)) for n in range(4)]
     for reader in readers:
         reader.start()
-    for n, ((chunk_id, _), place) in enumerate(chunks):
-        if n % 3:
-            store.drop(chunk_id, place)
-            if n % 50 == 1:
-                store.reclaim()
-    reclaimed(store)
-    over.set()
-    for reader in readers:
-        reader.join()
+    try:
+        for n, ((chunk_id, _), place) in enumerate(chunks):
+            if n % 3:
+                store.drop(chunk_id, place)
+                if n % 50 == 1:
+                    store.reclaim()
+        reclaimed(store)
+    finally:
+        over.set()
+        for reader in readers:
+            reader.join()
     assert not wrong
     store.close()
 
