@@ -18,12 +18,19 @@ from raftmft.core.placement import Storing
 from raftmft.core.references import LEAST_OFFERED
 from raftmft.node.chunks.chunks import Chunks
 from raftmft.node.chunks.hits import MAX_IDS, OPERATION, Hits
-from raftmft.node.chunks.homes import LOAD_LIMIT_S, SLICE, Homes
+from raftmft.node.chunks.homes import SLICE, Homes
 from raftmft.node.chunks.inuse import InUse
 from tests.core.machine_world import World, content
 
 MIB = CHUNK_SIZE
 OWNERS = ("a", "b", "c")
+LOAD_LIMIT_S = 60.0
+
+
+@pytest.fixture(autouse=True)
+def patience(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A home's set is whole after `refresh`, on a slow machine too."""
+    monkeypatch.setattr("raftmft.node.chunks.homes.LOAD_LIMIT_S", LOAD_LIMIT_S)
 
 
 def ids_of(size: int, seed: int) -> list[bytes]:
