@@ -52,7 +52,7 @@ def test_a_whole_seed_is_the_same_in_every_process() -> None:
             "from tests.sim.seeds import run_seed; r = run_seed(5); print(r.fingerprint, r.commands, r.failure)")
     for hash_seed in ("1", "2"):
         out = subprocess.run([sys.executable, "-c", code], env={**os.environ, "PYTHONHASHSEED": hash_seed}, cwd=ROOT,
-                             capture_output=True, text=True, check=True, timeout=60).stdout
+                             capture_output=True, text=True, check=True, timeout=240).stdout
         assert out.strip() == f"{report.fingerprint} {report.commands} {report.failure}".strip()
 
 

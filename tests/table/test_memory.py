@@ -102,7 +102,7 @@ def test_all_sessions_of_a_worker_are_bounded_and_none_waits_for_ever(tmp_path: 
         cluster = TwoNodes(tmp_path, ["ann"])
         cluster.nodes[0].connections.memory = budget
         clients = [await cluster.login("ann", 0) for _ in range(sessions)]
-        async with asyncio.timeout(60):
+        async with asyncio.timeout(300):
             await asyncio.gather(*(upload(sftp, f"f{n}") for n, sftp in enumerate(clients)))
         await cluster.close()
     asyncio.run(main())

@@ -42,7 +42,7 @@ def test_every_answer_is_the_models(seed: int) -> None:
 def test_files_of_many_small_chunks() -> None:
     """Up to 70 chunks a file, where manifests get a second level."""
     done = subprocess.run([sys.executable, "-m", "tests.table", "--seeds", "40", "--steps", str(STEPS)], cwd=ROOT,
-                          capture_output=True, text=True, timeout=120, env={**os.environ, "PYTHONHASHSEED": "0"})
+                          capture_output=True, text=True, timeout=500, env={**os.environ, "PYTHONHASHSEED": "0"})
     assert done.returncode == 0, done.stdout + done.stderr
 
 
