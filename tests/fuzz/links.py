@@ -115,7 +115,7 @@ class Node:
     def worker(self) -> Any:
         """A worker with one session."""
         return SimpleNamespace(sessions={self.session: "anna"}, addresses={self.session: "192.0.2.1"}, half_open={},
-                               about=lambda session: {"session": session}, number=0, name="w")
+                               about=lambda session: {"session": session}, number=0, name="w", bytes_in=0, bytes_out=0)
 
     # Epoch
     async def execute(self, command: c.Command, timeout_s: float = 0) -> Outcome:
@@ -141,14 +141,19 @@ class Node:
         encode_envelope(Envelope(c.ReadEnd(((session, number, size, is_ok),))))
 
     # Logins
-    async def password(self, user: str, password: str, address: str) -> dict[str, Any]:
+    def known_as(self, user: str) -> str:
+        return user
+
+    async def password(self, user: str, password: str, address: str, new: str | None) -> dict[str, Any]:
         return await self.login(user, address, "password", 0)
 
-    async def login(self, user: str, address: str, method: str, credential: int) -> dict[str, Any]:
+    async def login(self, user: str, address: str, method: str, credential: int, *more: Any) -> dict[str, Any]:
         return await self.value(c.Login("id-n1", 1, user, address, method, credential))
 
-    async def keys(self, user: str) -> dict[str, Any]:
-        return {"keys": [], "credential": 0}
+    async def offered(self, user: str, proof: bytes | str, address: str) -> dict[str, Any]:
+        return {"credential": 0}
+
+    check = offered
 
     def refused(self, user: str, address: str, reason: str) -> None:
         encode_envelope(Envelope(c.LoginRefused("m", ((address, user, reason, 1),))))
@@ -217,10 +222,15 @@ async def _node_hears(messages: list[bytes]) -> None:
     node = _node()
     here, other = socket.socketpair()
     there = trio.SocketStream(trio.socket.from_stdlib_socket(other))
-    link, worker = Link(here), node.worker()
+    link, worker, lacking = Link(here), node.worker(), list[str | None]()
 
     async def handle(op: str, args: dict[str, Any]) -> Any:
-        return await node.dispatch.handle(worker, op, args)
+        try:
+            return await node.dispatch.handle(worker, op, args)
+        except AttributeError as error:  # the link would answer it as a bad request, and nothing behind it be tried
+            if error.obj is node or error.obj is worker:
+                lacking.append(error.name)
+            raise
 
     async with there, trio.open_nursery() as nursery:
         nursery.start_soon(link.run, handle)
@@ -238,6 +248,7 @@ async def _node_hears(messages: list[bytes]) -> None:
                 answer = wire.parse(values[0])
                 assert isinstance(answer, wire.Reply) and answer.id == message.id
                 assert answer.status != wire.REJECTED or answer.value["code"] != Code.INTERNAL, "apply raised"
+                assert not lacking, f"the stand-ins for node and worker lack {lacking}"
         await there.aclose()
 
 
