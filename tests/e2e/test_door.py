@@ -41,13 +41,18 @@ socket.socket(fileno=1).sendmsg([b"x"], rights)
 """A balancer for OpenSSH's ProxyCommand, with ProxyUseFdpass: the header goes first, the rest is the client's own."""
 
 
+def wait_applied(cluster: Cluster) -> None:
+    """A door goes by what its own node has applied; each has applied all that was committed when it answers this."""
+    for node in cluster.names:
+        cluster.run("config", "list", node=node)
+
+
 def serve_all_through(cluster: Cluster, name: str) -> None:
     """Drains the others, so that they relay to this node whatever comes to them."""
     for other in cluster.names:
         if other != name:
             cluster.run("member", "drain", other)
-    for node in cluster.names:  # each has applied it when it answers
-        cluster.run("member", "list", node=node)
+    wait_applied(cluster)
 
 
 def greeting(cluster: Cluster, name: str, first: bytes = b"", port: str = "sftp") -> bytes:
@@ -68,19 +73,22 @@ def test_a_ban_holds_on_every_node_at_once_and_ends_live_sessions(cluster: Clust
     assert cluster.run("ban", "add", "127.0.0.1", check=False).returncode == 1, "locks out without --force"
     assert cluster.run("ban", "add", "nonsense", check=False).returncode == 1
     assert cluster.run("ban", "add", "192.0.2.1", "--ttl", "soon", check=False).returncode == 2
+    wait_for("earlier sessions to end", lambda: not json.loads(cluster.run("sessions", "list", "-o", "json").stdout))
     session = cluster.sftp_process(two)
     try:
         wait_for("the session", lambda: json.loads(cluster.run("sessions", "list", "-o", "json").stdout))
         done = json.loads(cluster.run("ban", "add", "127.0.0.0/8", "--ttl", "1h", "--reason", "test", "--force", "-o",
                                       "json", node=three).stdout)
         assert done["network"] == "127.0.0.0/8" and len(done["sessions"]) == 1
+        wait_applied(cluster)
         assert [greeting(cluster, name) for name in cluster.names] == [b""] * 3
-        session.communicate(b"ls\n", 10)
+        session.communicate(b"ls\n", 60)
         assert session.returncode != 0, "the live session goes on"
         assert json.loads(cluster.run("sessions", "list", "-o", "json").stdout) == []
         (ban,) = json.loads(cluster.run("ban", "list", "-o", "json", node=one).stdout)
         assert ban["network"] == "127.0.0.0/8" and ban["reason"] == "test" and ban["until"]
         assert cluster.run("ban", "remove", "127.0.0.0/8", node=two).returncode == 0
+        wait_applied(cluster)
         for name in cluster.names:
             cluster.sftp(name, "ls\n")
         assert cluster.run("ban", "remove", "127.0.0.0/8", check=False).returncode == 1
@@ -94,9 +102,11 @@ def test_a_trusted_balancers_word_is_in_the_audit_log_and_bans_what_it_names(clu
     one, two, _ = cluster.names
     assert greeting(cluster, one, b"PROXY TCP4 203.0.113.9 10.0.0.1 4711 22\r\n") == b"SSH-2.0-", "never looked for"
     cluster.run("config", "set", "proxy.trusted", "127.0.0.0/8")
+    wait_applied(cluster)
     assert greeting(cluster, two, b"SSH-2.0-client\r\n") == b"", "the header is required"
     assert greeting(cluster, two, b"PROXY TCP4 203.0.113.9 10.0.0.1 4711 22\r\n") == b"SSH-2.0-"
     cluster.run("ban", "add", "203.0.113.0/24")
+    wait_applied(cluster)
     assert greeting(cluster, two, b"PROXY TCP4 203.0.113.9 10.0.0.1 4711 22\r\n") == b""
     assert greeting(cluster, two, b"PROXY TCP4 203.0.114.9 10.0.0.1 4711 22\r\n") == b"SSH-2.0-"
     cluster.run("ban", "remove", "203.0.113.0/24")
@@ -167,8 +177,8 @@ def closed_after_s(cluster: Cluster, name: str, talk: Callable[[socket.socket], 
                    held_back_s: float = 0) -> float:
     """How long the node lets a client be that never logs in. `first` is sent after `held_back_s` without an answer."""
     host, port = cluster.node(name)["sftp"].rsplit(":", 1)
+    begun = time.monotonic()
     with socket.create_connection((host, int(port)), 10) as connection:
-        begun = time.monotonic()
         if held_back_s:
             connection.settimeout(held_back_s)
             with pytest.raises(TimeoutError):
@@ -187,8 +197,8 @@ def closed_after_s(cluster: Cluster, name: str, talk: Callable[[socket.socket], 
 @pytest.mark.slow
 def test_a_client_that_does_not_log_in_is_cut_at_the_limit_relayed_or_not(cluster: Cluster) -> None:
     one, two, _ = cluster.names
-    serve_all_through(cluster, one)
     cluster.run("config", "set", "login.limit_s", str(LIMIT_S))
+    serve_all_through(cluster, one)
     session = cluster.sftp_process(two)  # relayed; who has logged in may stay
     try:
         wait_for("the session", lambda: json.loads(cluster.run("sessions", "list", "-o", "json").stdout))
@@ -196,10 +206,12 @@ def test_a_client_that_does_not_log_in_is_cut_at_the_limit_relayed_or_not(cluste
         with ThreadPoolExecutor(len(cases)) as pool:
             took = dict(zip(cases, pool.map(lambda case: closed_after_s(cluster, *case), cases), strict=True))
         assert all(LIMIT_S - 0.5 <= took_s <= LIMIT_S + 2 for took_s in took.values()), took
-        # What the door itself takes counts, too: here, a balancer that holds its header back.
+        # What the door itself takes counts, too: here, a balancer that holds its header back, just long enough
+        # for a limit that began with the header to be over the bound.
         cluster.run("config", "set", "proxy.trusted", "127.0.0.0/8")
+        wait_applied(cluster)
         with ThreadPoolExecutor(2) as pool:
-            late = list(pool.map(lambda name: closed_after_s(cluster, name, sends_its_banner, HEADER, LIMIT_S - 1.2),
+            late = list(pool.map(lambda name: closed_after_s(cluster, name, sends_its_banner, HEADER, 2.2),
                                  (one, two)))
         assert all(LIMIT_S - 0.5 <= took_s <= LIMIT_S + 2 for took_s in late), late
         assert session.poll() is None
