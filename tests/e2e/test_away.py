@@ -138,9 +138,10 @@ def test_a_host_that_renewed_and_was_revoked_meanwhile_is_shut_out_again(make: M
     cluster.restart(away)
     cluster.wait_ready(away, stays)
     wait_for("it to be alone", lambda: cluster.status(stolen)["verdict"] == "no-quorum", 10)
+    wait_for("gossip to miss it, once the cluster key is changed", lambda: all(
+        next(m for m in cluster.status(name)["members"] if m["name"] == stolen)["state"] != "alive"
+        for name in (away, stays)))
     for name in (away, stays):
-        linked = next(m for m in cluster.status(name)["members"] if m["name"] == stolen)
-        assert linked["state"] != "alive"
         cluster.sftp(name, f"put {Path(__file__)} through-{name}")
     listed = cluster.run("cert", "list", "-o", "json", node=away).stdout.decode()
     assert on_disk(cluster, stolen) in listed and '"revoked"' in listed

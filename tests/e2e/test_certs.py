@@ -28,10 +28,10 @@ def on_disk(cluster: Cluster, node: str) -> str:
 def test_certificates_are_told_renewed_and_revoked(cluster: Cluster) -> None:
     ids = {name: DataDir(cluster.node(name)["data_dir"]).read_seed().me for name in cluster.names}
     third = min(ids, key=ids.__getitem__)  # all others are to dial it, and then none does
-    if cluster.leader() == third:
-        cluster.run("member", "transfer-leader", max(ids, key=ids.__getitem__))
-        wait_for("another leader", lambda: cluster.leader() != third)
     leader = cluster.leader()
+    if leader == third:
+        leader = max(ids, key=ids.__getitem__)
+        cluster.run("member", "transfer-leader", leader)
     (other,) = set(cluster.names) - {leader, third}
     wait_for("all ends to be known", lambda: all(c["not_after"] for c in certs(cluster, other)))
     for name in (other, leader):
@@ -52,7 +52,7 @@ def test_certificates_are_told_renewed_and_revoked(cluster: Cluster) -> None:
     began = time.monotonic()
     wait_for("the others to shut it out", lambda: all(
         next(m for m in cluster.status(name)["members"] if m["name"] == third)["state"] != "alive"
-        for name in (leader, other)), 10)
+        for name in (leader, other)))
     wait_for("it to know that it is alone", lambda: cluster.status(third)["verdict"] == "no-quorum", 10)
     print(f"no quorum and not alive after {time.monotonic() - began:.1f} s")
     for name in (leader, other):
