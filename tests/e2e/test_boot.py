@@ -38,15 +38,19 @@ def test_a_host_that_boots_alone(cluster: Cluster, tmp_path: Path) -> None:
             [*RAFTMFT, "node", "--data-dir", cluster.node(one)["data_dir"], "--drain-timeout", "300"], stderr=log,
             env={**os.environ, "NOTIFY_SOCKET": str(tmp_path / "notify")})
         cluster.restarted.append(node)
-        assert systemd.recv(1000) == b"READY=1\nSTATUS=Waiting for a majority of the members"
-        assert time.monotonic() - begun >= READY_WITHIN_S, "an election is waited for"
-        assert b"no quorum" in answer_of(cluster.node(one)["sftp"])
+        try:
+            assert systemd.recv(1000) == b"READY=1\nSTATUS=Waiting for a majority of the members"
+            assert time.monotonic() - begun >= READY_WITHIN_S, "an election is waited for"
+            assert b"no quorum" in answer_of(cluster.node(one)["sftp"])
 
-        cluster.restart(*others)
-        assert systemd.recv(1000) == b"READY=1\nSTATUS=Serving"
-        cluster.sftp(one, "ls\n")
+            cluster.restart(*others)
+            assert systemd.recv(1000) == b"READY=1\nSTATUS=Serving"
+            cluster.sftp(one, "ls\n")
 
-        os.kill(node.pid, signal.SIGTERM)
-        assert systemd.recv(1000) == f"STOPPING=1\nEXTEND_TIMEOUT_USEC={300 + STOP_EXTRA_S:.0f}000000".encode()
-        wait_for("its end", lambda: not process_is_alive(node.pid), 30)
-        assert node.wait() == 0
+            os.kill(node.pid, signal.SIGTERM)
+            assert systemd.recv(1000) == f"STOPPING=1\nEXTEND_TIMEOUT_USEC={300 + STOP_EXTRA_S:.0f}000000".encode()
+            wait_for("its end", lambda: not process_is_alive(node.pid), 30)
+            assert node.wait() == 0
+        finally:
+            node.kill()  # later tests are not to meet a node that drains for minutes
+            node.wait()
