@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import re
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from tests.e2e.clients.base import Client
 from tests.e2e.clients.programs import Lftp, Rclone
-from tests.e2e.harness import Cluster
+from tests.e2e.harness import Cluster, wait_for
 from tests.e2e.test_clients import MIB, Place, contents, doors, judge
 
 pytestmark = pytest.mark.slow
@@ -42,12 +44,18 @@ def test_lftp_gets_segments_and_mirrors_what_changed(shared_cluster: Cluster, pl
     need(lftp)
     one, two, three = place.doors
     local, tree = place.file("large", 8 * MIB), place.folder / "tree"
-    judge.put(one, local, f"{place.remote}/large")
-    # Slow enough for the other connections to be there before the first one has it all.
-    lftp._do(two, "set net:limit-rate 3000000", f"pget -n 3 {place.remote}/large -o {place.folder}/back")
+    # Held back until other connections are there: else the first one takes their segments over.
+    user = "segments"
+    shared_cluster.run("user", "add", user, "--key", f"{one.key}.pub", "--download-rate", "100000")
+    judge.put(replace(one, user=user), local, "/large")
+    with ThreadPoolExecutor(1) as pool:
+        getting = pool.submit(lftp._do, replace(two, user=user), f"pget -n 3 /large -o {place.folder}/back")
+        wait_for("the upload, and two segments at least", lambda: len(
+            {record["session"] for record in shared_cluster.audit("--kind", "open", "--user", user)}) >= 3)
+        shared_cluster.run("user", "set", user, "--download-rate", "0")
+        getting.result()
     assert (place.folder / "back").read_bytes() == local.read_bytes()
-    opens = shared_cluster.audit("--kind", "open", "--path", f"{place.remote}/large")
-    assert len({record["session"] for record in opens}) >= 3, "the upload, and two segments at least"
+    shared_cluster.run("user", "remove", user, "--yes")
     tree.mkdir()
     for name in ("stays", "changes", "goes"):
         (tree / name).write_text(name)
