@@ -105,6 +105,7 @@ def test_names_links_and_a_database_are_the_same_at_another_node(home: Home) -> 
     base.commit()
     base.execute("vacuum")
     base.close()
+    wait_for("what FUSE hid, since it was removed before its release, to go", lambda: len(os.listdir(here)) == 3)
     there = home.at(1)
     assert sorted(os.listdir(there)) == ["base.sqlite", "link", "replaced"]
     assert os.readlink(there / "link") == "replaced"
@@ -148,17 +149,18 @@ def test_a_git_repository_is_whole_at_another_node(home: Home) -> None:
 @needs_rclone
 @needs_fuse
 def test_an_rclone_mount_sends_what_is_changed(home: Home) -> None:
-    point = home.folder / "point"
+    point, log = home.folder / "point", home.folder / "rclone.log"
     point.mkdir()
     words = ["rclone", "mount", f"r:{home.remote}", str(point), "--vfs-cache-mode", "writes", "--vfs-write-back", "0s",
-             "--cache-dir", str(home.folder / "cache")]
+             "--cache-dir", str(home.folder / "cache"), "-v", "--log-file", str(log)]
     with subprocess.Popen(words, env={**os.environ, **Rclone.settings(home.doors[0])}) as rclone:
         try:
             wait_for("the mount", lambda: os.path.ismount(point) or rclone.poll() is not None)
             want = bytearray(os.urandom(3 * MIB))
             (point / "new").write_bytes(want)
-            # rclone 1.60 goes on uploading to the old name of what is renamed meanwhile.
-            wait_for("the first upload, which is made in the background", lambda: home.has(1, "new", want))
+            # rclone 1.60 goes on uploading to the old name of what is renamed meanwhile, also just after the CLOSE.
+            wait_for("the first upload, which is made in the background", lambda: "Copied (new)" in log.read_text())
+            assert home.got(1, "new") == want
             (point / "sub").mkdir()
             (point / "new").rename(point / "sub" / "file")
             with open(point / "sub" / "file", "r+b") as file:
@@ -167,6 +169,8 @@ def test_an_rclone_mount_sends_what_is_changed(home: Home) -> None:
             want[100:107] = b"changed"
             wait_for("the second", lambda: home.has(1, "sub/file", want))
             assert judge.names(home.doors[2], home.remote) == {"sub"}
-        finally:
             run("fusermount3", "-u", point)
             assert rclone.wait(20) == 0
+        finally:
+            subprocess.run(["fusermount3", "-u", "-z", point], stderr=subprocess.DEVNULL, check=False)
+            rclone.kill()

@@ -115,7 +115,7 @@ def break_mount(cluster: Cluster, folder: Path, what: str, program: str, *words:
     judge.make(all_doors[0], remote)
     before = {session["id"] for session in sessions(cluster)}
     with mount(all_doors[0], remote, folder / "here") as sshfs:
-        (member,) = {session["member"] for session in sessions(cluster) if session["id"] not in before}
+        (own,) = (session for session in sessions(cluster) if session["id"] not in before)
         with subprocess.Popen([sys.executable, "-c", program, *words], cwd=folder / "here", stdout=subprocess.PIPE,
                               stderr=subprocess.DEVNULL, env={**os.environ, "HOME": str(folder)},
                               start_new_session=True) as process:
@@ -125,10 +125,12 @@ def break_mount(cluster: Cluster, folder: Path, what: str, program: str, *words:
             if what == "client":
                 sshfs.kill()
             else:
-                cluster.kill(member)
+                cluster.kill(own["member"])
             said += process.stdout.readlines()
             with suppress(ProcessLookupError):
                 os.killpg(process.pid, signal.SIGKILL)
+    if what == "client":  # its node brings the last request to its end, and holds its exclusive names until then
+        wait_for("the end of its session", lambda: own not in sessions(cluster))
     alive = [door for door, name in zip(all_doors, cluster.names, strict=True)
              if process_is_alive(cluster.pid(name)) and door is not all_doors[0]]
     return Broken(cluster, remote, folder, alive, int(said[-1]))
