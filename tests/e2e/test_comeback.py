@@ -74,6 +74,9 @@ def risen(hosts: Hosts) -> list[Host]:
     wait_for("the feature level", lambda: hosts.json(made[0], "status")["feature_level"] >= 2)
     put(made[0], "before", CONTENT)
     hosts.wait_ready(*made)
+    # Tests count on each member's own copies, the last of which may come after the CLOSE, and cut the last record off.
+    wait_for("every copy", lambda: hosts.run("check", "sync", "--data-dir", str(made[0].data_dir)).returncode == 0)
+    wait_for("the end of the session", lambda: not hosts.json(made[0], "sessions", "list"))
     return made
 
 
@@ -142,8 +145,9 @@ def test_a_member_comes_back_whatever_happens_meanwhile_but_not_once_it_was_remo
     hosts.end(leader)
     hosts.end(absent)
     damage_journal(leader, dice)
+    logged = len(leader.log.read_text())  # it may have had to wait at its first return, too
     hosts.start(leader)
-    wait_for("it to say on what it waits", lambda: "cannot take this one back yet" in leader.log.read_text(), 40)
+    wait_for("it to say on what it waits", lambda: "cannot take this one back yet" in leader.log.read_text()[logged:])
     assert ticket.exists()
     hosts.start(absent)
     hosts.wait_members(lone, 3)

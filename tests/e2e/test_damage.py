@@ -91,7 +91,7 @@ def test_flipped_bits_and_a_deleted_segment_are_healed_while_clients_read(cluste
     (tmp_path / "s").write_bytes(content)
     first, hurt, *_ = cluster.names
     cluster.sftp(first, f"put {tmp_path}/s healed\n")
-    cluster.wait_ready()
+    wait_for("every copy", lambda: is_everywhere(cluster, "healed"))
     cluster.kill(hurt)  # what it wrote is finished at the next start
     cluster.restart(hurt)
     cluster.wait_ready()
