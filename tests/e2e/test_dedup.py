@@ -38,9 +38,10 @@ def stored(cluster: Cluster) -> list[Counter[bytes]]:
             for name in cluster.names]
 
 
-def added(cluster: Cluster, before: list[Counter[bytes]]) -> list[int]:
-    """What other tests have left may be deleted meanwhile: that does not count."""
-    return [(now - then).total() for now, then in zip(stored(cluster), before, strict=True)]
+def added(cluster: Cluster, before: list[Counter[bytes]], start: list[Counter[bytes]]) -> list[int]:
+    """What other tests had left at the `start` may be deleted meanwhile, or moved: that does not count."""
+    return [sum(count for chunk_id, count in (now - then).items() if not any(chunk_id in old for old in start))
+            for now, then in zip(stored(cluster), before, strict=True)]
 
 
 @pytest.fixture
@@ -62,18 +63,18 @@ def test_what_the_home_has_is_stored_and_sent_once(shared_cluster: Cluster, dump
     one, two, three = shared_cluster.names
     start = stored(shared_cluster)
     shared_cluster.sftp(one, f"mkdir dd\nput {dump} dd/monday\n")
-    wait_for("three copies", lambda: added(shared_cluster, start) == [12, 12, 12])
+    wait_for("three copies", lambda: added(shared_cluster, start, start) == [12, 12, 12])
     before = stored(shared_cluster)
     for node, name in ((two, "tuesday"), (one, "monday"), (three, "wednesday")):
         shared_cluster.sftp(node, f"put {dump} dd/{name}\n")
         everywhere(shared_cluster, f"dd/{name}", dump.read_bytes(), tmp_path)
-        assert added(shared_cluster, before) == [0, 0, 0], f"{name} through {node}"
+        assert added(shared_cluster, before, start) == [0, 0, 0], f"{name} through {node}"
     changed = bytearray(dump.read_bytes())
     changed[5 * MIB + 1] ^= 1
     dump.write_bytes(changed)
     shared_cluster.sftp(two, f"put {dump} dd/thursday\n")
     everywhere(shared_cluster, "dd/thursday", bytes(changed), tmp_path)
-    wait_for("the one that changed", lambda: added(shared_cluster, before) == [1, 1, 1])
+    wait_for("the one that changed", lambda: added(shared_cluster, before, start) == [1, 1, 1])
 
 
 @pytest.mark.slow
@@ -85,16 +86,16 @@ def test_what_only_another_home_has_is_stored_again_unless_the_setting_says_othe
         shared_cluster.run("user", "add", user, "--key", str(public))
     start = stored(shared_cluster)
     shared_cluster.sftp(one, f"put {dump} theirs\n")
-    wait_for("three copies", lambda: added(shared_cluster, start) == [12, 12, 12])
+    wait_for("three copies", lambda: added(shared_cluster, start, start) == [12, 12, 12])
     before = stored(shared_cluster)
     shared_cluster.sftp(two, f"put {dump} mine\n", user="other")
-    wait_for("three copies more", lambda: added(shared_cluster, before) == [12, 12, 12])
+    wait_for("three copies more", lambda: added(shared_cluster, before, start) == [12, 12, 12])
     everywhere(shared_cluster, "mine", dump.read_bytes(), tmp_path, "other")
     shared_cluster.run("config", "set", "dedup.scope", "cluster")
     try:
         before = stored(shared_cluster)
         shared_cluster.sftp(three, f"put {dump} mine\n", user="third")
         everywhere(shared_cluster, "mine", dump.read_bytes(), tmp_path, "third")
-        assert added(shared_cluster, before) == [0, 0, 0]
+        assert added(shared_cluster, before, start) == [0, 0, 0]
     finally:
         shared_cluster.run("config", "set", "dedup.scope", "home")
