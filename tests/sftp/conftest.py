@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.sftp.fake_node import FakeNode
+from tests.sftp.fake_node import UNTIMED, FakeNode
 
 
 @pytest.fixture(scope="module")
@@ -24,5 +24,13 @@ def own_node(tmp_path: Path) -> Iterator[FakeNode]:
     folder = tmp_path / "node"
     folder.mkdir()
     fake = FakeNode(folder)
+    yield fake
+    fake.close()
+
+
+@pytest.fixture
+def untimed_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[FakeNode]:
+    """For one test alone; time makes no checkpoint due."""
+    fake = FakeNode(tmp_path_factory.mktemp("node"), changes=UNTIMED)
     yield fake
     fake.close()

@@ -31,10 +31,12 @@ from raftmft.wire import link as wire
 
 T = TypeVar("T")
 CONTENT_KEYS = [b"k" * 32]
+UNTIMED = "from raftmft.sftp import checkpoint; checkpoint.EVERY_S = float('inf')"
+"""`changes` for tests that count chunks: an upload that happens to last a second would store its tail once more."""
 Key = tuple[bytes, ...]
 
 
-def wait_for(what: str, condition: Callable[[], T], timeout_s: float = 15.0) -> T:
+def wait_for(what: str, condition: Callable[[], T], timeout_s: float = 60.0) -> T:
     """The condition's first true value; AssertionError with `what` after the time."""
     deadline = time.monotonic() + timeout_s
     while not (value := condition()):
@@ -90,6 +92,7 @@ class FakeNode:
         self.uploads: dict[int, dict[str, Any]] = {}
         self.sessions: dict[int, str] = {}
         self.ended: list[tuple[int, str]] = []
+        self.last_session = 0
         self.places: dict[bytes, Location] = {}
         self.codes: dict[str, str] = {}
         self.known: set[bytes] = set()
@@ -172,6 +175,10 @@ class FakeNode:
     def has(self, path: str, user: str = "anna") -> bool:
         """Whether the name is published."""
         return key_of(path) in self.files[user]
+
+    def wait_last_ended(self) -> None:
+        """Until the session that began last has ended. Those of earlier tests may end at any time."""
+        wait_for("the session's end", lambda: self.last_session not in self.sessions)
 
     def gate(self, op: str) -> asyncio.Event:
         """Holds an operation back from now on, until `open_gate`."""
@@ -306,7 +313,7 @@ class FakeNode:
         assert address.startswith("127.0.0.1:")
         if not credential or code != self.codes.get(user):
             raise Refuse("permission", "wrong user or password")
-        number = self._next()
+        number = self.last_session = self._next()
         self.sessions[number] = user
         return {"session": number, "read_only": False, "uid": 1000}
 

@@ -177,15 +177,15 @@ def test_trouble_is_told_and_the_next_file_goes_on(node: FakeNode, operation: st
     node.sftp("rm troubled\n")
 
 
-def test_damaged_bytes_are_never_sent(own_node: FakeNode, tmp_path: Path) -> None:
+def test_damaged_bytes_are_never_sent(untimed_node: FakeNode, tmp_path: Path) -> None:
     random_file(tmp_path / "x", 3 << 20)
-    scp(own_node, tmp_path / "x", ":x")
-    for segment in own_node.store.glob("*.seg"):
+    scp(untimed_node, tmp_path / "x", ":x")
+    for segment in untimed_node.store.glob("*.seg"):
         data = bytearray(segment.read_bytes())
         data[5 << 19] ^= 1
         segment.write_bytes(data)
-    own_node.trouble["chunk.fetch"] = ("failed", "no member has it")
-    done = scp(own_node, ":x", tmp_path / "back")
+    untimed_node.trouble["chunk.fetch"] = ("failed", "no member has it")
+    done = scp(untimed_node, ":x", tmp_path / "back")
     assert done.returncode == 1 and b"scp: x: " in done.stderr
     assert (tmp_path / "x").read_bytes().startswith((tmp_path / "back").read_bytes())
     assert (tmp_path / "back").stat().st_size < 3 << 20
