@@ -45,9 +45,8 @@ def test_what_was_synced_survives_a_lost_connection(node: FakeNode) -> None:
             await sftp.write(handle, 0, b"new")
             await sftp.fsync(handle)
             await sftp.write(handle, 3, b"er")
-        ended = len(node.ended)
         sftp.connection.abort()
-        await asyncio.to_thread(wait_for, "the end", lambda: len(node.ended) > ended)
+        await asyncio.to_thread(node.wait_last_ended)
     run(node, test)
     assert node.content("ledger") == node.content("new ledger") == b"new"
     assert not node.partials.get(("anna", key_of("new ledger")))

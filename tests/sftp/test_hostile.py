@@ -170,7 +170,8 @@ def test_names_are_not_tried_without_an_end(node: FakeNode) -> None:
         with pytest.raises((asyncssh.Error, OSError)):
             await asyncio.wait_for(task, 10)
     asyncio.run(main())
-    assert 6 < len(node.ops("auth.key")) - before <= MAX_LOGIN_REQUESTS
+    wait_for("the questions", lambda: len(node.ops("auth.key")) - before > 6)  # they go another way than the end
+    assert len(node.ops("auth.key")) - before <= MAX_LOGIN_REQUESTS
     node.open_gate("auth.key")
 
 

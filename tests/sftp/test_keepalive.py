@@ -46,8 +46,8 @@ def test_a_client_that_is_stopped_in_an_upload_is_noticed_and_its_partial_kept(h
     client.stdin.flush()
     try:
         wait_for("chunks", lambda: len(hasty.ops("chunk.put")) > 2)
-        os.killpg(client.pid, signal.SIGSTOP)
         begun = time.monotonic()
+        os.killpg(client.pid, signal.SIGSTOP)
         wait_for("the session's end", lambda: hasty.ended)
         assert KEEPALIVES_MISSED * KEEPALIVE_S < time.monotonic() - begun < (KEEPALIVES_MISSED + 1) * KEEPALIVE_S + 3
     finally:

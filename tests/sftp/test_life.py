@@ -183,9 +183,8 @@ def test_lftp_continues_a_partial(node: FakeNode, tmp_path: Path) -> None:
         sftp = await RawSftp.open(node)
         await sftp.write(await sftp.open_file("lftp", PUT), 0, data[:1_700_000])
         sftp.connection.abort()
-    ended = len(node.ended)
     asyncio.run(half())
-    wait_for("the session's end", lambda: len(node.ended) > ended)
+    node.wait_last_ended()
     connect = (f"ssh -a -x -F /dev/null -i {node.key_file} -o IdentitiesOnly=yes -o BatchMode=yes "
                f"-o UserKnownHostsFile={node.known_hosts}")
     script = (f'set sftp:connect-program "{connect}"; set net:max-retries 1; open -p {node.port} -u anna, '
@@ -204,9 +203,8 @@ def test_openssh_continues_a_partial(node: FakeNode, tmp_path: Path) -> None:
         sftp = await RawSftp.open(node)
         await sftp.write(await sftp.open_file("reput", PUT), 0, data[:1_700_000])
         sftp.connection.abort()
-    ended = len(node.ended)
     asyncio.run(half())
-    wait_for("the session's end", lambda: len(node.ended) > ended)
+    node.wait_last_ended()
     assert b"reput" not in node.sftp("ls -1\n").stdout
     node.sftp(f"reput {tmp_path}/s reput\n")
     assert node.content("reput") == data

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import subprocess
+from contextlib import suppress
 from pathlib import Path
 
 import asyncssh
@@ -70,8 +71,7 @@ def test_a_refused_key_is_told_to_the_node_once(own_node: FakeNode) -> None:
         with pytest.raises(asyncssh.PermissionDenied):
             await own_node.connect(client_keys=keys)
     asyncio.run(main())
-    wait_for("the refusal", lambda: own_node.notes)
-    refusals = [args for op, args in own_node.notes if op == "auth.refused"]
+    refusals = wait_for("the refusal", lambda: [args for op, args in own_node.notes if op == "auth.refused"])
     assert len(refusals) == 1 and refusals[0]["user"] == "anna" and refusals[0]["address"].startswith("127.0.0.1:")
 
 
@@ -166,7 +166,10 @@ def test_the_login_has_a_time_limit(tmp_path: Path) -> None:
 
 def _connections(node: FakeNode) -> int:
     """Established TCP connections of the worker, by its open sockets."""
-    own = {os.readlink(link) for link in Path(f"/proc/{node.process.pid}/fd").iterdir() if link.is_symlink()}
+    own = set()
+    for link in Path(f"/proc/{node.process.pid}/fd").iterdir():
+        with suppress(FileNotFoundError):  # closed just now
+            own.add(os.readlink(link))
     rows = [line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:]]
     return sum(f"socket:[{row[9]}]" in own for row in rows)
 

@@ -52,6 +52,7 @@ async def run(folder: Path) -> None:
     del last
     while owners.asked < WINDOW + 1:
         await asyncio.sleep(0)
+    await writer.identify(b"next")  # the thread that appends holds a job until it turns to the next
     gc.collect()
     assert [held() is None for held in seen] == [True] * len(seen), "bytes are kept while they are copied"
     owners.answer.set()

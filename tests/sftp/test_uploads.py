@@ -68,9 +68,8 @@ def test_no_other_end_publishes(node: FakeNode, how: str) -> None:
             sftp.connection.close()
         else:
             sftp.connection.abort()
-    ended = len(node.ended)
     run(node, test)
-    wait_for("the session's end", lambda: len(node.ended) > ended)
+    node.wait_last_ended()
     assert not node.has(name)
     # What was acknowledged is kept whole when the worker lives.
     assert node.bytes_of(node.partials["anna", key_of(name)]) == data
@@ -194,7 +193,8 @@ def test_checkpoints_follow_the_stream_closely(own_node: FakeNode) -> None:
         acknowledged = 0
         with pytest.raises(TimeoutError):
             for number in numbers:
-                await asyncio.wait_for(sftp.answer(number), 1.0)
+                # Silence is taken for the stop only once all has come that must.
+                await asyncio.wait_for(sftp.answer(number), 1.0 if acknowledged > 8 * MIB else None)
                 acknowledged += len(piece)
         assert 8 * MIB < acknowledged <= 16 * MIB
         own_node.open_gate("fs.checkpoint")
@@ -232,9 +232,8 @@ def test_an_interrupted_upload_is_continued(node: FakeNode) -> None:
         handle = await sftp.open_file("resume", RESUME | p.FXF_APPEND)
         await sftp.write(handle, size, data[size:])
         await sftp.close_handle(handle)
-    ended = len(node.ended)
     run(node, begin)
-    wait_for("the session's end", lambda: len(node.ended) > ended)
+    node.wait_last_ended()
     run(node, go_on)
     assert node.content("resume") == data
 
@@ -247,9 +246,8 @@ def test_an_interrupted_overwrite_leaves_the_old_file(node: FakeNode) -> None:
         handle = await sftp.open_file("old", PUT)
         await sftp.write(handle, 0, b"n" * 10_000_000)
         sftp.connection.abort()
-    ended = len(node.ended)
     run(node, test)
-    wait_for("the session's end", lambda: len(node.ended) > ended)
+    node.wait_last_ended()
     assert node.content("old") == b"old" and ("anna", key_of("old")) not in node.partials
 
 
@@ -293,10 +291,9 @@ def test_readers_keep_the_version_they_opened(node: FakeNode) -> None:
         await other.close()
 
     def told() -> list[Any]:
-        return [args for op, args in node.notes if op == "read.end"]
-    before = len(told())
+        return [args for op, args in node.notes if op == "read.end" and args["session"] == node.last_session]
     run(node, test)
-    wait_for("both ends", lambda: len(told()) == before + 2)
+    wait_for("both ends", lambda: len(told()) == 2)
     ends = told()
     assert ends[-2]["bytes"] == 3000 and ends[-1]["bytes"] == 6000 and all(end["ok"] for end in ends)
 
