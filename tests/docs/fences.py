@@ -22,7 +22,10 @@ PAGES = sorted(path.relative_to(CHECKOUT).as_posix() for path in (
     *CHECKOUT.glob("*.md"), *(path for room in ("docs", "raftmft", "bench", "tests", "scripts", "deploy")
                               for path in (CHECKOUT / room).rglob("*.md"))))
 _BLOCK = re.compile(r"^( *)```(\S*) ?(.*)\n((?:.*\n)*?)\1```$", re.MULTILINE)
+_STATUS_BEFORE_MORE = re.compile(r"^(?=raftmft status.*\n.)", re.MULTILINE)
+"""It must say ok, but not at once: what a member knows of the others lags behind a restart or a copy."""
 _SHELL = """
+until_ok() { until "$@"; do local code=$?; [[ $code == [34] && $SECONDS -lt 90 ]] || return $code; sleep 0.2; done; }
 if [ -e "$STATE" ]; then . "$STATE"; cd "$OLD_PWD"; fi
 set -aeuo pipefail
 trap 'echo "the line that failed: $BASH_COMMAND" >&2' ERR
@@ -104,7 +107,8 @@ class Terminal:
             return ""
         for theirs, ours in self._replaced.items():
             script = script.replace(theirs, ours)
-        done = subprocess.run(["bash", "-c", _SHELL + script], cwd=self._folder, env=self._environment, timeout=120,
+        patient = _STATUS_BEFORE_MORE.sub("until_ok ", script)
+        done = subprocess.run(["bash", "-c", _SHELL + patient], cwd=self._folder, env=self._environment, timeout=120,
                               stdin=subprocess.DEVNULL, capture_output=True)
         is_degraded = done.returncode == 3 and script.splitlines()[-1].startswith("raftmft status")
         assert done.returncode == 0 or is_degraded, (f"{block}: exit code {done.returncode}\n{script}\n"

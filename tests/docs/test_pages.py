@@ -8,6 +8,7 @@ docs/recovery.md takes whatever is there and loses it.
 
 from __future__ import annotations
 
+import json
 import os
 import shutil
 import signal
@@ -19,6 +20,7 @@ from pathlib import Path
 import pytest
 
 from raftmft.cli.dev import free_ports
+from raftmft.core.features import LEVELS
 from raftmft.node.host.settings import Settings
 from raftmft.node.offline.genesis import FirstMember, make_cluster
 from tests.docs.fences import CHECKOUT, PAGES, Block, Terminal, blocks, labelled_blocks, shell_blocks
@@ -102,6 +104,8 @@ class Hosts:
         starts = [subprocess.Popen(["systemctl", "start", "raftmft"], env={**os.environ, **self.environment(name)})
                   for name in HOSTS]
         assert not any(start.wait(90) for start in starts)
+        wait_for("the feature level", lambda: LEVELS[-1].number == json.loads(
+            self.run("a", "raftmft status -o json || true"))["feature_level"])
 
     def run(self, name: str, script: str) -> str:
         """A script of the test's own, in a terminal at that host."""
@@ -142,10 +146,12 @@ def lacks(program: str) -> str | None:
 def run_all(terminal: Terminal, page: str) -> None:
     """All blocks, one after another; the test counts as skipped when a program is missing that a label names."""
     blocks_here = shell_blocks(page)
-    for block in blocks_here:
-        if not lacks(block.label):
-            terminal.run(block)
-    terminal.close()
+    try:
+        for block in blocks_here:
+            if not lacks(block.label):
+                terminal.run(block)
+    finally:
+        terminal.close()
     if missing := next(filter(None, (lacks(block.label) for block in blocks_here)), None):
         pytest.skip(missing)
 
@@ -155,11 +161,8 @@ def test_readme(tmp_path: Path) -> None:
     shutil.copy(CHECKOUT / "README.md", folder)
     (folder / ".venv").symlink_to(sys.prefix)
     terminal = Terminal(folder, {"PYTHONPATH": str(CHECKOUT)}, absent=ABSENT, lasting=LASTING)
-    try:
-        run_all(terminal, "README.md")
-        assert (folder / "copy.md").read_bytes() == (CHECKOUT / "README.md").read_bytes()
-    finally:
-        terminal.close()
+    run_all(terminal, "README.md")
+    assert (folder / "copy.md").read_bytes() == (CHECKOUT / "README.md").read_bytes()
 
 
 @pytest.mark.slow
@@ -196,7 +199,7 @@ def test_clients(hosts: Hosts) -> None:
 def interrupt_an_upload(hosts: Hosts) -> None:
     """Of big.iso, whose client dies when some of it has arrived."""
     (hosts.home / "big.iso").write_bytes(os.urandom(12_000_000))
-    with subprocess.Popen(["bash", "-c", f"{SFTP.replace('sftp ', 'exec sftp -l 16000 ', 1)} <<< 'put big.iso'"],
+    with subprocess.Popen(["bash", "-c", f"{SFTP.replace('sftp ', 'exec sftp -l 4000 ', 1)} <<< 'put big.iso'"],
                           cwd=hosts.home, env={**os.environ, **hosts.environment("a")}, start_new_session=True,
                           stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as client:
         try:
@@ -207,13 +210,13 @@ def interrupt_an_upload(hosts: Hosts) -> None:
 
 @pytest.mark.slow
 def test_import(hosts: Hosts) -> None:
-    wait_for("the feature level", lambda: "yes" in hosts.run("a", "raftmft group add carriers && echo yes || true"))
+    hosts.run("a", "raftmft group add carriers")
     run_all(hosts.terminal("a"), "docs/import.md")
 
 
 @pytest.mark.slow
 def test_panel(hosts: Hosts) -> None:
-    hosts.run("a", "echo secret > secret.txt; raftmft status --wait ready")
+    hosts.run("a", "echo secret > secret.txt\nraftmft status --wait ready")
     run_all(hosts.terminal("a"), "docs/panel.md")
 
 
@@ -232,6 +235,7 @@ def test_availability(hosts: Hosts) -> None:
 def test_operate(hosts: Hosts) -> None:
     with_acme(hosts)
     hosts.run("a", f"echo 'put report.csv' | {SFTP}")
+    wait_for("the end of earlier sessions", lambda: not sessions(hosts))
     with subprocess.Popen(["bash", "-c", SFTP], cwd=hosts.home, env={**os.environ, **hosts.environment("a")},
                           stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as client:
         try:
