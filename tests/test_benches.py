@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -15,9 +16,18 @@ pytestmark = pytest.mark.slow
 
 def run(*words: str) -> list[str]:
     """The lines of JSON that a bench prints."""
-    done = subprocess.run([sys.executable, *words], cwd=CHECKOUT, capture_output=True, timeout=240, text=True)
-    assert done.returncode == 0, done.stderr[-2000:]
-    return done.stdout.splitlines()
+    bench = subprocess.Popen([sys.executable, *words], cwd=CHECKOUT, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
+                             text=True)
+    try:
+        printed, errors = bench.communicate(timeout=240)
+    except BaseException:
+        bench.send_signal(signal.SIGINT)  # killed at once, it would leave its nodes running
+        bench.communicate(timeout=60)
+        raise
+    finally:
+        bench.kill()
+    assert bench.returncode == 0, errors[-2000:]
+    return printed.splitlines()
 
 
 def test_commit(tmp_path: Path) -> None:
