@@ -47,6 +47,12 @@ def put(host: Host, name: str, data: bytes) -> None:
     asyncio.run(_put(host, name, data))
 
 
+def put_everywhere(hosts: Hosts, host: Host, name: str, data: bytes) -> None:
+    """Returns when all copies are made: an upload waits for a write quorum, and a member that was ready stays so."""
+    put(host, name, data)
+    wait_for("all copies", lambda: hosts.json(host, "file", "show", f"/ann/{name}")["health"] == "ok")
+
+
 def get(host: Host, name: str) -> bytes:
     return asyncio.run(_get(host, name))
 
@@ -82,7 +88,7 @@ def keys(host: Host) -> list[str]:
 
 def test_one_survivor_goes_on_and_nobody_of_before_is_believed(hosts: Hosts) -> None:
     a, b, c = three(hosts)
-    put(a, "kept", b"x" * 3_000_000)
+    put_everywhere(hosts, a, "kept", b"x" * 3_000_000)
     assert "is in use by a running node" in refused(
         hosts.run("recover", "--data-dir", str(a.data_dir), "--i-accept-data-loss", "files"))
     hosts.end(a)

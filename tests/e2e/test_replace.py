@@ -13,7 +13,7 @@ import pytest
 from tests.e2e.harness import wait_for
 from tests.e2e.hosts import Host, Hosts, refused
 from tests.e2e.test_growth import Writer
-from tests.e2e.test_recover import get, names, put, recover, sftp_port, three
+from tests.e2e.test_recover import get, names, put, put_everywhere, recover, sftp_port, three
 
 pytestmark = pytest.mark.slow
 GAP_S = 3.0
@@ -82,8 +82,7 @@ def test_a_wiped_member_is_replaced_under_load_and_never_votes_again(hosts: Host
 
 def test_lost_and_damaged_files_name_the_one_command_that_helps(hosts: Hosts) -> None:
     a, _, c = three(hosts)
-    put(a, "before", b"y" * 2_000_000)
-    hosts.wait_ready(c)
+    put_everywhere(hosts, a, "before", b"y" * 2_000_000)
     hosts.end(c)
     shutil.rmtree(c.data_dir / "state")
     (c.data_dir / "state").mkdir(mode=0o700)
@@ -132,8 +131,7 @@ def test_lost_and_damaged_files_name_the_one_command_that_helps(hosts: Hosts) ->
 
 def test_a_member_of_before_a_recovery_joins_anew_with_its_chunks(hosts: Hosts) -> None:
     a, b, c = three(hosts)
-    put(a, "content", b"z" * 3_000_000)
-    hosts.wait_ready(b)
+    put_everywhere(hosts, a, "content", b"z" * 3_000_000)
     for host in (a, b, c):
         hosts.end(host, signal.SIGKILL)
     # What only b and c hold: a survives with its names alone.

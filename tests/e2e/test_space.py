@@ -29,7 +29,7 @@ def test_space_is_back_on_every_node_within_two_minutes(cluster: Cluster, tmp_pa
     for _ in range(4):
         big.write_bytes(os.urandom(24 * MIB))
         cluster.sftp(two, f"put {big} space/big\n")
-    assert min(on_disk(cluster)) >= 28 * MIB
+    wait_for("all copies", lambda: min(on_disk(cluster)) >= 28 * MIB)
     began = time.monotonic()
     cluster.sftp(one, "rm space/big\n")
     wait_for("space is back", lambda: max(on_disk(cluster)) <= before + 1.25 * 4 * MIB + 4 * MIB, PROMISED_S)
@@ -48,8 +48,7 @@ def test_a_node_that_is_killed_while_it_gives_space_back_goes_on_afterwards(clus
     for number in range(200):
         (folder / f"{number:03}").write_bytes(os.urandom(300_000))
     cluster.sftp(one, f"mkdir again\nput -r {folder} again/many\n")
-    full = on_disk(cluster)
-    assert min(full) >= 60_000_000
+    full = wait_for("all copies", lambda: min(sizes := on_disk(cluster)) >= 60_000_000 and sizes)
     cluster.sftp(one, "rm again/many/??[1-9]\n")
     wait_for("space begins to come back", lambda: any(
         now < then - 20 * MIB for now, then in zip(on_disk(cluster), full, strict=True)), PROMISED_S)
