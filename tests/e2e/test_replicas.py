@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import signal
 import subprocess
@@ -67,15 +68,18 @@ def test_a_hung_owner_is_routed_around_and_gets_its_copies_although_every_node_i
     cluster.store_plain()
     content = os.urandom(40 * MIB + 12345)
     (tmp_path / "s").write_bytes(content)
-    client, member = begun(cluster, cluster.names[0], f"put {tmp_path}/s s", "s", 10)
-    hung = next(name for name in cluster.names if name not in (member, cluster.leader()))
+    leader = cluster.leader()  # the client's way in, which may relay it and so must be spared too
+    client, member = begun(cluster, leader, f"put {tmp_path}/s s", "s", 10)
+    hung = next(name for name in cluster.names if name not in (member, leader))
     os.kill(cluster.pid(hung), signal.SIGSTOP)
-    stopped = time.monotonic()
-    finished(client, 30)
-    assert time.monotonic() - stopped < 12, "4 s at this speed"
-    wait_for("what is owed", lambda: cluster.status(member)["under_replicated"] >= 41)
-    assert cluster.status(member)["verdict"] == "degraded"
-    cluster.kill(*cluster.names)
+    try:
+        stopped = time.monotonic()
+        finished(client, 30)
+        assert time.monotonic() - stopped < 12, "4 s at this speed"
+        wait_for("what is owed", lambda: cluster.status(member)["under_replicated"] >= 41)
+        assert cluster.status(member)["verdict"] == "degraded"
+    finally:
+        cluster.kill(*cluster.names)
     cluster.restart(*cluster.names)
     cluster.wait_ready()
     wait_for("nothing is owed", lambda: cluster.status(member)["under_replicated"] == 0)
@@ -119,7 +123,7 @@ def test_a_slow_owner_slows_the_client_and_fills_no_memory(cluster: Cluster, tmp
     before = {name: memory_mib(cluster.pid(name)) for name in others}
     began = time.monotonic()
     with crawling(cluster.pid(slow), 0.2, 0.02):
-        cluster.sftp(others[0], f"put {tmp_path}/s2 slow\n")
+        cluster.sftp(others[0], f"put {tmp_path}/s2 slow\n", timeout_s=600)
         took = time.monotonic() - began
     grown = {name: memory_mib(cluster.pid(name)) - before[name] for name in others}
     assert took > quick + 1, f"{took:.1f} s with a slow owner, {quick:.1f} s without"
@@ -134,9 +138,10 @@ def test_a_holder_that_dies_under_a_read_costs_a_retry_and_not_the_read(five: Cl
     content = os.urandom(48 * MIB)
     (tmp_path / "s").write_bytes(content)
     five.sftp(five.names[0], f"put {tmp_path}/s s\n")
-    five.wait_ready()
-    client, member = begun(five, five.names[1], f"get s {tmp_path}/back", "s", 10)
-    others = [name for name in five.names if name not in (member, five.leader())]
+    wait_for("all copies", lambda: json.loads(five.run("file", "show", "/demo/s", "-ojson").stdout)["health"] == "ok")
+    leader = five.leader()  # the client's way in, which may relay it and so must be spared too
+    client, member = begun(five, leader, f"get s {tmp_path}/back", "s", 10)
+    others = [name for name in five.names if name not in (member, leader)]
     five.kill(others[0])
     os.kill(five.pid(others[1]), signal.SIGSTOP)  # and one that does not even close its connections
     try:
