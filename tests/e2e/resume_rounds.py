@@ -153,13 +153,15 @@ class Rounds:
         client = Client(self.cluster, self.folder, node, f"put {self.folder}/new {target}", *options)
         meter = client.meter
         self.meters.append(meter)
-        wait_for("the first WRITE", client.held, 60)
-        assert meter["is_held"], client.end()
-        found.killed = self._serving()
-        meter["kill_at"] = found.kill_at if found.kill_at <= self.size else WHEN_CLOSED
-        meter["delay_ns"] = rng.randrange(WITHIN_MS * 1_000_000) if found.kill_at > self.size else 0
-        pid = self.cluster.pid(found.killed)
-        meter["victim"], meter["gate"] = pid, RUN
+        try:
+            wait_for("the first WRITE", client.held, 60)
+            assert meter["is_held"], client.end()
+            found.killed = self._serving()
+            meter["kill_at"] = found.kill_at if found.kill_at <= self.size else WHEN_CLOSED
+            meter["delay_ns"] = rng.randrange(WITHIN_MS * 1_000_000) if found.kill_at > self.size else 0
+            meter["victim"] = pid = self.cluster.pid(found.killed)
+        finally:
+            meter["gate"] = RUN  # or it would poll there for ever
         is_done, said = client.end()
         if not meter["killed_ns"]:
             found.wrong.append(f"the upload ended before the kill: {said}")
@@ -172,7 +174,7 @@ class Rounds:
 
     def _go_on(self, found: Found, truth: Truth, target: str) -> bool:
         """Continues, or puts again. True if the file is there."""
-        killed = self.meters[0]
+        killed, is_measured = self.meters[0], False
         for found.tries in range(1, TRIES + 1):
             is_new = truth.old is None
             client = Client(self.cluster, self.folder, found.through,
@@ -186,7 +188,9 @@ class Rounds:
                 client.meter["gate"] = RUN
                 self.meters.append(client.meter)
                 is_done, said = client.end()
-            if is_new and found.tries == 1:
+            # A try that ended before its first WRITE does not tell what was kept.
+            if is_new and not is_measured and (is_there or client.meter["is_held"]):
+                is_measured = True
                 found.durable = len(truth.new) if is_there else max(0, client.meter["first"])
                 found.behind_s = killed.seconds_behind(found.durable)
                 if found.behind > MAX_BEHIND_BYTES:

@@ -23,6 +23,11 @@ def rounds(mortals: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterat
     made.close()
 
 
+@pytest.fixture(autouse=True)
+def healed(cluster: Cluster) -> None:
+    """A round that fails may leave its node dead; `cluster` starts it again for the next test."""
+
+
 def check(found: Found) -> None:
     print(line_of(0, found))
     assert not found.wrong, found

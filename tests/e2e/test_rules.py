@@ -24,15 +24,17 @@ def hook(cluster):
     with ThreadingHTTPServer(("127.0.0.1", 0), Receiver) as server:
         server.heard, server.may_answer, where = [], threading.Event(), f"127.0.0.1:{server.server_port}"
         server.action = f"webhook secret=nobody-must-see-this-text url=http://{where}/"
-        threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
         cluster.wait_risen()
         cluster.run("config", "set", "rules.allowed_hosts", where)
+        threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
         yield server
         server.may_answer.set()
-        cluster.heal()
-        for words in ("rule set r --disabled", "event drop --rule r --waiting", "rule remove r"):
-            cluster.run(*words.split())
-        server.shutdown()
+        try:
+            cluster.heal()
+            for words in ("rule set r --disabled", "event drop --rule r --waiting", "rule remove r"):
+                cluster.run(*words.split())
+        finally:
+            server.shutdown()  # on a closed socket its thread would spin
 
 
 def events(cluster, *words, node=None):
