@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import json
 import os
 import signal
@@ -19,11 +20,13 @@ def test_config_is_set_everywhere_and_audited(shared_cluster: Cluster) -> None:
     cluster = shared_cluster
     one, two, *_ = cluster.names
     assert cluster.run("config", "get", "login.limit_s").stdout == b"30\n"
-    assert b"login.limit_s is 31" in cluster.run("config", "set", "login.limit_s", "31", node=one).stdout
-    assert json.loads(cluster.run("config", "get", "login.limit_s", "-o", "json", node=two).stdout)["value"] == "31"
-    records = cluster.audit("--kind", "admin", node=two)
-    assert [r["target"] for r in records if "login.limit_s" in r["target"]] == ["config set login.limit_s=31"]
-    cluster.run("config", "set", "login.limit_s", "")
+    try:
+        assert b"login.limit_s is 31" in cluster.run("config", "set", "login.limit_s", "31", node=one).stdout
+        assert json.loads(cluster.run("config", "get", "login.limit_s", "-o", "json", node=two).stdout)["value"] == "31"
+        records = cluster.audit("--kind", "admin", node=two)
+        assert [r["target"] for r in records if "login.limit_s" in r["target"]] == ["config set login.limit_s=31"]
+    finally:
+        cluster.run("config", "set", "login.limit_s", "")
     rows = {o["key"]: o for o in json.loads(cluster.run("config", "list", "-o", "json", node=two).stdout)}
     assert rows["login.limit_s"]["value"] == "30" and not rows["login.limit_s"]["is_set"]
     assert b"replicas" in cluster.run("config", "list").stdout
@@ -81,13 +84,16 @@ def test_the_number_of_copies_is_configured_for_the_whole_cluster(shared_cluster
 def test_a_session_is_killed_wherever_it_is(shared_cluster: Cluster) -> None:
     cluster = shared_cluster
     one, two, *_ = cluster.names
+    source = "127.0.0.78"  # sessions of earlier tests may not have ended yet
     words = cluster.sftp_command(one)
     # ssh itself, as sftp does not look at its connection while it waits for a command
-    client = subprocess.Popen(["ssh", "-p", words[words.index("-P") + 1], *words[words.index("-F"):-1], "-s", words[-1],
-                               "sftp"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
+    client = subprocess.Popen(["ssh", "-p", words[words.index("-P") + 1], *words[words.index("-F"):-1], "-b", source,
+                               "-s", words[-1], "sftp"],
+                              stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
     try:
         def sessions() -> list[dict[str, Any]]:
-            return json.loads(cluster.run("sessions", "list", "--user", "demo", "-o", "json", node=two).stdout)
+            rows = json.loads(cluster.run("sessions", "list", "--user", "demo", "-o", "json", node=two).stdout)
+            return [row for row in rows if row["address"].startswith(f"{source}:")]
 
         (session,) = wait_for("one session", lambda: len(s := sessions()) == 1 and s)
         assert session["member"] in cluster.names and session["method"] == "publickey"
@@ -166,11 +172,13 @@ def test_the_audit_log_is_exported_verified_and_followed(shared_cluster: Cluster
         got: list[bytes] = []
         reader = threading.Thread(target=lambda: got.append(tail.stdout.readline()))  # type: ignore[union-attr]
         reader.start()
-        number = 0
-        while not got:  # it may not have begun to look when the first is made
-            number += 1
-            assert number < 50
-            cluster.run("user", "set", "exported", "--max-sessions", str(number))
+        numbers = itertools.count(1)
+
+        def is_followed() -> bool:  # it may not have begun to look when the first is made
+            cluster.run("user", "set", "exported", "--max-sessions", str(next(numbers)))
+            return bool(got)
+
+        wait_for("a record to be followed", is_followed)
         reader.join()
         assert "user set exported" in json.loads(got[0])["target"]
         tail.send_signal(signal.SIGINT)

@@ -197,7 +197,9 @@ def test_the_clients_own_address_counts_when_it_is_relayed(cluster: Cluster, tmp
     login = cluster.audit("--kind", "login", "--user", "demo")[-1]
     assert login["address"].startswith("127.0.0.2:")
     assert cluster.sftp(one, "pwd\n", key=str(key), check=False).returncode != 0
-    assert wait_for("its record", lambda: cluster.audit("--kind", "login_refused"))[-1]["address"] == "127.0.0.1"
+    refusals = wait_for("its record", lambda: cluster.audit(
+        "--kind", "login_refused", "--user", "demo", "--after", str(login["index"])))
+    assert refusals[-1]["address"] == "127.0.0.1"
 
 
 @pytest.mark.slow
