@@ -165,7 +165,7 @@ def test_rclone_begins_again_and_leaves_nothing(shared_cluster: Cluster, tmp_pat
                 str(tree), f":sftp,host={host},port={port},user=demo,key_file={about['users'][0]['key']},"
                            f"known_hosts_file={about['known_hosts']},shell_type=none:cloned"]
     before = charged(shared_cluster)
-    cut_off(rclone(one, "--bwlimit", f"{BYTES_PER_S // 1000}k", "copy"), "",
+    cut_off(rclone(one, "--bwlimit", f"{BYTES_PER_S // 2000}k", "copy"), "",
             lambda: partial_size(shared_cluster, two, "cloned/f1") > 0, {**os.environ})
     assert b"f1" not in listing(shared_cluster, two, "cloned")
     run(rclone(two, "copy"), "", {**os.environ})

@@ -82,10 +82,11 @@ def follow_the_page(machines: Machines, tmp_path: Path) -> tuple[Machine, Machin
     return a, b, c, client
 
 
-def sftp(client: Machine, host: Machine, batch: str) -> bool:
+def sftp(client: Machine, host: Machine, batch: str, connect_s: int = 10) -> bool:
     """Whether the batch went well through that host."""
     return client.run(f"echo '{batch}' | sftp -b - -P 2222 -i acme.key -o UserKnownHostsFile=known_hosts "
-                      f"-o HostKeyAlias=files -o ConnectTimeout=3 acme@{host.address}", check=False).returncode == 0
+                      f"-o HostKeyAlias=files -o ConnectTimeout={connect_s} acme@{host.address}",
+                      check=False).returncode == 0
 
 
 def is_whole(host: Machine, names: list[str]) -> bool:
@@ -108,7 +109,7 @@ def test_three_hosts_by_the_page(machines: Machines, tmp_path: Path) -> None:
     others = [host for host in hosts.values() if host is not cut]
     cut.plug(False)
     since = time.monotonic()
-    wait_for("an upload through another", lambda: sftp(client, others[0], "put report.csv while.csv"))
+    wait_for("an upload through another", lambda: sftp(client, others[0], "put report.csv while.csv", connect_s=3))
     print(f"the leader was cut off; an upload through another was done {time.monotonic() - since:.1f} s later")
     assert sftp(client, others[1], "get while.csv while.csv")
     assert (client.home / "while.csv").read_bytes() == (client.home / "report.csv").read_bytes()
