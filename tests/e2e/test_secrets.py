@@ -11,6 +11,7 @@ import socket
 import stat
 import time
 from collections.abc import Iterator
+from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -149,7 +150,9 @@ def where(folder: Path, secret: bytes) -> set[str]:
     """The files below a folder that hold the secret, in whatever form; also broken into lines, as in PEM."""
     needles, found = forms(secret), set()
     for path in folder.rglob("*"):
-        if path.is_file():
+        if not path.is_file():
+            continue
+        with suppress(FileNotFoundError):  # a running node replaces and deletes files
             data = path.read_bytes()
             joined = data.replace(b"\\n", b"").replace(b"\n", b"")
             if any(needle in text for text in (data, joined) for needle in needles):
