@@ -20,7 +20,7 @@ from typing import Any
 import pytest
 
 from raftmft.core import schema
-from tests.e2e.harness import RAFTMFT, Cluster, wait_for
+from tests.e2e.harness import RAFTMFT, Cluster, process_is_alive, wait_for
 from tests.next_level import FEATURES, NEXT, VERSION
 
 ROOT = Path(__file__).parents[2]
@@ -47,7 +47,7 @@ class Upgradable(Cluster):
         """`raftmft node` for a member."""
         with open(self.folder / f"{name}.log", "ab") as log:
             process = subprocess.Popen([*RAFTMFT, "node", "--data-dir", self.node(name)["data_dir"]], stdout=log,
-                                       stderr=log, env=env)
+                                       stderr=log, env=env, start_new_session=True)  # see Cluster.restart
         self.restarted.append(process)
         return process
 
@@ -58,7 +58,7 @@ class Upgradable(Cluster):
         for process in self.restarted:
             if process.pid == pid:
                 process.wait(40)
-        wait_for(f"the end of {name}", lambda: not Path(self.node(name)["data_dir"], "node.pid").exists(), 40)
+        wait_for(f"the end of {name}", lambda: not process_is_alive(pid), 40)  # its lock outlasts node.pid
 
     def query(self, name: str, sql: str) -> list[tuple[Any, ...]]:
         """Rows of a member's own state."""
@@ -135,7 +135,7 @@ class Load(threading.Thread):
         """Stops; the longest time between two acknowledgements."""
         self._ended.set()
         self.join()
-        return max(b - a for a, b in zip(self.times, self.times[1:], strict=False))
+        return max((b - a for a, b in zip(self.times, self.times[1:], strict=False)), default=0.0)
 
 
 @pytest.fixture
@@ -177,7 +177,8 @@ def test_members_are_upgraded_one_by_one_under_load(
     load.start()
     try:
         wait_for("uploads", lambda: len(load.times) > 2)
-        for number, name in enumerate([*[n for n in cluster.names if n != cluster.leader()], cluster.leader()]):
+        leader = cluster.leader()
+        for number, name in enumerate([*[n for n in cluster.names if n != leader], leader]):
             wait_for("equal states", cluster.agree)
             assert {level(cluster, node) for node in cluster.names} == {BEFORE}, "one does not know the next one yet"
             make_folder(cluster, cluster.names[0], f"before{number}")
@@ -241,8 +242,10 @@ def test_an_upgrade_that_was_begun_can_be_taken_back(cluster: Upgradable, newer:
         cluster.stop_node(name)
         cluster.start_node(name, env)
         wait_ready(cluster, name)
-        assert words in cluster.run("status").stdout.decode()
+        wait_for("status to tell of it",
+                 lambda words=words: words in cluster.run("status").stdout.decode())  # type: ignore[misc]
         make_folder(cluster, name, "new" if words else "old")
         assert level(cluster, name) == BEFORE
-    assert {m["version"] for m in json.loads(cluster.run("member", "list", "-o", "json").stdout)} == before
+    wait_for("the version of before", lambda: before == {
+        m["version"] for m in json.loads(cluster.run("member", "list", "-o", "json").stdout)})
     wait_for("equal states", cluster.agree)

@@ -77,9 +77,10 @@ def test_two_and_a_witness_lose_one_and_write_on(hosts: Hosts) -> None:
     # What was written while b was away is there, too.
     hosts.end(a, signal.SIGKILL)
     wait_for("b to serve", lambda: roles(hosts, b).get("b") in ("leader", "follower")
-             and status(hosts, b)["verdict"] != "no-quorum", 30)
+             and (told := status(hosts, b))["verdict"] != "no-quorum" and told["leader"] != "a", 30)
     assert get(b, f"f{len(writer.done) - 1}") and get(b, "through the witness") == data
     hosts.start(a)
+    hosts.wait_ready(a)  # it is asked below, and b may call it alive before it answers
     wait_for("all to be well at last", lambda: well(hosts, b), 60)
     # A witness becomes a member that stores, and a witness again.
     def set_mode(mode: str) -> None:

@@ -44,7 +44,8 @@ def test_a_zone_is_killed_and_every_file_can_be_read_and_written(five: Cluster, 
     assert [zone["members"] for zone in told] == [["n1", "n2"], ["n3", "n4"], ["n5"]]
     five.kill("n1", "n2")
     wait_for("a leader among the others", lambda: five.status("n5").get("leader") in ("n3", "n4", "n5"))
-    wait_for("the dead to be known", lambda: five.status("n5")["can_lose"]["members"] == 0)
+    wait_for("the dead to be known", lambda: [m["state"] for m in five.status("n5")["members"][:2]] == ["dead"] * 2)
+    assert five.status("n5")["can_lose"]["members"] == 0
     reasons = {zone["name"]: zone["reason"] for zone in five.status("n5")["zones"]}
     assert reasons["a"] == "" and "no majority" in reasons["b"] and "no majority" in reasons["c"]
     for through in ("n3", "n5"):
