@@ -47,15 +47,19 @@ def test_overwriting_is_atomic_and_unpublished_bytes_are_nobody_elses(shared_clu
         stdout=subprocess.DEVNULL,
         stderr=subprocess.DEVNULL,
     )
-    assert slow.stdin
-    slow.stdin.write(f"put {new} atomic\n".encode())
-    slow.stdin.close()
-    looks = 0
-    while slow.poll() is None:
-        shared_cluster.sftp(two, f"get atomic {tmp_path}/seen\n")
-        seen = (tmp_path / "seen").read_bytes()
-        assert seen == old.read_bytes() or seen == new.read_bytes()
-        looks += 1
+    try:
+        assert slow.stdin
+        slow.stdin.write(f"put {new} atomic\n".encode())
+        slow.stdin.close()
+        looks = 0
+        while slow.poll() is None:
+            shared_cluster.sftp(two, f"get atomic {tmp_path}/seen\n")
+            seen = (tmp_path / "seen").read_bytes()
+            assert seen == old.read_bytes() or seen == new.read_bytes()
+            looks += 1
+    finally:
+        slow.kill()
+        slow.wait()
     assert slow.returncode == 0 and looks > 2
     shared_cluster.sftp(two, f"get atomic {tmp_path}/seen\n")
     assert (tmp_path / "seen").read_bytes() == new.read_bytes()
@@ -71,23 +75,25 @@ def test_a_lost_connection_publishes_nothing(shared_cluster: Cluster, tmp_path: 
         stdout=subprocess.DEVNULL,
         stderr=subprocess.DEVNULL,
     )
-    assert client.stdin
-    client.stdin.write(f"put {source} lost\n".encode())
-    client.stdin.close()
-    wait_for(
-        "the upload to be under way",
-        lambda: (
-            b"lost" not in shared_cluster.sftp(two, "ls -1\n").stdout
-            and any(r["path"] == "/lost" for r in shared_cluster.audit("--kind", "partial"))
-            or shared_cluster.sftp(two, "ls -l lost\n", check=False).returncode == 0
-        ),
-        60,
-    )
-    assert client.poll() is None, "the upload has ended by itself: nothing is lost that could be told"
-    ssh = subprocess.run(["pgrep", "-P", str(client.pid)], capture_output=True, text=True).stdout.split()
-    for pid in [*map(int, ssh), client.pid]:
-        os.kill(pid, 9)
-    client.wait()
+    try:
+        assert client.stdin
+        client.stdin.write(f"put {source} lost\n".encode())
+        client.stdin.close()
+        wait_for(
+            "the upload to be under way",
+            lambda: (
+                b"lost" not in shared_cluster.sftp(two, "ls -1\n").stdout
+                and any(r["path"] == "/lost" for r in shared_cluster.audit("--kind", "partial"))
+                or shared_cluster.sftp(two, "ls -l lost\n", check=False).returncode == 0
+            ),
+            60,
+        )
+        assert client.poll() is None, "the upload has ended by itself: nothing is lost that could be told"
+        for ssh in subprocess.run(["pgrep", "-P", str(client.pid)], capture_output=True, text=True).stdout.split():
+            os.kill(int(ssh), 9)
+    finally:
+        client.kill()
+        client.wait()
     assert b"lost" not in shared_cluster.sftp(two, "ls -1\n").stdout, "an unpublished name is listed"
     shared_cluster.sftp(two, f"reput {source} lost\n")
     shared_cluster.sftp(one, f"get lost {tmp_path}/back\n")
@@ -159,12 +165,12 @@ def test_new_sessions_are_spread(shared_cluster: Cluster) -> None:
                 stdout=subprocess.PIPE,
                 stderr=subprocess.DEVNULL,
             )
+            clients.append(client)
             assert client.stdin and client.stdout
             client.stdin.write(b"pwd\n")
             client.stdin.flush()
             client.stdout.readline()
             client.stdout.readline()
-            clients.append(client)
         logins = shared_cluster.audit("--kind", "login")[-9:]
         counts = {name: sum(r["member"] == name for r in logins) for name in shared_cluster.names}
         assert all(2 <= count <= 4 for count in counts.values()), counts
@@ -183,19 +189,20 @@ def test_disabling_a_user_ends_its_sessions(shared_cluster: Cluster) -> None:
     client = subprocess.Popen(
         shared_cluster.sftp_command(one, user="leaver"), stdin=subprocess.PIPE, stdout=subprocess.PIPE
     )
-    assert client.stdin and client.stdout
-    client.stdin.write(b"pwd\n")
-    client.stdin.flush()
-    assert client.stdout.readline() and client.stdout.readline()
-    shared_cluster.run("user", "disable", "leaver", node=two)
-    wait_for(
-        "the session's end",
-        lambda: any(
-            r["user"] == "leaver"
-            for r in shared_cluster.audit("--kind", "session_killed") + shared_cluster.audit("--kind", "logout")
-        ),
-    )
-    _, _ = client.communicate(b"ls\n", timeout=10)
+    with client:
+        assert client.stdin and client.stdout
+        client.stdin.write(b"pwd\n")
+        client.stdin.flush()
+        assert client.stdout.readline() and client.stdout.readline()
+        shared_cluster.run("user", "disable", "leaver", node=two)
+        wait_for(
+            "the session's end",
+            lambda: any(
+                r["user"] == "leaver"
+                for r in shared_cluster.audit("--kind", "session_killed") + shared_cluster.audit("--kind", "logout")
+            ),
+        )
+        _, _ = client.communicate(b"ls\n", timeout=60)
     assert client.returncode != 0, "the session of a disabled user lives on"
     assert shared_cluster.sftp(two, "pwd\n", user="leaver", check=False).returncode != 0
     shared_cluster.run("user", "enable", "leaver")

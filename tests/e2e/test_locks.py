@@ -6,7 +6,7 @@ import asyncio
 import subprocess
 import sys
 import time
-from contextlib import ExitStack
+from contextlib import AsyncExitStack, ExitStack
 from pathlib import Path
 
 import pytest
@@ -54,15 +54,17 @@ def test_one_of_eight_sessions_gets_a_new_name(shared_cluster: Cluster) -> None:
     shared_cluster.wait_risen()
 
     async def run() -> None:
-        sessions = [await connect(shared_cluster, name) for name in (shared_cluster.names * 3)[:8]]
-        for number in range(5):
-            got = await asyncio.gather(*(grab(sftp, f"lock{number}") for sftp in sessions))
-            ((winner, handle),) = [pair for pair in zip(sessions, got, strict=True) if pair[1] is not None]
-            await winner.close_handle(handle)
-            assert [await grab(sftp, f"lock{number}") for sftp in sessions] == [None] * 8, "it exists"
-            await sessions[number].remove(f"lock{number}")
-        for sftp in sessions:
-            await sftp.close()
+        async with AsyncExitStack() as stack:
+            sessions = []
+            for name in (shared_cluster.names * 3)[:8]:
+                sessions.append(await connect(shared_cluster, name))
+                stack.push_async_callback(sessions[-1].close)
+            for number in range(5):
+                got = await asyncio.gather(*(grab(sftp, f"lock{number}") for sftp in sessions))
+                ((winner, handle),) = [pair for pair in zip(sessions, got, strict=True) if pair[1] is not None]
+                await winner.close_handle(handle)
+                assert [await grab(sftp, f"lock{number}") for sftp in sessions] == [None] * 8, "it exists"
+                await sessions[number].remove(f"lock{number}")
     asyncio.run(run())
 
 
@@ -106,5 +108,7 @@ def test_no_update_is_lost_between_two_mounts(shared_cluster: Cluster, tmp_path:
         wait_for("the file at the other node", lambda: (points[1] / "count").exists())
         programs = [subprocess.Popen([sys.executable, "-c", COUNTER], cwd=point, env={"ROUNDS": str(ROUNDS)})
                     for point in points * 2]
+        for program in programs:
+            stack.callback(program.kill)  # one that never gets the lock would try for ever, and keep its mount
         assert [program.wait(120) for program in programs] == [0] * 4
         assert int((points[0] / "count").read_text()) == int((points[1] / "count").read_text()) == 4 * ROUNDS

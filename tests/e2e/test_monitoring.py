@@ -78,9 +78,11 @@ def test_transfers_and_logins_are_counted_by_result_and_outlive_their_worker(nod
     node.run("user", "set", "demo", "--quota", "0")
     os.truncate(tmp_path / "big", 1 << 30)
     with subprocess.Popen(node.sftp_command("n1", "-l", "8000"), stdin=subprocess.PIPE, bufsize=0) as client:
-        client.stdin.write(f"put {tmp_path}/big slow\n".encode())
-        wait_for("the upload", lambda: b"/slow" in node.run("file", "list", "--uploading").stdout)
-        client.kill()
+        try:
+            client.stdin.write(f"put {tmp_path}/big slow\n".encode())
+            wait_for("the upload", lambda: b"/slow" in node.run("file", "list", "--uploading").stdout)
+        finally:
+            client.kill()
     wanted = {f'upload_duration_seconds_count{{result="{result}"}}': 1
               for result in ("ok", "refused", "failed", "interrupted")}
     wanted |= {'download_duration_seconds_count{result="ok"}': 1, 'logins_total{result="ok"}': 2,
