@@ -15,6 +15,8 @@ import subprocess
 import sys
 import tempfile
 import threading
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -60,6 +62,16 @@ class Uploader(threading.Thread):
         if self._client is not None:
             self._client.kill()
         self.join()
+
+
+@contextmanager
+def running(uploaders: Sequence[Uploader]) -> Iterator[None]:
+    """They upload within, and none does afterwards."""
+    with ExitStack() as started:
+        for uploader in uploaders:
+            uploader.start()
+            started.callback(uploader.stop)
+        yield
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,15 +125,14 @@ def run_round(cluster: Cluster, kind: str, seed: int, folder: Path) -> Found:
     cluster.sftp(cluster.names[0], f"mkdir {here}\n" + "".join(f"mkdir {here}/{name}\n" for name in cluster.names))
     uploaders = [Uploader(cluster, name, files, f"{here}/{name}") for name in cluster.names]
     chosen = victims(cluster, kind)
-    for uploader in uploaders:
-        uploader.start()
-    for uploader in uploaders:
-        assert uploader.begun.wait(30)
-    wait_for("some uploads", partial(_enough, uploaders, rng.randrange(2, FILES)), 60)
-    cluster.kill(*chosen)
-    for uploader in uploaders:
-        uploader.join(60)
-        assert not uploader.is_alive(), "a client hangs"
+    with running(uploaders):
+        for uploader in uploaders:
+            assert uploader.begun.wait(30)
+        wait_for("some uploads", partial(_enough, uploaders, rng.randrange(2, FILES)), 60)
+        cluster.kill(*chosen)
+        for uploader in uploaders:
+            uploader.join(60)
+            assert not uploader.is_alive(), "a client hangs"
     cluster.restart(*chosen)
     cluster.wait_ready()
     back = folder / f"back {here}".replace(" ", "_")

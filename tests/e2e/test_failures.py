@@ -4,11 +4,14 @@ majority is left.
 
 from __future__ import annotations
 
+import json
 import os
 import signal
 import socket
 import subprocess
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -18,7 +21,7 @@ from raftmft.store.format import RECORD_HEADER
 from raftmft.store.index import ChunkIndex
 from raftmft.store.reader import SegmentReader
 from tests.e2e.harness import Cluster, process_is_alive, wait_for
-from tests.e2e.kill_rounds import Uploader
+from tests.e2e.kill_rounds import Uploader, running
 
 
 class TimedUploader(Uploader):
@@ -41,24 +44,18 @@ def test_writes_pause_at_most_three_seconds_when_the_leader_dies(cluster: Cluste
     survivors = [name for name in cluster.names if name != leader]
     cluster.sftp(leader, "mkdir t\n")
     uploaders = [TimedUploader(cluster, survivors[n % 2], [source] * 1500, "t") for n in range(6)]
-    for uploader in uploaders:
-        uploader.start()
-    for uploader in uploaders:
-        wait_for("uploads", lambda u=uploader: len(u.acknowledged) > 5)  # type: ignore[misc]
-    cluster.kill(leader)
-    killed = time.monotonic()
-    going_on = [
-        u
-        for u in uploaders
-        if wait_for("an end or progress", lambda u=u: not u.is_alive() or (u.times and u.times[-1] > killed + 0.2), 20)  # type: ignore[misc]
-        and u.is_alive()
-    ]
+    with running(uploaders):
+        for uploader in uploaders:
+            wait_for("uploads", lambda u=uploader: len(u.acknowledged) > 5)  # type: ignore[misc]
+        cluster.kill(leader)
+        killed = time.monotonic()
+        wait_for("an end or progress", lambda: all(
+            not u.is_alive() or u.times[-1] > killed + 0.2 for u in uploaders), 20)
+        going_on = [u for u in uploaders if u.is_alive()]
     assert len(going_on) >= 2, "sessions on the survivors go on"
     for uploader in going_on:
         gap = max(b - a for a, b in zip(uploader.times, uploader.times[1:], strict=False))
         assert gap < 3.0, f"a write waited {gap:.2f} s"
-    for uploader in uploaders:
-        uploader.stop()
 
 
 def test_without_a_majority_nothing_is_promised(cluster: Cluster, tmp_path: Path) -> None:
@@ -70,20 +67,20 @@ def test_without_a_majority_nothing_is_promised(cluster: Cluster, tmp_path: Path
     # A session that lives on the node that stays: started until one was not relayed.
     clients: list[subprocess.Popen[bytes]] = []
     member = None
-    while member != left:
-        client = subprocess.Popen(
-            [w for w in cluster.sftp_command(left) if w != "-q"],
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE,
-        )
-        clients.append(client)
-        assert client.stdin and client.stdout
-        client.stdin.write(b"pwd\n")
-        client.stdin.flush()
-        assert client.stdout.readline() and client.stdout.readline()
-        member = cluster.audit("--kind", "login")[-1]["member"]
     try:
+        while member != left:
+            client = subprocess.Popen(
+                [w for w in cluster.sftp_command(left) if w != "-q"],
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.PIPE,
+            )
+            clients.append(client)
+            assert client.stdin and client.stdout
+            client.stdin.write(b"pwd\n")
+            client.stdin.flush()
+            assert client.stdout.readline() and client.stdout.readline()
+            member = cluster.audit("--kind", "login")[-1]["member"]
         for pid in pids:
             os.kill(pid, signal.SIGSTOP)
         stopped = time.monotonic()
@@ -136,10 +133,21 @@ def test_a_member_that_was_away_fetches_what_it_should_hold(cluster: Cluster, tm
     wait_for("ok", lambda: cluster.status(one)["verdict"] == "ok")
     pid = cluster.pid(away)
     os.kill(pid, signal.SIGTERM)
-    wait_for("a clean stop", lambda: not process_is_alive(pid), 25)
+    wait_for("a clean stop", lambda: not process_is_alive(pid))
     index = ChunkIndex(Path(cluster.node(away)["data_dir"]) / "chunks")
     for start in range(0, len(content), 1 << 20):
         assert blake3(content[start : start + (1 << 20)]).digest() in index, f"the chunk at {start} was not fetched"
+
+
+def wait_copies(cluster: Cluster, name: str) -> None:
+    """Until the file is there and all hold it. A member that has not heard of it yet calls itself ready."""
+
+    def is_everywhere() -> bool:
+        shown = cluster.run("file", "show", f"/demo/{name}", "-o", "json", check=False).stdout
+        told = json.loads(shown or "{}")
+        return told.get("partial") is False and all(chunk["holders"] == cluster.names for chunk in told["chunks"])
+
+    wait_for(f"all copies of {name}", is_everywhere)
 
 
 def test_a_damaged_chunk_is_never_served_and_is_repaired(cluster: Cluster, tmp_path: Path) -> None:
@@ -147,7 +155,7 @@ def test_a_damaged_chunk_is_never_served_and_is_repaired(cluster: Cluster, tmp_p
     content = os.urandom(3 << 20)
     (tmp_path / "s").write_bytes(content)
     cluster.sftp(cluster.names[0], f"put {tmp_path}/s s\n")
-    cluster.wait_ready()
+    wait_copies(cluster, "s")
     for name in cluster.names[:2]:
         for segment, data in cluster.segments(name, Path.read_bytes):
             at = data.find(content[(1 << 20) + 500 : (1 << 20) + 600])
@@ -160,28 +168,34 @@ def test_a_damaged_chunk_is_never_served_and_is_repaired(cluster: Cluster, tmp_p
         assert (tmp_path / f"back{number}").read_bytes() == content
 
 
-def slow_upload(cluster: Cluster, name: str, source: Path, target: str) -> tuple[subprocess.Popen[bytes], str]:
-    """An upload at about 10 MB/s that is under way; and the member that serves it."""
+@contextmanager
+def slow_upload(cluster: Cluster, name: str, source: Path, target: str,
+                mb_per_s: int) -> Iterator[tuple[subprocess.Popen[bytes], str]]:
+    """An upload at about this rate that is under way; and the member that serves it."""
     before = len(cluster.audit("--kind", "login"))
     client = subprocess.Popen(
-        cluster.sftp_command(name, "-l", "80000"),
+        cluster.sftp_command(name, "-l", str(8000 * mb_per_s)),
         stdin=subprocess.PIPE,
         stdout=subprocess.DEVNULL,
         stderr=subprocess.DEVNULL,
     )
-    assert client.stdin
-    client.stdin.write(f"put {source} {target}\n".encode())
-    client.stdin.close()
-    other = next(n for n in cluster.names if n != name)
-    wait_for(
-        "a checkpoint",
-        lambda: any(
-            r["path"] == f"/{target}" and r["kind"] == "open" for r in cluster.audit("--path", target, node=other)
-        ),
-    )
-    member = cluster.audit("--kind", "login", node=other)[before]["member"]
-    wait_for("a durable prefix", lambda: partial_size(cluster, other, target) > 0)
-    return client, member
+    try:
+        assert client.stdin
+        client.stdin.write(f"put {source} {target}\n".encode())
+        client.stdin.close()
+        other = next(n for n in cluster.names if n != name)
+        wait_for(
+            "a checkpoint",
+            lambda: any(
+                r["path"] == f"/{target}" and r["kind"] == "open" for r in cluster.audit("--path", target, node=other)
+            ),
+        )
+        member = cluster.audit("--kind", "login", node=other)[before]["member"]
+        wait_for("a durable prefix", lambda: partial_size(cluster, other, target) > 0)
+        yield client, member
+    finally:
+        client.kill()
+        client.wait()
 
 
 def partial_size(cluster: Cluster, name: str, target: str) -> int:
@@ -196,13 +210,13 @@ def test_sigterm_keeps_the_prefix_and_hands_leadership_over(cluster: Cluster, tm
     source.write_bytes(os.urandom(60 << 20))
     settings = [Path(n["data_dir"]) / "raftmft.toml" for n in cluster.about["nodes"]]
     assert all("drain_timeout_s = 20" in s.read_text() for s in settings)
-    client, member = slow_upload(cluster, cluster.leader(), source, "drained")
-    pid = cluster.pid(member)
-    others = [name for name in cluster.names if name != member]
-    os.kill(pid, signal.SIGTERM)
-    begun = time.monotonic()
-    wait_for("the node to stop", lambda: not process_is_alive(pid), 25)
-    client.wait(30)
+    with slow_upload(cluster, cluster.leader(), source, "drained", 10) as (client, member):
+        pid = cluster.pid(member)
+        others = [name for name in cluster.names if name != member]
+        os.kill(pid, signal.SIGTERM)
+        begun = time.monotonic()
+        wait_for("the node to stop", lambda: not process_is_alive(pid))
+        client.wait(30)
     if client.returncode != 0:  # it did not fit into the drain's 20 s; a whole file would make reput fail
         prefix = partial_size(cluster, others[0], "drained")
         assert prefix > 0
@@ -218,11 +232,11 @@ def test_sigterm_keeps_the_prefix_and_hands_leadership_over(cluster: Cluster, tm
 def test_sessions_of_a_dead_member_expire(cluster: Cluster, tmp_path: Path) -> None:
     source = tmp_path / "big"
     source.write_bytes(os.urandom(60 << 20))
-    client, member = slow_upload(cluster, cluster.names[0], source, "cut")
-    other = next(name for name in cluster.names if name != member)
-    session = next(r for r in cluster.audit("--path", "cut", node=other) if r["kind"] == "open")["session"]
-    cluster.kill(member)
-    client.wait(30)
+    with slow_upload(cluster, cluster.names[0], source, "cut", 1) as (client, member):  # still under way at the kill
+        other = next(name for name in cluster.names if name != member)
+        session = next(r for r in cluster.audit("--path", "cut", node=other) if r["kind"] == "open")["session"]
+        cluster.kill(member)
+        client.wait(30)
     wait_for(
         "the session's expiry",
         lambda: any(r["session"] == session for r in cluster.audit("--kind", "session_expired", node=other)),
@@ -235,8 +249,14 @@ def test_copies_that_a_start_finds_damaged_are_fetched_again(cluster: Cluster, t
     cluster.store_plain()
     content = os.urandom(3 << 20)
     (tmp_path / "s").write_bytes(content)
-    cluster.sftp(cluster.names[0], f"put {tmp_path}/s damaged\nput {tmp_path}/s damaged2\nput /etc/hostname after\n")
-    cluster.wait_ready()
+    (tmp_path / "more").write_bytes(os.urandom(1 << 20))
+    # Only a record behind it in its segment, written after a sync, tells damage from a torn end: so one session.
+    with cluster.sftp_process(cluster.names[0]) as client:
+        assert client.stdin
+        for source, name in (("s", "damaged"), ("more", "behind-damaged")):
+            client.stdin.write(f"put {tmp_path / source} {name}\n".encode())
+            client.stdin.flush()
+            wait_copies(cluster, name)
     hurt = cluster.names[1]
     chunks, log = Path(cluster.node(hurt)["data_dir"]) / "chunks", cluster.folder / f"{hurt}.log"
     cluster.kill(hurt)
@@ -257,7 +277,7 @@ def test_copies_that_a_start_finds_damaged_are_fetched_again(cluster: Cluster, t
     lost = blake3(content[1 << 20:2 << 20]).digest()
     pid = cluster.pid(hurt)
     os.kill(pid, signal.SIGTERM)
-    wait_for("a clean stop", lambda: not process_is_alive(pid), 25)
+    wait_for("a clean stop", lambda: not process_is_alive(pid))
     place = ChunkIndex(chunks).get(lost)
     assert place is not None and found.read(place, lost) == content[1 << 20:2 << 20]
     cluster.restart(hurt)
