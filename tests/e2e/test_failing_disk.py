@@ -91,8 +91,9 @@ def test_a_failed_sync_ends_the_node_and_others_go_on(cluster: PoweredCluster, t
     one, two, three = cluster.names
     files = put(cluster, three, tmp_path, "a", "b") | put(cluster, one, tmp_path, "e", "f")
     flag = cluster.folder / f"{three}.unsyncable"
-    flag.write_text("\n".join(name for name in segments(cluster, three).split() if name.startswith(whose)))
     for number in range(40):
+        # Each time: who serves a session is the door's choice, so there may be no such segment yet.
+        flag.write_text("\n".join(name for name in segments(cluster, three).split() if name.startswith(whose)))
         content = os.urandom(1_300_000)
         (tmp_path / "new").write_bytes(content)
         through = three if whose == "worker" else (one, two)[number % 2]

@@ -55,22 +55,22 @@ def test_an_old_servers_identity_is_taken_over(cluster: Cluster, tmp_path: Path)
     passphrase.write_text(PASSPHRASE + "\n")
     passphrase.chmod(0o600)
     first = next(line for line in host_keys(cluster) if line.startswith("ssh-ed25519"))
-    there = cluster.sftp_process("n2")
-    assert there.stdin is not None
-    there.stdin.write(b"put /etc/hostname before\n")
-    there.stdin.flush()
-    wait_for("the session", lambda: b"before" in cluster.sftp("n1", "ls").stdout)
-    assert b"--passphrase-file" in cluster.run("hostkey", "import", str(ecdsa), check=False).stderr
-    cluster.run("hostkey", "import", "-", input=rsa.read_bytes())
-    cluster.run("hostkey", "import", str(ecdsa), "--passphrase-file", str(passphrase), node="n3")
-    assert set(host_keys(cluster)) == {first, rsa_line, ecdsa_line}
-    for line in (rsa_line, ecdsa_line, first):
-        client = Client(cluster, tmp_path / "known", [line])
-        for node in cluster.names:
-            wait_for(f"{line[:12]} at {node}", lambda c=client, n=node: c.connects(n), 5)  # type: ignore[misc]
-    there.stdin.write(b"put /etc/hostname after\n")
-    there.stdin.close()
-    assert there.wait(20) == 0, "a session that was there goes on"
+    with cluster.sftp_process("n2") as there:
+        assert there.stdin is not None
+        there.stdin.write(b"put /etc/hostname before\n")
+        there.stdin.flush()
+        wait_for("the session", lambda: b"before" in cluster.sftp("n1", "ls").stdout)
+        assert b"--passphrase-file" in cluster.run("hostkey", "import", str(ecdsa), check=False).stderr
+        cluster.run("hostkey", "import", "-", input=rsa.read_bytes())
+        cluster.run("hostkey", "import", str(ecdsa), "--passphrase-file", str(passphrase), node="n3")
+        assert set(host_keys(cluster)) == {first, rsa_line, ecdsa_line}
+        for line in (rsa_line, ecdsa_line, first):
+            client = Client(cluster, tmp_path / "known", [line])
+            for node in cluster.names:
+                wait_for(f"{line[:12]} at {node}", lambda c=client, n=node: c.connects(n))  # type: ignore[misc]
+        there.stdin.write(b"put /etc/hostname after\n")
+        there.stdin.close()
+        assert there.wait(20) == 0, "a session that was there goes on"
 
 
 @pytest.mark.fresh
@@ -85,13 +85,14 @@ def test_clients_learn_the_next_key_and_who_was_away_serves_it(cluster: Cluster,
     new = host_keys(cluster, "next", here)
     assert host_keys(cluster, node=here) == old and len(new) == len(old) == 3
     wait_for("the client to learn it", lambda: client.connects(leader, "-o", "UpdateHostKeys=yes")
-             and client.known == {*old, *new}, 10)
+             and client.known == {*old, *new})
     assert not Client(cluster, tmp_path / "new", new).connects(leader), "the old one still identifies the server"
     cluster.run("hostkey", "rotate", "--now", node=here)
     assert client.connects(here), "it is not warned"
-    assert not Client(cluster, tmp_path / "old", old).connects(here)
+    # The door may send it on to a member whose workers have yet to hear of it.
+    wait_for("the old one's end", lambda: not Client(cluster, tmp_path / "old", old).connects(here))
     wait_for("the old one to be forgotten", lambda: client.connects(leader, "-o", "UpdateHostKeys=yes")
-             and client.known == set(new), 5)
+             and client.known == set(new))
 
     # The one that was away has the new key from its first connection on, also when the cluster key was changed, too.
     cluster.restart(away)
@@ -122,7 +123,7 @@ def test_algorithms_hold_on_every_node(cluster: Cluster, tmp_path: Path) -> None
 
     def everywhere(is_in: bool, *options: str) -> Any:
         return wait_for(f"{options}: {is_in}", lambda: all(
-            client.connects(node, *options) is is_in for node in cluster.names), 10)
+            client.connects(node, *options) is is_in for node in cluster.names))
 
     everywhere(True, "-o", "KexAlgorithms=curve25519-sha256")
     for kind in ("ssh-ed25519", "ecdsa-sha2-nistp256", "rsa-sha2-512"):

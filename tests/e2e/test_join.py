@@ -127,6 +127,12 @@ def test_a_port_in_use_is_named(hosts: Hosts, token: str, setting: str) -> None:
     assert is_good(hosts, token)
 
 
+def keys_of(host: Host) -> dict[str, bytes]:
+    """Without the spare copy: it tells of the others too, and is written anew, by a temporary file, after a join."""
+    data_dir = DataDir(host.data_dir)
+    return {file.name: file.read_bytes() for file in data_dir.keys.iterdir() if data_dir.spare.name not in file.name}
+
+
 @pytest.mark.slow
 def test_a_member_is_not_made_anew(hosts: Hosts, first: Host, token: str) -> None:
     member = hosts.join("f", hosts.token(first))
@@ -134,11 +140,9 @@ def test_a_member_is_not_made_anew(hosts: Hosts, first: Host, token: str) -> Non
     assert "made there already" in refused(hosts.run_join("f", token))
     assert "made there already" in refused(hosts.run_init("f", *port_options()))
     assert snapshot(member.data_dir) == before
-    keys = snapshot(first.data_dir / "keys")
+    keys = keys_of(first)
     assert "made there already" in refused(hosts.run_join(FIRST, token)), "while it runs"
-    after = snapshot(first.data_dir / "keys")
-    spare = str(DataDir(first.data_dir).spare)  # tells of the others, too
-    assert {**after, spare: b""} == {**keys, spare: b""} and is_good(hosts, token)
+    assert keys_of(first) == keys and DataDir(first.data_dir).spare.exists() and is_good(hosts, token)
 
 
 def test_too_few_open_files_are_told(hosts: Hosts, token: str) -> None:

@@ -75,10 +75,10 @@ def test_cp_moves_no_bytes(shared_cluster: Cluster, source: Path, tmp_path: Path
     source.write_bytes(os.urandom(source.stat().st_size))  # so that its copies are new ones, and can be waited for
     start = stored(shared_cluster)
     shared_cluster.sftp(one, f"put {source} cp-from\n")
-    wait_for("three copies", lambda: added(shared_cluster, start) == [4, 4, 4])
+    wait_for("three copies", lambda: added(shared_cluster, start, start) == [4, 4, 4])
     before = stored(shared_cluster)
     shared_cluster.sftp(two, "cp cp-from cp-to\n")
-    assert added(shared_cluster, before) == [0, 0, 0], "nothing was stored anew"
+    assert added(shared_cluster, before, start) == [0, 0, 0], "nothing was stored anew"
     assert content(shared_cluster, three, "cp-to", tmp_path) == source.read_bytes()
     (copy,) = shared_cluster.audit("--kind", "copy", "--path", "cp-from", node=three)
     put, copied = shared_cluster.audit("--kind", "publish", "--path", "cp-from"), shared_cluster.audit(
@@ -106,7 +106,8 @@ def test_df_tells_of_the_quota_and_else_of_the_cluster(shared_cluster: Cluster, 
     total, _, free, *_ = df(one, "demo")
     usable = disk.f_blocks - disk.f_bfree + disk.f_bavail
     assert abs(total - usable * disk.f_frsize // 1024) <= 1024, "three copies on three disks of this size"
-    assert free < disk.f_bavail * disk.f_frsize // 1024, "the reserve is not free"
+    most = max(disk.f_bavail, os.statvfs(shared_cluster.node(one)["data_dir"]).f_bavail)  # other tests free gigabytes
+    assert free < most * disk.f_frsize // 1024, "the reserve is not free"
     done = shared_cluster.sftp(three, "cp x z1\ncp x z2\ncp x z3\ncp x z4\n", user="small", check=False)
     assert done.returncode == 1 and b"z4" in done.stderr, "a copy counts, though its chunks are stored once"
     assert shared_cluster.sftp(one, "ls -1\n", user="small").stdout.split()[-5:] == [b"x", b"y", b"z1", b"z2", b"z3"]

@@ -25,11 +25,16 @@ MIB = 1 << 20
 LOST = (asyncssh.Error, asyncio.IncompleteReadError, OSError)
 
 
+def address_of(sftp: RawSftp) -> str:
+    """The client's, as the cluster tells it."""
+    host, port = sftp.connection.get_extra_info("sockname")[:2]
+    return f"{host}:{port}"
+
+
 def member_of(cluster: Cluster, sftp: RawSftp) -> str:
     """The node that serves a session."""
-    host, port = sftp.connection.get_extra_info("sockname")[:2]
     sessions = json.loads(cluster.run("sessions", "list", "-o", "json").stdout)
-    return str(next(s["member"] for s in sessions if s["address"] == f"{host}:{port}"))
+    return str(next(s["member"] for s in sessions if s["address"] == address_of(sftp)))
 
 
 async def content(cluster: Cluster, node: str, name: str) -> bytes:
@@ -95,6 +100,7 @@ def test_who_was_paused_cannot_publish_what_was_taken_over(cluster: Cluster, pau
 
     async def run() -> None:
         (member, old), (_, other) = await served_by_two(cluster)
+        address = address_of(old)
         handle = await old.open_file(name, PUT)
         await old.write(handle, 0, data[: 2 * MIB])
         await old.checkpoint(name)
@@ -120,7 +126,9 @@ def test_who_was_paused_cannot_publish_what_was_taken_over(cluster: Cluster, pau
                 with pytest.raises(Status):
                     await old.answer(closing)
         except LOST:
-            assert pause_s, "a session that was never held for dead was cut off"
+            # On a slow machine the takeover alone may last that long.
+            assert pause_s or any(r["address"] == address for r in cluster.audit("--kind", "session_expired")), (
+                "a session that was never held for dead was cut off")
         for sftp in (old, other):
             sftp.connection.abort()
         cluster.wait_ready()

@@ -80,10 +80,11 @@ def test_sigterm_stops_a_node_cleanly_and_it_comes_back(cluster: Cluster, tmp_pa
 
 @pytest.mark.slow
 def test_dev_stops_all_nodes_and_resumes(tmp_path: Path) -> None:
-    cluster = Cluster(tmp_path / "c").start()
+    cluster = Cluster(tmp_path / "c")
     source = tmp_path / "s"
     source.write_bytes(b"over the restart")
     try:
+        cluster.start()
         where = cluster.folder / "cluster.json"
         assert where.stat().st_mode & 0o777 == 0o600
         about = json.loads(where.read_text())
@@ -210,8 +211,9 @@ def test_random_bytes_and_pickles_at_the_ports_change_nothing(shared_cluster: Cl
             for payload in payloads:
                 udp.sendto(payload[:1400], (host, int(number)))
     assert not (tmp_path / "pwned").exists()
-    status = shared_cluster.status()
-    assert status["verdict"] == "ok" and status["term"] == before
+    # Whoever is slow for a moment is suspect for a moment.
+    status = wait_for("ok", lambda: (told := shared_cluster.status())["verdict"] == "ok" and told)
+    assert status["term"] == before
     for name in shared_cluster.names:
         shared_cluster.sftp(name, "ls\n")
 
@@ -247,9 +249,12 @@ def test_cli_errors_are_one_line_with_the_right_exit_code(shared_cluster: Cluste
         assert says in done.stderr.decode() and "Traceback" not in done.stderr.decode(), (words, done.stderr)
     admin = cluster.node(cluster.names[0])["admin"]
     plain = {k: v for k, v in os.environ.items() if not k.startswith("RAFTMFT")}
-    for env, code in (
-        ({"RAFTMFT_ADMIN": admin}, 1),
-        ({"RAFTMFT_ADMIN": admin, "RAFTMFT_ADMIN_TOKEN_FILE": cluster.about["admin_token_file"]}, 0),
-    ):
-        done = subprocess.run([*RAFTMFT, "status"], env={**plain, **env}, capture_output=True, timeout=30)
-        assert done.returncode == code, done.stderr
+
+    def status(**env: str) -> subprocess.CompletedProcess[bytes]:
+        return subprocess.run([*RAFTMFT, "status"], env={**plain, "RAFTMFT_ADMIN": admin, **env}, capture_output=True,
+                              timeout=30)
+
+    assert (done := status()).returncode == 1, done.stderr
+    done = wait_for("a cluster that is not degraded", lambda: (
+        told := status(RAFTMFT_ADMIN_TOKEN_FILE=cluster.about["admin_token_file"])).returncode != 3 and told)
+    assert done.returncode == 0, done.stderr
