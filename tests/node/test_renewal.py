@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 import trio
+from trio.testing import wait_all_tasks_blocked
 
 from raftmft.cluster import certificates as certs
 from raftmft.cluster.hello import Self
@@ -180,3 +181,23 @@ async def test_who_may_not_renew(tmp_path: Path, how: str) -> None:
         await admitting.renew({"member": name, "certificate": old.certificate, "public_key": public_key, "clock_ms": at,
                                "signature": certs.sign(old.key, said)})
     assert world.state.machine.certificates.listed() == before
+
+
+async def test_a_look_in_the_middle_of_a_renewal_leaves_the_new_certificate_listed(tmp_path: Path) -> None:
+    """Listed and not yet in use, it looks like one to retire."""
+    world = World(tmp_path, timedelta(days=10))
+    await world.make()
+    renewal, commit = world.renewal(), world.epoch.value
+    async with trio.open_nursery() as nursery:
+        async def look_after_the_commit(command: c.Command) -> dict[str, Any]:
+            world.epoch.value = commit
+            value = await commit(command)
+            nursery.start_soon(renewal.run)
+            await wait_all_tasks_blocked()
+            return value
+
+        world.epoch.value = look_after_the_commit
+        fingerprint = await renewal.renew()
+        await wait_all_tasks_blocked()
+        nursery.cancel_scope.cancel()
+    assert world.listed() == {fingerprint} == {certs.load_member(world.files["b"]).fingerprint}

@@ -64,7 +64,8 @@ class Renewal:
                 await self._tell()
                 if is_due(self._files.certificate.read_bytes(), utc(self._clock_ms())):
                     await self.renew()
-                await self._retire_others()
+                async with self._one_at_a_time:  # a renewal under way has one listed that is not in use yet
+                    await self._retire_others()
             except (RaftmftError, OSError) as trouble:
                 log.warning("the care of this member's certificate is put off: %s", trouble)
                 pause_s = RETRY_S
