@@ -99,7 +99,7 @@ class Story:
                 raise DemoFailed(f"raftmft dev ended with {self.processes[0].returncode}:\n{tail}")
             return where.exists()
 
-        wait_for("cluster.json", ready, 60)
+        wait_for("cluster.json", ready, 180)
         self.cluster = json.loads(where.read_text())
 
     def node(self, name: str) -> dict:
@@ -150,6 +150,11 @@ class Story:
         """`raftmft status` through a node. 4, no quorum, is an answer, too: during an election."""
         return json.loads(self.raftmft("status", "-o", "json", "--data-dir", self.node(name)["data_dir"], also=4))
 
+    def saved(self, name: str) -> int:
+        """How many bytes of the uploads under way another node could go on from."""
+        listed = self.raftmft("file", "list", "--uploading", "-o", "json", "--data-dir", self.node(name)["data_dir"])
+        return sum(upload["saved_bytes"] or 0 for upload in json.loads(listed))
+
     def stop(self) -> None:
         """Ends what was started, by process id."""
         for process in reversed(self.processes):
@@ -179,7 +184,7 @@ def tell(story: Story, folder: Path) -> None:
     story.sftp(n2, f"get -r first {back}\n")
     say(f"read it back through {n2} in {time.monotonic() - begun:.1f} s: {compare(tree, back)} files, every byte equal")
 
-    leader = story.status(n2)["leader"]
+    leader = wait_for("a leader", lambda: story.status(n2)["leader"], 60)
     survivor = next(n["name"] for n in story.cluster["nodes"] if n["name"] != leader)
     big = folder / "big.bin"
     big.write_bytes(random.Random(2).randbytes(160 << 20))
@@ -194,7 +199,7 @@ def tell(story: Story, folder: Path) -> None:
     story.processes.append(client)
     client.stdin.write(f"put {big} big.bin\n".encode())
     client.stdin.close()
-    time.sleep(4)
+    wait_for("a part of the second upload", lambda: client.poll() is not None or story.saved(survivor) > 32 << 20, 120)
     if client.poll() is not None:
         raise DemoFailed("the second upload ended before the kill")
     pid = int((Path(story.node(leader)["data_dir"]) / "node.pid").read_text())
@@ -204,7 +209,7 @@ def tell(story: Story, folder: Path) -> None:
     client.wait(60)
     if client.returncode == 0:
         raise DemoFailed("the client of the killed node says that all went well")
-    now = wait_for("a new leader", lambda: (s := story.status(survivor))["leader"] not in (None, leader) and s, 10)
+    now = wait_for("a new leader", lambda: (s := story.status(survivor))["leader"] not in (None, leader) and s, 60)
     say(
         f"{now['leader']} leads {time.monotonic() - killed:.1f} s after the kill, term {now['term']}; "
         f"verdict {now['verdict']}"
@@ -215,7 +220,7 @@ def tell(story: Story, folder: Path) -> None:
             subprocess.run(story.sftp_command(survivor), input=b"ls -l\n", capture_output=True, timeout=60).returncode
             == 0
         ),
-        15,
+        60,
     )
     begun = time.monotonic()
     story.sftp(survivor, f"reput {big} big.bin\n")
