@@ -39,7 +39,11 @@ class Load:
 
     def __enter__(self) -> Load:
         self._thread.start()
-        wait_for("the first upload", lambda: self.done)
+        try:
+            wait_for("the first upload", lambda: self.done)
+        except BaseException:
+            self.__exit__()
+            raise
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -63,10 +67,11 @@ def test_five_shrink_to_two_under_load(five: Cluster, tmp_path: Path) -> None:
     with Load(five, stays[0], tmp_path) as load:
         five.run("member", "remove", goes[0], node=stays[1])
         wait_for("the end of the removed node", lambda: not process_is_alive(five.pid_or(goes[0])))
-        assert goes[0] not in names_and_modes(five, stays[0])
+        wait_for("a list without it", lambda: goes[0] not in names_and_modes(five, stays[0]))
         # The leader goes, too: it hands over before.
         five.run("member", "remove", leader, node=stays[1])
-        assert leader not in names_and_modes(five, stays[1]) and five.status(stays[0])["leader"] != leader
+        assert leader not in names_and_modes(five, stays[1]) and five.status(stays[1])["leader"] != leader
+        wait_for("the other to know", lambda: five.status(stays[0])["leader"] != leader)
         count = len(load.done)
         wait_for("more uploads", lambda: len(load.done) > count + 2)
     assert not load.failed, load.failed[:3]
@@ -77,8 +82,8 @@ def test_five_shrink_to_two_under_load(five: Cluster, tmp_path: Path) -> None:
     five.run("member", "remove", goes[1], "--force", node=stays[0])
     assert time.monotonic() - begun < 15  # a busy machine takes seconds to start the command alone
     wait_for("two healthy members", lambda: five.status(stays[0]).get("verdict") == "ok")
-    document = five.status(stays[1])
-    assert {m["name"] for m in document["members"]} == set(stays) and document["can_lose"]["members"] == 0
+    wait_for("the other to know", lambda: {m["name"] for m in five.status(stays[1])["members"]} == set(stays))
+    assert five.status(stays[1])["can_lose"]["members"] == 0
     five.sftp(stays[1], f"get kept {tmp_path}/back")
     assert (tmp_path / "back").read_bytes() == Path(__file__).read_bytes()
     # What the removed ones knew is of no use: all that is left has one new cluster key, and the old ones are erased.
@@ -100,7 +105,8 @@ def test_drain_mode_weight_and_leadership(cluster: Cluster) -> None:
     cluster.run("member", "transfer-leader", other, node=third)
     wait_for("the new leader", lambda: cluster.status(third)["leader"] == other)
     cluster.run("member", "drain", third)
-    assert names_and_modes(cluster, other)[third] == "draining"
+    # A member lists what it has applied so far.
+    wait_for("both to know", lambda: all(names_and_modes(cluster, at)[third] == "draining" for at in (other, third)))
     wait_for("gossip to tell of it", lambda: cluster.status(third)["verdict"] == "ok")
     before = len([r for r in cluster.audit("--kind", "login") if r["member"] == third])
     for _ in range(6):
@@ -108,30 +114,34 @@ def test_drain_mode_weight_and_leadership(cluster: Cluster) -> None:
     after = len([r for r in cluster.audit("--kind", "login") if r["member"] == third])
     assert after == before, "a draining member sends new sessions on"
     cluster.run("member", "undrain", third)
-    assert names_and_modes(cluster, other)[third] == "active"
+    wait_for("the mode from before", lambda: names_and_modes(cluster, other)[third] == "active")
     cluster.run("member", "set-mode", third, "standby")
     cluster.run("member", "set-weight", third, "250")
-    listed = json.loads(cluster.run("member", "list", "-o", "json", node=other).stdout)
-    assert [(m["mode"], m["weight"]) for m in listed if m["name"] == third] == [("standby", 250)]
+    wait_for("mode and weight", lambda: [("standby", 250)] == [
+        (m["mode"], m["weight"]) for m in json.loads(cluster.run("member", "list", "-o", "json", node=other).stdout)
+        if m["name"] == third])
     refused = cluster.run("member", "remove", "nobody", "--force", check=False)
     assert refused.returncode == 1 and b"there is no member" in refused.stderr
 
 
 def test_what_only_a_leaving_member_has_is_shown_read_and_taken_over(tmp_path: Path) -> None:
     source = tmp_path / "source"
-    source.write_bytes(os.urandom(12 << 20))
     cluster = Cluster(tmp_path / "c", 3)
     try:
         one, _, goes = cluster.start().names
         cluster.run("config", "set", "replicas", "1")
-        cluster.sftp(goes, f"put {source} file")
 
         def holders() -> set[str]:
             told = json.loads(cluster.run("file", "show", "/demo/file", "-o", "json", node=one).stdout)
             assert told["health"] in ("ok", "degraded")
             return {name for chunk in told["chunks"] if len(chunk["holders"]) == 1 for name in chunk["holders"]}
 
-        assert goes in holders(), "12 chunks, and it has none of them alone"
+        def has_one_alone() -> bool:
+            source.write_bytes(os.urandom(12 << 20))
+            cluster.sftp(goes, f"put {source} file")
+            return goes in holders()
+
+        wait_for("a chunk that it has alone", has_one_alone)  # of one such file in 130 it owns no chunk
         cluster.run("member", "remove", goes, node=one)
         wait_for("the end of the removed node", lambda: not process_is_alive(cluster.pid_or(goes)))
         assert goes not in holders()

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.harness import Cluster, wait_for
+from tests.e2e.harness import Cluster, process_is_alive, wait_for
 
 ODD = """
 import os, sys
@@ -59,12 +59,13 @@ def test_the_odd_one_ends_and_the_others_serve_on(cluster: Cluster) -> None:
     mkdirs(cluster, first, 0, 250)
     mark = Path(cluster.node(odd)["data_dir"]) / "state" / "odd"
     mark.touch()
-    made = 250
+    made, pid = 250, cluster.pid(odd)
     while cluster.pid_or(odd):  # no outcome shows it: it takes a digest of every row, and these are rare
         if not mkdirs(cluster, first, made, 100, check=False):  # the odd one was chosen to serve it, and ended
             wait_for("the odd one's end", lambda: not cluster.pid_or(odd))
         made += 100
         assert made < 10_000, "nobody noticed"
+    wait_for("its last words", lambda: not process_is_alive(pid))  # they come after the pid file is gone
     lines = [line for line in log_of(cluster, odd).splitlines() if "a majority: this member stops" in line]
     assert len(lines) == 1 and "the rows of the state here differ from those of" in lines[0]
     assert "Traceback" not in log_of(cluster, odd)
