@@ -31,6 +31,8 @@ from tests.e2e.power import SMALL_SNAPSHOTS, SWEEPING, PoweredCluster, forgettin
 SIZES = (0, 1, 4096, 4096, 4096, 70_000, 300_000, 1 << 20, (1 << 20) + 1, 2_500_000)
 CLIENTS_PER_NODE = 2
 OPERATIONS = 250
+LEAST_OPERATIONS = 20
+"""So many are acknowledged before any cut: there is something to lose."""
 WITHIN_S = 0.03
 """The cut comes at a random moment of this length after the awaited thing happened."""
 SPARE_ENTRIES = 150
@@ -179,10 +181,9 @@ class Rounds:
             client.start()
         try:
             wait_for("every client's first operation", lambda: all(client.acknowledged for client in clients), 60)
-            if when is None:
-                target = rng.randrange(20, 200)
-                wait_for("some operations", partial(_have_done, clients, target), 60)
-            else:
+            target = rng.randrange(LEAST_OPERATIONS, 200) if when is None else LEAST_OPERATIONS
+            wait_for("some operations", partial(_have_done, clients, target), 60)
+            if when is not None:
                 when(self, rng)
             time.sleep(rng.random() * WITHIN_S)  # not to wait for anything: the moment of the cut is to be any moment
         finally:
@@ -267,8 +268,9 @@ def while_one_is_installed(rounds: Rounds, rng: random.Random) -> None:
     cluster = rounds.cluster
     away = rng.choice(cluster.names)
     others = [cluster.folder / name / "raft" for name in cluster.names if name != away]
-    end = _newest(cluster.folder / away / "raft")
     cluster.kill_nodes(away)
+    # Not its newest snapshot: that may be far behind its log.
+    end = max(cluster.status(name)["commit_index"] for name in cluster.names if name != away)
     serving = next(name for name in cluster.names if name != away)
     more = "".join(f"mkdir more{number}\nrmdir more{number}\n" for number in range(15))
 
@@ -286,8 +288,12 @@ def while_one_is_installed(rounds: Rounds, rng: random.Random) -> None:
 def while_space_is_reclaimed(rounds: Rounds, rng: random.Random) -> None:
     """For a cluster with SWEEPING: some node has just dropped copies, whose space it gives back now."""
     cluster, dropped = rounds.cluster, "that nobody needs any more were deleted"
+    refuse = cluster.folder / "refuse"
     for _ in range(rng.randrange(1, 6)):
         before = [cluster.log(name).count(dropped) for name in cluster.names]
+        # The clients share their contents, so that soon each is named by some file for good.
+        refuse.write_bytes(os.urandom(1 << 20))
+        cluster.sftp(cluster.names[0], f"put {refuse} refuse\nrm refuse\n")
         wait_for("a sweep", partial(_has_more, cluster, dropped, before), 60)
 
 
