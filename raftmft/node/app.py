@@ -552,6 +552,8 @@ class Node:
             return "this node has not joined its cluster yet"
         if not self.view.has_quorum():
             return "no quorum"
+        if self.epoch.over.is_set():
+            return "this node was taken for dead, and is joining its cluster again"
         if not self.workers.live:
             return "no session worker runs yet"
         # What no member has, although all are here, is not waited for: status tells of it, and the rest is served.

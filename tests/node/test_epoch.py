@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 import pytest
 import trio
 import trio.testing
@@ -10,6 +12,7 @@ from raftmft.core import features
 from raftmft.core.commands import Envelope, MemberBoot, NoOp
 from raftmft.core.errors import NotApplied, OutcomeUnknown
 from raftmft.core.outcome import Code, Outcome, Rejection
+from raftmft.node.app import Node
 from raftmft.node.epoch import OPERATION_LIMIT_S, Epoch
 from tests.next_level import FEATURES, NEXT, MarkedMkdir
 
@@ -70,3 +73,16 @@ async def test_an_epoch_is_over_also_when_the_outcome_is_unknown(autojump_clock:
     with pytest.raises(OutcomeUnknown):
         await epoch.execute(NoOp())
     assert epoch.over.is_set()
+
+
+async def test_a_node_is_not_ready_between_two_epochs() -> None:
+    epoch = Epoch(FakeDriver(STALE), "m")  # type: ignore[arg-type]
+    await epoch.begin()
+    node = SimpleNamespace(
+        epoch=epoch, stop=trio.Event(), serving=epoch.begun, workers=SimpleNamespace(live=[1]), _was_ready=True,
+        view=SimpleNamespace(has_quorum=lambda: True, states=dict), replica=SimpleNamespace(can_apply=lambda: False),
+        repairer=SimpleNamespace(given_up=0, missing=0, caught_up=True))
+    await epoch.execute(NoOp())
+    assert "taken for dead" in str(Node.not_ready(node))
+    await epoch.begin()
+    assert Node.not_ready(node) is None
