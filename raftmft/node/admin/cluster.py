@@ -2,18 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from typing import Any
 
+import trio
 from starlette.requests import Request
 from starlette.responses import PlainTextResponse, Response
 from starlette.routing import Route
 
 from raftmft import __version__
 from raftmft.core import features
+from raftmft.core.errors import RaftmftError
 from raftmft.core.members import MemberRow
 from raftmft.node.admin.api import V1, Call, Operation
 
+CATCH_UP_S = 1.0
+"""So long the list of members waits for the cluster's newest state. It is needed most where there is no quorum."""
 MEMBER = {"name": str, "id": str, "mode": str, "weight": int, "zone": str, "host": str, "sftp_port": int,
           "peer_port": int, "gossip_port": int, "version": str, "feature_level": int}
 STATUS = {
@@ -30,12 +35,14 @@ STATUS = {
 
 class NodeApi:
     """`status` gives the status document; `ready` None when this node serves, else why not; `wanted` the same
-    of whether balancers should send clients here.
+    of whether balancers should send clients here. `barrier` waits for what was acknowledged anywhere.
     """
 
     def __init__(self, status: Callable[[], dict[str, Any]], ready: Callable[[], str | None],
-                 members: Callable[[], Sequence[MemberRow]], wanted: Callable[[], str | None]) -> None:
+                 members: Callable[[], Sequence[MemberRow]], wanted: Callable[[], str | None],
+                 barrier: Callable[[], Awaitable[None]]) -> None:
         self._status, self._ready, self._members, self._wanted = status, ready, members, wanted
+        self._barrier = barrier
 
     def open_routes(self) -> list[Route]:
         """Routes for anybody who can connect."""
@@ -68,6 +75,8 @@ class NodeApi:
         return {"version": __version__, "feature_level": features.CURRENT.newest}
 
     async def _get_members(self, _: Call) -> Any:
+        with trio.move_on_after(CATCH_UP_S), suppress(RaftmftError):
+            await self._barrier()
         return {"members": [
             {"name": m.name, "id": m.id, "mode": m.mode, "weight": m.weight, "zone": m.zone, "host": m.host,
              "sftp_port": m.sftp_port, "peer_port": m.peer_port, "gossip_port": m.gossip_port, "version": m.version,
