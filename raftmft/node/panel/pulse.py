@@ -39,7 +39,7 @@ class Pulse:
                  may_tell: Callable[[], bool]) -> None:
         self._me, self._links, self._counts, self._may_tell = me, links, counts, may_tell
         self._heard: dict[str, tuple[float, Values]] = {}
-        self._has_past = False
+        self._gave_past: set[str] = set()
         self.samples: deque[Sample] = deque(maxlen=KEPT_S // EVERY_S)
         self.panels = {me: url}
         links.on_message(PULSE, self._hear)
@@ -69,11 +69,11 @@ class Pulse:
                 first = self.samples[0][0] if self.samples else now
                 past = [(now - int(age), {str(who): _values(what) for who, what in all_.items()}) for age, all_ in told]
                 self.samples = deque([*(one for one in past if one[0] < first), *self.samples], self.samples.maxlen)
-                self._has_past = True
+                self._gave_past.add(member)  # others may know more: this one may have just started, too
 
-        if not self._has_past and self._may_tell() and len(self.samples) != self.samples.maxlen:
+        if self._may_tell() and len(self.samples) != self.samples.maxlen:
             async with trio.open_nursery() as nursery:
-                for member in sorted(self._links.connected())[:4]:
+                for member in sorted(self._links.connected() - self._gave_past)[:4]:
                     nursery.start_soon(ask, member)
 
     async def _give_past(self, _: str, __: dict[str, Any]) -> Any:

@@ -1,0 +1,25 @@
+"""A node that has just started takes the charts' past from the others."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+from raftmft.node.panel.pulse import Pulse
+
+
+async def test_a_member_that_knows_no_past_does_not_keep_the_others_from_being_asked() -> None:
+    pasts, asked = {"fresh": []}, []
+
+    async def request(member: str, kind: str, timeout_s: float) -> list:
+        asked.append(member)
+        return pasts[member]
+
+    links = SimpleNamespace(on_message=lambda *_: None, handle=lambda *_: None, connected=lambda: frozenset(pasts),
+                            request=request)
+    pulse = Pulse("me", links, lambda: (0, 0, 0, 0), "", lambda: True)
+    await pulse.fetch_past()
+    pasts["old"] = [(600, {"me": [1, 2, 3, 4]})]
+    await pulse.fetch_past()
+    await pulse.fetch_past()
+    assert [values for _, values in pulse.samples] == [{"me": [1, 2, 3, 4]}]
+    assert asked == ["fresh", "old"], "each once"
