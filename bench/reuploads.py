@@ -24,12 +24,12 @@ import time
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).parent.parent))
-from tests.e2e.harness import Cluster
+from tests.e2e.harness import Cluster, wait_for
 
 MIB = 1 << 20
 TICKS = os.sysconf("SC_CLK_TCK")
 SETTLE_S = 1.0
-"""The last copies arrive after the client has its answer."""
+"""The last copies arrive after the client has its answer: all three of new bytes are waited for, then so long."""
 
 
 def cpu_s(cluster: Cluster) -> float:
@@ -89,6 +89,8 @@ def measure(folder: Path, size_mb: int, rounds: int) -> list[dict[str, object]]:
                 before, cpu, started = written(cluster), cpu_s(cluster), time.monotonic()
                 cluster.sftp(cluster.names[0], f"put {source} {kind}{number}\n", timeout_s=600)
                 took = time.monotonic() - started
+                if kind == "new":
+                    wait_for("three copies", lambda least=before + 3 * len(new): written(cluster) >= least)
                 time.sleep(SETTLE_S)
                 found.setdefault(kind, []).append(
                     (took, cpu_s(cluster) - cpu, (written(cluster) - before) / MIB))
