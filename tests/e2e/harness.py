@@ -142,6 +142,12 @@ class Cluster:
         for option in json.loads(self.run("config", "list", "-o", "json").stdout):
             if option["value"] != option["default"]:
                 self.run("config", "set", option["key"], "")
+        self.wait_applied()
+
+    def wait_applied(self) -> None:
+        """Until each node has applied all that was acknowledged: a read follows a barrier."""
+        for name in self.names:
+            self.run("config", "list", "-o", "json", node=name)
 
     def run(
         self, *words: str, check: bool = True, input: bytes | None = None, node: str | None = None
@@ -197,7 +203,7 @@ class Cluster:
         return str(wait_for("a leader", find))
 
     def wait_ready(self, *names: str) -> None:
-        """Until these nodes serve and hold all that they should."""
+        """Until these nodes serve and know of nothing that they lack. The last copy of an upload may be on its way."""
         for name in names or self.names:
             self.run("status", "--wait", "ready", "--timeout", "120", node=name)
 
@@ -303,8 +309,10 @@ class Cluster:
 
 
 def _alive(pid: int) -> bool:
+    """A killed process holds its locks until its last thread has left the kernel, as from an fsync."""
     try:
-        return Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()[0] != "Z"
+        return (Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()[0] != "Z"
+                or len(os.listdir(f"/proc/{pid}/task")) > 1)
     except (FileNotFoundError, ProcessLookupError):
         return False
 
