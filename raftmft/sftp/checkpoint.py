@@ -2,8 +2,8 @@
 
 A checkpoint is due when EVERY_BYTES more are stored and acknowledged, and EVERY_S after a byte was written; in the
 second case copies of unfinished slots are stored too. Writes stop before the prefix is over MAX_BEHIND_BYTES ahead of
-the last checkpoint. Only uploads to names without a published file are checkpointed. A checkpoint that fails poisons
-the upload.
+the last checkpoint, and while one is late. Only uploads to names without a published file are checkpointed. A
+checkpoint that fails poisons the upload.
 
 A manifest's last chunk ends where its file does. So where the prefix ends within a chunk that is stored longer (bytes
 behind a gap came first), the checkpoint stores a copy of that chunk's beginning: a prefix never shrinks.
@@ -12,6 +12,7 @@ behind a gap came first), the checkpoint stores a copy of that chunk's beginning
 from __future__ import annotations
 
 import asyncio
+import math
 import time
 from typing import Any, Protocol
 
@@ -29,6 +30,8 @@ EVERY_S = 1.0
 """Measured from the first byte that is not covered; with TICK_S and the commit it stays below 2 s."""
 TICK_S = 0.2
 MAX_BEHIND_BYTES = 16 << 20
+LATE_S = 1.7
+"""A checkpoint that still runs so long after its first byte holds writes back: slow disks must not stretch the 2 s."""
 
 
 class Checkpointed(Protocol):
@@ -66,6 +69,7 @@ class Checkpoints:
         self._done = upload.size
         self._written_at: float | None = None
         self._running: asyncio.Task[None] | None = None
+        self._late_at = math.inf
         self._is_stopped = False
 
     def written(self) -> None:
@@ -86,7 +90,8 @@ class Checkpoints:
     def is_behind(self) -> bool:
         """Whether more bytes may not be acknowledged before a checkpoint covers earlier ones."""
         return self._is_kept and not self._is_stopped and not self._upload.is_removed and (
-            self._upload.prefix.end - self._done > MAX_BEHIND_BYTES - MAX_DATA)  # as much as one WRITE may add
+            self._upload.prefix.end - self._done > MAX_BEHIND_BYTES - MAX_DATA  # as much as one WRITE may add
+            or (self._running is not None and time.monotonic() >= self._late_at))
 
     def catch_up(self, *, is_idle: bool) -> None:
         """Writes wait for a checkpoint: begins one if nothing else will."""
@@ -135,24 +140,29 @@ class Checkpoints:
                 and not upload.is_removed)
 
     def _start(self, *, with_tail: bool, is_asked: bool = False) -> asyncio.Task[None]:
+        self._late_at = math.inf if self._written_at is None else self._written_at + LATE_S
         self._running = asyncio.get_running_loop().create_task(self._run(with_tail, is_asked))
         return self._running
 
     async def _run(self, with_tail: bool, is_asked: bool) -> None:
         upload = self._upload
-        began, self._written_at = time.monotonic(), None
+        began, self._written_at, is_next_late = time.monotonic(), None, False
         try:
             if with_tail:
                 await self.store_copies()
                 await upload.saves.acknowledged()
             await self._commit(with_tail, is_asked)
-            if upload.prefix.end > self._done and self._written_at is None:
+            if self._written_at is not None:
+                is_next_late = time.monotonic() >= self._written_at + LATE_S
+            elif upload.prefix.end > self._done:
                 self._written_at = began
         except RaftmftError as trouble:
             upload.saves.poison(trouble)
         finally:
             self._running = None
             upload.saves.changed.ring()
+        if is_next_late:  # it begins before the writes that wait; none comes during it, so it is the last that is late
+            self.tick()
         self.stored()
 
     async def _commit(self, with_tail: bool, is_asked: bool) -> None:

@@ -58,11 +58,12 @@ class Meter:
             self["acks"] = count + 1
 
     def seconds_behind(self, durable: int) -> float:
-        """How long before the kill the first byte behind `durable` was acknowledged; 0 if none was."""
+        """How long before the last byte the first one behind `durable` was acknowledged; 0 if none was."""
+        last_ns = self._words[len(_FIELDS) + 2 * (self["acks"] - 1)]
         for number in range(self["acks"]):
             at = len(_FIELDS) + 2 * number
             if self._words[at + 1] > durable:
-                return max(0.0, (self["killed_ns"] - self._words[at]) / 1e9)
+                return max(0.0, (min(self["killed_ns"], last_ns) - self._words[at]) / 1e9)
         return 0.0
 
     def close(self) -> None:

@@ -196,7 +196,7 @@ class Rounds:
                 if found.behind > MAX_BEHIND_BYTES:
                     found.wrong.append(f"{found.behind} acknowledged bytes were not kept")
                 if found.kind == "slow" and found.behind_s > MAX_BEHIND_S:
-                    found.wrong.append(f"bytes that were acknowledged {found.behind_s:.2f} s ago were not kept")
+                    found.wrong.append(f"bytes acknowledged {found.behind_s:.2f} s before the last were not kept")
             if is_there:
                 return self._publish_what_is_whole(found, truth, target)
             if is_done:

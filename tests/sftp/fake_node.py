@@ -31,7 +31,7 @@ from raftmft.wire import link as wire
 
 T = TypeVar("T")
 CONTENT_KEYS = [b"k" * 32]
-UNTIMED = "from raftmft.sftp import checkpoint; checkpoint.EVERY_S = float('inf')"
+UNTIMED = "from raftmft.sftp import checkpoint; checkpoint.EVERY_S = checkpoint.LATE_S = float('inf')"
 """`changes` for tests that count chunks: an upload that happens to last a second would store its tail once more."""
 Key = tuple[bytes, ...]
 

@@ -218,6 +218,29 @@ def test_a_slow_upload_is_checkpointed_in_time(node: FakeNode) -> None:
     assert node.content("trickle") == b"only a little"
 
 
+def test_acknowledgements_do_not_run_two_seconds_ahead_of_a_checkpoint_that_is_late(node: FakeNode) -> None:
+    async def test(sftp: RawSftp) -> int:
+        handle, size, loop = await sftp.open_file("late", PUT), 1, asyncio.get_running_loop()
+        node.gate("fs.checkpoint")
+        try:
+            await sftp.write(handle, 0, b"x")
+            first = loop.time()
+            while loop.time() < first + 2.2:
+                sent = loop.time()
+                writing = asyncio.create_task(sftp.write(handle, size, b"x"))
+                size += 1
+                if not (await asyncio.wait([writing], timeout=first + 2.5 - sent))[0]:
+                    break
+                assert sent < first + 2.0, "acknowledged, and nothing is kept"
+        finally:
+            node.open_gate("fs.checkpoint")
+        await writing
+        await sftp.close_handle(handle)
+        return size
+    size = run(node, test)
+    assert node.content("late") == b"x" * size
+
+
 def test_an_interrupted_upload_is_continued(node: FakeNode) -> None:
     data = os.urandom(5 * MIB + 1234)
     half = 3 * MIB + 99
