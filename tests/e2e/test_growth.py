@@ -6,6 +6,8 @@ import asyncio
 import re
 import threading
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from itertools import pairwise
 from statistics import median
 
@@ -29,7 +31,7 @@ class Writer:
     """One session that publishes small files, one after another, until told to stop."""
 
     def __init__(self, port: int) -> None:
-        self._port = port
+        self._port, self.address = port, ""
         self._stop = threading.Event()
         self.done: list[float] = []
         self.failures: list[str] = []
@@ -38,6 +40,7 @@ class Writer:
     async def _run(self) -> None:
         async with asyncssh.connect("127.0.0.1", self._port, username="ann", password=PASSWORD, known_hosts=None,
                                     config=None, client_keys=None) as connection:
+            self.address = "{}:{}".format(*connection.get_extra_info("sockname"))
             async with connection.start_sftp_client() as sftp:
                 number = 0
                 while not self._stop.is_set():
@@ -66,6 +69,18 @@ class Writer:
     def gap_s(self, since: float) -> float:
         """The longest time without a success since then."""
         return max(self.gaps_s(since))
+
+
+@contextmanager
+def writer_at(hosts: Hosts, host: Host, port: int) -> Iterator[Writer]:
+    """A writer whose session the host serves itself: one that is relayed would end with another member."""
+    for _ in range(50):
+        with Writer(port) as writer:
+            members = {session["address"]: session["member"] for session in hosts.json(host, "sessions", "list")}
+            if members[writer.address] == host.name:
+                yield writer
+                return
+    raise AssertionError(f"{host.name} sends every session on")
 
 
 def add(hosts: Hosts, through: Host, name: str, *options: str) -> Host:

@@ -12,7 +12,7 @@ import pytest
 
 from tests.e2e.harness import wait_for
 from tests.e2e.hosts import Host, Hosts, refused
-from tests.e2e.test_growth import Writer
+from tests.e2e.test_growth import writer_at
 from tests.e2e.test_recover import get, names, put, put_everywhere, recover, sftp_port, three
 
 pytestmark = pytest.mark.slow
@@ -47,7 +47,7 @@ def test_a_wiped_member_is_replaced_under_load_and_never_votes_again(hosts: Host
     assert "the member b is alive" in refused(
         hosts.run(*hosts.join_words("x", hosts.token(a), "--name", "b", "--replace")))
     old_id = member_id(b)
-    with Writer(sftp_port(a)) as writer:
+    with writer_at(hosts, a, sftp_port(a)) as writer:
         hosts.end(b, signal.SIGKILL)
         b.data_dir.rename(tmp_path / "old-b")
         begun = time.monotonic()

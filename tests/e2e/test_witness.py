@@ -11,7 +11,7 @@ import pytest
 
 from tests.e2e.harness import wait_for
 from tests.e2e.hosts import Host, Hosts
-from tests.e2e.test_growth import Writer
+from tests.e2e.test_growth import writer_at
 from tests.e2e.test_recover import add_user, get, put, sftp_port
 
 pytestmark = pytest.mark.slow
@@ -60,7 +60,7 @@ def test_two_and_a_witness_lose_one_and_write_on(hosts: Hosts) -> None:
     assert shown["replicas"] == 2 and shown["health"] == "ok"
     assert all(sorted(chunk["holders"]) == ["a", "b"] for chunk in shown["chunks"])
     assert chunk_bytes(w) < 10_000
-    with Writer(sftp_port(a)) as writer:
+    with writer_at(hosts, a, sftp_port(a)) as writer:
         for gone, disks in ((b, 0), (w, 1)):
             since, count = time.monotonic(), len(writer.done)
             hosts.end(gone, signal.SIGKILL)
