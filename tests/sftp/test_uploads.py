@@ -106,22 +106,22 @@ def test_a_lost_connection_during_close_does_not_undo_it(own_node: FakeNode) -> 
     assert own_node.content("mid") == b"data"
 
 
-def test_close_waits_for_every_copy(own_node: FakeNode) -> None:
-    own_node.gate("chunk.put")
+def test_close_waits_for_every_copy(untimed_node: FakeNode) -> None:
+    untimed_node.gate("chunk.put")
 
     async def test(sftp: RawSftp) -> None:
         handle = await sftp.open_file("slow", PUT)
         await sftp.write(handle, 0, b"data" * 600_000)
         number = sftp.send(p.CLOSE, s(handle))
-        while len(own_node.ops("chunk.put")) < 3:
+        while len(untimed_node.ops("chunk.put")) < 3:
             await asyncio.sleep(0.001)
         # Everything is appended and asked for; only the acknowledgements are missing.
-        assert not own_node.ops("fs.publish")
-        own_node.open_gate("chunk.put")
+        assert not untimed_node.ops("fs.publish")
+        untimed_node.open_gate("chunk.put")
         await sftp.answer(number)
-    run(own_node, test)
-    assert own_node.content("slow") == b"data" * 600_000
-    order = [op for op, _ in own_node.log]
+    run(untimed_node, test)
+    assert untimed_node.content("slow") == b"data" * 600_000
+    order = [op for op, _ in untimed_node.log]
     assert order.index("fs.publish") > max(i for i, op in enumerate(order) if op == "chunk.put")
 
 
@@ -182,9 +182,9 @@ def test_a_checkpoint_does_not_publish(node: FakeNode) -> None:
     assert node.files["anna"][key_of("kept")].digest, "a checkpoint in the middle does not cost the digest"
 
 
-def test_checkpoints_follow_the_stream_closely(own_node: FakeNode) -> None:
+def test_checkpoints_follow_the_stream_closely(untimed_node: FakeNode) -> None:
     """At most 16 MiB behind: with checkpoints held back, no more than that is acknowledged."""
-    own_node.gate("fs.checkpoint")
+    untimed_node.gate("fs.checkpoint")
 
     async def test(sftp: RawSftp) -> None:
         handle = await sftp.open_file("stream", PUT)
@@ -197,12 +197,12 @@ def test_checkpoints_follow_the_stream_closely(own_node: FakeNode) -> None:
                 await asyncio.wait_for(sftp.answer(number), 1.0 if acknowledged > 8 * MIB else None)
                 acknowledged += len(piece)
         assert 8 * MIB < acknowledged <= 16 * MIB
-        own_node.open_gate("fs.checkpoint")
+        untimed_node.open_gate("fs.checkpoint")
         for number in numbers[acknowledged // len(piece):]:
             await sftp.answer(number)
         await sftp.close_handle(handle)
-    run(own_node, test)
-    assert len(own_node.content("stream")) == 120 * p.MAX_DATA
+    run(untimed_node, test)
+    assert len(untimed_node.content("stream")) == 120 * p.MAX_DATA
 
 
 def test_a_slow_upload_is_checkpointed_in_time(node: FakeNode) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -52,9 +53,10 @@ async def until(condition: Callable[[], Any]) -> None:
 
 
 def begin_checkpoint(upload: Upload) -> None:
-    """One that comes by itself begins, as if its time had come."""
+    """One that comes by itself begins, as if its time had come. It is never late, so writes go on beside it."""
     upload.checkpoints._written_at = 0.0
     upload.checkpoints.tick()
+    upload.checkpoints._late_at = math.inf
 
 
 def test_a_checkpoint_while_the_file_is_cut(tmp_path: Path) -> None:
