@@ -128,6 +128,9 @@ class Cluster:
 
     def heal(self) -> None:
         """All nodes run, as active members of equal weight, in no zone; nobody is banned, options are as at first."""
+        # A node that was killed just now may still be on its way out.
+        wait_for("each node to answer or be gone", lambda: all(
+            not _alive(self.pid_or(name)) or self.status(name) for name in self.names), 120)
         self.restart(*(name for name in self.names if not _alive(self.pid_or(name))))
         self.wait_ready()
         for member in json.loads(self.run("member", "list", "-o", "json").stdout):

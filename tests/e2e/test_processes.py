@@ -32,10 +32,12 @@ def test_workers_end_within_a_second_of_their_node(cluster: Cluster) -> None:
     name = cluster.names[0]
     workers = workers_of(cluster.pid(name))
     assert workers
-    os.kill(cluster.pid(name), signal.SIGKILL)
+    pid = cluster.pid(name)
+    os.kill(pid, signal.SIGKILL)
     killed = time.monotonic()
     wait_for("the workers' end", lambda: not any(process_is_alive(w) for w in workers), 1.0)
     assert time.monotonic() - killed < 1.0
+    wait_for("the node's own end", lambda: not process_is_alive(pid))
 
 
 @pytest.mark.slow
