@@ -145,7 +145,7 @@ def main() -> None:
         (folder / "small").write_bytes(os.urandom(options.rate // CLIENTS))
         cluster = Cluster(folder / "c", 3, "--workers", "2")
         try:
-            cluster.start().wait_risen()
+            cluster.start().settle()
             cluster.run("group", "add", "both")
             for user in USERS:
                 cluster.run("user", "add", user, "--key", cluster.about["users"][0]["key"] + ".pub")

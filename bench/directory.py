@@ -79,7 +79,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as folder, Slapd(Path(folder)) as slapd:
         cluster = Cluster(Path(folder, "c"))
         try:
-            cluster.start().wait_risen()
+            cluster.start().settle()
             print(json.dumps({"rows": cases(cluster, slapd)}))
         finally:
             cluster.stop()

@@ -37,7 +37,7 @@ def main() -> None:
         source, cluster = Path(name) / "source", Cluster(Path(name) / "c", options.nodes)
         try:
             cluster.start()
-            cluster.wait_risen()
+            cluster.settle()
             for number in range(options.rounds):
                 for mode in ("on", "off")[:: 1 if number % 2 else -1]:
                     cluster.run("config", "set", "content.encryption", mode)

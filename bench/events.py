@@ -145,7 +145,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as folder:
         cluster = Cluster(Path(folder) / "c")
         try:
-            cluster.start().wait_risen()
+            cluster.start().settle()
             asyncio.run(measure(cluster, given.uploads, given.kills))
         finally:
             cluster.stop()

@@ -59,7 +59,7 @@ def main() -> None:
 
         try:
             cluster.start()
-            cluster.wait_risen()
+            cluster.settle()
             client, ratios, began = threading.Thread(target=overwrite), list[float](), time.monotonic()
             client.start()
             while time.monotonic() < began + options.seconds:

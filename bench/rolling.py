@@ -67,7 +67,7 @@ def main() -> None:
     def upgrade(traffic: Traffic) -> None:
         assert cluster.status()["feature_level"] == 1 or options.released != RELEASED
         roll(cluster, traffic, options.drain, lambda turn: options.uploads * turn // 3)
-        cluster.wait_risen()
+        cluster.wait_upgraded()
         wait_for("uploads", lambda: len(traffic.record.acknowledged) >= options.uploads, 600)
 
     def restarts(traffic: Traffic) -> None:

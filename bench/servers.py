@@ -51,7 +51,7 @@ def raftmft(folder: Path, nodes: int) -> Iterator[Server]:
     cluster = Cluster(folder, nodes, "--workers", str(max(1, len(os.sched_getaffinity(0)) // nodes)))
     try:
         about = cluster.start().about
-        cluster.wait_risen()
+        cluster.settle()
         yield Server("demo", about["users"][0]["key"], about["known_hosts"],
                      [int(node["sftp"].rsplit(":", 1)[1]) for node in about["nodes"]], "/",
                      [node["pid"] for node in about["nodes"]])

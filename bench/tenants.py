@@ -108,7 +108,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as folder:
         cluster = Cluster(Path(folder) / "c")
         try:
-            cluster.start().wait_risen()
+            cluster.start().settle()
             cluster.run("config", "set", "login.rate_per_address", "1000")
             grow(cluster, 10, 10)
             grow(cluster, users, max(10, users // 10))

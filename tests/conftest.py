@@ -1,127 +1,111 @@
-"""In CI (RAFTMFT_CI=1) a test may be skipped only for a reason that is listed here.
-
-./scripts/test runs three tests at once, since those with real clusters wait half of their time. One begins with
-those that make clusters of their own, one with the cluster that may be hurt, and one with the cluster that may not; the
-second half of those with clusters of their own goes to whichever is free first.
-"""
+"""Selects the tests of a tier (tiers.py). In CI (RAFTMFT_CI=1) a skipped test is a failure."""
 
 from __future__ import annotations
 
 import gc
 import os
 import signal
+from collections import Counter
+from pathlib import Path
 
 import hypothesis
 import pytest
 
-from raftmft.cli.dev import PORTS_VARIABLE, port_range
+from tests import ports, tiers
 
-ALLOWED_SKIPS: tuple[str, ...] = (
-    "rclone is missing",
-    "lftp is missing",
-    "psftp is missing",
-    "pscp is missing",
-    "dbclient is missing",
-    "curl is missing",
-    " cannot: ",  # tests/e2e/test_clients.py: a client without such a command
-    "sshfs is missing",
-    "restic is missing",
-    "duplicity is missing",
-    "git is missing",
-    "slapd is missing",
-    "node is missing",
-    "ssh2-sftp-client is missing",
-    # tests/e2e/clients/languages.py: the language, or the library
-    "php is missing",
-    "java is missing",
-    "javac is missing",
-    "ruby is missing",
-    "perl is missing",
-    "phpseclib2 is missing",
-    "phpseclib3 is missing",
-    "jsch is missing",
-    "net-sftp is missing",
-    "Net::SFTP::Foreign is missing",
-    "ssh2 is missing",
-    "ssh2 of node.js is missing",
-    "ssh2-1.0 is missing",
-    "ssh2-1.2 is missing",
-    "ssh2-1.3 is missing",
-    "paramiko3 is missing",
-    "paramiko4 is missing",
-    "axe-core is missing",  # without npm
-    "helm is missing",  # without micromamba
-    "the released commit is missing",  # in a shallow clone
-    "mounting needs /dev/fuse",
-    "needs root for network namespaces",
-    "needs root to mount a small disk",
-    "needs root for loop-mounted disks",
-    "needs root to give a directory away",
-    "needs root and OpenSSH's sftp-server, to keep it in a home",
-    "this machine has no IPv6",
-    "no C compiler for a shifted clock",
+pytest_plugins = ["tests.durations", "tests.e2e.fixtures"]
+
+IN_CI = bool(os.environ.get("RAFTMFT_CI"))
+MARKERS = (
+    "slow: takes more than a few seconds, or needs more than Python and OpenSSH; not in the quick tier",
+    "promise(*numbers): shows these promises of docs/contract.md with real processes; in the quick tier",
+    "soak: a further round, seed or combination of something that the suite tests; only in soaks",
+    "timed: calls tiers.assert_within; the timing soak runs it",
+    "timings(*tables): the timings of the nodes that it forks (tests/e2e/injection.py)",
+    "e2e: starts real node processes and real clients",
 )
 
-OWN, SHARED, MORTAL = "clusters of their own", "the shared cluster", "the mortal cluster"
-MORE, PANEL = "more clusters of their own", "the cluster with a browser"
-LONG = (OWN, SHARED, MORTAL, MORE, PANEL)
-"""Groups that one process has, one test after another; they begin first. Any other group is a file."""
 
-_unlisted: list[str] = []
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--quick", action="store_true", help="only the quick tier (tests/tiers.py)")
 
 
 def pytest_configure(config: pytest.Config) -> None:
+    for marker in MARKERS:
+        config.addinivalue_line("markers", marker)
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:  # a shell's background job, whose programs would inherit it
         signal.signal(signal.SIGINT, signal.default_int_handler)
-    # How long an example takes says more of the machine than of the code. CI tries the same examples each time.
-    hypothesis.settings.register_profile("raftmft", deadline=None, derandomize=bool(os.environ.get("RAFTMFT_CI")),
+    # How long an example takes says more of the machine than of the code. Only soaks try new examples each time.
+    hypothesis.settings.register_profile("raftmft", deadline=None, derandomize=not tiers.IN_SOAK,
                                          suppress_health_check=[hypothesis.HealthCheck.too_slow])
     hypothesis.settings.load_profile("raftmft")
-    # Processes that make clusters at the same time must not choose the same ports.
-    if worker := getattr(config, "workerinput", None):
-        low, high = port_range()
-        each = (high - low) // worker["workercount"]
-        low += each * (int(worker["workerid"][2:]) % worker["workercount"])
-        os.environ[PORTS_VARIABLE] = f"{low}-{low + each}"
+    ports.claim()
 
 
-def _group(item: pytest.Item) -> str:
-    fixtures = set(getattr(item, "fixturenames", ()))
-    if "e2e" in item.path.parts:
-        if "shared_cluster" in fixtures:
-            return SHARED
-        if "mortals" in fixtures or ("cluster" in fixtures and item.get_closest_marker("fresh") is None):
-            return MORTAL
-        return OWN if item.path.name < "test_r" else MORE
-    if item.path.parent.name == "panel":
-        return PANEL
-    return OWN if item.path.name == "test_dev.py" else str(item.path)
+def _has_real_clusters(path: Path) -> bool:
+    return path.parent.name in tiers.REAL_CLUSTER_FOLDERS
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """The quick tier does not even import the other end-to-end tests: their libraries may not be installed."""
+    if not config.getoption("--quick"):
+        return None
+    if collection_path.is_dir() and collection_path.name in tiers.REAL_CLUSTER_FOLDERS:
+        files = list(collection_path.glob("test_*.py"))
+    elif collection_path.match("test_*.py") and _has_real_clusters(collection_path):
+        files = [collection_path]
+    else:
+        return None
+    return None if any("mark.promise(" in file.read_text() for file in files) else True
+
+
+def _is_selected(item: pytest.Item, quick: bool) -> bool:
+    marks = {mark.name for mark in item.iter_markers()}
+    if tiers.IN_SOAK:
+        return "timed" in marks or not tiers.IS_TIMED
+    if "soak" in marks:
+        return False
+    return not quick or "promise" in marks or not ("slow" in marks or _has_real_clusters(item.path))
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    if hasattr(config, "workerinput"):  # one of several processes
-        groups = {item: _group(item) for item in items}
-        items.sort(key=lambda item: LONG.index(groups[item]) if groups[item] in LONG else len(LONG))
-        for item, group in groups.items():
-            item.add_marker(pytest.mark.xdist_group(group))
+    selected = {item: _is_selected(item, config.getoption("--quick")) for item in items}
+    config.hook.pytest_deselected(items=[item for item in items if not selected[item]])
+    items[:] = [item for item in items if selected[item]]
 
 
 def pytest_collection_finish() -> None:
     gc.freeze()  # else each full collection walks through thousands of tests, and stops the clients in this process
 
 
-def pytest_runtest_logreport(report: pytest.TestReport) -> None:
-    if report.skipped and os.environ.get("RAFTMFT_CI"):
-        reason = report.longrepr[2] if isinstance(report.longrepr, tuple) else str(report.longrepr)
-        if not any(allowed in reason for allowed in ALLOWED_SKIPS):
-            _unlisted.append(f"{report.nodeid}: {reason}")
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    tiers.test_is_marked_timed = item.get_closest_marker("timed") is not None
 
 
-def pytest_sessionfinish(session: pytest.Session) -> None:
-    if _unlisted:
-        session.exitstatus = pytest.ExitCode.TESTS_FAILED
+def _skip_reason(report: pytest.TestReport | pytest.CollectReport) -> str:
+    reason = report.longrepr[2] if isinstance(report.longrepr, tuple) else str(report.longrepr)
+    return reason.removeprefix("Skipped: ")
+
+
+def _failed_if_skipped_in_ci(report):
+    if IN_CI and report.skipped:
+        report.outcome, report.longrepr = "failed", f"CI allows no skipped test: {_skip_reason(report)}"
+    return report
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_runtest_makereport():
+    return _failed_if_skipped_in_ci((yield))
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_make_collect_report():
+    return _failed_if_skipped_in_ci((yield))
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    for line in _unlisted:
-        terminalreporter.write_line(f"CI does not allow this skip (tests/conftest.py): {line}", red=True)
+    reasons = Counter(_skip_reason(report).partition(": ")[0] for report in terminalreporter.stats.get("skipped", []))
+    if reasons:
+        terminalreporter.write_line(f"skipped {reasons.total()}: {'; '.join(sorted(reasons))} "
+                                    "(as root, ./scripts/setup test-all installs the tools)", yellow=True)

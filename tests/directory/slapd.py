@@ -48,7 +48,7 @@ class Slapd:
 
     def __init__(self, folder: Path, *, tls: bool = True) -> None:
         if ROOT is None:
-            pytest.skip("slapd is missing: ./scripts/setup test")
+            pytest.skip("slapd is missing: ./scripts/setup test-all")
         with socket.create_server((HOST, 0)) as taken:
             self.folder, self.port, self.tls_port = folder, taken.getsockname()[1], free_port()
         self.ldap, self.ldaps = f"ldap://{HOST}:{self.port}", f"ldaps://{HOST}:{self.tls_port}"

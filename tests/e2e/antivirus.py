@@ -92,7 +92,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as folder, scanner(Path(folder)) as port:
         cluster = Cluster(Path(folder) / "c")
         try:
-            cluster.start().wait_risen()
+            cluster.start().settle()
             try_uploads(cluster, Path(folder), port)
         finally:
             cluster.stop()

@@ -9,12 +9,16 @@ import signal
 import subprocess
 import time
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, TypeVar
 
+from raftmft.cli.client import Client
+from raftmft.core.errors import RaftmftError
 from raftmft.core.features import LEVELS
-from tests.e2e import forked
-from tests.e2e.forked import RAFTMFT
+from tests import forked
+from tests.e2e import settling
+from tests.forked import RAFTMFT
 
 T = TypeVar("T")
 SFTP = shutil.which("sftp")
@@ -35,7 +39,9 @@ def wait_for(what: str, condition: Callable[[], T], timeout_s: float = 60.0) -> 
 
 
 class Cluster:
-    """A dev cluster below `folder`. `stop` ends all that was started."""
+    """A cluster that `raftmft dev` runs below `folder`, as users, soaks and benchmarks do. `stop` ends all that was
+    started. Tests normally use the fixtures of fixtures.py, which give a ForkedCluster.
+    """
 
     def __init__(self, folder: Path, nodes: int = 3, *options: str) -> None:
         self.folder, self.options = folder, ["--nodes", str(nodes), *options]
@@ -52,8 +58,12 @@ class Cluster:
                 [*RAFTMFT, "dev", "--dir", str(self.folder), *self.options], stdout=log, stderr=log
             )
         wait_for("cluster.json", lambda: where.exists() or self._dev_failed(), 180)
-        self.about = json.loads(where.read_text())
+        self.read_about()
         return self
+
+    def read_about(self) -> None:
+        """Reads cluster.json."""
+        self.about = json.loads((self.folder / "cluster.json").read_text())
 
     def _dev_failed(self) -> bool:
         assert self.dev is not None
@@ -72,6 +82,14 @@ class Cluster:
                 except subprocess.TimeoutExpired:
                     process.kill()
                     raise
+
+    def destroy(self) -> None:
+        """Kills every node at once, also one that a test started by other means."""
+        for process in filter(None, [self.dev, *self.restarted]):
+            process.kill()
+            process.wait()
+        for data_dir in self.folder.glob("n?"):
+            kill_node(data_dir)
 
     @property
     def names(self) -> list[str]:
@@ -111,46 +129,24 @@ class Cluster:
         nodes in that of the tests would get one share for all of them together.
         """
         for name in names:
-            with open(self.folder / f"{name}.log", "ab") as log:
-                self.restarted.append(
-                    subprocess.Popen(
-                        [*RAFTMFT, "node", "--data-dir", self.node(name)["data_dir"]], stdout=log, stderr=log,
-                        start_new_session=True,
-                    )
-                )
+            self.start_node(name)
 
-    def renew(self) -> None:
-        """Another cluster in its place."""
-        self.stop()
-        shutil.rmtree(self.folder)
-        self.restarted = []
-        self.start()
+    def start_node(self, name: str, *options: str, **popen_options: Any) -> subprocess.Popen[bytes]:
+        """Starts one node with these options of `raftmft node`."""
+        with open(self.folder / f"{name}.log", "ab") as log:
+            process = subprocess.Popen([*RAFTMFT, "node", *options, "--data-dir", self.node(name)["data_dir"]],
+                                       stdout=log, stderr=log, start_new_session=True, **popen_options)
+        self.restarted.append(process)
+        return process
 
-    def heal(self) -> None:
-        """All nodes run, as active members of equal weight, in no zone; nobody is banned, options are as at first."""
-        # A node that was killed just now may still be on its way out.
-        wait_for("each node to answer or be gone", lambda: all(
-            not _alive(self.pid_or(name)) or self.status(name) for name in self.names), 120)
-        self.restart(*(name for name in self.names if not _alive(self.pid_or(name))))
-        self.wait_ready()
-        for member in json.loads(self.run("member", "list", "-o", "json").stdout):
-            if member["mode"] != "active":
-                self.run("member", "set-mode", member["name"], "active")
-            if member["weight"] != 100:
-                self.run("member", "set-weight", member["name"], "100")
-            if member["zone"]:
-                self.run("member", "set-zone", member["name"], "")
-        for ban in json.loads(self.run("ban", "list", "-o", "json").stdout):
-            self.run("ban", "remove", ban["network"])
-        for option in json.loads(self.run("config", "list", "-o", "json").stdout):
-            if option["value"] != option["default"]:
-                self.run("config", "set", option["key"], "")
-        self.wait_applied()
+    def running(self) -> list[str]:
+        """The nodes whose process runs or is starting."""
+        starting = {Path(process.args[-1]).name for process in self.restarted if process.poll() is None}
+        return [name for name in self.names if name in starting or _alive(self.pid_or(name))]
 
-    def wait_applied(self) -> None:
-        """Until each node has applied all that was acknowledged: a read follows a barrier."""
-        for name in self.names:
-            self.run("config", "list", "-o", "json", node=name)
+    def settle(self, *names: str, copies: bool = True) -> None:
+        """Waits until the running nodes, or these, have settled (settling.py). All other members must become dead."""
+        settling.settle({name: self.folder / name for name in names or self.running()}, copies=copies)
 
     def run(
         self, *words: str, check: bool = True, input: bytes | None = None, node: str | None = None
@@ -162,11 +158,14 @@ class Cluster:
         return done
 
     def status(self, node: str | None = None) -> dict[str, Any]:
-        """The status document as a node gives it."""
-        return json.loads(self.run("status", "-o", "json", node=node, check=False).stdout or b"{}")
+        """The status document as a node gives it; empty if the node does not answer."""
+        try:
+            return Client(self.node(node or self.names[0])["data_dir"], None).get("/api/v1/status")
+        except RaftmftError:
+            return {}
 
-    def wait_risen(self) -> None:
-        """Returns when all that this version brings may be used: a new cluster begins with the first feature level."""
+    def wait_upgraded(self) -> None:
+        """Waits until the cluster has raised its feature level to this version's, which follows an upgrade."""
         wait_for("the feature level", lambda: all(
             self.status(name).get("feature_level") == LEVELS[-1].number for name in self.names))
 
@@ -181,15 +180,8 @@ class Cluster:
 
     def store_plain(self) -> None:
         """What clients upload from now on stands on the disks as it is, so that a test can find it there."""
-        self.wait_risen()
         self.run("config", "set", "content.encryption", "off")
-        probe = self.folder / "probe"
-        for name in self.names:
-            def is_plain(name: str = name) -> bool:
-                probe.write_bytes(data := os.urandom(100))
-                self.sftp(name, f"put {probe} probe\nrm probe\n")
-                return any(data in content for _, content in self.segments(name, Path.read_bytes))
-            wait_for(f"{name} to store plain content", is_plain)
+        self.settle()
 
     def leader(self) -> str:
         """The leader's name; waits until there is one that a living node knows."""
@@ -309,6 +301,16 @@ class Cluster:
                 "DISPLAY": ":none",
             },
         )
+
+
+def kill_node(data_dir: Path) -> None:
+    """Kills the node of a data directory if one runs, and waits until it has gone."""
+    with suppress(OSError, ValueError):
+        pid = int((data_dir / "node.pid").read_text())
+        # A killed node leaves its pid file behind, and the number may be another process's by now.
+        if any(fd.resolve() == (data_dir / "lock").resolve() for fd in Path(f"/proc/{pid}/fd").iterdir()):
+            os.kill(pid, signal.SIGKILL)
+            wait_for(f"the end of {pid}", lambda: not _alive(pid))
 
 
 def _alive(pid: int) -> bool:

@@ -15,8 +15,11 @@ from pathlib import Path
 from typing import Any
 
 from raftmft.cli.dev import free_ports
-from tests.e2e import forked
+from raftmft.node.host.settings import load
+from tests import forked
+from tests.e2e import injection, settling
 from tests.e2e.harness import RAFTMFT, wait_for
+from tests.e2e.injection import Timings
 
 Done = subprocess.CompletedProcess[bytes]
 _given = deque[int](maxlen=64)
@@ -79,10 +82,14 @@ class Host:
 
 
 class Hosts:
-    """All members of a test. `stop` ends all that was started."""
+    """All members of a test. `stop` ends all that was started.
 
-    def __init__(self, folder: Path, program: Sequence[str] = RAFTMFT) -> None:
-        self.folder, self.program = folder, program
+    With `timings`, even empty ones, nodes are forks and their sessions are pinned (templates.py). Without, they start
+    as in production.
+    """
+
+    def __init__(self, folder: Path, program: Sequence[str] = RAFTMFT, timings: Timings | None = None) -> None:
+        self.folder, self.program, self.timings = folder, program, timings
         self.started: list[Host] = []
         self.env = dict(os.environ)
         """Of every process that is started from now on."""
@@ -142,10 +149,15 @@ class Hosts:
         """`raftmft node` for each, as this user."""
         for host in hosts:
             with open(host.log, "ab") as log:
-                host.process = subprocess.Popen(
-                    [*self.program, "node", "--data-dir", str(host.data_dir)], stdout=log, stderr=log, user=user,
-                    group=user, extra_groups=None if user is None else [], env={**self.env, "PYTHONFAULTHANDLER": "1"},
-                    start_new_session=True)  # see Cluster.restart
+                command = [*self.program, "node", "--data-dir", str(host.data_dir)]
+                options = {"stdout": log, "stderr": log, "start_new_session": True}  # see Cluster.restart
+                if self.timings is not None and user is None and self.program == RAFTMFT:
+                    host.process = forked.popen(command, prelude=injection.prelude(host.data_dir, self.timings),
+                                                env=self.env, **options)
+                else:
+                    host.process = subprocess.Popen(
+                        command, user=user, group=user, extra_groups=None if user is None else [],
+                        env={**self.env, "PYTHONFAULTHANDLER": "1"}, **options)
             self.started.append(host)
 
     def wait_ready(self, *hosts: Host) -> None:
@@ -154,6 +166,10 @@ class Hosts:
             done = self.run("status", "--wait", "ready", "--timeout", "60", "--data-dir", str(host.data_dir),
                             timeout_s=90)
             assert done.returncode in (0, 3), f"{done.stderr.decode()}\n{host.log.read_text()[-3000:]}"
+
+    def settle(self, *hosts: Host, copies: bool = True) -> None:
+        """Waits until these hosts, which run in one cluster, have settled (settling.py)."""
+        settling.settle({load(host.data_dir).name: host.data_dir for host in hosts}, copies=copies)
 
     def json(self, host: Host, *words: str) -> Any:
         """The JSON answer of a command to a host."""
@@ -190,6 +206,13 @@ class Hosts:
             host.process.send_signal(number)
             host.process.wait(40)
             host.process = None
+
+    def destroy(self) -> None:
+        """Kills every process that was started."""
+        for host in self.started:
+            if host.process is not None:
+                host.process.kill()
+                host.process.wait()
 
     def stop(self) -> None:
         """Ends every process that was started."""

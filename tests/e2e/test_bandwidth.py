@@ -19,7 +19,6 @@ RATE, SIZE = 300_000, 250_000
 def test_all_nodes_share_one_limit_and_a_change_reaches_live_sessions(shared_cluster: Cluster, tmp_path: Path) -> None:
     cluster, source, back = shared_cluster, tmp_path / "source", tmp_path / "back"
     source.write_bytes(os.urandom(SIZE))
-    cluster.wait_risen()
     cluster.run("user", "add", "paced", "--key", cluster.about["users"][0]["key"] + ".pub",
                 "--upload-rate", str(RATE), "--download-rate", "100")
     with ThreadPoolExecutor() as pool:

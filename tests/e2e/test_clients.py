@@ -245,7 +245,6 @@ def old_keys(shared_cluster: Cluster) -> None:
 @pytest.fixture(scope="module")
 def shared_folder(shared_cluster: Cluster, old_keys: None) -> None:
     """Two users with the demo user's keys and password."""
-    shared_cluster.wait_risen()
     demo = json.loads(shared_cluster.run("export", "--with-hashes", "-o", "json").stdout)["users"]["demo"]
     whole = {"folder": "table", "at": "/shared", "rights": "all"}
     shared_cluster.run("apply", "-f", "-", input=json.dumps({"folders": {"table": {}}, "users": {

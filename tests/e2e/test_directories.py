@@ -18,7 +18,6 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture
 def slapd(shared_cluster: Cluster, tmp_path: Path) -> Iterator[Slapd]:
-    shared_cluster.wait_risen()
     with Slapd(tmp_path) as server:
         server.add_to(shared_cluster, "corp")
         yield server

@@ -46,7 +46,7 @@ def serve_all_through(cluster: Cluster, name: str) -> None:
     for other in cluster.names:
         if other != name:
             cluster.run("member", "drain", other)
-    cluster.wait_applied()
+    cluster.settle()
 
 
 def greeting(cluster: Cluster, name: str, first: bytes = b"", port: str = "sftp") -> bytes:
@@ -74,7 +74,7 @@ def test_a_ban_holds_on_every_node_at_once_and_ends_live_sessions(cluster: Clust
         done = json.loads(cluster.run("ban", "add", "127.0.0.0/8", "--ttl", "1h", "--reason", "test", "--force", "-o",
                                       "json", node=three).stdout)
         assert done["network"] == "127.0.0.0/8" and len(done["sessions"]) == 1
-        cluster.wait_applied()
+        cluster.settle()
         assert [greeting(cluster, name) for name in cluster.names] == [b""] * 3
         session.communicate(b"ls\n", 60)
         assert session.returncode != 0, "the live session goes on"
@@ -82,7 +82,7 @@ def test_a_ban_holds_on_every_node_at_once_and_ends_live_sessions(cluster: Clust
         (ban,) = json.loads(cluster.run("ban", "list", "-o", "json", node=one).stdout)
         assert ban["network"] == "127.0.0.0/8" and ban["reason"] == "test" and ban["until"]
         assert cluster.run("ban", "remove", "127.0.0.0/8", node=two).returncode == 0
-        cluster.wait_applied()
+        cluster.settle()
         for name in cluster.names:
             cluster.sftp(name, "ls\n")
         assert cluster.run("ban", "remove", "127.0.0.0/8", check=False).returncode == 1
@@ -96,11 +96,11 @@ def test_a_trusted_balancers_word_is_in_the_audit_log_and_bans_what_it_names(clu
     one, two, _ = cluster.names
     assert greeting(cluster, one, b"PROXY TCP4 203.0.113.9 10.0.0.1 4711 22\r\n") == b"SSH-2.0-", "never looked for"
     cluster.run("config", "set", "proxy.trusted", "127.0.0.0/8")
-    cluster.wait_applied()
+    cluster.settle()
     assert greeting(cluster, two, b"SSH-2.0-client\r\n") == b"", "the header is required"
     assert greeting(cluster, two, b"PROXY TCP4 203.0.113.9 10.0.0.1 4711 22\r\n") == b"SSH-2.0-"
     cluster.run("ban", "add", "203.0.113.0/24")
-    cluster.wait_applied()
+    cluster.settle()
     assert greeting(cluster, two, b"PROXY TCP4 203.0.113.9 10.0.0.1 4711 22\r\n") == b""
     assert greeting(cluster, two, b"PROXY TCP4 203.0.114.9 10.0.0.1 4711 22\r\n") == b"SSH-2.0-"
     cluster.run("ban", "remove", "203.0.113.0/24")
@@ -203,7 +203,7 @@ def test_a_client_that_does_not_log_in_is_cut_at_the_limit_relayed_or_not(cluste
         # What the door itself takes counts, too: here, a balancer that holds its header back, just long enough
         # for a limit that began with the header to be over the bound.
         cluster.run("config", "set", "proxy.trusted", "127.0.0.0/8")
-        cluster.wait_applied()
+        cluster.settle()
         with ThreadPoolExecutor(2) as pool:
             late = list(pool.map(lambda name: closed_after_s(cluster, name, sends_its_banner, HEADER, 2.2),
                                  (one, two)))

@@ -151,7 +151,6 @@ def test_a_disk_is_filled_by_somebody_else_and_freed_again(
 
 def test_clients_fill_all_disks_and_make_room_again(cluster: PoweredCluster, tmp_path: Path) -> None:
     one, two, three = cluster.names
-    cluster.wait_risen()
     files: dict[str, str] = {}
     refused = ""
     for number in range(40):

@@ -48,7 +48,6 @@ def keygen(folder: Path, kind: str, passphrase: str = "") -> tuple[Path, str]:
     return path, " ".join(path.with_suffix(".pub").read_text().split()[:2])
 
 
-@pytest.mark.fresh
 def test_an_old_servers_identity_is_taken_over(cluster: Cluster, tmp_path: Path) -> None:
     (rsa, rsa_line), (ecdsa, ecdsa_line) = keygen(tmp_path, "rsa"), keygen(tmp_path, "ecdsa", PASSPHRASE)
     passphrase = tmp_path / "pass"
@@ -73,7 +72,6 @@ def test_an_old_servers_identity_is_taken_over(cluster: Cluster, tmp_path: Path)
         assert there.wait(20) == 0, "a session that was there goes on"
 
 
-@pytest.mark.fresh
 def test_clients_learn_the_next_key_and_who_was_away_serves_it(cluster: Cluster, tmp_path: Path) -> None:
     leader = cluster.leader()
     here, away = (name for name in cluster.names if name != leader)
@@ -117,7 +115,6 @@ def test_clients_learn_the_next_key_and_who_was_away_serves_it(cluster: Cluster,
         assert Client(cluster, tmp_path / "known", [line]).connects(here)
 
 
-@pytest.mark.fresh
 def test_algorithms_hold_on_every_node(cluster: Cluster, tmp_path: Path) -> None:
     client = Client(cluster, tmp_path / "known", host_keys(cluster))
 

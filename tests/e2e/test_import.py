@@ -29,7 +29,6 @@ def imported(cluster: Cluster, file: Path, *options: str) -> Any:
 
 @pytest.fixture
 def target(shared_cluster: Cluster) -> Iterator[Cluster]:
-    shared_cluster.wait_risen()
     yield shared_cluster
     shared_cluster.run("config", "set", "password.min_length", "")
     for kind, *options in (("user", "--yes"), ("folder",)):

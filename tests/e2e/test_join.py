@@ -207,7 +207,6 @@ def test_nobody_answers(hosts: Hosts, token: str, how: str) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.fresh
 def test_without_a_quorum_it_is_told_soon_and_the_token_stays_good(cluster: Cluster) -> None:
     hosts = Hosts(cluster.folder)
     stopped, also, alive = cluster.names

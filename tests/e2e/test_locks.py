@@ -51,7 +51,6 @@ async def grab(sftp: RawSftp, name: str) -> bytes | None:
 
 
 def test_one_of_eight_sessions_gets_a_new_name(shared_cluster: Cluster) -> None:
-    shared_cluster.wait_risen()
 
     async def run() -> None:
         async with AsyncExitStack() as stack:
@@ -71,7 +70,6 @@ def test_one_of_eight_sessions_gets_a_new_name(shared_cluster: Cluster) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("end", ["connection", "node"])
 def test_the_name_of_a_holder_that_is_gone_is_free_soon(cluster: Cluster, end: str) -> None:
-    cluster.wait_risen()
 
     async def run() -> None:
         holder = await connect(cluster, cluster.names[0])
@@ -98,7 +96,6 @@ def test_the_name_of_a_holder_that_is_gone_is_free_soon(cluster: Cluster, end: s
 @needs_fuse
 def test_no_update_is_lost_between_two_mounts(shared_cluster: Cluster, tmp_path: Path) -> None:
     """As git changes a file: create a lock exclusively, write the new content to it, rename it over the old one."""
-    shared_cluster.wait_risen()
     first, second, _ = doors(shared_cluster, tmp_path)
     judge.make(first, "/counted")
     with ExitStack() as stack:

@@ -20,7 +20,6 @@ from tests.e2e.test_processes import workers_of
 
 
 @pytest.mark.slow
-@pytest.mark.fresh
 def test_json_lines_parse_and_hold_no_secret(cluster: Cluster, tmp_path: Path) -> None:
     name = cluster.names[0]
     old = workers_of(cluster.pid(name))
@@ -76,7 +75,6 @@ def test_each_operation_has_one_line_with_its_id_and_raft_index(shared_cluster: 
 
 
 @pytest.mark.slow
-@pytest.mark.fresh
 def test_sighup_opens_the_log_file_again_in_node_and_worker(cluster: Cluster, tmp_path: Path) -> None:
     name = cluster.names[0]
     data_dir, started_with = Path(cluster.node(name)["data_dir"]), cluster.pid(name)

@@ -53,7 +53,6 @@ def log_of(cluster: Cluster, name: str) -> str:
 
 
 @pytest.mark.slow
-@pytest.mark.fresh
 def test_the_odd_one_ends_and_the_others_serve_on(cluster: Cluster) -> None:
     first, other, odd = cluster.names
     mkdirs(cluster, first, 0, 250)

@@ -59,7 +59,6 @@ def test_a_crashed_worker_is_restarted_and_ends_only_its_own_sessions(cluster: C
 
 
 @pytest.mark.slow
-@pytest.mark.fresh
 def test_sigterm_stops_a_node_cleanly_and_it_comes_back(cluster: Cluster, tmp_path: Path) -> None:
     one, two, _ = cluster.names
     source = tmp_path / "s"

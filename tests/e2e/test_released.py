@@ -53,7 +53,7 @@ def test_what_it_stored_opens_whole_beside_old_members_and_after_them(old, tmp_p
         wanted[name] = FILES["large"]
         assert all(fetched(old, node, tmp_path) == wanted for node in old.names)
 
-    old.wait_risen()
+    old.wait_upgraded()
     assert old.sftp_with_password("n2", "ls\n", "qm²x gehµeim", "anna").returncode == 0
     assert json.loads(old.run("user", "show", "anna", "-o", "json").stdout)["quota_bytes"] == 1 << 30
     old.run("config", "set", "audit.keep_records", "16")

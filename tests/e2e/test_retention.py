@@ -20,7 +20,6 @@ def test_files_are_restored_archived_while_nobody_is_there_and_protected(shared_
         return [run(f"{line} --admin {cluster.node(node)['admin']} --admin-token-file {tmp_path / node}")["done"]
                 for node in (one, two)]
 
-    cluster.wait_risen()
     for file, node, folder in ((old, one, "kept"), (new, two, "vault")):
         file.write_bytes(os.urandom(100_000))
         (tmp_path / node).write_text(run(f"admin-token create keeper-{node} --role admin")["token"])

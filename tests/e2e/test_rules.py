@@ -24,7 +24,6 @@ def hook(cluster):
     with ThreadingHTTPServer(("127.0.0.1", 0), Receiver) as server:
         server.heard, server.may_answer, where = [], threading.Event(), f"127.0.0.1:{server.server_port}"
         server.action = f"webhook secret=nobody-must-see-this-text url=http://{where}/"
-        cluster.wait_risen()
         cluster.run("config", "set", "rules.allowed_hosts", where)
         threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
         yield server

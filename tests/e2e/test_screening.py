@@ -29,7 +29,6 @@ def scanner(cluster, tmp_path):
     with ThreadingTCPServer(("127.0.0.1", 0), Scanner) as server:
         server.may_answer, where = threading.Event(), f"127.0.0.1:{server.server_address[1]}"
         server.action = f"icap url=icap://{where}/scan"
-        cluster.wait_risen()
         cluster.run("config", "set", "rules.allowed_hosts", where)
         cluster.run("rule", "add", "scan", "--on", "inspect", "--names", "*.doc", "--do", server.action + " timeout=5m")
         threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()

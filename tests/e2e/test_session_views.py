@@ -56,7 +56,6 @@ class Sessions:
     def __init__(self, cluster: Cluster) -> None:
         self.cluster, self.loop = cluster, asyncio.new_event_loop()
         self.all: list[Any] = []
-        cluster.wait_risen()
         cluster.run("user", "add", "stranger", "--key", cluster.about["users"][0]["key"] + ".pub")
         self.w, self.o = self.loop.run_until_complete(self._two())
         self.u = self.loop.run_until_complete(self.connect(cluster.names[0], "stranger"))

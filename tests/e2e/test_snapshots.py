@@ -58,7 +58,6 @@ def log_of(cluster: Cluster, name: str) -> str:
 
 
 @pytest.mark.slow
-@pytest.mark.fresh
 def test_the_log_is_dropped_and_nobody_loses_anything(cluster: Cluster, tmp_path: Path) -> None:
     source = tmp_path / "content"
     source.write_bytes(os.urandom(5000))

@@ -28,7 +28,6 @@ def test_the_share_of_a_dead_member_is_copied_until_it_is_back(four: Cluster, tm
     file = tmp_path / "file"
     file.write_bytes(os.urandom(24 * MIB))
     dead, *others = sorted(four.names, key=lambda name: name == four.leader())
-    four.wait_risen()
     four.run("config", "set", "repair.after_s", "1")
     four.sftp(others[0], f"put {file} file\n")
 

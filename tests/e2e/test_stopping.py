@@ -104,7 +104,6 @@ def test_a_standby_steps_in_and_back_and_a_second_signal_ends_a_stop(cluster):
 
 
 @pytest.mark.slow
-@pytest.mark.fresh
 def test_every_drill_passes_and_really_hurts(cluster, tmp_path):
     drills = []
     for kinds in (["rolling-restart", "disk-full", "restore-backup"], ["kill-leader", "pause", "partition"]):

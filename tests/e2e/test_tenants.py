@@ -24,7 +24,6 @@ class Partners:
     def __init__(self, cluster, name):
         self.cluster, self.name, self.users = cluster, name, (name, f"{name}2")
         self.stack, self.runner = AsyncExitStack(), asyncio.Runner()
-        cluster.wait_risen()
         cluster.run("config", "set", "login.rate_per_address", "1000")
         self.ask("POST", "apply", document={
             "folders": {name: {}}, "groups": {name: {"grants": [{"folder": name, "at": "/s", "rights": "all"}]}}})

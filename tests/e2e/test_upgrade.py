@@ -144,7 +144,7 @@ def cluster(tmp_path: Path) -> Iterator[Upgradable]:
     cluster = Upgradable(tmp_path / "c")
     try:
         cluster.start()
-        cluster.wait_risen()
+        cluster.wait_upgraded()
         yield cluster
     finally:
         cluster.stop()

@@ -29,7 +29,6 @@ def test_a_zone_is_killed_and_every_file_can_be_read_and_written(five: Cluster, 
     for name, data in content.items():
         (tmp_path / name).write_bytes(data)
     five.sftp("n1", f"put {tmp_path}/old old")  # before there are zones
-    five.wait_risen()
     for name, zone in ZONES.items():
         five.run("member", "set-zone", name, zone)
     five.sftp("n2", f"put {tmp_path}/large large\nput {tmp_path}/small small")

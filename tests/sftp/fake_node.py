@@ -28,6 +28,7 @@ from raftmft.store.contentkeys import ContentKeys
 from raftmft.store.segments import Location, SegmentReader
 from raftmft.wire import frames
 from raftmft.wire import link as wire
+from tests import forked
 
 T = TypeVar("T")
 CONTENT_KEYS = [b"k" * 32]
@@ -116,9 +117,9 @@ class FakeNode:
         self.known_hosts = folder / "known_hosts"
         public = self.host_key.export_public_key().decode().strip()
         self.known_hosts.write_text(f"[127.0.0.1]:{self.port} {public}\n")
-        self.process = subprocess.Popen(
-            [sys.executable, "-c", f"{changes}\nfrom raftmft.sftp.worker import main\nmain()", "--link-fd",
-             str(link_there.fileno()), "--door-fd", str(door_there.fileno())],
+        self.process = forked.popen(
+            [sys.executable, "-m", forked.WORKER_MODULE, "--link-fd", str(link_there.fileno()), "--door-fd",
+             str(door_there.fileno())], prelude=changes,
             pass_fds=(link_there.fileno(), door_there.fileno()), stdin=subprocess.DEVNULL)
         link_there.close()
         door_there.close()

@@ -135,7 +135,7 @@ def by_libssh2(node: FakeNode, target: str, link: str) -> None:
 
 def by_node(node: FakeNode, target: str, link: str) -> None:
     if not (PACKAGES / "ssh2").exists():
-        pytest.skip("ssh2 of node.js is missing: ./scripts/setup test")
+        pytest.skip("ssh2 of node.js is missing: ./scripts/setup test-all")
     subprocess.run(["node", "-e", """
         const [port, key, target, link] = process.argv.slice(1)
         const client = new (require('ssh2').Client)()

@@ -24,7 +24,7 @@ END_LIMIT_S = 20.0
 
 def run_seed_on(cluster: Cluster, seed: int, steps: int) -> Report:
     """Two new users, three sessions: two of one user, through different members."""
-    cluster.wait_risen()
+    cluster.settle()
     key = cluster.about["users"][0]["key"] + ".pub"
     users = [f"{name}{seed}x{time.monotonic_ns() % 1_000_000}" for name in ("ann", "bob")]
     for user in users:

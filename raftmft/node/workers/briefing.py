@@ -52,6 +52,10 @@ class Briefing:
         worker.briefing = self._read
         return self._table
 
+    def outdated(self) -> int:
+        """How many live workers have not yet received the settings that are applied here."""
+        return sum(worker.briefing < self._version for worker in self._workers.live.values())
+
     async def settled(self) -> None:
         """Returns once all workers go by what is applied here now. Waits for a cluster key that is missing."""
         wanted = self._version

@@ -27,7 +27,7 @@ class Library(Client):
     def missing(self) -> str:
         """Also when the language is there and the library is not."""
         if not super().missing() and not self.installed.exists():
-            return f"{self.name} is missing: ./scripts/setup test"
+            return f"{self.name} is missing: ./scripts/setup test-all"
         return super().missing()
 
     def do(self, door: Door, *lines: tuple[object, ...], by_password: bool = False) -> list[str]:

@@ -23,7 +23,7 @@ class Node(Client):
     def missing(self) -> str:
         """Also when npm was not there at the time of the setup."""
         if not super().missing() and not (PACKAGES / "ssh2-sftp-client").exists():
-            return "ssh2-sftp-client is missing: apt-get install npm, and ./scripts/setup test"
+            return "ssh2-sftp-client is missing: apt-get install npm, and ./scripts/setup test-all"
         return super().missing()
 
     def _do(self, door: Door, verb: str, password: str = "", **of_verb: object) -> Any:

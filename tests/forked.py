@@ -1,0 +1,293 @@
+"""Starts raftmft commands, nodes and workers as forks of a process that has already imported them.
+
+Interpreter start-up and imports are most of what such a process costs in a test. A fork is still a real process, with
+its own arguments, environment, streams, signals and exit code. `tests/docs`, `tests/e2e/test_processes.py`, the demo,
+the soaks and the benchmarks start the program as users do.
+
+A *fork server* has the modules loaded and forks on request. A long-lived fork must be a child of the process that asked
+for it, so that `wait` and the workers' parent-death signal work: the server forks twice while that process is a
+subreaper (prctl(2)). A node has threads and locks and cannot fork safely, so its first workers are forked before it
+starts, and wait for their arguments.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import faulthandler
+import functools
+import gc
+import importlib
+import inspect
+import itertools
+import json
+import math
+import os
+import signal
+import socket
+import subprocess
+import sys
+import threading
+import traceback
+import warnings
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict, dataclass
+from pathlib import Path
+from tempfile import TemporaryFile
+from types import SimpleNamespace
+from typing import Any
+
+RAFTMFT = [sys.executable, "-m", "raftmft"]
+WORKER_MODULE = "raftmft.sftp.worker"
+NOT_SHORT = {"node", "dev", "bench"}
+READ_AT_START = ("PYTHON", "LD_", "LC_", "LANG", "TZ", "MALLOC_")
+"""Variables that a running interpreter does not read again. A process that needs other values is not forked."""
+NODE_SERVERS = 3
+"""Each server has its own hash seed. Nodes use them in turn, so state that depends on the order of a set diverges."""
+MAX_REQUEST_BYTES = 1 << 17
+MAX_DESCRIPTORS = 16
+PR_SET_CHILD_SUBREAPER = 36
+
+_ENVIRONMENT = dict(os.environ)
+_adopting = threading.Lock()
+_turns = itertools.cycle(range(NODE_SERVERS))
+
+
+@dataclass
+class Request:
+    """What a fork runs. The descriptors sent with it get the `numbers`; one more follows them, for the answer."""
+
+    arguments: list[str]
+    env: dict[str, str]
+    cwd: str
+    numbers: list[int]
+    timeout_s: int = 0
+    """Only short commands have one."""
+    new_session: bool = False
+    prelude: str = ""
+
+    def encoded(self) -> bytes:
+        return json.dumps(asdict(self)).encode()
+
+
+def run(words: Sequence[Any], *, env: Mapping[str, str], timeout: float,
+        input: bytes | None = None) -> subprocess.CompletedProcess[bytes]:
+    """As `subprocess.run([*RAFTMFT, *words], capture_output=True, ...)`. May be called from any thread."""
+    arguments = [*RAFTMFT, *map(os.fsdecode, words)]
+    request = Request(arguments, dict(env), os.getcwd(), [0, 1, 2], math.ceil(timeout)).encoded()
+    if NOT_SHORT & set(words[:1]) or not _can_fork(env) or len(request) > MAX_REQUEST_BYTES:
+        return subprocess.run(arguments, capture_output=True, env=env, timeout=timeout, input=input)
+    ours, theirs = socket.socketpair()
+    with ours, TemporaryFile() as stdin, TemporaryFile() as stdout, TemporaryFile() as stderr:
+        os.pwrite(stdin.fileno(), input or b"", 0)
+        with theirs:
+            socket.send_fds(_server("commands"), [request], [file.fileno() for file in (stdin, stdout, stderr, theirs)])
+        code = ours.recv(2, socket.MSG_WAITALL)  # one byte, and the end of the process
+        stdout.seek(0)
+        stderr.seek(0)
+        if not code:
+            raise subprocess.TimeoutExpired(words, timeout, stdout.read(), stderr.read())
+        return subprocess.CompletedProcess(words, code[0], stdout.read(), stderr.read())
+
+
+def popen(arguments: Sequence[Any], *, prelude: str = "", **options: Any) -> subprocess.Popen[Any]:
+    """As `subprocess.Popen`, for `[*RAFTMFT, ...]` and `[sys.executable, "-m", WORKER_MODULE, ...]`.
+
+    `prelude` is Python code that runs first, after the imports. The options that apply are the streams, `text`, `env`,
+    `cwd`, `pass_fds` and `start_new_session`. If `env` changes a variable of READ_AT_START, a new interpreter starts.
+    """
+    arguments = list(map(os.fsdecode, arguments))
+    assert arguments[:2] == RAFTMFT[:2] and arguments[2] in ("raftmft", WORKER_MODULE), arguments
+    if _can_fork(options.get("env") or os.environ):
+        return _Forked(arguments, prelude, **options)
+    program = f"{prelude}\nimport runpy\nrunpy.run_module({arguments[2]!r}, run_name='__main__')"
+    return subprocess.Popen([sys.executable, "-c", program, *arguments[3:]] if prelude else arguments, **options)
+
+
+class _Forked(subprocess.Popen):
+    """Popen makes the pipes, and waits and signals as always; only the creation of the child is replaced."""
+
+    def __init__(self, arguments: list[str], prelude: str = "", **options: Any) -> None:
+        self._prelude = prelude
+        super().__init__(arguments, **options)
+
+    def _execute_child(self, *values: Any) -> None:
+        given = inspect.signature(subprocess.Popen._execute_child).bind(self, *values).arguments
+        streams = (given["p2cread"], given["c2pwrite"], given["errwrite"])
+        fds = {number: number if fd == -1 else fd for number, fd in enumerate(streams)}
+        fds |= {fd: fd for fd in given["pass_fds"]}
+        request = Request(given["args"], dict(given["env"] or os.environ), os.fsdecode(given["cwd"] or os.getcwd()),
+                          list(fds), new_session=given["start_new_session"], prelude=self._prelude)
+        self.pid = self._fork(request, list(fds.values()))
+        self._child_created = True
+        self._close_pipe_fds(*(given[end] for end in (
+            "p2cread", "p2cwrite", "c2pread", "c2pwrite", "errread", "errwrite")))
+
+    def _fork(self, request: Request, fds: list[int]) -> int:
+        prctl = ctypes.CDLL(None).prctl
+        with _adopting:
+            server = _server(f"nodes{next(_turns) if request.arguments[3:4] == ['node'] else 0}")
+            prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
+            try:
+                return _ask(server, request, fds)
+            finally:
+                prctl(PR_SET_CHILD_SUBREAPER, 0, 0, 0, 0)
+
+
+def _ask(server: socket.socket, request: Request, fds: list[int]) -> int:
+    """The id of the process that took the request."""
+    ours, theirs = socket.socketpair()
+    with ours:
+        with theirs:
+            socket.send_fds(server, [request.encoded()], [*fds, theirs.fileno()])
+        answer = ours.recv(32)
+    assert answer, "the fork server has ended; `python -m tests.forked nodes < /dev/null` shows why"
+    return int(answer)
+
+
+def _can_fork(env: Mapping[str, str]) -> bool:
+    return all(env.get(name) == _ENVIRONMENT.get(name) for name in {*env, *_ENVIRONMENT}
+               if name.startswith(READ_AT_START))
+
+
+@functools.cache
+def _server(name: str) -> socket.socket:
+    """The connection to a fork server, which ends with this process."""
+    ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
+    with theirs:
+        os.posix_spawn(sys.executable, [sys.executable, "-P", __file__, name], _ENVIRONMENT, file_actions=[
+            (os.POSIX_SPAWN_DUP2, theirs.fileno(), 0), (os.POSIX_SPAWN_OPEN, 1, os.devnull, os.O_WRONLY, 0),
+            (os.POSIX_SPAWN_DUP2, 1, 2)])
+    return ours
+
+
+# --- in the fork server and its forks -------------------------------------------------------------
+def _serve(name: str) -> None:
+    from raftmft.cli.main import COMMANDS
+
+    warnings.filterwarnings("ignore", "DSA is deprecated")
+    modules = [COMMANDS[command][0] for command in COMMANDS.keys() - NOT_SHORT]
+    if name != "commands":
+        modules = ["raftmft.cli.node", "raftmft.node.process", WORKER_MODULE, "tests.e2e.injection"]
+    for module in modules:
+        importlib.import_module(module)
+    gc.collect()
+    gc.freeze()
+    signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # nobody waits for the forks here
+    requests = socket.socket(fileno=os.dup(0))
+    while received := _receive(requests):
+        request, fds = received
+        if not os.fork():
+            requests.close()
+            signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+            if request.timeout_s:
+                _run_short(request, fds)
+            _leave_parent()
+            _run(request, fds)
+        for fd in fds:
+            os.close(fd)
+
+
+def _receive(requests: socket.socket) -> tuple[Request, list[int]] | None:
+    message, fds, _, _ = socket.recv_fds(requests, MAX_REQUEST_BYTES, MAX_DESCRIPTORS)
+    return (Request(**json.loads(message)), fds) if message else None
+
+
+def _leave_parent() -> None:
+    """Continues in a child of this process, once this one has ended and the subreaper has adopted the child."""
+    parent = os.getpid()
+    if os.fork():
+        os._exit(0)
+    while os.getppid() == parent:
+        os.sched_yield()
+
+
+def _enter(request: Request, fds: list[int]) -> None:
+    """Takes over the descriptors, directory, environment and arguments of the request."""
+    highest = max(*fds, *request.numbers)
+    for offset, fd in enumerate(fds, 1):  # in two steps, since a number may be in use for another descriptor
+        os.dup2(fd, highest + MAX_DESCRIPTORS + offset)
+        os.close(fd)
+    for offset, number in enumerate(request.numbers, 1):
+        os.dup2(highest + MAX_DESCRIPTORS + offset, number)
+        os.close(highest + MAX_DESCRIPTORS + offset)
+    os.chdir(request.cwd)
+    os.environ.clear()
+    os.environ.update(request.env)
+    module_at = request.arguments.index("-m") + 1
+    sys.orig_argv, sys.argv = request.arguments, request.arguments[module_at:]
+
+
+def _run_short(request: Request, fds: list[int]) -> None:
+    from raftmft.cli.main import main
+
+    code = 1
+    try:
+        signal.alarm(request.timeout_s)
+        _enter(request, fds[:-1])
+        main()
+    except SystemExit as end:
+        code = int(end.code or 0)
+    except Exception:
+        traceback.print_exc()
+    finally:
+        try:
+            sys.stdout.flush()
+            sys.stderr.flush()
+            os.write(fds[-1], bytes([code]))
+        finally:
+            os._exit(0)
+
+
+def _run(request: Request, fds: list[int]) -> None:
+    """Runs a long-lived program. It ends by SystemExit, so the interpreter shuts down as it normally does."""
+    if request.new_session:
+        os.setsid()
+    with socket.socket(fileno=fds.pop()) as answer:
+        answer.sendall(str(os.getpid()).encode())
+    _enter(request, fds)
+    faulthandler.enable()
+    sys.modules["raftmft.node.host.again"]._ENVIRONMENT = request.env  # it was read at import
+    exec(request.prelude, {})
+    if sys.argv[0] == WORKER_MODULE:
+        sys.exit(sys.modules[WORKER_MODULE].main())
+    if sys.argv[1] == "node":
+        _fork_workers(Path(sys.argv[sys.argv.index("--data-dir") + 1]))
+    sys.modules["raftmft.cli.main"].main()
+
+
+def _fork_workers(data_dir: Path) -> None:
+    """Forks the first workers of the node that this process is about to be. Replacements start as in production."""
+    from raftmft.core.errors import ConfigError
+    from raftmft.node.host.settings import load
+    from raftmft.node.workers import workers
+
+    try:
+        count = load(data_dir).worker_count
+    except ConfigError:
+        return  # the node reports it
+    waiting: list[socket.socket] = []
+    for _ in range(count):
+        ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
+        if not os.fork():
+            for other in (ours, *waiting):
+                other.close()
+            if not (received := _receive(theirs)):
+                os._exit(0)
+            theirs.close()
+            _run(*received)
+        theirs.close()
+        waiting.append(ours)
+
+    class Worker(_Forked):
+        def _fork(self, request: Request, fds: list[int]) -> int:
+            with waiting.pop() as connection:
+                return _ask(connection, request, fds)
+
+    def start(arguments: list[str], **options: Any) -> subprocess.Popen[bytes]:
+        return (Worker if waiting else subprocess.Popen)(arguments, **options)
+
+    workers.subprocess = SimpleNamespace(Popen=start, DEVNULL=subprocess.DEVNULL)
+
+
+if __name__ == "__main__":
+    _serve(sys.argv[1])

@@ -1,0 +1,35 @@
+"""Gives each test process its own block of ports, also when several runs share the machine."""
+
+from __future__ import annotations
+
+import functools
+import os
+import socket
+from collections.abc import Iterator
+
+from raftmft.cli.dev import PORTS, PORTS_VARIABLE
+
+BLOCK = 1000
+RESERVED = 400
+"""The start of a block is for template clusters, whose ports must stay free while they are stopped."""
+
+_claims: list[socket.socket] = []
+
+
+@functools.cache
+def claim() -> Iterator[int]:
+    """Restricts `free_ports` and `raftmft dev` to a block that no other test process has. Returns its reserved ports.
+
+    The claim is an abstract socket address, which the kernel releases when this process ends.
+    """
+    for low in range(PORTS[0], PORTS[1] - BLOCK + 1, BLOCK):
+        lock = socket.socket(socket.AF_UNIX)
+        try:
+            lock.bind(f"\0raftmft-test-ports-{low}")
+        except OSError:
+            lock.close()
+            continue
+        _claims.append(lock)
+        os.environ[PORTS_VARIABLE] = f"{low + RESERVED}-{low + BLOCK}"
+        return iter(range(low, low + RESERVED))
+    raise RuntimeError("all blocks of test ports are in use; stop other test runs")
