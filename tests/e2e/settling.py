@@ -30,7 +30,9 @@ def settle(running: Mapping[str, Path], *, copies: bool = True) -> None:
             if committed is None:
                 for client in clients.values():
                     client.get("/api/v1/config")  # behind a read barrier
-                committed = max(client.get("/api/v1/status")["commit_index"] for client in clients.values())
+                # Not the commit index: it counts the empty entry of a new leader, which no state machine applies.
+                committed = max(member["applied_index"] for client in clients.values()
+                                for member in client.get("/api/v1/status")["members"])
             if copies:
                 for client in clients.values():
                     client.call("GET", "/readyz")

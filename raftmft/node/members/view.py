@@ -127,8 +127,9 @@ class ClusterView:
         return {**seen, self._seed.me: "alive"}
 
     def loads(self) -> Mapping[str, Mapping[str, Any]]:
-        """Member id -> its last load, as a dict."""
-        return {member: asdict(view.load) for member, view in self._seen().items() if view.load is not None}
+        """Member id -> its last reported load, as a dict. This member's own load is the current one."""
+        reported = {member: asdict(view.load) for member, view in self._seen().items() if view.load is not None}
+        return {**reported, self._seed.me: asdict(self._my_load())}
 
     def is_busy(self) -> bool:
         """Whether clients of any member move much now: long work in the background is to leave them room."""
