@@ -35,6 +35,7 @@ def _stumble() -> None:
 def begin() -> None:
     """This process stumbles from now on."""
     _thread.start_new_thread(_stumble, ())
+    os.register_at_fork(after_in_child=lambda: _thread.start_new_thread(_stumble, ()))  # tests/forked.py
 
 
 def pytest_configure(config: pytest.Config) -> None:
