@@ -15,7 +15,13 @@ import time
 from collections.abc import Callable, Iterator
 from itertools import chain, count, repeat
 
+from tests.tiers import SOAK_VARIABLE
+
 Rounds = Iterator[list[str]]
+SEVERAL_PROCESSES = ["-n", "3", "--dist", "loadgroup", "--no-loadscope-reorder"]
+MODES = {"timing": "timing", "kills": "timing", "resume": "timing", "powercut": "timing", "reclaim": "timing",
+         "pods": "timing", "hiccups": ""}
+"""RAFTMFT_SOAK of the kinds for which it is not "full" (tiers.py). With "timing" they need an idle machine."""
 
 
 def seeds(module: str, each: int, option: str = "--seeds", *more: str) -> Callable[[], Rounds]:
@@ -24,6 +30,10 @@ def seeds(module: str, each: int, option: str = "--seeds", *more: str) -> Callab
 
 
 KINDS: dict[str, tuple[str, Callable[[], Rounds]]] = {
+    "full": ("all tests, with every round, seed, size and combination",
+             lambda: repeat(["pytest", "-q", *SEVERAL_PROCESSES])),
+    "timing": ("every limit on elapsed time, one test at a time, with production timings (on an idle machine)",
+               lambda: repeat(["pytest", "-q"])),
     "sim": ("Raft with its disks, network and clocks in virtual time", seeds("tests.sim", 20)),
     "kills": ("SIGKILL of leader, follower and all nodes under uploads",
               seeds("tests.e2e.kill_rounds", 10, "--rounds")),
@@ -40,7 +50,7 @@ KINDS: dict[str, tuple[str, Callable[[], Rounds]]] = {
     "api": ("right and wrong requests to each route of the admin API", lambda: (
         ["pytest", "-q", "tests/e2e/test_api_fuzz.py", f"--hypothesis-seed={seed}"] for seed in count())),
     "hiccups": ("all tests, while each process stands still now and then", lambda: repeat(
-        ["pytest", "-q", "-p", "tests.hiccups", "-n", "3", "--dist", "loadgroup", "--no-loadscope-reorder"])),
+        ["pytest", "-q", "-p", "tests.hiccups", *SEVERAL_PROCESSES])),
     "mutants": ("each rule of the consensus broken: some seed must fail", lambda: repeat(["tests.sim.mutate"])),
     "clients": ("every client through every scenario; the second round is the long form",
                 lambda: chain([["tests.e2e.clients.table"]], repeat(["tests.e2e.clients.table", "--long"]))),
@@ -60,8 +70,10 @@ def main() -> int:
         began = time.monotonic()
         for done, words in enumerate(KINDS[kind][1](), 1):
             command = [sys.executable, "-m", *words]
-            print(f"--- {kind}, round {done}: {shlex.join(command)}", flush=True)
-            if code := subprocess.run(command, env={**os.environ, "PYTHONHASHSEED": "0"}).returncode:
+            variables = {"PYTHONHASHSEED": "0", SOAK_VARIABLE: MODES.get(kind, "full")}
+            shown = shlex.join([*(f"{name}={value}" for name, value in variables.items()), *command])
+            print(f"--- {kind}, round {done}: {shown}", flush=True)
+            if code := subprocess.run(command, env={**os.environ, **variables}).returncode:
                 print(f"{kind} failed in round {done} (exit code {code}); the command above runs it again")
                 return 1
             minutes = (time.monotonic() - began) / 60
