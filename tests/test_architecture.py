@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import ast
+import functools
 import sys
+from collections.abc import Iterable, Iterator
 from graphlib import TopologicalSorter
 from pathlib import Path
-
-import pytest
 
 import raftmft
 
 ROOT = Path(raftmft.__file__).parent
+MAX_LINES = 600
 STDLIB = set(sys.stdlib_module_names)
 # room -> (rooms below it that it may import, libraries it may import beside the standard library)
 ALLOWED: dict[str, tuple[set[str], set[str]]] = {
@@ -38,44 +39,65 @@ def modules() -> list[Path]:
     return sorted(ROOT.rglob("*.py"))
 
 
-def imports(path: Path) -> set[str]:
-    found: set[str] = set()
-    for node in ast.walk(ast.parse(path.read_text())):
-        if isinstance(node, ast.Import):
-            found |= {alias.name for alias in node.names}
-        elif isinstance(node, ast.ImportFrom):
-            assert node.level == 0, f"{path}: relative import"
-            found |= {f"{node.module}.{alias.name}" if node.module == "raftmft" else str(node.module)
-                      for alias in node.names}
-    return found
+def assert_no_violations(violations: Iterable[tuple[Path, int, str]]) -> None:
+    """Fails with one line for each (file, line number, message)."""
+    lines = [f"{path.relative_to(ROOT.parent)}:{line}: {message}" for path, line, message in violations]
+    if lines:
+        raise AssertionError("\n".join([f"{len(lines)} violation(s):", *lines]))
 
 
-@pytest.mark.parametrize("path", modules(), ids=lambda p: str(p.relative_to(ROOT)))
-def test_imports_point_down(path: Path) -> None:
-    room = path.relative_to(ROOT).parts[0]
-    if room not in ALLOWED:
-        assert path.parent == ROOT, f"{path} stands in no known room"
-        return
+@functools.cache
+def import_statements(path: Path) -> list[ast.Import | ast.ImportFrom]:
+    """At any depth. Expressions cannot contain statements and are not searched."""
+    def below(node: ast.AST) -> Iterator[ast.Import | ast.ImportFrom]:
+        for child in ast.iter_child_nodes(node):
+            if isinstance(child, ast.Import | ast.ImportFrom):
+                yield child
+            elif not isinstance(child, ast.expr):
+                yield from below(child)
+
+    return list(below(ast.parse(path.read_text())))
+
+
+def imports(path: Path) -> Iterator[tuple[int, str]]:
+    """The line and full name of everything that a file imports. The name of a relative import begins with a dot."""
+    for node in import_statements(path):
+        prefix = f"{'.' * node.level}{node.module or ''}." if isinstance(node, ast.ImportFrom) else ""
+        for alias in node.names:
+            yield node.lineno, prefix + alias.name
+
+
+def may_import(room: str, name: str) -> bool:
     below, libraries = ALLOWED[room]
-    for name in imports(path):
-        top, *rest = name.split(".")
-        if top == "raftmft":
-            assert not rest or rest[0] in below | {room, "__version__"}, f"{room} must not import {name}"
-        elif top in STDLIB:
-            assert top not in FORBIDDEN.get(room, ()), f"{room} must not import {name}"
-        else:
-            assert top in libraries, f"{room} must not import {name}"
+    top, *rest = name.split(".")
+    if top == "raftmft":
+        return not rest or rest[0] in below | {room, "__version__"}
+    return top not in FORBIDDEN.get(room, ()) if top in STDLIB else top in libraries
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("path", modules(), ids=lambda p: str(p.relative_to(ROOT)))
-def test_nothing_is_unpickled(path: Path) -> None:
-    assert not {"pickle", "marshal", "shelve", "dill", "cloudpickle"} & {i.split(".")[0] for i in imports(path)}
+def wrong_imports(path: Path) -> Iterator[tuple[Path, int, str]]:
+    room = path.relative_to(ROOT).parts[0]
+    if room not in ALLOWED and path.parent != ROOT:
+        yield path, 1, f"the package {room} is not listed in ALLOWED"
+    for line, name in imports(path):
+        if name.startswith("."):
+            yield path, line, "relative import"
+        elif room in ALLOWED and not may_import(room, name):
+            yield path, line, f"{room} must not import {name}"
 
 
-@pytest.mark.parametrize("path", modules(), ids=lambda p: str(p.relative_to(ROOT)))
-def test_a_file_has_one_idea(path: Path) -> None:
-    assert len(path.read_text().splitlines()) <= 600, "split it"
+def test_imports_point_down() -> None:
+    assert_no_violations(violation for path in modules() for violation in wrong_imports(path))
+
+
+def test_nothing_is_unpickled() -> None:
+    assert_no_violations((path, line, f"imports {name}") for path in modules() for line, name in imports(path)
+                         if name.split(".")[0] in {"pickle", "marshal", "shelve", "dill", "cloudpickle"})
+
+
+def test_a_file_has_one_idea() -> None:
+    assert_no_violations((path, length, f"more than {MAX_LINES} lines; split the file") for path in modules()
+                         if (length := len(path.read_text().splitlines())) > MAX_LINES)
 
 
 def module_of(path: Path) -> str:
@@ -85,18 +107,8 @@ def module_of(path: Path) -> str:
 def graph() -> dict[str, set[str]]:
     """Module -> the modules of this project that it imports, for types too."""
     known = {module_of(path): path for path in modules()}
-    return {module: {name if name in known else name.rpartition(".")[0] for name in names_imported(path)
+    return {module: {name if name in known else name.rpartition(".")[0] for _, name in imports(path)
                      } & known.keys() - {module} for module, path in known.items()}
-
-
-def names_imported(path: Path) -> set[str]:
-    found: set[str] = set()
-    for node in ast.walk(ast.parse(path.read_text())):
-        if isinstance(node, ast.Import):
-            found |= {alias.name for alias in node.names}
-        elif isinstance(node, ast.ImportFrom):
-            found |= {f"{node.module}.{alias.name}" for alias in node.names}
-    return found
 
 
 def test_modules_import_each_other_in_no_circle() -> None:
@@ -115,5 +127,5 @@ def test_folders_import_each_other_in_no_circle() -> None:
 
 
 def test_only_the_worker_s_ssh_folder_knows_asyncssh() -> None:
-    assert {path.parent for path in modules() if "asyncssh" in {name.split(".")[0] for name in imports(path)}} == {
-        ROOT / "sftp" / "ssh"}
+    assert {path.parent for path in modules() for _, name in imports(path)
+            if name.split(".")[0] == "asyncssh"} == {ROOT / "sftp" / "ssh"}

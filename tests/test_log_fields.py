@@ -3,17 +3,16 @@
 from __future__ import annotations
 
 import ast
+import functools
 import inspect
 import logging
 import re
 from collections.abc import Iterator
 from pathlib import Path
 
-import pytest
-
 from raftmft.node import oplog
 from raftmft.wire.loglines import MAX_USER_CHARS, fields
-from tests.test_architecture import ROOT, modules
+from tests.test_architecture import assert_no_violations, modules
 
 LEVELS = {"debug", "info", "warning", "error", "exception", "critical", "log", "say"}
 NAMES = set(inspect.signature(fields).parameters)
@@ -70,17 +69,29 @@ def given(call: ast.Call) -> set[str] | None:
     return None
 
 
-@pytest.mark.parametrize("path", modules(), ids=lambda p: str(p.relative_to(ROOT)))
-def test_what_a_line_names_is_in_its_fields(path: Path) -> None:
-    for call in calls(ast.parse(path.read_text())):
+@functools.cache
+def calls_in(path: Path) -> list[ast.Call]:
+    source = path.read_text()
+    return list(calls(ast.parse(source))) if re.search(r"\b(log|logger|say)\b", source) else []
+
+
+def wrong_fields(path: Path) -> Iterator[tuple[Path, int, str]]:
+    for call in calls_in(path):
         names = given(call)
-        if names is not None:
-            assert names <= NAMES, f"line {call.lineno}: unknown fields {names - NAMES}"
-            assert needed(call) <= names, f"line {call.lineno} has no fields {needed(call) - names}"
+        if names is None:
+            continue
+        if unknown := names - NAMES:
+            yield path, call.lineno, f"unknown fields {sorted(unknown)}"
+        if missing := needed(call) - names:
+            yield path, call.lineno, f"missing fields {sorted(missing)}"
+
+
+def test_what_a_line_names_is_in_its_fields() -> None:
+    assert_no_violations(violation for path in modules() for violation in wrong_fields(path))
 
 
 def test_there_are_calls_to_read_and_both_ways_of_naming_are_seen() -> None:
-    found = [call for path in modules() for call in calls(ast.parse(path.read_text()))]
+    found = [call for path in modules() for call in calls_in(path)]
     assert len(found) > 60 and sum(bool(needed(call)) for call in found) > 25
     (bad,) = calls(ast.parse('log.info("session %d of %s ends", number, worker.sessions[i].user)'))
     assert needed(bad) == {"session", "user", "worker"} and given(bad) == set()

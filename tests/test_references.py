@@ -7,6 +7,7 @@ raftmft/raft/journal.py. A star stands for any name: `test_client_*.py`.
 from __future__ import annotations
 
 import ast
+import functools
 import io
 import re
 import tokenize
@@ -26,13 +27,14 @@ NAME = re.compile(r"(?<![\w/.*-])((?:\.\.?/)*[\w*][\w./*-]*\.(?:md|py))(?:::(\w+
 
 
 def texts(path: Path) -> Iterator[str]:
-    """What a reader of the file reads as prose."""
+    """The prose of a file, if it may contain a broken reference."""
     text = path.read_text()
     if path.suffix != ".py":
         yield re.sub(r"```.*?```", "", text, flags=re.DOTALL)  # commands may name files that a reader makes
         return
-    if not NAME.search(text):
-        return
+    candidates = "\n".join(line for line in text.splitlines() if ".md" in line or ".py" in line)
+    if all(is_there(match[1], match[2]) for match in NAME.finditer(candidates)):
+        return  # parsing is slow, and only needed to tell prose from code
     for node in ast.walk(ast.parse(text)):
         if isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant) and isinstance(node.value.value, str):
             yield node.value.value
@@ -41,6 +43,7 @@ def texts(path: Path) -> Iterator[str]:
             yield token.string
 
 
+@functools.cache
 def is_there(name: str, test: str | None) -> bool:
     """Whether a file has this name, and this test if one is named."""
     end = re.sub(r"^(\.\.?/)+", "", name)
