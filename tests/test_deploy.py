@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 import yaml
 
+from raftmft import __version__
 from raftmft.cli.pre_stop import pre_stop
 from raftmft.node.admin.guard import OPEN_PATHS
 from raftmft.node.admin.metrics import GAUGES
@@ -19,6 +20,13 @@ HELM = shutil.which("helm") or shutil.which("helm", path=Path(sys.prefix, "helm/
 SECRET = {"RAFTMFT_JOIN_SECRET": "x" * 32, "RAFTMFT_JOIN_SECRET_FILE": ""}
 
 
+def test_the_chart_has_the_version_of_the_program():
+    """Helm accepts only literals in Chart.yaml."""
+    chart = yaml.safe_load((CHECKOUT / "deploy/helm/raftmft/Chart.yaml").read_text())
+    assert (chart["version"], chart["appVersion"]) == (__version__, __version__)
+
+
+@pytest.mark.slow
 def test_compose_has_three_founders_of_an_image_whose_sources_exist():
     file = CHECKOUT / "deploy/container/compose.yaml"
     subprocess.run([sys.executable, "-m", "check_jsonschema", "--builtin-schema", "compose-spec", file], check=True)
@@ -33,6 +41,7 @@ def test_compose_has_three_founders_of_an_image_whose_sources_exist():
     assert copied and all((CHECKOUT / word).exists() for word in copied)
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(HELM is None, reason="helm is missing")
 @pytest.mark.parametrize("scales", [False, True])
 def test_the_chart(scales):

@@ -35,7 +35,8 @@ def test_the_usual_stop_needs_no_more_time_than_the_unit_gives() -> None:
     assert int(service()["TimeoutStopSec"]) >= 20 + STOP_EXTRA_S
 
 
-@pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="needs Debian's package systemd")
+@pytest.mark.slow
+@pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd-analyze is missing")
 def test_systemd_finds_no_fault(tmp_path: Path) -> None:
     text = UNIT.read_text()
     program = service()["ExecStart"].split()[0]

@@ -2,5 +2,6 @@ apiVersion: v2
 name: raftmft
 description: An active-active SFTP cluster
 type: application
-version: 0.1.0
-appVersion: "0.1.0"
+# Both equal raftmft.__version__ (tests/test_deploy.py).
+version: 0.3.0
+appVersion: "0.3.0"
