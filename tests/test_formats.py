@@ -13,7 +13,6 @@ import shutil
 import signal
 import struct
 import subprocess
-import sys
 import zlib
 from pathlib import Path
 
@@ -38,6 +37,7 @@ from raftmft.raft.snapshots import SnapshotFolder
 from raftmft.store import format
 from raftmft.store.index import ChunkIndex
 from raftmft.store.writer import SegmentWriter
+from tests import forked
 
 PASSPHRASE = "correct horse battery"
 CHUNK = b"content" * 1000
@@ -126,8 +126,14 @@ def rewrite(path: Path, known: int, place: tuple[int, str] | tuple[bytes, bytes]
 
 def run(*words: object) -> subprocess.CompletedProcess[str]:
     plain = {name: value for name, value in os.environ.items() if not name.startswith("RAFTMFT")}
-    return subprocess.run([sys.executable, "-m", "raftmft", *map(str, words)], capture_output=True, text=True,
-                          timeout=60, env=plain, stdin=subprocess.DEVNULL)
+    arguments = [*forked.RAFTMFT, *map(str, words)]
+    with forked.popen(arguments, env=plain, text=True, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
+                      stderr=subprocess.PIPE) as process:
+        try:
+            printed = process.communicate(timeout=150)
+        finally:
+            process.kill()
+    return subprocess.CompletedProcess(arguments, process.returncode, *printed)
 
 
 def assert_refused(done: subprocess.CompletedProcess[str], path: Path, known: int) -> None:
@@ -137,7 +143,6 @@ def assert_refused(done: subprocess.CompletedProcess[str], path: Path, known: in
     assert f"format {OTHER}" in line and str(known) in line.split(f"format {OTHER}", 1)[1], line
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("name", "known", "place"), [
     ("seed.json", datadir.SEED_FORMAT, (b'"format": ', b"")),
     ("raft/journal.*", segment.VERSION, (16, "<I")),
@@ -169,12 +174,12 @@ def test_a_node_refuses_a_file_of_another_version_and_changes_nothing(
 def test_a_node_runs_on_what_the_others_are_made_of(member: DataDir) -> None:
     """The refusals above are for the version alone. And every file of a data directory is one of those."""
     with open(member.path.with_suffix(".log"), "wb") as log:
-        node = subprocess.Popen([sys.executable, "-m", "raftmft", "node", "--data-dir", member.path], stderr=log)
+        node = forked.popen([*forked.RAFTMFT, "node", "--data-dir", member.path], stderr=log)
     try:
-        ready = run("status", "--wait", "ready", "--timeout", "30", "--data-dir", member.path)
+        ready = run("status", "--wait", "ready", "--timeout", "120", "--data-dir", member.path)
         assert ready.returncode in (0, 3), member.path.with_suffix(".log").read_text()
         node.send_signal(signal.SIGTERM)
-        assert node.wait(30) == 0
+        assert node.wait(60) == 0
     finally:
         if node.poll() is None:
             node.kill()

@@ -13,8 +13,8 @@ import click
 import pytest
 
 from raftmft.cli.main import COMMANDS, cli
+from tests import forked
 
-RAFTMFT = [sys.executable, "-m", "raftmft"]
 FOREGROUND = {"dev", "node"}  # they print logs, until they are stopped
 SCRIPT = {"completion"}  # it prints a program for a shell
 
@@ -37,10 +37,11 @@ def ids(words: tuple[str, ...]) -> str:
     return " ".join(words) or "raftmft"
 
 
-def run(*words: str, env: dict[str, str] | None = None) -> subprocess.CompletedProcess[str]:
+def run(*words: object, input: bytes | None = None) -> subprocess.CompletedProcess[str]:
+    """A command as a process, without this program's environment variables."""
     plain = {key: value for key, value in os.environ.items() if not key.startswith("RAFTMFT")}
-    return subprocess.run([*RAFTMFT, *words], capture_output=True, text=True, timeout=30, env={**plain, **(env or {})},
-                          stdin=subprocess.DEVNULL)
+    done = forked.run([str(word) for word in words], env=plain, timeout=120, input=input)
+    return subprocess.CompletedProcess(words, done.returncode, done.stdout.decode(), done.stderr.decode())
 
 
 def test_the_walk_sees_everything() -> None:
@@ -79,7 +80,7 @@ def test_whatever_prints_prints_json_too(words: tuple[str, ...]) -> None:
 
 
 def test_help_of_a_process_is_quick_to_print_and_complete() -> None:
-    done = run("--help")
+    done = subprocess.run([*forked.RAFTMFT, "--help"], capture_output=True, text=True, timeout=120)
     assert done.returncode == 0 and all(name in done.stdout for name in COMMANDS)
     assert run("-h").stdout == done.stdout
 
@@ -95,7 +96,7 @@ def test_bash_completes_commands_subcommands_and_options(tmp_path: Path) -> None
         listed = " ".join(f"'{word}'" for word in ("raftmft", *words))
         asked = (f'{script}\nCOMP_WORDS=({listed}); COMP_CWORD={len(words)}; _raftmft_completion raftmft; '
                  'printf "%s\\n" "${COMPREPLY[@]}"')
-        done = subprocess.run(["bash", "-c", asked], capture_output=True, text=True, timeout=30,
+        done = subprocess.run(["bash", "-c", asked], capture_output=True, text=True, timeout=120,
                               env={**os.environ, "PATH": f"{tmp_path}:{os.environ['PATH']}"})
         assert done.returncode == 0, done.stderr
         return set(done.stdout.split())

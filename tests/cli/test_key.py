@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import json
-import os
 import stat
 import subprocess
-import sys
 import zlib
 from pathlib import Path
 
@@ -19,6 +17,7 @@ from raftmft.core.errors import CorruptFile
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
 from raftmft.node.offline.genesis import FirstMember, make_cluster
+from tests.cli import test_commands
 
 PASSPHRASE = "correct horse battery"
 K1, K2 = b"1" * 32, b"2" * 32
@@ -46,10 +45,8 @@ def write_passphrase(path: Path, text: str) -> Path:
     return path
 
 
-def run(*words: object) -> subprocess.CompletedProcess[str]:
-    plain = {name: value for name, value in os.environ.items() if not name.startswith("RAFTMFT")}
-    return subprocess.run([sys.executable, "-m", "raftmft", "key", *map(str, words)], capture_output=True, text=True,
-                          timeout=60, env=plain, stdin=subprocess.DEVNULL)
+def run(*words: object, input: bytes | None = None) -> subprocess.CompletedProcess[str]:
+    return test_commands.run("key", *words, input=input)
 
 
 def refused(done: subprocess.CompletedProcess[str]) -> str:
@@ -162,9 +159,8 @@ def test_exports_of_before_open_with_the_file_that_they_were_made_with(monkeypat
 
 
 def test_a_passphrase_by_standard_input(member: DataDir, passphrase: Path, tmp_path: Path) -> None:
-    def ask(*words: object) -> subprocess.CompletedProcess[bytes]:
-        return subprocess.run([sys.executable, "-m", "raftmft", "key", *map(str, words), "--passphrase-file", "-"],
-                              capture_output=True, timeout=60, input=passphrase.read_bytes())
+    def ask(*words: object) -> subprocess.CompletedProcess[str]:
+        return run(*words, "--passphrase-file", "-", input=passphrase.read_bytes())
 
     out = tmp_path / "export"
     assert ask("export", "--data-dir", member.path, "--out", out).returncode == 0

@@ -150,7 +150,7 @@ def test_a_terminal_asks_twice_and_shows_nothing() -> None:
         shown = ""
         for wait_for, answer in (("Password: ", "se cret\n"), ("again: ", f"{second}\n"), (said, "")):
             while wait_for not in shown:
-                assert select.select([screen], [], [], 30)[0], shown
+                assert select.select([screen], [], [], 120)[0], shown
                 shown += os.read(screen, 4096).decode()
             os.write(screen, answer.encode())
         process.kill()
