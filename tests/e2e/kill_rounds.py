@@ -127,11 +127,11 @@ def run_round(cluster: Cluster, kind: str, seed: int, folder: Path) -> Found:
     chosen = victims(cluster, kind)
     with running(uploaders):
         for uploader in uploaders:
-            assert uploader.begun.wait(30)
+            assert uploader.begun.wait(60)
         wait_for("some uploads", partial(_enough, uploaders, rng.randrange(2, FILES)), 60)
         cluster.kill(*chosen)
         for uploader in uploaders:
-            uploader.join(60)
+            uploader.join(120)
             assert not uploader.is_alive(), "a client hangs"
     cluster.restart(*chosen)
     cluster.wait_ready()

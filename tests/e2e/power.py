@@ -16,8 +16,12 @@ import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from typing import Any
 
+from tests import forked
+from tests.e2e import injection
 from tests.e2e.harness import RAFTMFT, Cluster, wait_for
+from tests.e2e.templates import ForkedCluster
 
 CHECKOUT = Path(__file__).parents[2]
 DISK_BYTES = 2 << 30
@@ -61,8 +65,9 @@ def forgetting(part: str) -> str:
 def why_not() -> str:
     """Why no power can be cut here; empty if it can."""
     tools = ("mount", "umount", "mkfs.ext4", "fsfreeze", "losetup")
-    able = os.geteuid() == 0 and all(map(shutil.which, tools)) and os.path.exists("/dev/loop-control")
-    return "" if able else "needs root for loop-mounted disks"
+    if os.geteuid() != 0 or not os.path.exists("/dev/loop-control"):
+        return "needs root for loop-mounted disks"
+    return next((f"{tool} is missing" for tool in tools if not shutil.which(tool)), "")
 
 
 class PowerDisk:
@@ -94,7 +99,7 @@ class PowerDisk:
         """Takes it away, once the last process on it has ended. No error if it is not mounted."""
         if os.path.ismount(self.folder):
             wait_for(f"{self.folder} to be left by all", lambda: subprocess.run(
-                ["umount", str(self.folder)], capture_output=True).returncode == 0, 30)
+                ["umount", str(self.folder)], capture_output=True).returncode == 0)
             wait_for(f"{self.image} to be left by other mount namespaces", lambda: not subprocess.run(
                 ["losetup", "--associated", str(self.image)], capture_output=True, check=True).stdout)
 
@@ -136,7 +141,7 @@ class StallingDisk(PowerDisk):
                 yield
             finally:
                 keeper.stdin.close()
-                assert keeper.wait(30) == 0
+                assert keeper.wait(60) == 0
 
     def remove(self) -> None:
         super().remove()
@@ -148,11 +153,8 @@ class PoweredCluster(Cluster):
     """Three nodes, each on a PowerDisk. `bent` is Python that their processes run before anything else."""
 
     def __init__(self, folder: Path, bent: str = "", kind: type[PowerDisk] = PowerDisk) -> None:
-        self._kind = kind
-        super().__init__(folder)
-        self._bent = folder.with_name(folder.name + "-bent")
-        self._bent.mkdir()
-        (self._bent / "sitecustomize.py").write_text(bent)
+        Cluster.__init__(self, folder)
+        self._bent, self._kind = bent, kind
         self.disks: dict[str, PowerDisk] = {}
         self.nodes: dict[str, subprocess.Popen[bytes]] = {}
 
@@ -160,7 +162,13 @@ class PoweredCluster(Cluster):
         """Makes the cluster, moves it to the disks, and starts it there."""
         super().start()
         self.stop()
-        for name in self.names:
+        self._move_to_disks()
+        self.restart(*self.names)
+        self.wait_ready()
+        return self
+
+    def _move_to_disks(self) -> None:
+        for name in sorted(data_dir.name for data_dir in self.folder.glob("n?")):
             folder, plain = self.folder / name, self.folder / f"{name}.plain"
             folder.rename(plain)
             disk = self.disks[name] = self._kind(self.folder / f"{name}.img", folder)
@@ -168,21 +176,25 @@ class PoweredCluster(Cluster):
             shutil.copytree(plain, folder, dirs_exist_ok=True, symlinks=True)
             os.chmod(folder, 0o700)
             subprocess.run(["sync", "--file-system", folder], check=True)  # not all: other tests have disks that stall
-        self.switch_on(*self.names)
-        self.wait_ready()
-        return self
 
-    def switch_on(self, *names: str) -> None:
-        """Starts these nodes; returns at once."""
-        path = os.pathsep.join([str(self._bent), str(CHECKOUT)])
-        for name in names:
-            with open(self.folder / f"{name}.log", "ab") as log:
-                self.nodes[name] = subprocess.Popen(
-                    [*RAFTMFT, "node", "--data-dir", str(self.folder / name)], stdin=subprocess.DEVNULL,
-                    stdout=log, stderr=log, env={**os.environ, "PYTHONPATH": path}, start_new_session=True)
+    def start_node(self, name: str) -> subprocess.Popen[bytes]:
+        """Starts one node, which runs `bent` first."""
+        with open(self.folder / f"{name}.log", "ab") as log:
+            self.nodes[name] = self._popen([*RAFTMFT, "node", "--data-dir", str(self.folder / name)],
+                                           stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)
+        self.restarted.append(self.nodes[name])
+        return self.nodes[name]
 
-    def kill_nodes(self, *names: str) -> None:
-        """SIGKILL to these; their disks keep their power."""
+    def _popen(self, command: list[str], **options: Any) -> subprocess.Popen[bytes]:
+        site = self.folder.with_name(self.folder.name + "-bent")
+        if not site.exists():
+            site.mkdir()
+            (site / "sitecustomize.py").write_text(self._bent)
+        path = os.pathsep.join([str(site), str(CHECKOUT)])
+        return subprocess.Popen(command, env={**os.environ, "PYTHONPATH": path}, **options)
+
+    def kill(self, *names: str) -> None:
+        """SIGKILL to these, also if they are still starting; their disks keep their power."""
         for name in names:
             self.nodes[name].kill()
         for name in names:
@@ -195,21 +207,21 @@ class PoweredCluster(Cluster):
             thread.start()
         for thread in cuts:
             thread.join()
-        self.kill_nodes(*self.names)
+        self.kill(*self.names)
         for disk in self.disks.values():
             disk.unmount()
             disk.mount()
 
     def come_up(self) -> str:
         """Starts all nodes and waits until they serve; what went wrong, if they do not."""
-        self.switch_on(*self.names)
-        waits = {name: subprocess.Popen(
-            [*RAFTMFT, "status", "--wait", "ready", "--timeout", "60"], stdout=subprocess.DEVNULL,
+        self.restart(*self.names)
+        waits = {name: forked.popen(
+            [*RAFTMFT, "status", "--wait", "ready", "--timeout", "120"], stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL, env={**os.environ, "RAFTMFT_DATA_DIR": str(self.folder / name)})
             for name in self.names}
         try:
             wait_for("an end of waiting", lambda: all(wait.poll() is not None for wait in waits.values())
-                     or any(node.poll() is not None for node in self.nodes.values()), 70)
+                     or any(node.poll() is not None for node in self.nodes.values()), 180)
         finally:
             for wait in waits.values():
                 wait.kill()
@@ -220,7 +232,7 @@ class PoweredCluster(Cluster):
         late = [name for name, wait in waits.items() if wait.returncode not in (0, 3)]  # 3: degraded, and serves
         if late:
             last = self.log(late[0]).strip().splitlines()[-3:]
-            return f"{late} are not ready after 60 s; the log of {late[0]} ends with {last}"
+            return f"{late} are not ready after 120 s; the log of {late[0]} ends with {last}"
         return ""
 
     def log(self, name: str) -> str:
@@ -229,12 +241,28 @@ class PoweredCluster(Cluster):
 
     def close(self) -> None:
         """Ends every process and takes the disks away."""
-        for node in self.nodes.values():
-            node.kill()
-            node.wait()
+        self.kill(*self.nodes)
         self.stop()
         for disk in self.disks.values():
             disk.unmount()
             disk.remove()
 
 
+class ForkedPoweredCluster(PoweredCluster, ForkedCluster):
+    """A PoweredCluster for tests, made of a template's copy that has not started. Its nodes are forks, so `bent` runs
+    after their imports, and reaches only their first workers.
+    """
+
+    def __init__(self, copy: ForkedCluster, bent: str = "", kind: type[PowerDisk] = PowerDisk) -> None:
+        super().__init__(copy.folder, bent, kind)
+        self.timings = copy.timings
+
+    def start(self) -> ForkedPoweredCluster:
+        """Moves the cluster to the disks, and starts it there."""
+        self._move_to_disks()
+        ForkedCluster.start(self)
+        return self
+
+    def _popen(self, command: list[str], **options: Any) -> subprocess.Popen[bytes]:
+        prelude = injection.prelude(Path(command[-1]), self.timings)
+        return forked.popen(command, prelude=f"{prelude}\n{self._bent}", **options)

@@ -190,7 +190,7 @@ class Rounds:
             if is_cut:
                 cluster.cut()
             else:
-                cluster.kill_nodes(*cluster.names)
+                cluster.kill(*cluster.names)
             for client in clients:
                 client.join(60)
         assert not any(client.is_alive() for client in clients), "a client hangs"
@@ -259,8 +259,16 @@ def while_a_snapshot_is_made(rounds: Rounds, rng: random.Random) -> None:
         before = {folder: _newest(folder) for folder in folders}
         wait_for("a snapshot", lambda before=before: any(  # type: ignore[misc]
             _newest(folder) != before[folder] for folder in folders), 60)
-    wait_for("one in the making", lambda: any(
-        name.endswith(".new") for folder in folders for name in os.listdir(folder) if name.startswith("snapshot")), 60)
+    wait_for("one in the making", partial(_catches_a_snapshot, folders), 60)
+
+
+def _catches_a_snapshot(folders: list[Path]) -> bool:
+    """Looks far more often than `wait_for` does: an unfinished snapshot exists for milliseconds."""
+    for _ in range(200):
+        if any(any(folder.glob("snapshot*.new")) for folder in folders):
+            return True
+        time.sleep(0.002)
+    return False
 
 
 def while_one_is_installed(rounds: Rounds, rng: random.Random) -> None:
@@ -268,7 +276,7 @@ def while_one_is_installed(rounds: Rounds, rng: random.Random) -> None:
     cluster = rounds.cluster
     away = rng.choice(cluster.names)
     others = [cluster.folder / name / "raft" for name in cluster.names if name != away]
-    cluster.kill_nodes(away)
+    cluster.kill(away)
     # Not its newest snapshot: that may be far behind its log.
     end = max(cluster.status(name)["commit_index"] for name in cluster.names if name != away)
     serving = next(name for name in cluster.names if name != away)
@@ -281,7 +289,7 @@ def while_one_is_installed(rounds: Rounds, rng: random.Random) -> None:
 
     wait_for("the others to drop what it lacks", have_dropped, 90)
     fetched = cluster.log(away).count("fetching its snapshot")
-    cluster.switch_on(away)
+    cluster.restart(away)
     wait_for("an install", lambda: cluster.log(away).count("fetching its snapshot") > fetched, 60)
 
 

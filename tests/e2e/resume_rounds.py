@@ -43,6 +43,7 @@ CLIENT_LIMIT_S = 90
 SLOWLY = ("-l", "50000")
 MAX_BEHIND_S = 2.0
 SLOW_EVERY = 10
+LEAST_LOOKS = 11
 
 
 @dataclass(slots=True)
@@ -129,7 +130,7 @@ class Rounds:
             folder, name, old, new, lambda: any(meter["is_closing"] for meter in self.meters),
             lambda: max((meter["sent_to"] for meter in self.meters), default=0))
         looks = self.watch.looks.total()
-        is_done = self._interrupt(found, node, f"{folder}/{name}", rng, SLOWLY if kind == "slow" else ())
+        is_done = self._interrupt(found, truth, node, rng, SLOWLY if kind == "slow" else ())
         if not is_done:
             found.through = rng.choice([other for other in self.cluster.names if other != found.killed])
             is_done = self._go_on(found, truth, f"{folder}/{name}")
@@ -137,6 +138,8 @@ class Rounds:
         self.cluster.restart(found.killed)
         wait_for(f"{found.killed} to be ready", lambda: self._is_ready(found.killed), 90)
         self._read_everywhere(found, f"{folder}/{name}", new)
+        wait_for("looks at the new file", lambda: found.wrong or truth.torn or (
+            truth.sights["get new"] and self.watch.looks.total() - looks >= LEAST_LOOKS))
         self.watch.rest()
         found.looks, found.sights = self.watch.looks.total() - looks, dict(truth.sights)
         found.wrong += truth.torn
@@ -148,14 +151,16 @@ class Rounds:
         return found
 
     # --- the parts of a round --------------------------------------------------------------------
-    def _interrupt(self, found: Found, node: str, target: str, rng: random.Random, options: tuple[str, ...]) -> bool:
+    def _interrupt(self, found: Found, truth: Truth, node: str, rng: random.Random, options: tuple[str, ...]) -> bool:
         """Uploads until the kill. True if the client was told that the file is there."""
-        client = Client(self.cluster, self.folder, node, f"put {self.folder}/new {target}", *options)
+        client = Client(self.cluster, self.folder, node, f"put {self.folder}/new {truth.folder}/{truth.name}", *options)
         meter = client.meter
         self.meters.append(meter)
         try:
             wait_for("the first WRITE", client.held, 60)
             assert meter["is_held"], client.end()
+            seen = truth.sights["get old"]
+            wait_for("a look during the upload", lambda: truth.torn or truth.sights["get old"] > seen)
             found.killed = self._serving()
             meter["kill_at"] = found.kill_at if found.kill_at <= self.size else WHEN_CLOSED
             meter["delay_ns"] = rng.randrange(WITHIN_MS * 1_000_000) if found.kill_at > self.size else 0
@@ -195,8 +200,6 @@ class Rounds:
                 found.behind_s = killed.seconds_behind(found.durable)
                 if found.behind > MAX_BEHIND_BYTES:
                     found.wrong.append(f"{found.behind} acknowledged bytes were not kept")
-                if found.kind == "slow" and found.behind_s > MAX_BEHIND_S:
-                    found.wrong.append(f"bytes acknowledged {found.behind_s:.2f} s before the last were not kept")
             if is_there:
                 return self._publish_what_is_whole(found, truth, target)
             if is_done:
@@ -244,7 +247,7 @@ class Rounds:
     def _ask(self, path: str) -> Any:
         request = urllib.request.Request(self.cluster.about["nodes"][0]["admin"] + path,
                                          headers={"authorization": f"Bearer {self.token}"})
-        with urllib.request.urlopen(request, timeout=20) as answer:
+        with urllib.request.urlopen(request, timeout=60) as answer:
             return json.load(answer)
 
     def _is_ready(self, node: str) -> bool:
@@ -278,8 +281,10 @@ def main() -> None:
             together = Rounds(cluster.start(), folder, options.mib * MIB)
             try:
                 for seed, kind in plan[start : start + ROUNDS_A_CLUSTER]:
-                    rounds.append(together.run(seed, kind))
-                    print(line_of(seed, rounds[-1]), file=sys.stderr, flush=True)
+                    rounds.append(found := together.run(seed, kind))
+                    if kind == "slow" and found.behind_s > MAX_BEHIND_S:
+                        found.wrong.append(f"bytes acknowledged {found.behind_s:.2f} s before the last were not kept")
+                    print(line_of(seed, found), file=sys.stderr, flush=True)
             finally:
                 together.close()
         finally:

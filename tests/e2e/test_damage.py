@@ -17,8 +17,9 @@ from raftmft.cluster.repairer import Marker
 from raftmft.node.host.datadir import DataDir
 from raftmft.store.format import hint_name
 from tests.e2e.harness import Cluster, wait_for
+from tests.e2e.injection import FAST_REPAIR
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.timings(FAST_REPAIR, {"core.membership.Timing.suspicion_s": 10.0})
 MIB = 1 << 20
 
 
@@ -91,10 +92,10 @@ def test_flipped_bits_and_a_deleted_segment_are_healed_while_clients_read(cluste
     (tmp_path / "s").write_bytes(content)
     first, hurt, *_ = cluster.names
     cluster.sftp(first, f"put {tmp_path}/s healed\n")
-    wait_for("every copy", lambda: is_everywhere(cluster, "healed"))
+    cluster.settle()
     cluster.kill(hurt)  # what it wrote is finished at the next start
     cluster.restart(hurt)
-    cluster.wait_ready()
+    cluster.settle()
     chance = random.Random(5)
     hit = set()
     for _ in range(20):
@@ -129,8 +130,7 @@ def test_a_file_with_a_chunk_that_no_member_has_is_named_by_every_command(cluste
     for name, content in contents.items():
         (tmp_path / name).write_bytes(content)
         cluster.sftp(cluster.names[0], f"put {tmp_path}/{name} {name}\n")
-    cluster.wait_ready()
-    scrubbed(cluster)  # whatever other tests have left is mended
+    cluster.settle()
     assert json_of(cluster, "check", "sync")["lacking"] == json_of(cluster, "file", "list", "--damaged") == []
     for name in cluster.names:
         for path, at in places(cluster, name, contents["torn"][MIB + 5 : MIB + 69]):
@@ -150,6 +150,7 @@ def test_a_file_with_a_chunk_that_no_member_has_is_named_by_every_command(cluste
     cluster.kill(*cluster.names)  # hint files still name the bad copies: this must not look like a recovery
     cluster.restart(*cluster.names)
     cluster.wait_ready()
+    cluster.settle(copies=False)
     wait_for("the loss to be known again", lambda: cluster.status()["under_replicated"])
     assert json_of(cluster, "file", "list", "--damaged", code=1) == [row]
 

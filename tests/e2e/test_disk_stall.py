@@ -10,24 +10,26 @@ import os
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
+from tests import tiers
+from tests.e2e.fixtures import Clusters
 from tests.e2e.harness import wait_for
-from tests.e2e.power import PoweredCluster, StallingDisk, why_not
+from tests.e2e.injection import FAST_REPAIR
+from tests.e2e.power import ForkedPoweredCluster, PoweredCluster, StallingDisk, why_not
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(bool(why_not()), reason=why_not())]
+pytestmark = [pytest.mark.skipif(bool(why_not()), reason=why_not()), pytest.mark.timed,
+              pytest.mark.timings(FAST_REPAIR)]
 SHORT_S, LONG_S, MOST_S = 2.5, 10.0, 5.0
 
 
 @pytest.fixture
-def cluster(tmp_path: Path) -> Iterator[PoweredCluster]:
-    cluster = PoweredCluster(tmp_path / "c", kind=StallingDisk)
-    try:
+def cluster(clusters: Clusters) -> Iterator[ForkedPoweredCluster]:
+    with closing(ForkedPoweredCluster(clusters(start=False), kind=StallingDisk)) as cluster:
         yield cluster.start()
-    finally:
-        cluster.close()
 
 
 def stall(cluster: PoweredCluster, name: str) -> StallingDisk:
@@ -40,6 +42,9 @@ def add_user(cluster: PoweredCluster, name: str, node: str) -> None:
     cluster.run("user", "add", name, "--key", f"{cluster.about['users'][0]['key']}.pub", node=node)
 
 
+@pytest.mark.timings({  # so that a busy machine neither causes an election nor turns the short stall into a long one
+    "raft.timing.Timing.election_min_s": 2.0, "raft.timing.Timing.election_max_s": 3.0,
+    "raft.timing.Timing.step_down_s": 3.0, "raft.timing.Timing.stall_s": 6.0})
 def test_a_short_stall_moves_no_leader_and_ten_seconds_do(cluster: PoweredCluster) -> None:
     leader = cluster.leader()
     other = next(name for name in cluster.names if name != leader)
@@ -54,20 +59,21 @@ def test_a_short_stall_moves_no_leader_and_ten_seconds_do(cluster: PoweredCluste
         begun = time.monotonic()
         beside.submit(cluster.sftp, other, "mkdir during-another\n")  # a leader that writes nothing notices nothing
         wait_for("another leader", lambda: any(
-            m["role"] == "leader" and m["name"] != leader for m in cluster.status(other)["members"]), LONG_S)
-        print(f"moved after {time.monotonic() - begun:.1f} s")
+            m["role"] == "leader" and m["name"] != leader for m in cluster.status(other)["members"]))
+        tiers.assert_within(time.monotonic() - begun, LONG_S, "the move of leadership")
         add_user(cluster, "long", other)
-    cluster.wait_ready()
+    cluster.settle()
     assert "long" in cluster.run("user", "list", node=leader).stdout.decode()
     assert "during-a-stall" in cluster.sftp(leader, "ls -1\n").stdout.decode()
     assert cluster.status(other)["term"] <= term + 2
 
 
 @pytest.mark.parametrize("role", ["leader", "follower"])
-def test_clients_of_other_nodes_hardly_notice_it(cluster: PoweredCluster, tmp_path: Path, role: str) -> None:
+def test_clients_of_other_nodes_hardly_notice_it(cluster: ForkedPoweredCluster, tmp_path: Path, role: str) -> None:
     """They wait for MOST_S at most, beside what an upload takes on this machine anyway. One that was just sent on to
     the stalled node is told so in that time, and its next try is served.
     """
+    cluster.unpin()
     leader = cluster.leader()
     victim = leader if role == "leader" else next(name for name in cluster.names if name != leader)
     others = [name for name in cluster.names if name != victim]
@@ -86,8 +92,9 @@ def test_clients_of_other_nodes_hardly_notice_it(cluster: PoweredCluster, tmp_pa
     usual_s = max(upload(number) for number in range(6))
     with stall(cluster, victim).stalled():
         begun, took_s = time.monotonic(), []
-        while time.monotonic() < begun + LONG_S:
+        while time.monotonic() < begun + tiers.scaled(MOST_S, LONG_S) or len(took_s) < 4:
             took_s.append(upload(100 + len(took_s)))
     print(f"usually {usual_s:.1f} s, with a stalled {role} {max(took_s):.1f} s", failed)
-    assert max(took_s) < MOST_S + usual_s and len(failed) <= 1
+    assert len(failed) <= 1
+    tiers.assert_within(max(took_s), MOST_S + usual_s, "an upload during the stall")
     cluster.wait_ready()

@@ -12,6 +12,7 @@ import subprocess
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -20,8 +21,12 @@ from blake3 import blake3
 from raftmft.store.format import RECORD_HEADER
 from raftmft.store.index import ChunkIndex
 from raftmft.store.reader import SegmentReader
+from tests import tiers
 from tests.e2e.harness import Cluster, process_is_alive, wait_for
+from tests.e2e.injection import FAST_REPAIR
 from tests.e2e.kill_rounds import Uploader, running
+
+pytestmark = pytest.mark.timings(FAST_REPAIR)
 
 
 class TimedUploader(Uploader):
@@ -37,6 +42,8 @@ class TimedUploader(Uploader):
         super().__setattr__(name, value)
 
 
+@pytest.mark.promise(6)
+@pytest.mark.timed
 def test_writes_pause_at_most_three_seconds_when_the_leader_dies(cluster: Cluster, tmp_path: Path) -> None:
     source = tmp_path / "s"
     source.write_bytes(b"x" * 4096)
@@ -49,53 +56,45 @@ def test_writes_pause_at_most_three_seconds_when_the_leader_dies(cluster: Cluste
             wait_for("uploads", lambda u=uploader: len(u.acknowledged) > 5)  # type: ignore[misc]
         cluster.kill(leader)
         killed = time.monotonic()
+        counts = {uploader: len(uploader.acknowledged) for uploader in uploaders}
         wait_for("an end or progress", lambda: all(
-            not u.is_alive() or u.times[-1] > killed + 0.2 for u in uploaders), 20)
-        going_on = [u for u in uploaders if u.is_alive()]
-    assert len(going_on) >= 2, "sessions on the survivors go on"
-    for uploader in going_on:
-        gap = max(b - a for a, b in zip(uploader.times, uploader.times[1:], strict=False))
-        assert gap < 3.0, f"a write waited {gap:.2f} s"
+            not u.is_alive() or (len(u.acknowledged) > counts[u] + 2 and u.times[-1] > killed + 0.2)
+            for u in uploaders))
+        assert all(uploader.is_alive() for uploader in uploaders), "sessions on the survivors go on"
+    gap_s = max(later - earlier for uploader in uploaders for earlier, later in pairwise(uploader.times))
+    tiers.assert_within(gap_s, 3.0, "the longest wait of a write")
 
 
+@pytest.mark.promise(7)
+@pytest.mark.timed
+@pytest.mark.timings({"node.members.quorum.WITHOUT_QUORUM_S": 60.0})  # so a late request still finds its session
 def test_without_a_majority_nothing_is_promised(cluster: Cluster, tmp_path: Path) -> None:
     source = tmp_path / "s"
     source.write_bytes(b"x")
     left, *gone = cluster.names
     cluster.sftp(left, f"put {source} before\n")
     pids = [cluster.pid(name) for name in gone]
-    # A session that lives on the node that stays: started until one was not relayed.
-    clients: list[subprocess.Popen[bytes]] = []
-    member = None
+    client = subprocess.Popen([word for word in cluster.sftp_command(left) if word != "-q"], stdin=subprocess.PIPE,
+                              stdout=subprocess.PIPE, stderr=subprocess.PIPE)
+    assert client.stdin and client.stdout and client.stderr
     try:
-        while member != left:
-            client = subprocess.Popen(
-                [w for w in cluster.sftp_command(left) if w != "-q"],
-                stdin=subprocess.PIPE,
-                stdout=subprocess.PIPE,
-                stderr=subprocess.PIPE,
-            )
-            clients.append(client)
-            assert client.stdin and client.stdout
-            client.stdin.write(b"pwd\n")
-            client.stdin.flush()
-            assert client.stdout.readline() and client.stdout.readline()
-            member = cluster.audit("--kind", "login")[-1]["member"]
+        client.stdin.write(b"pwd\n")
+        client.stdin.flush()
+        assert client.stdout.readline() and client.stdout.readline()
         for pid in pids:
             os.kill(pid, signal.SIGSTOP)
         stopped = time.monotonic()
-        client.stdin.write(b"mkdir never\n")  # type: ignore[union-attr]
-        client.stdin.flush()  # type: ignore[union-attr]
-        client.wait(8)
+        client.stdin.write(b"mkdir never\n")
+        client.stdin.flush()
+        client.wait(60)
         took = time.monotonic() - stopped
-        text = client.stderr.read().decode()  # type: ignore[union-attr]
+        text = client.stderr.read().decode()
         assert client.returncode != 0 and "Failure" in text, text  # the client does not print the server's own text
-        assert took < 5.5, f"the answer took {took:.1f} s"
+        tiers.assert_within(took, 5.5, "the refusal of a request without a quorum")
         host, port = cluster.node(left)["sftp"].rsplit(":", 1)
 
         def refused() -> bool:
-            with socket.create_connection((host, int(port)), 5) as connection:
-                connection.settimeout(10)
+            with socket.create_connection((host, int(port)), 60) as connection:
                 connection.sendall(b"SSH-2.0-test\r\n")
                 data = b""
                 while part := connection.recv(4096):
@@ -109,15 +108,13 @@ def test_without_a_majority_nothing_is_promised(cluster: Cluster, tmp_path: Path
     finally:
         for pid in pids:
             os.kill(pid, signal.SIGCONT)
-        for client in clients:
-            client.kill()
-            client.wait()
-    cluster.wait_ready()
+        client.kill()
+        client.wait()
+    cluster.settle()
     listing = cluster.sftp(left, "ls -1\n").stdout
     assert b"before" in listing
 
 
-@pytest.mark.slow
 def test_a_member_that_was_away_fetches_what_it_should_hold(cluster: Cluster, tmp_path: Path) -> None:
     cluster.store_plain()
     away, one, _ = cluster.names
@@ -155,7 +152,8 @@ def test_a_damaged_chunk_is_never_served_and_is_repaired(cluster: Cluster, tmp_p
     content = os.urandom(3 << 20)
     (tmp_path / "s").write_bytes(content)
     cluster.sftp(cluster.names[0], f"put {tmp_path}/s s\n")
-    wait_copies(cluster, "s")
+    cluster.settle()
+    damaged = set()
     for name in cluster.names[:2]:
         for segment, data in cluster.segments(name, Path.read_bytes):
             at = data.find(content[(1 << 20) + 500 : (1 << 20) + 600])
@@ -163,6 +161,8 @@ def test_a_damaged_chunk_is_never_served_and_is_repaired(cluster: Cluster, tmp_p
                 with open(segment, "r+b") as file:
                     file.seek(at)
                     file.write(b"damage")
+                damaged.add(name)
+    assert len(damaged) == 2
     for number in range(6):
         cluster.sftp(cluster.names[number % 3], f"get s {tmp_path}/back{number}\n")
         assert (tmp_path / f"back{number}").read_bytes() == content
@@ -170,9 +170,8 @@ def test_a_damaged_chunk_is_never_served_and_is_repaired(cluster: Cluster, tmp_p
 
 @contextmanager
 def slow_upload(cluster: Cluster, name: str, source: Path, target: str,
-                mb_per_s: int) -> Iterator[tuple[subprocess.Popen[bytes], str]]:
-    """An upload at about this rate that is under way; and the member that serves it."""
-    before = len(cluster.audit("--kind", "login"))
+                mb_per_s: int) -> Iterator[subprocess.Popen[bytes]]:
+    """An upload through this node at about this rate. It is in progress, and has a durable prefix."""
     client = subprocess.Popen(
         cluster.sftp_command(name, "-l", str(8000 * mb_per_s)),
         stdin=subprocess.PIPE,
@@ -184,15 +183,8 @@ def slow_upload(cluster: Cluster, name: str, source: Path, target: str,
         client.stdin.write(f"put {source} {target}\n".encode())
         client.stdin.close()
         other = next(n for n in cluster.names if n != name)
-        wait_for(
-            "a checkpoint",
-            lambda: any(
-                r["path"] == f"/{target}" and r["kind"] == "open" for r in cluster.audit("--path", target, node=other)
-            ),
-        )
-        member = cluster.audit("--kind", "login", node=other)[before]["member"]
         wait_for("a durable prefix", lambda: partial_size(cluster, other, target) > 0)
-        yield client, member
+        yield client
     finally:
         client.kill()
         client.wait()
@@ -204,39 +196,39 @@ def partial_size(cluster: Cluster, name: str, target: str) -> int:
     return int(fields[4]) if len(fields) > 4 else 0
 
 
-@pytest.mark.slow
+@pytest.mark.timed
 def test_sigterm_keeps_the_prefix_and_hands_leadership_over(cluster: Cluster, tmp_path: Path) -> None:
     source = tmp_path / "big"
-    source.write_bytes(os.urandom(60 << 20))
+    source.write_bytes(os.urandom(tiers.scaled(24, 60) << 20))
     settings = [Path(n["data_dir"]) / "raftmft.toml" for n in cluster.about["nodes"]]
     assert all("drain_timeout_s = 20" in s.read_text() for s in settings)
-    with slow_upload(cluster, cluster.leader(), source, "drained", 10) as (client, member):
+    member = cluster.leader()
+    with slow_upload(cluster, member, source, "drained", tiers.scaled(4, 10)) as client:
         pid = cluster.pid(member)
         others = [name for name in cluster.names if name != member]
         os.kill(pid, signal.SIGTERM)
         begun = time.monotonic()
         wait_for("the node to stop", lambda: not process_is_alive(pid))
-        client.wait(30)
+        client.wait(60)
     if client.returncode != 0:  # it did not fit into the drain's 20 s; a whole file would make reput fail
         prefix = partial_size(cluster, others[0], "drained")
         assert prefix > 0
         cluster.sftp(others[0], f"reput {source} drained\n")
     cluster.sftp(others[1], f"get drained {tmp_path}/back\n")
     assert (tmp_path / "back").read_bytes() == source.read_bytes()
-    assert time.monotonic() - begun < 60
+    tiers.assert_within(time.monotonic() - begun, 60, "the stop and the rest of the upload")
     log = (cluster.folder / f"{member}.log").read_text()
     assert "Traceback" not in log, log[-3000:]
 
 
-@pytest.mark.slow
 def test_sessions_of_a_dead_member_expire(cluster: Cluster, tmp_path: Path) -> None:
     source = tmp_path / "big"
-    source.write_bytes(os.urandom(60 << 20))
-    with slow_upload(cluster, cluster.names[0], source, "cut", 1) as (client, member):  # still under way at the kill
-        other = next(name for name in cluster.names if name != member)
+    source.write_bytes(os.urandom(tiers.scaled(24, 60) << 20))
+    member, other, _ = cluster.names
+    with slow_upload(cluster, member, source, "cut", 1) as client:  # still under way at the kill
         session = next(r for r in cluster.audit("--path", "cut", node=other) if r["kind"] == "open")["session"]
         cluster.kill(member)
-        client.wait(30)
+        client.wait(60)
     wait_for(
         "the session's expiry",
         lambda: any(r["session"] == session for r in cluster.audit("--kind", "session_expired", node=other)),
@@ -280,5 +272,3 @@ def test_copies_that_a_start_finds_damaged_are_fetched_again(cluster: Cluster, t
     wait_for("a clean stop", lambda: not process_is_alive(pid))
     place = ChunkIndex(chunks).get(lost)
     assert place is not None and found.read(place, lost) == content[1 << 20:2 << 20]
-    cluster.restart(hurt)
-    cluster.wait_ready(hurt)

@@ -6,16 +6,19 @@ import os
 import threading
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from hashlib import sha256
 from pathlib import Path
 
 import pytest
 
+from tests import tiers
+from tests.e2e.fixtures import Clusters
 from tests.e2e.harness import wait_for
-from tests.e2e.power import PowerDisk, PoweredCluster, why_not
+from tests.e2e.injection import FAST_REPAIR, FAST_SWEEP
+from tests.e2e.power import ForkedPoweredCluster, PowerDisk, PoweredCluster, why_not
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(bool(why_not()), reason=why_not())]
+pytestmark = [pytest.mark.skipif(bool(why_not()), reason=why_not()), pytest.mark.timings(FAST_REPAIR)]
 MIB = 1 << 20
 
 
@@ -43,12 +46,9 @@ class SmallDisk(PowerDisk):
 
 
 @pytest.fixture
-def cluster(tmp_path: Path) -> Iterator[PoweredCluster]:
-    cluster = PoweredCluster(tmp_path / "c", kind=SmallDisk)
-    try:
+def cluster(clusters: Clusters) -> Iterator[ForkedPoweredCluster]:
+    with closing(ForkedPoweredCluster(clusters(start=False), kind=SmallDisk)) as cluster:
         yield cluster.start()
-    finally:
-        cluster.close()
 
 
 class Uploads(threading.Thread):
@@ -91,8 +91,9 @@ class Uploads(threading.Thread):
 
 
 @pytest.fixture
-def uploads(cluster: PoweredCluster, tmp_path: Path) -> Iterator[list[Uploads]]:
+def uploads(cluster: ForkedPoweredCluster, tmp_path: Path) -> Iterator[list[Uploads]]:
     """Through each node. They end with the test, also if it fails."""
+    cluster.unpin()  # the router must avoid the full member
     with ExitStack() as stack:
         loads = [Uploads(cluster, name, tmp_path) for name in cluster.names]
         for load in loads:
@@ -141,14 +142,16 @@ def test_a_disk_is_filled_by_somebody_else_and_freed_again(
     print({load.node: (len(load.done), round(load.longest_s, 1), load.failed) for load in uploads})
     assert not uploads[0].failed and not uploads[1].failed
     for load in uploads:
+        cluster.sftp(three, "".join(f"get {name} {tmp_path / name}\n" for name in load.done))
         for name, digest in load.done.items():
-            cluster.sftp(three, f"get {name} {tmp_path / name}\n")
             assert sha256((tmp_path / name).read_bytes()).hexdigest() == digest
     for name in cluster.names:
         assert cluster.nodes[name].poll() is None
         assert "Traceback" not in cluster.log(name) and "bug" not in cluster.log(name)
 
 
+@pytest.mark.timed
+@pytest.mark.timings(FAST_SWEEP)
 def test_clients_fill_all_disks_and_make_room_again(cluster: PoweredCluster, tmp_path: Path) -> None:
     one, two, three = cluster.names
     files: dict[str, str] = {}
@@ -174,8 +177,9 @@ def test_clients_fill_all_disks_and_make_room_again(cluster: PoweredCluster, tmp
     cluster.sftp(one, "".join(f"rm {name}\n" for name in gone))
     began = time.monotonic()
     wait_for("room", lambda: all(
-        m["disk"] == "fine" for asked in (one, two) for m in cluster.status(asked)["members"]), 150)
-    print(f"room again after {time.monotonic() - began:.0f} s")
+        m["disk"] == "fine" for asked in (one, two) for m in cluster.status(asked)["members"]), 300)
+    tiers.assert_within(time.monotonic() - began, 150, "free space after files were removed")
+    cluster.settle(copies=False)
     cluster.sftp(two, f"put {tmp_path / 'new'} again\n")
     for name in files.keys() - set(gone):
         cluster.sftp(three, f"get {name} {tmp_path / 'got'}\n")
@@ -189,8 +193,8 @@ def test_a_node_that_is_started_on_a_full_disk_waits_for_room(cluster: PoweredCl
     (tmp_path / "file").write_bytes(os.urandom(700_000))
     cluster.sftp(three, f"put {tmp_path / 'file'} before\n")
     disk_of(cluster, three).fill(leave_bytes=0)
-    cluster.kill_nodes(three)
-    cluster.switch_on(three)
+    cluster.kill(three)
+    cluster.restart(three)
     wait_for("a node that waits", lambda: "full to the last, and this node waits" in cluster.log(three))
     cluster.sftp(one, f"put {tmp_path / 'file'} meanwhile\n")
     assert cluster.nodes[three].poll() is None

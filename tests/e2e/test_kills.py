@@ -9,12 +9,16 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.harness import Cluster
 from tests.e2e.kill_rounds import KINDS, run_round
+from tests.e2e.templates import ForkedCluster
 
 
-@pytest.mark.parametrize("kind", KINDS)
-def test_acknowledged_files_survive_sigkill(cluster: Cluster, tmp_path: Path, kind: str) -> None:
+@pytest.mark.parametrize("kind", [
+    pytest.param(kind, marks=[pytest.mark.promise(1)] if kind == "all" else []) for kind in KINDS])
+def test_acknowledged_files_survive_sigkill(cluster: ForkedCluster, tmp_path: Path, kind: str) -> None:
+    if kind == "follower":  # one client loses the node that relays its session, another the node that serves it
+        for name, to in (("n1", "n2"), ("n2", "n3"), ("n3", "n1")):
+            cluster.pin(name, to)
     found = run_round(cluster, kind, 0, tmp_path)
     assert not found.lost
     assert found.acknowledged and found.interrupted, "the kill came too early or too late to prove anything"

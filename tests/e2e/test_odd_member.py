@@ -1,58 +1,50 @@
 """A member whose state differs from the others' ends with one line; the others serve on; started again it agrees.
 
-In the processes themselves (a sitecustomize on PYTHONPATH) states are compared every 200 entries, and one member's
-apply gives new directories another mode while a file tells it to.
+In the processes themselves states are compared every 200 entries, and one member's apply gives new directories
+another mode while a file tells it to.
 """
 
 from __future__ import annotations
 
-import os
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from tests.e2e import injection
+from tests.e2e.fixtures import Clusters
 from tests.e2e.harness import Cluster, process_is_alive, wait_for
 
+pytestmark = pytest.mark.timings({"core.divergence.POINT_EVERY": 200})
 ODD = """
-import os, sys
-if "raftmft" in sys.argv[0] or "-m" in sys.orig_argv:
-    from raftmft.core import divergence, machine
-    divergence.POINT_EVERY = machine.POINT_EVERY = 200
-    run = machine.Machine._run
+import os
+from raftmft.core import machine
+run = machine.Machine._run
 
-    def odd(self, index, command):
-        result = run(self, index, command)
-        if type(command).__name__ == "Mkdir" and os.path.exists(os.path.join(os.path.dirname(self.path), "odd")):
-            self._db.execute("UPDATE inodes SET mode = 448 WHERE id = ?", (index,))
-        return result
+def odd(self, index, command):
+    result = run(self, index, command)
+    if type(command).__name__ == "Mkdir" and os.path.exists(os.path.join(os.path.dirname(self.path), "odd")):
+        self._db.execute("UPDATE inodes SET mode = 448 WHERE id = ?", (index,))
+    return result
 
-    machine.Machine._run = odd
+machine.Machine._run = odd
 """
 
 
 @pytest.fixture
-def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Cluster]:
-    (tmp_path / "odd").mkdir()
-    (tmp_path / "odd" / "sitecustomize.py").write_text(ODD)
-    monkeypatch.setenv("PYTHONPATH", os.pathsep.join([str(tmp_path / "odd"), str(Path(__file__).parents[2])]))
-    cluster = Cluster(tmp_path / "c")
-    try:
-        yield cluster.start()
-    finally:
-        cluster.stop()
+def cluster(clusters: Clusters, monkeypatch: pytest.MonkeyPatch) -> Cluster:
+    cluster, prelude = clusters(start=False), injection.prelude
+    monkeypatch.setattr(injection, "prelude", lambda *arguments: prelude(*arguments) + ODD)
+    return cluster.start()
 
 
-def mkdirs(cluster: Cluster, name: str, first: int, count: int, *, check: bool = True) -> bool:
-    return not cluster.sftp(
-        name, "".join(f"mkdir d{number}\n" for number in range(first, first + count)), check=check).returncode
+def mkdirs(cluster: Cluster, name: str, first: int, count: int) -> None:
+    cluster.sftp(name, "".join(f"mkdir d{number}\n" for number in range(first, first + count)))
 
 
 def log_of(cluster: Cluster, name: str) -> str:
     return (cluster.folder / f"{name}.log").read_text()
 
 
-@pytest.mark.slow
 def test_the_odd_one_ends_and_the_others_serve_on(cluster: Cluster) -> None:
     first, other, odd = cluster.names
     mkdirs(cluster, first, 0, 250)
@@ -60,8 +52,7 @@ def test_the_odd_one_ends_and_the_others_serve_on(cluster: Cluster) -> None:
     mark.touch()
     made, pid = 250, cluster.pid(odd)
     while cluster.pid_or(odd):  # no outcome shows it: it takes a digest of every row, and these are rare
-        if not mkdirs(cluster, first, made, 100, check=False):  # the odd one was chosen to serve it, and ended
-            wait_for("the odd one's end", lambda: not cluster.pid_or(odd))
+        mkdirs(cluster, first, made, 100)
         made += 100
         assert made < 10_000, "nobody noticed"
     wait_for("its last words", lambda: not process_is_alive(pid))  # they come after the pid file is gone

@@ -7,11 +7,14 @@ one kind of file left out, something is lost.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
 
-from tests.e2e.power import SMALL_SNAPSHOTS, SWEEPING, PoweredCluster, forgetting, why_not
+from tests.e2e.fixtures import Clusters
+from tests.e2e.injection import FAST_REPAIR
+from tests.e2e.power import SMALL_SNAPSHOTS, SWEEPING, ForkedPoweredCluster, forgetting, why_not
 from tests.e2e.power_rounds import (
     Rounds,
     while_a_snapshot_is_made,
@@ -19,25 +22,19 @@ from tests.e2e.power_rounds import (
     while_space_is_reclaimed,
 )
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(bool(why_not()), reason=why_not())]
+pytestmark = [pytest.mark.skipif(bool(why_not()), reason=why_not()), pytest.mark.timings(FAST_REPAIR)]
 Begin = Callable[[str], Rounds]
 
 
 @pytest.fixture
-def begin(tmp_path: Path) -> Iterator[Begin]:
+def begin(clusters: Clusters, tmp_path: Path) -> Iterator[Begin]:
     """Starts a cluster whose processes run the given Python first."""
-    clusters = []
+    with ExitStack() as made:
+        def start(bent: str) -> Rounds:
+            cluster = made.enter_context(closing(ForkedPoweredCluster(clusters(start=False), bent)))
+            return Rounds(cluster.start(), tmp_path)
 
-    def start(bent: str) -> Rounds:
-        clusters.append(PoweredCluster(tmp_path / "c", bent))
-        clusters[0].start()
-        return Rounds(clusters[0], tmp_path)
-
-    try:
         yield start
-    finally:
-        for cluster in clusters:
-            cluster.close()
 
 
 def test_a_power_cut_of_all_hosts_loses_nothing_acknowledged(begin: Begin) -> None:
@@ -62,7 +59,8 @@ def test_nor_while_copies_are_deleted_and_their_space_is_reclaimed(begin: Begin)
         assert found.acknowledged and not found.lost
 
 
-@pytest.mark.parametrize("part", ["/raft/journal", "/chunks/", "/raft/snapshot"])
+@pytest.mark.parametrize("part", ["/raft/journal", pytest.param("/chunks/", marks=pytest.mark.soak),
+                                  pytest.param("/raft/snapshot", marks=pytest.mark.soak)])
 def test_a_node_that_forgets_to_sync_one_kind_of_file_is_caught(begin: Begin, part: str) -> None:
     rounds = begin(forgetting(part) + (SMALL_SNAPSHOTS if "snapshot" in part else ""))
     for _ in range(5):  # what was written a moment ago may have reached the disk by itself

@@ -6,26 +6,24 @@ rounds as one likes.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
+from tests import tiers
 from tests.e2e.harness import Cluster
-from tests.e2e.resume_rounds import MIB, Found, Rounds, line_of, report
+from tests.e2e.injection import FAST_REPAIR
+from tests.e2e.resume_rounds import MAX_BEHIND_S, MIB, Found, Rounds, line_of, report
 
+pytestmark = pytest.mark.timings(FAST_REPAIR)
 SIZE = 32 * MIB
 
 
-@pytest.fixture(scope="module")
-def rounds(mortals: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Rounds]:
-    """All rounds of this module, one after another."""
-    made = Rounds(mortals, tmp_path_factory.mktemp("resume"), SIZE)
+@pytest.fixture
+def rounds(cluster: Cluster, tmp_path: Path) -> Iterator[Rounds]:
+    made = Rounds(cluster, tmp_path, SIZE)
     yield made
     made.close()
-
-
-@pytest.fixture(autouse=True)
-def healed(cluster: Cluster) -> None:
-    """A round that fails may leave its node dead; `cluster` starts it again for the next test."""
 
 
 def check(found: Found) -> None:
@@ -36,7 +34,8 @@ def check(found: Found) -> None:
     assert found.sights.get("get new"), "nobody saw the whole file"
 
 
-@pytest.mark.parametrize("seed", [1, pytest.param(2, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("seed", [pytest.param(1, marks=pytest.mark.promise(3)),
+                                  pytest.param(2, marks=pytest.mark.soak)])
 def test_an_upload_goes_on_through_another_node(rounds: Rounds, seed: int) -> None:
     found = rounds.run(seed, "new")
     check(found)
@@ -44,15 +43,15 @@ def test_an_upload_goes_on_through_another_node(rounds: Rounds, seed: int) -> No
     assert found.sights.get("stat old", 0) + found.sights.get("stat partial", 0) > 0, "nobody looked while it was sent"
 
 
-@pytest.mark.slow
 def test_an_interrupted_overwrite_leaves_the_old_file(rounds: Rounds) -> None:
     found = rounds.run(1, "over")
     check(found)
     assert found.sights.get("get old") and found.sights.get("pinned old"), "nobody saw the old file"
 
 
-@pytest.mark.slow
+@pytest.mark.timed
 def test_what_a_slow_client_was_told_is_kept_but_for_two_seconds(rounds: Rounds) -> None:
     found = rounds.run(1, "slow")
     check(found)
     assert found.durable > 0, found
+    tiers.assert_within(found.behind_s, MAX_BEHIND_S, "the age of acknowledged bytes that were not kept")

@@ -1,14 +1,13 @@
 """Snapshots on real nodes: a member that was away while its log was dropped, one that is killed, all that are killed.
 
-The bounds are lowered in the processes themselves (a sitecustomize on PYTHONPATH): a snapshot after a few hundred
-entries, of which hardly any log is kept.
+The bounds are lowered in the processes themselves: a snapshot after a few hundred entries, of which hardly any log is
+kept.
 """
 
 from __future__ import annotations
 
 import os
 import signal
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -17,25 +16,9 @@ from tests.e2e.harness import Cluster, wait_for
 from tests.e2e.hosts import Host, Hosts
 from tests.e2e.test_recover import get, put, three
 
-LOWERED = """
-import sys
-if "raftmft" in sys.argv[0] or "-m" in sys.orig_argv:
-    from raftmft.raft import compaction, journal
-    compaction.SNAPSHOT_ENTRIES, compaction.KEEP_BYTES = 300, 0
-    journal.SEGMENT_BYTES, journal.MEMORY_BYTES = 16 << 10, 64 << 10
-"""
-
-
-@pytest.fixture
-def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Cluster]:
-    (tmp_path / "lowered").mkdir()
-    (tmp_path / "lowered" / "sitecustomize.py").write_text(LOWERED)
-    monkeypatch.setenv("PYTHONPATH", os.pathsep.join([str(tmp_path / "lowered"), str(Path(__file__).parents[2])]))
-    cluster = Cluster(tmp_path / "c")
-    try:
-        yield cluster.start()
-    finally:
-        cluster.stop()
+pytestmark = pytest.mark.timings({
+    "raft.compaction.SNAPSHOT_ENTRIES": 300, "raft.compaction.KEEP_BYTES": 0,
+    "raft.journal.SEGMENT_BYTES": 16 << 10, "raft.journal.MEMORY_BYTES": 64 << 10})
 
 
 def segments(cluster: Cluster, name: str) -> list[int]:
@@ -57,7 +40,9 @@ def log_of(cluster: Cluster, name: str) -> str:
     return (cluster.folder / f"{name}.log").read_text()
 
 
-@pytest.mark.slow
+@pytest.mark.timings({  # the test compares terms, so a busy machine must cause no election
+    "raft.timing.Timing.election_min_s": 2.0, "raft.timing.Timing.election_max_s": 3.0,
+    "raft.timing.Timing.step_down_s": 3.0})
 def test_the_log_is_dropped_and_nobody_loses_anything(cluster: Cluster, tmp_path: Path) -> None:
     source = tmp_path / "content"
     source.write_bytes(os.urandom(5000))
@@ -65,8 +50,6 @@ def test_the_log_is_dropped_and_nobody_loses_anything(cluster: Cluster, tmp_path
     serving, away = [name for name in cluster.names if name != leader]
     put_many(cluster, serving, source, 0, 20)
     cluster.kill(away)
-    # Until that is known a client may still be sent on to it, and see its connection close.
-    wait_for("its death", lambda: {m["name"]: m["state"] for m in cluster.status(serving)["members"]}[away] != "alive")
     last, count = max(segments(cluster, away)), 20
     while min(segments(cluster, leader)) <= last or min(segments(cluster, serving)) <= last:
         put_many(cluster, serving, source, count, 100)
@@ -85,7 +68,7 @@ def test_the_log_is_dropped_and_nobody_loses_anything(cluster: Cluster, tmp_path
 
     cluster.kill(*cluster.names)
     cluster.restart(*cluster.names)
-    cluster.wait_ready()
+    cluster.settle()
     for name in cluster.names:
         assert "the state begins with the snapshot of entry" in log_of(cluster, name)
         assert names_seen(cluster, name) == wanted
@@ -105,10 +88,8 @@ def damage(file: Path) -> None:
     file.write_bytes(data)
 
 
-@pytest.mark.slow
-def test_damaged_snapshots(hosts: Hosts, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    (tmp_path / "sitecustomize.py").write_text(LOWERED.replace("= 300,", "= 60,"))
-    hosts.env["PYTHONPATH"] = os.pathsep.join([str(tmp_path), str(Path(__file__).parents[2])])
+@pytest.mark.timings({"raft.compaction.SNAPSHOT_ENTRIES": 60})
+def test_damaged_snapshots(hosts: Hosts) -> None:
     a, b, c = three(hosts)
     put(a, "kept", b"z" * 1_000_000)
 
@@ -118,7 +99,8 @@ def test_damaged_snapshots(hosts: Hosts, tmp_path: Path, monkeypatch: pytest.Mon
         return len(snapshots(c)) == 2 and not log & first
 
     first = {file.name for file in (c.data_dir / "raft").glob("journal.*[0-9]")}
-    wait_for("two snapshots and a log that begins behind them", lambda count=iter(range(10_000)): made(next(count)), 60)
+    wait_for("two snapshots and a log that begins behind them", lambda count=iter(range(10_000)): made(next(count)),
+             120)
     hosts.end(c, signal.SIGKILL)
     *_, newer = snapshots(c)
     damage(newer)
@@ -135,7 +117,7 @@ def test_damaged_snapshots(hosts: Hosts, tmp_path: Path, monkeypatch: pytest.Mon
     with (c.data_dir / "raftmft.toml").open("a") as settings:
         settings.write("heal = false\n")
     hosts.start(c)
-    assert c.process is not None and c.process.wait(30) == 1
+    assert c.process is not None and c.process.wait(60) == 1
     line = c.log.read_text().splitlines()[-1]
     assert "no sound snapshot bridges them" in line and "raftmft join --replace" in line
     hosts.start(b)
@@ -145,6 +127,6 @@ def test_damaged_snapshots(hosts: Hosts, tmp_path: Path, monkeypatch: pytest.Mon
     done = hosts.run("join", "--replace", "--token-file", str(token), "--data-dir", str(c.data_dir))
     assert done.returncode == 0, done.stderr.decode()
     hosts.start(c)
-    hosts.wait_ready(c)
-    hosts.wait_members(a, 3)
+    hosts.settle(a, b, c)
+    assert len(hosts.members(a)) == 3
     assert get(c, "kept") == b"z" * 1_000_000

@@ -4,30 +4,24 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from tests.e2e.harness import Cluster, wait_for
+from tests.e2e.fixtures import Clusters
+from tests.e2e.harness import wait_for
+from tests.e2e.injection import FAST_REPAIR, FAST_SWEEP
 
 MIB = 1 << 20
 
 
-@pytest.fixture
-def four(tmp_path: Path) -> Iterator[Cluster]:
-    """Four nodes, and two copies of each chunk."""
-    cluster = Cluster(tmp_path / "c", 4, "--replicas", "2")
-    try:
-        yield cluster.start()
-    finally:
-        cluster.stop()
-
-
-def test_the_share_of_a_dead_member_is_copied_until_it_is_back(four: Cluster, tmp_path: Path) -> None:
+@pytest.mark.timings(FAST_REPAIR, FAST_SWEEP)
+def test_the_share_of_a_dead_member_is_copied_until_it_is_back(clusters: Clusters, tmp_path: Path) -> None:
+    four = clusters(4, replicas=2)
     file = tmp_path / "file"
     file.write_bytes(os.urandom(24 * MIB))
-    dead, *others = sorted(four.names, key=lambda name: name == four.leader())
+    leader = four.leader()
+    dead, *others = sorted(four.names, key=lambda name: name == leader)
     four.run("config", "set", "repair.after_s", "1")
     four.sftp(others[0], f"put {file} file\n")
 

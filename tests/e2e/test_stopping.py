@@ -56,7 +56,7 @@ def newest_session(cluster, name):
 
 
 def test_a_relayed_upload_is_waited_for_by_drain_and_by_the_stop(cluster):
-    wait_for("all to serve", lambda: len(serving(cluster, "n1")) == 3)
+    cluster.unpin()
     assert b"safe to stop n1" in cluster.run("member", "drain", "n1", "--wait").stdout
     with pytest.raises(RaftmftError, match="draining"):
         api(cluster, "n1").get("/servingz")
@@ -69,19 +69,22 @@ def test_a_relayed_upload_is_waited_for_by_drain_and_by_the_stop(cluster):
     wait_for("its end", lambda: not process_is_alive(pid))
     with connected(cluster, "n2") as transport:
         assert log_in(cluster, transport).open("relayed").read() == b"before after"
-    wait_for("it to be missed", lambda: cluster.status("n2")["members"][0]["state"] == "dead")
+    cluster.settle()
     assert "no majority. Nothing was" in refused(cluster.run("member", "drain", "n2", "--wait", node="n2", check=False))
     with pytest.raises(Conflict, match="n1 is dead"):
         api(cluster, "n2").call("POST", "/api/v1/members/n2/fault", {"kind": "kill", "seconds": 1})
     told = cluster.run("doctor", check=False)
     assert told.returncode == 1 and b"problem  node: it does not" in told.stdout and told.stdout.count(b"is open") == 2
-    cluster.heal()
+    cluster.restart("n1")
+    cluster.settle()
     assert b"last stop: clean" in cluster.run("doctor", check=False).stdout
 
 
 def test_a_standby_steps_in_and_back_and_a_second_signal_ends_a_stop(cluster):
+    cluster.unpin()
     for name in ("n2", "n3"):
         cluster.run("member", "set-mode", name, "standby")
+    cluster.settle()
     wait_for("n1 alone to serve", lambda: serving(cluster, "n1") == {"n1": "active"})
     with connected(cluster, "n1") as transport:
         pid = stop(cluster, "n1")
@@ -103,8 +106,8 @@ def test_a_standby_steps_in_and_back_and_a_second_signal_ends_a_stop(cluster):
     assert b"warning  last stop: killed" in cluster.run("doctor", check=False).stdout
 
 
-@pytest.mark.slow
 def test_every_drill_passes_and_really_hurts(cluster, tmp_path):
+    cluster.unpin()
     drills = []
     for kinds in (["rolling-restart", "disk-full", "restore-backup"], ["kill-leader", "pause", "partition"]):
         term = cluster.status()["term"]
@@ -121,7 +124,6 @@ def test_every_drill_passes_and_really_hurts(cluster, tmp_path):
     assert len(list(tmp_path.glob("drill-*.html"))) == len(list(tmp_path.glob("drill-*.json"))) == 2
 
 
-@pytest.mark.slow
 def test_a_real_cluster_refuses_unasked_drills_and_a_mistyped_address(hosts):
     hosts.start(a := hosts.init("a", "--name", "a"))
     hosts.wait_ready(a)

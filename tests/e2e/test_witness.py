@@ -9,12 +9,14 @@ from typing import Any
 
 import pytest
 
+from tests import tiers
 from tests.e2e.harness import wait_for
 from tests.e2e.hosts import Host, Hosts
-from tests.e2e.test_growth import writer_at
+from tests.e2e.injection import FAST_REPAIR
+from tests.e2e.test_growth import Writer
 from tests.e2e.test_recover import add_user, get, put, sftp_port
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.timed, pytest.mark.timings(FAST_REPAIR)]
 GAP_S = 6.0
 """A leader's death (3 s) and the time in which the other copy is waited for, on a busy machine."""
 
@@ -45,42 +47,40 @@ def test_two_and_a_witness_lose_one_and_write_on(hosts: Hosts) -> None:
     hosts.wait_ready(a)
     b = hosts.join("b", hosts.token(a))
     hosts.start(b)
-    hosts.wait_members(a, 2)
+    hosts.settle(a, b)
     w = hosts.join("w", hosts.token(a, "--mode", "witness"))
     hosts.start(w)
-    wait_for("the witness to vote", lambda: roles(hosts, a).get("w") == "witness", 40)
-    hosts.wait_ready(a, b, w)
+    wait_for("the witness to vote", lambda: roles(hosts, a).get("w") == "witness")
     add_user(hosts, a, "ann")
+    hosts.settle(a, b, w)
     data = bytes(range(256)) * 20_000
     put(w, "through the witness", data)  # it takes no session: the connection is sent on
+    hosts.settle(a, b, w)
     logins = hosts.json_lines(a, "audit", "query", "--kind", "login")
     assert {login["member"] for login in logins} <= {"a", "b"}
-    wait_for("all to be well", lambda: well(hosts, a), 40)
+    wait_for("all to be well", lambda: well(hosts, a))
     shown = hosts.json(a, "file", "show", "/ann/through the witness")
     assert shown["replicas"] == 2 and shown["health"] == "ok"
     assert all(sorted(chunk["holders"]) == ["a", "b"] for chunk in shown["chunks"])
     assert chunk_bytes(w) < 10_000
-    with writer_at(hosts, a, sftp_port(a)) as writer:
+    with Writer(sftp_port(a)) as writer:
         for gone, disks in ((b, 0), (w, 1)):
             since, count = time.monotonic(), len(writer.done)
             hosts.end(gone, signal.SIGKILL)
-            wait_for("writes without it", lambda count=count: len(writer.done) > count + 50, 40)  # type: ignore[misc]
-            gap = writer.gap_s(since)
-            print(f"without {gone.name}: longest time without a success {gap:.2f} s")
-            assert gap < GAP_S, (gone.name, gap)
+            wait_for("writes without it", lambda count=count: len(writer.done) > count + 50)  # type: ignore[misc]
+            tiers.assert_within(writer.gap_s(since), GAP_S, f"the longest time without a write, without {gone.name}")
             wait_for("status to say what can be lost", lambda disks=disks: status(hosts, a)["can_lose"] == {  # type: ignore[misc]
-                "members": 0, "disks": disks}, 30)
+                "members": 0, "disks": disks})
             hosts.start(gone)
             hosts.wait_ready(gone)
             wait_for("all to be well again", lambda: well(hosts, a), 60)
     assert not writer.failures, writer.failures[:3]
     # What was written while b was away is there, too.
     hosts.end(a, signal.SIGKILL)
-    wait_for("b to serve", lambda: roles(hosts, b).get("b") in ("leader", "follower")
-             and (told := status(hosts, b))["verdict"] != "no-quorum" and told["leader"] != "a", 30)
+    hosts.settle(b, w, copies=False)
     assert get(b, f"f{len(writer.done) - 1}") and get(b, "through the witness") == data
     hosts.start(a)
-    hosts.wait_ready(a)  # it is asked below, and b may call it alive before it answers
+    hosts.settle(a, b, w)
     wait_for("all to be well at last", lambda: well(hosts, b), 60)
     # A witness becomes a member that stores, and a witness again.
     def set_mode(mode: str) -> None:
@@ -92,7 +92,7 @@ def test_two_and_a_witness_lose_one_and_write_on(hosts: Hosts) -> None:
         return set.intersection(*(set(chunk["holders"]) for chunk in chunks))
 
     set_mode("active")
-    wait_for("three copies", lambda: holders() == {"a", "b", "w"}, 40)
+    wait_for("three copies", lambda: holders() == {"a", "b", "w"})
     wait_for("status to count them", lambda: status(hosts, a)["can_lose"]["disks"] == 2)
     set_mode("witness")
     wait_for("two to count", lambda: hosts.json(a, "file", "show", "/ann/through the witness")["replicas"] == 2)

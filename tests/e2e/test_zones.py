@@ -11,9 +11,10 @@ import pytest
 
 from tests.e2e.harness import Cluster, wait_for
 from tests.e2e.hosts import Hosts
+from tests.e2e.injection import FAST_REPAIR
 from tests.e2e.test_recover import add_user, get, put
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.timings(FAST_REPAIR)
 MIB = 1 << 20
 ZONES = {"n1": "a", "n2": "a", "n3": "b", "n4": "b", "n5": "c"}
 
@@ -42,8 +43,7 @@ def test_a_zone_is_killed_and_every_file_can_be_read_and_written(five: Cluster, 
         zone for zone in five.status()["zones"] if zone["can_lose"]][2:] and five.status()["zones"], 60)
     assert [zone["members"] for zone in told] == [["n1", "n2"], ["n3", "n4"], ["n5"]]
     five.kill("n1", "n2")
-    wait_for("a leader among the others", lambda: five.status("n5").get("leader") in ("n3", "n4", "n5"))
-    wait_for("the dead to be known", lambda: [m["state"] for m in five.status("n5")["members"][:2]] == ["dead"] * 2)
+    five.settle()
     assert five.status("n5")["can_lose"]["members"] == 0
     reasons = {zone["name"]: zone["reason"] for zone in five.status("n5")["zones"]}
     assert reasons["a"] == "" and "no majority" in reasons["b"] and "no majority" in reasons["c"]
@@ -53,7 +53,7 @@ def test_a_zone_is_killed_and_every_file_can_be_read_and_written(five: Cluster, 
             assert (tmp_path / "back").read_bytes() == data, (through, name)
         five.sftp(through, f"put {tmp_path}/large new-{through}\nput {tmp_path}/small small")
     five.restart("n1", "n2")
-    five.wait_ready()
+    five.settle()
     five.sftp("n1", f"get new-n5 {tmp_path}/back")
     assert (tmp_path / "back").read_bytes() == content["large"]
 
@@ -62,10 +62,12 @@ def test_a_fourth_member_gets_its_share_of_old_files_and_more_by_more_weight(hos
     first = hosts.init("n1", "--name", "n1", "--zone", "rack-1")
     hosts.start(first)
     hosts.wait_ready(first)
+    three = [first]
     for name, zone in (("n2", "rack-2"), ("n3", "rack-3")):
-        hosts.start(hosts.join(name, hosts.token(first), "--zone", zone))
-    hosts.wait_members(first, 3)
+        three.append(hosts.join(name, hosts.token(first), "--zone", zone))
+        hosts.start(three[-1])
     add_user(hosts, first, "ann")
+    hosts.settle(*three)
     content = os.urandom(40 * MIB)
     put(first, "old", content)
 
@@ -77,8 +79,7 @@ def test_a_fourth_member_gets_its_share_of_old_files_and_more_by_more_weight(hos
     wait_for("all copies", lambda: held_by("n1") == 40)
     fourth = hosts.join("n4", hosts.token(first), "--zone", "rack-1")
     hosts.start(fourth)
-    hosts.wait_members(first, 4)
-    hosts.wait_ready(fourth)
+    hosts.settle(*three, fourth)
     assert {m["name"]: m["zone"] for m in hosts.members(first)} == {
         "n1": "rack-1", "n2": "rack-2", "n3": "rack-3", "n4": "rack-1"}
     share = wait_for("its share", lambda: held_by("n4"))
