@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.sftp.fake_node import UNTIMED, FakeNode
+from tests.sftp.fake_node import FakeNode
 
 
 @pytest.fixture(scope="module")
@@ -29,8 +29,14 @@ def own_node(tmp_path: Path) -> Iterator[FakeNode]:
 
 
 @pytest.fixture
-def untimed_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[FakeNode]:
-    """For one test alone; time makes no checkpoint due."""
-    fake = FakeNode(tmp_path_factory.mktemp("node"), changes=UNTIMED)
-    yield fake
-    fake.close()
+def timed_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[FakeNode]:
+    """For one test alone; checkpoints also become due by real time, as in production."""
+    with FakeNode(tmp_path_factory.mktemp("node"), timed_checkpoints=True) as fake:
+        yield fake
+
+
+@pytest.fixture(scope="module")
+def measured_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[FakeNode]:
+    """As `node`, for tests that measure the worker's memory."""
+    with FakeNode(tmp_path_factory.mktemp("node"), new_interpreter=True) as fake:
+        yield fake

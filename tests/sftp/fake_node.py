@@ -15,7 +15,8 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -32,8 +33,8 @@ from tests import forked
 
 T = TypeVar("T")
 CONTENT_KEYS = [b"k" * 32]
-UNTIMED = "from raftmft.sftp import checkpoint; checkpoint.EVERY_S = checkpoint.LATE_S = float('inf')"
-"""`changes` for tests that count chunks: an upload that happens to last a second would store its tail once more."""
+CONNECTION_ENDED = (asyncssh.DisconnectError, asyncio.IncompleteReadError, BrokenPipeError, ConnectionResetError)
+"""What a client raises depends on timing. `FakeNode.disconnects` asserts the reason."""
 Key = tuple[bytes, ...]
 
 
@@ -76,10 +77,14 @@ class File:
 class FakeNode:
     """Starts a worker in `folder`; `close` ends it. Users: anna and bert, each with a password and a key. `changes` is
     Python that the worker's process does first: to make its constants smaller.
+
+    Time alone makes a checkpoint due only with `timed_checkpoints`. With `manual_clock`, keepalives and idle times
+    follow `advance`. With `new_interpreter` the worker is not a fork, so that its memory can be measured.
     """
 
-    def __init__(self, folder: Path, *, window_chunks: int = 8, login_timeout_s: int = 30, keepalive_s: float = 0,
-                 changes: str = "") -> None:
+    def __init__(self, folder: Path, *, window_chunks: int = 8, login_timeout_s: int = 120, keepalive_s: float = 0,
+                 changes: str = "", timed_checkpoints: bool = False, manual_clock: bool = False,
+                 new_interpreter: bool = False) -> None:
         self.keepalive_s = keepalive_s
         self.folder, self.window_chunks, self.login_timeout_s = folder, window_chunks, login_timeout_s
         self.log: list[tuple[str, dict[str, Any]]] = []
@@ -109,6 +114,7 @@ class FakeNode:
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, daemon=True)
         self._tasks: set[asyncio.Task[None]] = set()
+        self._sending = asyncio.Lock()
         self._answers: dict[int, asyncio.Future[Any]] = {}
         self.link, link_there = socket.socketpair(socket.AF_UNIX, socket.SOCK_STREAM)
         self.door, door_there = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
@@ -117,15 +123,37 @@ class FakeNode:
         self.known_hosts = folder / "known_hosts"
         public = self.host_key.export_public_key().decode().strip()
         self.known_hosts.write_text(f"[127.0.0.1]:{self.port} {public}\n")
-        self.process = forked.popen(
-            [sys.executable, "-m", forked.WORKER_MODULE, "--link-fd", str(link_there.fileno()), "--door-fd",
-             str(door_there.fileno())], prelude=changes,
-            pass_fds=(link_there.fileno(), door_there.fileno()), stdin=subprocess.DEVNULL)
+        self._disconnects, self._clock = folder / "disconnects", folder / "clock"
+        self._disconnects.touch()
+        self.clock_s = 0.0
+        self.advance(0)
+        prelude = "\n".join([
+            "from tests.sftp.worker_changes import *", "lengthen_deadlines()", "report_load_at_each_tick()",
+            f"record_disconnects({str(self._disconnects)!r})",
+            "" if timed_checkpoints else "disable_timed_checkpoints()",
+            f"use_manual_clock({str(self._clock)!r})" if manual_clock else "", changes])
+        self._is_new_interpreter = new_interpreter
+        self.process = self._start_worker(prelude, link_there.fileno(), door_there.fileno())
         link_there.close()
         door_there.close()
         self._thread.start()
-        asyncio.run_coroutine_threadsafe(self._begin(), self._loop).result(10)
+        asyncio.run_coroutine_threadsafe(self._begin(), self._loop).result(60)
         wait_for("hello", lambda: any(op == "hello" for op, _ in self.log))
+        wait_for("the worker", lambda: self.ask("upload.revoked", {"upload": 0})[0] == wire.OK)
+
+    def _start_worker(self, prelude: str, link_fd: int, door_fd: int) -> subprocess.Popen[bytes]:
+        arguments = ["--link-fd", str(link_fd), "--door-fd", str(door_fd)]
+        options: dict[str, Any] = {"pass_fds": (link_fd, door_fd), "stdin": subprocess.DEVNULL}
+        if self._is_new_interpreter:
+            program = f"{prelude}\nfrom {forked.WORKER_MODULE} import main\nraise SystemExit(main())"
+            return subprocess.Popen([sys.executable, "-c", program, *arguments], **options)
+        return forked.popen([sys.executable, "-m", forked.WORKER_MODULE, *arguments], prelude=prelude, **options)
+
+    def __enter__(self) -> FakeNode:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
 
     def close(self) -> None:
         """Ends the worker by its link, as a node's end does."""
@@ -135,10 +163,10 @@ class FakeNode:
             self._loop.call_soon(self._loop.stop)
 
         self._loop.call_soon_threadsafe(stop)
-        self._thread.join(10)
+        self._thread.join(60)
         for each in (self.link, self.door, self.listener):
             each.close()
-        self.process.wait(10)
+        self.process.wait(60)
 
     # --- for tests -------------------------------------------------------------------------------
     def ssh_settings(self, *keys: asyncssh.SSHKey, announced: tuple[asyncssh.SSHKey, ...] = (),
@@ -181,6 +209,32 @@ class FakeNode:
         """Until the session that began last has ended. Those of earlier tests may end at any time."""
         wait_for("the session's end", lambda: self.last_session not in self.sessions)
 
+    def advance(self, seconds: float) -> None:
+        """Moves the manual clock forward."""
+        self.clock_s += seconds
+        staged = self._clock.with_suffix(".new")
+        staged.write_text(repr(self.clock_s))
+        staged.replace(self._clock)
+
+    @contextmanager
+    def disconnects(self, reason: str) -> Iterator[None]:
+        """Asserts that the worker ends exactly one connection within the block, and for this reason.
+
+        The worker is asked, since a client that is still sending may get a TCP reset before it reads the reason.
+        """
+        before = len(self._disconnects.read_text().splitlines())
+        yield
+        reasons = self._disconnects.read_text().splitlines()[before:]
+        assert reasons == [reason], f"the worker's reasons: {reasons}"
+
+    def rss_kib(self) -> int:
+        """The worker's resident set."""
+        assert self._is_new_interpreter, "a fork's resident set also grows by the pages that it inherited"
+        for line in Path(f"/proc/{self.process.pid}/status").read_text().splitlines():
+            if line.startswith("VmRSS"):
+                return int(line.split()[1])
+        raise AssertionError("the process has ended")
+
     def gate(self, op: str) -> asyncio.Event:
         """Holds an operation back from now on, until `open_gate`."""
         self.gates[op] = asyncio.Event()
@@ -190,14 +244,13 @@ class FakeNode:
         """Lets it through."""
         self._loop.call_soon_threadsafe(self.gates.pop(op).set)
 
-    def ask(self, op: str, args: dict[str, Any], timeout_s: float = 15) -> Any:
+    def ask(self, op: str, args: dict[str, Any], timeout_s: float = 60) -> Any:
         """Asks the worker."""
         return asyncio.run_coroutine_threadsafe(self._ask(op, args), self._loop).result(timeout_s)
 
     def tell(self, op: str, args: dict[str, Any]) -> None:
         """Notifies the worker, and returns when it has heard."""
-        sending = self._loop.sock_sendall(self.link, wire.notification(op, args))
-        asyncio.run_coroutine_threadsafe(sending, self._loop).result(15)
+        asyncio.run_coroutine_threadsafe(self._send(wire.notification(op, args)), self._loop).result(60)
         self.ask("upload.revoked", {"upload": 0})
 
     def sftp(self, batch: str, *options: str, check: bool = True, timeout_s: float = 60, user: str = "anna",
@@ -233,6 +286,10 @@ class FakeNode:
         task = self._loop.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
+
+    async def _send(self, frame: bytes) -> None:
+        async with self._sending:  # a full socket takes a frame in pieces
+            await self._loop.sock_sendall(self.link, frame)
 
     async def _accept(self) -> None:
         while True:
@@ -273,13 +330,13 @@ class FakeNode:
                 status, value = wire.OK, getattr(self, "_" + message.op.replace(".", "_"))(**message.args)
             except Refuse as refusal:
                 status, value = wire.REJECTED, {"code": refusal.code, "text": str(refusal)}
-        await self._loop.sock_sendall(self.link, wire.reply(message.id, status, value))
+        await self._send(wire.reply(message.id, status, value))
 
     async def _ask(self, op: str, args: dict[str, Any]) -> Any:
         self.count += 1
         number = self.count
         answer = self._answers[number] = self._loop.create_future()
-        await self._loop.sock_sendall(self.link, wire.request(number, op, args))
+        await self._send(wire.request(number, op, args))
         return await answer
 
     def _next(self) -> int:
@@ -537,14 +594,6 @@ class FakeNode:
 def key_of(path: str) -> Key:
     """The names of a path below the home."""
     return tuple(part.encode() for part in path.split("/") if part)
-
-
-def rss_kib(pid: int) -> int:
-    """A process's resident set."""
-    for line in Path(f"/proc/{pid}/status").read_text().splitlines():
-        if line.startswith("VmRSS"):
-            return int(line.split()[1])
-    raise AssertionError("the process has ended")
 
 
 def random_file(path: Path, size: int) -> bytes:

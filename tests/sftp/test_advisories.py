@@ -26,7 +26,7 @@ from asyncssh.constants import (
 )
 from asyncssh.packet import Boolean, SSHPacket, String, UInt32
 
-from tests.sftp.fake_node import FakeNode
+from tests.sftp.fake_node import CONNECTION_ENDED, FakeNode
 
 STRICT = b"kex-strict-s-v00@openssh.com"
 CTR = {"encryption_algs": ["aes128-ctr"], "mac_algs": ["hmac-sha2-256-etm@openssh.com"]}
@@ -36,7 +36,7 @@ PASSWORD = (String("anna"), String("ssh-connection"), String("password"), Boolea
 
 def offer(port: int) -> list[list[bytes]]:
     """The name lists of the server's KEXINIT."""
-    with socket.create_connection(("127.0.0.1", port), 10) as connection:
+    with socket.create_connection(("127.0.0.1", port), 60) as connection:
         connection.sendall(b"SSH-2.0-reads\r\n")
         stream = connection.makefile("rb")
         stream.readline()
@@ -67,13 +67,13 @@ def sending(before: int, inject: Callable[[Any], None], *, strict: bool) -> type
     return Client
 
 
-def is_refused(node: FakeNode, says: str, client: type[asyncssh.SSHClient], **options: Any) -> None:
-    """The client's connection ends, with this reason if it still hears of one, and nobody has logged in."""
+def is_refused(node: FakeNode, reason: str, client: type[asyncssh.SSHClient], **options: Any) -> None:
+    """The worker ends the client's connection for exactly this reason, and nobody has logged in."""
     sessions = len(node.ops("auth.login")) + len(node.ops("auth.password"))
 
     async def main() -> None:
-        with pytest.raises((asyncssh.Error, BrokenPipeError, ConnectionResetError), match=f"{says}|Errno"):
-            connection = await asyncio.wait_for(node.connect(client_factory=client, **options), 10)
+        with node.disconnects(reason), pytest.raises(CONNECTION_ENDED):
+            connection = await asyncio.wait_for(node.connect(client_factory=client, **options), 60)
             connection.close()
     asyncio.run(main())
     assert len(node.ops("auth.login")) + len(node.ops("auth.password")) == sessions
@@ -88,7 +88,8 @@ def test_terrapin_strict_key_exchange_is_offered_and_nothing_that_needs_it(node:
 def test_terrapin_an_ignored_message_before_the_keys_ends_the_connection(node: FakeNode) -> None:
     def inject(conn: Any) -> None:
         conn.send_packet(MSG_IGNORE, String(b""))
-    is_refused(node, "[Ss]trict key exchange violation", sending(MSG_NEWKEYS, inject, strict=True))
+    is_refused(node, "Strict key exchange violation: unexpected packet type 2 received",
+               sending(MSG_NEWKEYS, inject, strict=True))
 
 
 def test_terrapin_packets_are_counted_anew_with_the_keys(node: FakeNode) -> None:
@@ -107,7 +108,7 @@ def test_terrapin_packets_are_counted_anew_with_the_keys(node: FakeNode) -> None
 def test_cve_2023_46445_extensions_are_not_taken_before_the_keys(node: FakeNode, strict: bool) -> None:
     def inject(conn: Any) -> None:
         conn.send_packet(MSG_EXT_INFO, UInt32(1), String("server-sig-algs"), String("ssh-rsa"))
-    is_refused(node, "[Uu]nexpected|violation", sending(MSG_NEWKEYS, inject, strict=strict))
+    is_refused(node, "Unexpected ext_info received", sending(MSG_NEWKEYS, inject, strict=strict))
 
 
 @pytest.mark.parametrize("strict", [True, False])
@@ -115,7 +116,7 @@ def test_cve_2023_46446_nobody_is_logged_in_before_the_keys(node: FakeNode, stri
     def inject(conn: Any) -> None:
         conn._kex_complete = True  # or the client would keep it back
         conn.send_packet(MSG_USERAUTH_REQUEST, *PASSWORD)
-    is_refused(node, "not in progress|violation|before key exchange", sending(MSG_NEWKEYS, inject, strict=strict))
+    is_refused(node, "Invalid request before key exchange was complete", sending(MSG_NEWKEYS, inject, strict=strict))
 
 
 def test_cve_2002_20001_no_key_exchange_costs_the_server_much_more_than_the_client(node: FakeNode) -> None:
@@ -129,14 +130,15 @@ def test_cve_2018_7749_no_channel_without_a_login(node: FakeNode) -> None:
         conn._auth_complete = True  # or the client would keep it back
         conn.send_packet(MSG_CHANNEL_OPEN, String("session"), UInt32(0), UInt32(1 << 20), UInt32(32768))
         conn._auth_complete = False
-    is_refused(node, "before authentication", sending(MSG_USERAUTH_REQUEST, inject, strict=True))
+    is_refused(node, "Invalid request before authentication was complete",
+               sending(MSG_USERAUTH_REQUEST, inject, strict=True))
 
 
 def test_cve_2026_54591_scp_stays_in_the_home(node: FakeNode) -> None:
     done = subprocess.run(
         ["scp", "-O", "-P", str(node.port), "-F", "/dev/null", "-i", str(node.key_file), "-o", "BatchMode=yes", "-o",
          f"UserKnownHostsFile={node.known_hosts}", "/etc/hostname", "anna@127.0.0.1:../../climbed"],
-        capture_output=True, timeout=20)
+        capture_output=True, timeout=60)
     assert done.returncode == 0, done.stderr
     assert node.content("climbed") == Path("/etc/hostname").read_bytes()
 
@@ -154,6 +156,6 @@ def test_cve_2026_54591_scp_stays_in_the_home(node: FakeNode) -> None:
 def test_ghsa_qr67_a_user_name_is_no_path(node: FakeNode) -> None:
     async def main() -> None:
         for name in ("../anna", "./anna", "anna/"):
-            with pytest.raises(asyncssh.Error):
+            with pytest.raises(asyncssh.PermissionDenied):
                 await node.connect(username=name)
     asyncio.run(main())

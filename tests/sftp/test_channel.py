@@ -9,6 +9,7 @@ import asyncssh
 import pytest
 
 from raftmft.sftp.ssh.channel import PIECE_BYTES, WindowedChannel
+from tests import tiers
 
 WINDOW = 256 << 10
 SENT = 16 * WINDOW
@@ -42,7 +43,7 @@ class SlowReader(asyncssh.SSHServerSession[bytes]):
         return False
 
 
-async def send(channel: type[Any], piece_bytes: int) -> tuple[SlowReader, bytes]:
+async def send(channel: type[Any], piece_bytes: int, total_bytes: int = SENT) -> tuple[SlowReader, bytes]:
     """A client sends without a pause to a channel of this kind; gives who read, and what was sent."""
     reader = SlowReader()
 
@@ -59,21 +60,21 @@ async def send(channel: type[Any], piece_bytes: int) -> tuple[SlowReader, bytes]
 
     acceptor = await asyncssh.listen("127.0.0.1", 0, server_factory=Server, line_editor=False, encoding=None,
                                      server_host_keys=[asyncssh.generate_private_key("ssh-ed25519")])
-    data = bytes(n % 251 for n in range(SENT))
+    data = (bytes(range(251)) * (total_bytes // 251 + 1))[:total_bytes]
     async with acceptor, asyncssh.connect("127.0.0.1", acceptor.get_port(), known_hosts=None, config=None,
                                           client_keys=None) as connection:
         stdin, _, _ = await connection.open_session(subsystem="any", encoding=None)
         for start in range(0, len(data), piece_bytes):
             stdin.write(data[start : start + piece_bytes])
         stdin.write_eof()
-        await asyncio.wait_for(reader.is_done.wait(), 60)
+        await asyncio.wait_for(reader.is_done.wait(), 300)
     return reader, data
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("piece_bytes", [32 << 10, 5000, 100])
-def test_what_waits_fits_into_the_window(piece_bytes: int) -> None:
-    reader, data = asyncio.run(send(WindowedChannel, piece_bytes))
+@pytest.mark.parametrize(("piece_bytes", "total_bytes"), [
+    (32 << 10, SENT), (5000, SENT), (100, tiers.scaled(3 * WINDOW, SENT))])
+def test_what_waits_fits_into_the_window(piece_bytes: int, total_bytes: int) -> None:
+    reader, data = asyncio.run(send(WindowedChannel, piece_bytes, total_bytes))
     assert bytes(reader.taken) == data
     assert reader.most_bytes <= WINDOW
     assert reader.most_pieces <= 2 * WINDOW // PIECE_BYTES + 1

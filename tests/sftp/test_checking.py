@@ -55,7 +55,8 @@ def file(node: FakeNode) -> None:
 def paramiko_sftp(node: FakeNode) -> Iterator[paramiko.SFTPClient]:
     client = paramiko.SSHClient()
     client.load_host_keys(str(node.known_hosts))
-    client.connect("127.0.0.1", node.port, "anna", "anna-secret", allow_agent=False, look_for_keys=False)
+    client.connect("127.0.0.1", node.port, "anna", "anna-secret", allow_agent=False, look_for_keys=False,
+                   banner_timeout=60, auth_timeout=60)
     yield client.open_sftp()
     client.close()
 
@@ -65,7 +66,6 @@ def plain(algorithm: str) -> Callable[[bytes], Any]:
 
 
 # --- clients -----------------------------------------------------------------------------------------------------
-@pytest.mark.slow
 @pytest.mark.parametrize("algorithm", ALGORITHMS)
 def test_paramikos_check(paramiko_sftp: paramiko.SFTPClient, algorithm: str) -> None:
     digest = plain(algorithm)

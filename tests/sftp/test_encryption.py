@@ -14,7 +14,7 @@ import pytest
 from asyncssh.encryption import GCMEncryption, get_encryption
 
 from raftmft.sftp.ssh.ciphers import in_place_of
-from tests.sftp.fake_node import FakeNode
+from tests.sftp.fake_node import CONNECTION_ENDED, FakeNode
 from tests.sftp.raw_client import RawSftp
 
 GCM, CTR = "aes128-gcm@openssh.com", "aes128-ctr"
@@ -89,7 +89,7 @@ def test_a_changed_packet_ends_the_connection(node: FakeNode, name: str, mac: st
             return packet[:-1] + bytes((packet[-1] ^ 1,)), tag
 
         cipher.encrypt_packet = changed
-        with pytest.raises((asyncssh.Error, asyncio.IncompleteReadError)):
+        with node.disconnects("MAC verification failed"), pytest.raises(CONNECTION_ENDED):
             await sftp.remove("/before")
         await sftp.connection.wait_closed()
         again = await RawSftp.open(node)

@@ -18,7 +18,7 @@ from raftmft.sftp import packets as p
 from raftmft.sftp.attrs import FileAttrs, encode_attrs
 from raftmft.sftp.extended import OFFERED
 from raftmft.sftp.files import MAX_HANDLES
-from tests.sftp.fake_node import FakeNode, File, rss_kib, wait_for
+from tests.sftp.fake_node import FakeNode, File, wait_for
 from tests.sftp.raw_client import PUT, RW_CREAT, RawSftp, Status, _names, s
 from tests.sftp.test_uploads import expect, run
 
@@ -127,7 +127,7 @@ def test_ten_channels_of_a_connection(node: FakeNode) -> None:
     async def test(sftp: RawSftp) -> None:
         others = [await RawSftp.open(node, connection=sftp.connection) for _ in range(9)]
         assert (await others[-1].stat("/")).mode
-        with pytest.raises(asyncssh.ChannelOpenError):
+        with pytest.raises(asyncssh.ChannelOpenError, match="Session refused"):
             await RawSftp.open(node, connection=sftp.connection)
     run(node, test)
 
@@ -234,20 +234,20 @@ def test_writes_at_any_offset_make_the_file_they_should(node: FakeNode) -> None:
     run(node, test)
 
 
-def test_many_open_uploads_stay_within_the_memory_of_one_session(node: FakeNode) -> None:
+def test_many_open_uploads_stay_within_the_memory_of_one_session(measured_node: FakeNode) -> None:
     """60 files, each with an unfinished MiB: 16 lie in memory, the others were stored, and all end whole."""
     async def test(sftp: RawSftp) -> None:
-        before = rss_kib(node.process.pid)
+        before = measured_node.rss_kib()
         handles = [await sftp.open_file(f"open{i}", PUT) for i in range(60)]
         pieces = [os.urandom(200_000) for _ in range(5)]
         for piece in range(5):
             for handle in handles:
                 await sftp.write(handle, piece * 200_000, pieces[piece])
-        assert rss_kib(node.process.pid) - before < 45 * 1024
+        assert measured_node.rss_kib() - before < 45 * 1024
         for handle in handles:
             await sftp.close_handle(handle)
-        assert node.content("open0") == node.content("open59") == b"".join(pieces)
-    run(node, test)
+        assert measured_node.content("open0") == measured_node.content("open59") == b"".join(pieces)
+    run(measured_node, test)
 
 
 def test_a_sparse_file_is_stored_as_one_chunk_of_zeros(node: FakeNode) -> None:
@@ -264,26 +264,27 @@ def test_a_sparse_file_is_stored_as_one_chunk_of_zeros(node: FakeNode) -> None:
     run(node, test)
 
 
-def test_a_client_that_does_not_read_stops_being_served(own_node: FakeNode) -> None:
+def test_a_client_that_does_not_read_stops_being_served(tmp_path: Path) -> None:
     """Thousands of READs of 255 KiB without reading: what the worker keeps for it is bounded."""
     async def test(sftp: RawSftp) -> None:
         handle = await sftp.open_file("much", PUT)
         await sftp.write(handle, 0, os.urandom(3 * MIB))
         await sftp.close_handle(handle)
         handle = await sftp.open_file("much", p.FXF_READ)
-        before = rss_kib(own_node.process.pid)
+        before = node.rss_kib()
         sftp.connection._transport.pause_reading()
         for _ in range(4000):
             sftp.send(p.READ, s(handle), struct.pack(">QI", 0, p.MAX_DATA))
         for _ in range(50):
             await asyncio.sleep(0.01)
-        assert rss_kib(own_node.process.pid) - before < 40 * 1024
-        other = await RawSftp.open(own_node)
+        assert node.rss_kib() - before < 40 * 1024
+        other = await RawSftp.open(node)
         assert (await other.stat("much")).size == 3 * MIB, "others are served"
         await other.close()
         sftp.connection.abort()
-    run(own_node, test)
-    wait_for("both ends", lambda: len(own_node.ended) == 2)
+    with FakeNode(tmp_path, new_interpreter=True) as node:
+        run(node, test)
+        wait_for("both ends", lambda: len(node.ended) == 2)
 
 
 @settings(max_examples=25, deadline=None, suppress_health_check=list(HealthCheck))

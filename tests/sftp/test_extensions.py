@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import os
 import struct
-from collections.abc import Iterator
 
 import blake3
 import pytest
@@ -13,20 +12,12 @@ import pytest
 from raftmft.core.manifest import IDS_PER_INDEX
 from raftmft.sftp import packets as p
 from raftmft.sftp.attrs import FileAttrs
-from tests.sftp.fake_node import UNTIMED, FakeNode, wait_for
+from tests.sftp.fake_node import FakeNode, wait_for
 from tests.sftp.raw_client import PUT, RW_CREAT, RawSftp, s
 from tests.sftp.test_uploads import expect, run
 
 MIB = 1 << 20
 APPEND = p.FXF_WRITE | p.FXF_APPEND | p.FXF_CREAT
-
-
-@pytest.fixture(scope="module")
-def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[FakeNode]:
-    """Time makes no checkpoint due: chunks are counted here."""
-    fake = FakeNode(tmp_path_factory.mktemp("node"), changes=UNTIMED)
-    yield fake
-    fake.close()
 
 
 def ids(*numbers: int) -> bytes:
@@ -239,7 +230,7 @@ def test_a_copy_ends_with_its_session(own_node: FakeNode) -> None:
         await asyncio.to_thread(wait_for, "the copy", lambda: own_node.ops("fs.copy"))
         sftp.connection.abort()
     run(own_node, test)
-    wait_for("the session's end", lambda: own_node.ended, 10)
+    wait_for("the session's end", lambda: own_node.ended)
     assert not own_node.has("copy")
 
 

@@ -13,11 +13,7 @@ from typing import Any
 
 import paramiko
 import pytest
-import ssh.key
-import ssh.options
-import ssh.session
-import ssh2.session
-from asyncssh.constants import MSG_REQUEST_FAILURE, MSG_REQUEST_SUCCESS, MSG_SERVICE_REQUEST
+from asyncssh.constants import MSG_REQUEST_FAILURE, MSG_REQUEST_SUCCESS, MSG_SERVICE_ACCEPT, MSG_SERVICE_REQUEST
 from asyncssh.packet import String
 
 from raftmft.sftp import packets as p
@@ -38,8 +34,9 @@ def test_answers_that_nobody_asked_for_are_ignored_up_to_a_number(node: FakeNode
             sftp.connection.send_packet((MSG_REQUEST_SUCCESS, MSG_REQUEST_FAILURE)[number % 2])
         await sftp.stat("/")
         sftp.connection.send_packet(MSG_REQUEST_FAILURE)
-        await asyncio.wait_for(sftp.connection.wait_closed(), 10)
-    asyncio.run(main())
+        await asyncio.wait_for(sftp.connection.wait_closed(), 60)
+    with node.disconnects("Too many answers that nobody asked for"):
+        asyncio.run(main())
 
 
 # --- the login ---------------------------------------------------------------------------------------------------
@@ -47,7 +44,8 @@ def connected(node: FakeNode, **options: Any) -> paramiko.SSHClient:
     """paramiko as its users call it."""
     client = paramiko.SSHClient()
     client.load_host_keys(str(node.known_hosts))
-    client.connect("127.0.0.1", node.port, "anna", allow_agent=False, timeout=20, **options)
+    client.connect("127.0.0.1", node.port, "anna", allow_agent=False, timeout=60, banner_timeout=60, auth_timeout=60,
+                   **options)
     return client
 
 
@@ -82,16 +80,21 @@ def test_a_service_is_asked_for_again_only_until_the_login(node: FakeNode) -> No
     async def main() -> None:
         connection = await node.connect()
         connection.send_packet(MSG_SERVICE_REQUEST, String("ssh-userauth"))
-        await asyncio.wait_for(connection.wait_closed(), 10)
-    asyncio.run(main())
+        await asyncio.wait_for(connection.wait_closed(), 60)
+    with node.disconnects("Unexpected service in service request"):
+        asyncio.run(main())
 
 
-@pytest.mark.parametrize(("service", "count"), [("ssh-connection", 1), ("ssh-userauth", MAX_SERVICE_REQUESTS + 1)])
-def test_no_other_service_and_none_without_end(node: FakeNode, service: str, count: int) -> None:
+@pytest.mark.parametrize(("service", "count", "reason"), [
+    ("ssh-connection", 1, "Unexpected service in service request"),
+    ("ssh-userauth", MAX_SERVICE_REQUESTS + 1, "Too many service requests")])
+def test_no_other_service_and_none_without_end(node: FakeNode, service: str, count: int, reason: str) -> None:
     def inject(conn: Any) -> None:
+        # Otherwise the client itself would end the connection, at the first answer that it does not expect.
+        conn._packet_handlers = conn._packet_handlers | {MSG_SERVICE_ACCEPT: lambda *_: None}
         for _ in range(count):
             conn.send_packet(MSG_SERVICE_REQUEST, String(service))
-    is_refused(node, "service", sending(50, inject, strict=True))
+    is_refused(node, reason, sending(50, inject, strict=True))
 
 
 # --- symbolic links ----------------------------------------------------------------------------------------------
@@ -112,6 +115,10 @@ def by_openssh(node: FakeNode, target: str, link: str) -> None:
 
 
 def by_libssh(node: FakeNode, target: str, link: str) -> None:
+    import ssh.key  # only in the extra test-all
+    import ssh.options
+    import ssh.session
+
     session = ssh.session.Session()
     session.options_set(ssh.options.USER, "anna")
     session.options_set(ssh.options.HOST, "127.0.0.1")
@@ -125,7 +132,9 @@ def by_libssh(node: FakeNode, target: str, link: str) -> None:
 
 
 def by_libssh2(node: FakeNode, target: str, link: str) -> None:
-    with socket.create_connection(("127.0.0.1", node.port), 20) as connection:
+    import ssh2.session  # only in the extra test-all
+
+    with socket.create_connection(("127.0.0.1", node.port), 60) as connection:
         session = ssh2.session.Session()
         session.handshake(connection)
         session.userauth_publickey_fromfile("anna", str(node.key_file))
@@ -143,11 +152,12 @@ def by_node(node: FakeNode, target: str, link: str) -> None:
         client.on('error', ended).on('ready', () => client.sftp((error, sftp) =>
           error ? ended(error) : sftp.symlink(target, link, ended)))
         client.connect({ host: '127.0.0.1', port, username: 'anna', privateKey: require('fs').readFileSync(key) })
-        """, str(node.port), str(node.key_file), target, link], check=True, timeout=30,
+        """, str(node.port), str(node.key_file), target, link], check=True, timeout=60,
         env={"NODE_PATH": str(PACKAGES), "PATH": "/usr/local/bin:/usr/bin:/bin"})
 
 
-@pytest.mark.parametrize("client", [by_openssh, by_asyncssh, by_paramiko, by_libssh, by_libssh2, by_node])
+@pytest.mark.parametrize("client", [by_openssh, by_asyncssh, by_paramiko, *(
+    pytest.param(client, marks=pytest.mark.slow) for client in (by_libssh, by_libssh2, by_node))])
 def test_links_of_every_client_lead_the_right_way(node: FakeNode, client: Callable[[FakeNode, str, str], None]) -> None:
     link = f"link_{client.__name__}"
     client(node, "target", link)

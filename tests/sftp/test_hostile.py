@@ -31,8 +31,9 @@ from raftmft.sftp.ssh.guard import (
     GuardedConnection,
 )
 from raftmft.sftp.ssh.server import MAX_CHANNELS, MAX_PASSWORDS
-from tests.sftp.fake_node import FakeNode, File, rss_kib, wait_for
-from tests.sftp.raw_client import RawSftp, s
+from tests import tiers
+from tests.sftp.fake_node import CONNECTION_ENDED, FakeNode, File, wait_for
+from tests.sftp.raw_client import RawSftp, Status, s
 
 MIB = 1 << 20
 MAX_WAIT_S = 3.0
@@ -41,22 +42,27 @@ MAX_GROWTH_KIB = 64 << 10
 Attack = Callable[[FakeNode], Awaitable[None]]
 
 
+@pytest.fixture
+def node(measured_node: FakeNode) -> FakeNode:
+    return measured_node
+
+
 def withstands(node: FakeNode, attack: Attack, most_growth_kib: int = MAX_GROWTH_KIB) -> None:
     """Another session is served during the attack, and afterwards; the worker's memory stays in bounds."""
     async def main() -> None:
         good = await RawSftp.open(node)
         await good.stat("/")
-        before = most = rss_kib(node.process.pid)
+        before = most = node.rss_kib()
         attacking = asyncio.ensure_future(attack(node))
         waits = []
         while not attacking.done() or len(waits) < 3:
             begun = time.monotonic()
-            await asyncio.wait_for(good.stat("/"), 10 * MAX_WAIT_S)
+            await asyncio.wait_for(good.stat("/"), 60)
             waits.append(time.monotonic() - begun)
-            most = max(most, rss_kib(node.process.pid))
+            most = max(most, node.rss_kib())
             await asyncio.sleep(0.005)
         await attacking
-        assert max(waits) < MAX_WAIT_S, f"another session waited for {max(waits):.1f} s"
+        tiers.assert_within(max(waits), MAX_WAIT_S, "an answer to another session")
         assert most - before < most_growth_kib, f"{(most - before) >> 10} MiB more"
         await good.close()
     asyncio.run(main())
@@ -69,15 +75,16 @@ async def sent(connection: Any) -> None:
 
 
 async def until_cut(connection: Any) -> None:
-    await asyncio.wait_for(connection.wait_closed(), 10)
+    await asyncio.wait_for(connection.wait_closed(), 60)
 
 
 # --- before a login ----------------------------------------------------------------------------------------------
+@pytest.mark.timed
 def test_a_flood_of_tiny_packets_before_any_login(node: FakeNode) -> None:
     ignore = struct.pack(">IBBI6x", 12, 6, MSG_IGNORE, 0)
 
     def flood() -> None:
-        with socket.create_connection(("127.0.0.1", node.port), 10) as connection:
+        with socket.create_connection(("127.0.0.1", node.port), 60) as connection:
             connection.sendall(b"SSH-2.0-flood\r\n" + ignore * (4 * MIB // len(ignore)))
 
     withstands(node, lambda _: asyncio.to_thread(flood))
@@ -97,7 +104,7 @@ def logging_in(node: FakeNode, **options: Any) -> tuple[list[Any], asyncio.Task[
 
 async def asked(node: FakeNode, op: str, before: int) -> None:
     """Until the node was asked that once more."""
-    async with asyncio.timeout(10):
+    async with asyncio.timeout(60):
         while len(node.ops(op)) == before:
             await asyncio.sleep(0.005)
 
@@ -113,9 +120,10 @@ def test_abandoned_passwords_cost_no_more_than_refused_ones(node: FakeNode) -> N
         for number in range(500):
             made[0].send_packet(MSG_USERAUTH_REQUEST, String("anna"), String("ssh-connection"), String("password"),
                                 Boolean(False), String(f"guess {number}"))
-        with pytest.raises((asyncssh.Error, OSError)):
-            await asyncio.wait_for(task, 10)
-    asyncio.run(main())
+        with pytest.raises(CONNECTION_ENDED):
+            await asyncio.wait_for(task, 60)
+    with node.disconnects("Too many authentication failures"):
+        asyncio.run(main())
     assert len(node.ops("auth.password")) - before <= MAX_PASSWORDS
     node.open_gate("auth.password")
 
@@ -146,6 +154,9 @@ def test_what_comes_while_a_packet_waits_for_its_answer_is_not_all_taken_in() ->
             await asyncio.sleep(0.001)
         for _ in range(1000):
             made[0].send_packet(MSG_IGNORE, String(bytes(30_000)))
+        async with asyncio.timeout(60):
+            while len(server._inpbuf) <= MAX_UNPARSED_BYTES:
+                await asyncio.sleep(0.001)
         for _ in range(200):
             await asyncio.sleep(0.001)
         assert MAX_UNPARSED_BYTES < len(server._inpbuf) < 2 * MAX_UNPARSED_BYTES
@@ -167,9 +178,10 @@ def test_names_are_not_tried_without_an_end(node: FakeNode) -> None:
         for number in range(500):
             made[0].send_packet(MSG_USERAUTH_REQUEST, String(f"user{number}"), String("ssh-connection"),
                                 String("publickey"), Boolean(False), String("ssh-ed25519"), String(key))
-        with pytest.raises((asyncssh.Error, OSError)):
-            await asyncio.wait_for(task, 10)
-    asyncio.run(main())
+        with pytest.raises(CONNECTION_ENDED):
+            await asyncio.wait_for(task, 60)
+    with node.disconnects("Too many authentication failures"):
+        asyncio.run(main())
     wait_for("the questions", lambda: len(node.ops("auth.key")) - before > 6)  # they go another way than the end
     assert len(node.ops("auth.key")) - before <= MAX_LOGIN_REQUESTS
     node.open_gate("auth.key")
@@ -184,12 +196,13 @@ def test_keys_are_not_exchanged_anew_before_the_login(node: FakeNode) -> None:
         await asked(node, "auth.password", before)
         made[0]._send_kexinit()
         with pytest.raises(asyncssh.ProtocolError, match="only after the login"):
-            await asyncio.wait_for(task, 10)
+            await asyncio.wait_for(task, 60)
     asyncio.run(main())
     node.open_gate("auth.password")
 
 
 # --- after a login: answers that nobody takes --------------------------------------------------------------------
+@pytest.mark.timed
 def test_requests_during_a_key_exchange_that_never_ends(node: FakeNode) -> None:
     async def attack(node: FakeNode) -> None:
         connection = await node.connect()
@@ -199,7 +212,8 @@ def test_requests_during_a_key_exchange_that_never_ends(node: FakeNode) -> None:
         for _ in range(4 * MAX_DEFERRED):
             connection.send_packet(MSG_GLOBAL_REQUEST, String("any"), Boolean(True))
         await until_cut(connection)
-    withstands(node, attack)
+    with node.disconnects("Too much was asked during a key exchange"):
+        withstands(node, attack)
 
 
 async def channel(connection: Any, **options: Any) -> RawSftp:
@@ -211,6 +225,7 @@ async def channel(connection: Any, **options: Any) -> RawSftp:
     return sftp
 
 
+@pytest.mark.timed
 def test_downloads_that_are_never_read(node: FakeNode) -> None:
     async def attack(node: FakeNode) -> None:
         first = await RawSftp.open(node)
@@ -227,6 +242,7 @@ def test_downloads_that_are_never_read(node: FakeNode) -> None:
     withstands(node, attack)
 
 
+@pytest.mark.timed
 def test_a_hundred_thousand_questions_whose_answers_are_never_read(node: FakeNode) -> None:
     async def attack(node: FakeNode) -> None:
         sftp = await RawSftp.open(node)
@@ -240,6 +256,7 @@ def test_a_hundred_thousand_questions_whose_answers_are_never_read(node: FakeNod
 
 
 # --- after a login: channels -------------------------------------------------------------------------------------
+@pytest.mark.timed
 def test_a_client_that_takes_one_byte_a_packet_is_refused(node: FakeNode) -> None:
     async def attack(node: FakeNode) -> None:
         sftp = await RawSftp.open(node)
@@ -253,6 +270,7 @@ def test_a_client_that_takes_one_byte_a_packet_is_refused(node: FakeNode) -> Non
     withstands(node, attack)
 
 
+@pytest.mark.timed
 def test_a_window_of_one_byte_is_served_a_byte_at_a_time(node: FakeNode) -> None:
     async def attack(node: FakeNode) -> None:
         sftp = await RawSftp.open(node)
@@ -262,6 +280,7 @@ def test_a_window_of_one_byte_is_served_a_byte_at_a_time(node: FakeNode) -> None
     withstands(node, attack)
 
 
+@pytest.mark.timed
 def test_variables_are_refused_and_not_kept(node: FakeNode) -> None:
     async def attack(node: FakeNode) -> None:
         sftp = await RawSftp.open(node)
@@ -275,6 +294,7 @@ def test_variables_are_refused_and_not_kept(node: FakeNode) -> None:
     withstands(node, attack)
 
 
+@pytest.mark.timed
 def test_data_for_no_subsystem_ends_the_connection(node: FakeNode) -> None:
     async def attack(node: FakeNode) -> None:
         connection = await node.connect()
@@ -288,7 +308,8 @@ def test_data_for_no_subsystem_ends_the_connection(node: FakeNode) -> None:
         made._session, made._send_state = Silent(), "open"
         made.write(bytes(EARLY_BYTES + 1))
         await until_cut(connection)
-    withstands(node, attack)
+    with node.disconnects("Data came before a subsystem was asked for"):
+        withstands(node, attack)
 
 
 def test_a_host_key_is_not_proven_thousands_of_times() -> None:
@@ -299,6 +320,7 @@ def test_a_host_key_is_not_proven_thousands_of_times() -> None:
     assert answers == [False]
 
 
+@pytest.mark.timed
 def test_a_storm_of_key_exchanges(node: FakeNode) -> None:
     async def attack(node: FakeNode) -> None:
         connection = await node.connect()
@@ -312,6 +334,7 @@ def test_a_storm_of_key_exchanges(node: FakeNode) -> None:
     withstands(node, attack)
 
 
+@pytest.mark.timed
 @pytest.mark.slow
 def test_listings_of_many_names_in_many_handles(node: FakeNode) -> None:
     node.files["anna"] |= {(b"many",): File(999, None, 0o755)} | {
@@ -325,14 +348,15 @@ def test_listings_of_many_names_in_many_handles(node: FakeNode) -> None:
             while True:
                 try:
                     names += await sftp.call(p.READDIR, s(handle))
-                except Exception as end:
-                    assert "1: " in str(end), end
+                except Status as end:
+                    assert end.code == 1, end
                     break
             assert names[2:] == [b"%06d" % n for n in range(2000)]
         await sftp.close()
     withstands(node, attack, 32 << 10)
 
 
+@pytest.mark.timed
 def test_what_all_channels_may_send_unread_is_bounded(node: FakeNode) -> None:
     async def attack(node: FakeNode) -> None:
         connections = [await node.connect() for _ in range(20)]

@@ -10,25 +10,38 @@ import socket
 import subprocess
 import sys
 import time
+from collections.abc import Iterator
 from pathlib import Path
 
-import asyncssh
 import pytest
 
 from raftmft.sftp.checkpoint import TICK_S
-from tests.sftp.fake_node import FakeNode, key_of, random_file, rss_kib, wait_for
+from raftmft.sftp.ssh.server import IDLE_S
+from tests import tiers
+from tests.sftp.fake_node import CONNECTION_ENDED, FakeNode, key_of, random_file, wait_for
 from tests.sftp.raw_client import PUT, RawSftp
+from tests.sftp.worker_changes import HANG_LIMIT_S
 
 MIB = 1 << 20
+LONG_DRAIN = {"timeout_s": 10 * HANG_LIMIT_S}
 
 
+@pytest.fixture
+def clocked_node(tmp_path: Path) -> Iterator[FakeNode]:
+    """Its sessions become idle only when the test advances the clock."""
+    with FakeNode(tmp_path, manual_clock=True) as node:
+        yield node
+
+
+@pytest.mark.timed
 def test_it_ends_within_a_second_of_the_links_end(own_node: FakeNode) -> None:
     begun = time.monotonic()
     own_node.link.shutdown(socket.SHUT_RDWR)
-    own_node.process.wait(5)
-    assert time.monotonic() - begun < 1
+    own_node.process.wait(60)
+    tiers.assert_within(time.monotonic() - begun, 1, "the worker's end")
 
 
+@pytest.mark.timed
 def test_it_ends_with_its_parent_even_if_the_link_lives(tmp_path: Path) -> None:
     """The middle process starts a worker and is killed; the link's other end is held here."""
     here, there = socket.socketpair(socket.AF_UNIX, socket.SOCK_STREAM)
@@ -39,7 +52,7 @@ def test_it_ends_with_its_parent_even_if_the_link_lives(tmp_path: Path) -> None:
         "p = subprocess.Popen([sys.executable, '-m', 'raftmft.sftp.worker', '--link-fd', str(there.fileno()),"
         " '--door-fd', str(dthere.fileno())], pass_fds=(there.fileno(), dthere.fileno()))\n"
         "socket.send_fds(keep, [b'%d' % p.pid], [link.fileno()])\n"
-        "time.sleep(60)\n")
+        "time.sleep(120)\n")
     middle = subprocess.Popen([sys.executable, "-c", script], pass_fds=(there.fileno(),))
     body, fds, _, _ = socket.recv_fds(here, 100, 1)
     worker = int(body)
@@ -48,8 +61,8 @@ def test_it_ends_with_its_parent_even_if_the_link_lives(tmp_path: Path) -> None:
     begun = time.monotonic()
     middle.kill()
     middle.wait()
-    wait_for("the worker's end", lambda: not _alive(worker), 5)
-    assert time.monotonic() - begun < 1
+    wait_for("the worker's end", lambda: not _alive(worker))
+    tiers.assert_within(time.monotonic() - begun, 1, "the worker's end")
     link.close()
 
 
@@ -69,9 +82,10 @@ def test_a_session_is_killed_with_its_partial_kept(own_node: FakeNode) -> None:
         handle = await sftp.open_file("killed", PUT)
         await sftp.write(handle, 0, data)
         (number, _) = sorted(own_node.sessions)
-        await asyncio.to_thread(own_node.ask, "session.kill", {"session": number, "reason": "no more"})
+        with own_node.disconnects("no more"):
+            await asyncio.to_thread(own_node.ask, "session.kill", {"session": number, "reason": "no more"})
         assert own_node.ended == [(number, "no more")], "the answer comes after the end"
-        with pytest.raises((asyncssh.DisconnectError, asyncio.IncompleteReadError, BrokenPipeError)):
+        with pytest.raises(CONNECTION_ENDED):
             await sftp.stat("/")
         assert (await bystander.stat("/")).mode
         await bystander.close()
@@ -87,50 +101,55 @@ def test_drain_checkpoints_and_ends_everything(own_node: FakeNode) -> None:
         sessions = [await RawSftp.open(own_node) for _ in range(3)]
         for number, sftp in enumerate(sessions):
             await sftp.write(await sftp.open_file(f"drain{number}", PUT), 0, data)
-        assert await asyncio.to_thread(own_node.ask, "drain", {"timeout_s": 5}) == ("ok", {})
+        # All but half a second is reserved for the last checkpoints.
+        assert await asyncio.to_thread(own_node.ask, "drain", {"timeout_s": HANG_LIMIT_S + 0.5}) == ("ok", {})
         assert sorted(reason for _, reason in own_node.ended) == ["drained"] * 3
     asyncio.run(main())
     for number in range(3):
         assert own_node.bytes_of(own_node.partials["anna", key_of(f"drain{number}")]) == data
 
 
-def test_drain_lets_an_open_file_be_finished(own_node: FakeNode) -> None:
+def test_drain_lets_an_open_file_be_finished(clocked_node: FakeNode) -> None:
     data = os.urandom(MIB)
 
     async def main() -> None:
-        idle, busy = await RawSftp.open(own_node), await RawSftp.open(own_node)
+        idle, busy = await RawSftp.open(clocked_node), await RawSftp.open(clocked_node)
         handle = await busy.open_file("finished", PUT)
         await busy.write(handle, 0, data)
-        draining = asyncio.create_task(asyncio.to_thread(own_node.ask, "drain", {"timeout_s": 20}))
-        while len(own_node.ended) < 1:
-            await asyncio.sleep(0.01)
-        with pytest.raises((asyncssh.DisconnectError, asyncio.IncompleteReadError, BrokenPipeError)):
+        clocked_node.advance(IDLE_S + 1)
+        draining = asyncio.create_task(asyncio.to_thread(clocked_node.ask, "drain", LONG_DRAIN))
+        await asyncio.to_thread(wait_for, "the end of the idle session", lambda: clocked_node.ended)
+        with pytest.raises(CONNECTION_ENDED):
             await idle.stat("/")
         assert not draining.done(), "the session with an open file was not waited for"
         await busy.write(handle, MIB, data)
         await busy.close_handle(handle)
+        clocked_node.advance(IDLE_S + 1)
         assert await draining == ("ok", {})
     asyncio.run(main())
-    assert own_node.content("finished") == data + data
+    assert clocked_node.content("finished") == data + data
 
 
-def test_drain_does_not_cut_a_batch_between_two_files(own_node: FakeNode) -> None:
+def test_drain_does_not_cut_a_batch_between_two_files(clocked_node: FakeNode) -> None:
     async def main() -> None:
-        sftp, other = await RawSftp.open(own_node), await RawSftp.open(own_node)
+        sftp, other = await RawSftp.open(clocked_node), await RawSftp.open(clocked_node)
         held = await other.open_file("held", PUT)  # keeps the drain going
+        clocked_node.advance(IDLE_S + 1)  # a recent login would protect the session, too
         first = await sftp.open_file("first", PUT)
-        draining = asyncio.create_task(asyncio.to_thread(own_node.ask, "drain", {"timeout_s": 20}))
+        draining = asyncio.create_task(asyncio.to_thread(clocked_node.ask, "drain", LONG_DRAIN))
         # Longer than a look of the drain, shorter than the silence that ends a session; no file is open meanwhile.
         await sftp.close_handle(first)
+        clocked_node.advance(IDLE_S - 1)
         until = asyncio.get_running_loop().time() + 2 * TICK_S
         while asyncio.get_running_loop().time() < until:
             assert (await sftp.stat("/first")).size == 0
         second = await sftp.open_file("second", PUT)
         await sftp.close_handle(second)
         await other.close_handle(held)
+        clocked_node.advance(IDLE_S + 1)
         assert await draining == ("ok", {})
     asyncio.run(main())
-    assert own_node.content("first") == own_node.content("second") == b""
+    assert clocked_node.content("first") == clocked_node.content("second") == b""
 
 
 def test_the_load_is_told(node: FakeNode, tmp_path: Path) -> None:
@@ -142,25 +161,26 @@ def test_the_load_is_told(node: FakeNode, tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_a_large_upload_stays_small_in_memory(node: FakeNode, tmp_path: Path) -> None:
+def test_a_large_upload_stays_small_in_memory(measured_node: FakeNode, tmp_path: Path) -> None:
     with open(tmp_path / "big", "wb") as file:
-        for _ in range(300):
+        for _ in range(tiers.scaled(150, 300)):
             file.write(os.urandom(MIB))
-    node.sftp("pwd\n")
-    before = rss_kib(node.process.pid)
-    client = subprocess.Popen(node.sftp_command(), stdin=subprocess.PIPE, stdout=subprocess.DEVNULL)
+    measured_node.sftp("pwd\n")
+    before = measured_node.rss_kib()
+    client = subprocess.Popen(measured_node.sftp_command(), stdin=subprocess.PIPE, stdout=subprocess.DEVNULL)
     assert client.stdin
     client.stdin.write(f"put {tmp_path}/big big\nget big {tmp_path}/back\n".encode())
     client.stdin.close()
     most = before
     while client.poll() is None:
-        most = max(most, rss_kib(node.process.pid))
+        most = max(most, measured_node.rss_kib())
         time.sleep(0.01)
-    assert client.returncode == 0 and node.has("big")
+    assert client.returncode == 0 and measured_node.has("big")
     assert most - before < 60 * 1024, f"{(most - before) // 1024} MiB more"
     assert subprocess.run(["cmp", tmp_path / "big", tmp_path / "back"]).returncode == 0
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(shutil.which("rclone") is None, reason="rclone is missing")
 def test_rclone(node: FakeNode, tmp_path: Path) -> None:
     (tmp_path / "tree" / "sub").mkdir(parents=True)
@@ -175,6 +195,7 @@ def test_rclone(node: FakeNode, tmp_path: Path) -> None:
         assert node.content(f"rclone/{name}") == data == (tmp_path / "back" / name).read_bytes()
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(shutil.which("lftp") is None, reason="lftp is missing")
 def test_lftp_continues_a_partial(node: FakeNode, tmp_path: Path) -> None:
     data = random_file(tmp_path / "s", 3_000_000)
@@ -225,6 +246,6 @@ def test_a_connection_that_comes_and_goes_between_reports_is_told(node: FakeNode
     node.sftp("pwd\n")
     for _ in range(3):
         before = loads()
-        with socket.create_connection(("127.0.0.1", node.port), 5):
+        with socket.create_connection(("127.0.0.1", node.port), 60):
             pass
         wait_for("a report", lambda before=before: loads() > before)  # type: ignore[misc]

@@ -47,7 +47,7 @@ def run(test: Callable[[Link, Node, list[str]], Awaitable[None]]) -> None:
 
         link = Link(handler, lambda: lost.append("lost"))
         await asyncio.get_running_loop().create_connection(lambda: link, sock=here)
-        async with asyncio.timeout(10):
+        async with asyncio.timeout(60):
             await test(link, Node(there), lost)
         there.close()
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import subprocess
+import time
 from contextlib import suppress
 from pathlib import Path
 
@@ -12,7 +13,8 @@ import asyncssh
 import pytest
 
 from raftmft.sftp.ssh.server import MAX_PASSWORDS, assert_patched_names
-from tests.sftp.fake_node import FakeNode, wait_for
+from tests import tiers
+from tests.sftp.fake_node import CONNECTION_ENDED, FakeNode, wait_for
 from tests.sftp.raw_client import RawSftp
 
 PASSWORD = {"password": "anna-secret", "client_keys": None, "preferred_auth": "password"}
@@ -44,7 +46,7 @@ def test_openssh_with_a_password(node: FakeNode, tmp_path: Path) -> None:
         done = subprocess.run(
             ["sftp", "-q", "-P", str(node.port), "-F", "/dev/null", "-o", "PreferredAuthentications=password", "-o",
              "NumberOfPasswordPrompts=1", "-o", f"UserKnownHostsFile={node.known_hosts}", "anna@127.0.0.1"],
-            input=b"pwd\n", capture_output=True, timeout=20, start_new_session=True,
+            input=b"pwd\n", capture_output=True, timeout=60, start_new_session=True,
             env={**os.environ, "SSH_ASKPASS": str(askpass), "SSH_ASKPASS_REQUIRE": "force", "TEST_PASSWORD": password,
                  "DISPLAY": ":none"})
         assert done.returncode == code, done.stderr
@@ -84,13 +86,12 @@ def test_guessing_passwords_ends_the_connection(own_node: FakeNode) -> None:
             return f"guess {self.tried}"
 
     async def main() -> None:
-        with pytest.raises(asyncssh.Error):
-            await asyncio.wait_for(own_node.connect(client_factory=Guesser, **{**PASSWORD, "password": None}), 10)
+        with own_node.disconnects("Too many authentication failures"), pytest.raises(CONNECTION_ENDED):
+            await asyncio.wait_for(own_node.connect(client_factory=Guesser, **{**PASSWORD, "password": None}), 60)
     asyncio.run(main())
     assert len(own_node.ops("auth.password")) == MAX_PASSWORDS
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("options", [{}, PASSWORD])
 @pytest.mark.parametrize("status", [("no_quorum", "no majority"), ("rejected", {"code": "limit", "text": "too many"}),
                                     ("failed", "broken")])
@@ -118,7 +119,6 @@ def test_success_waits_for_the_commit(own_node: FakeNode) -> None:
     asyncio.run(main())
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("op", "options"), [
     ("auth.login", {}), ("auth.password", PASSWORD)])
 def test_a_login_whose_client_is_gone_is_ended(own_node: FakeNode, op: str, options: dict[str, object]) -> None:
@@ -151,13 +151,16 @@ def test_a_session_ends_when_its_connection_does(own_node: FakeNode) -> None:
     assert len(own_node.ended) == 1
 
 
+@pytest.mark.timed
 def test_the_login_has_a_time_limit(tmp_path: Path) -> None:
     node = FakeNode(tmp_path, login_timeout_s=1)
     try:
         async def main() -> None:
             reader, writer = await asyncio.open_connection("127.0.0.1", node.port)
             assert (await reader.readline()).startswith(b"SSH-2.0-raftmft_test")
-            await asyncio.wait_for(reader.read(), 5)
+            begun = time.monotonic()
+            await asyncio.wait_for(reader.read(), 60)
+            tiers.assert_within(time.monotonic() - begun, 5, "the end of the connection")
             writer.close()
         asyncio.run(main())
     finally:

@@ -115,16 +115,15 @@ def test_ctr_with_mac(node: FakeNode, tmp_path: Path) -> None:
     ("-o", "KexAlgorithms=diffie-hellman-group14-sha1")])
 def test_what_is_not_offered(node: FakeNode, algorithm: tuple[str, ...]) -> None:
     command = [word for word in node.sftp_command(*algorithm) if word != "-q"]
-    done = subprocess.run(command, input=b"pwd\n", capture_output=True, timeout=20)
+    done = subprocess.run(command, input=b"pwd\n", capture_output=True, timeout=60)
     assert done.returncode != 0 and b"no matching" in done.stderr
 
 
 def test_no_shell_no_exec_no_forwarding(node: FakeNode) -> None:
-    command = ["ssh", *node.sftp_command()[5:-1], "anna@127.0.0.1"]
-    port = ["-p", str(node.port)]
-    options = [word for word in command[1:] if word not in ("-b",)]
-    done = subprocess.run(["ssh", *port, *options, "id"], capture_output=True, timeout=20, stdin=subprocess.DEVNULL)
-    assert done.returncode != 0 and b"uid=" not in done.stdout
+    words = node.sftp_command()
+    command = ["ssh", "-p", *words[words.index("-P") + 1:], "id"]
+    done = subprocess.run(command, capture_output=True, timeout=60, stdin=subprocess.DEVNULL)
+    assert done.returncode != 0 and b"uid=" not in done.stdout and b"exec request failed" in done.stderr, done
 
 
 def test_the_exit_status_is_zero(node: FakeNode) -> None:

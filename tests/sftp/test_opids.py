@@ -18,17 +18,17 @@ def test_an_operation_has_one_id_and_each_its_own(own_node: FakeNode, tmp_path) 
     assert made[1].split(".")[0] != tag, "another channel has another tag"
 
 
-def test_what_an_upload_does_by_itself_goes_under_the_open_that_began_it(own_node: FakeNode) -> None:
+def test_what_an_upload_does_by_itself_goes_under_the_open_that_began_it(timed_node: FakeNode) -> None:
     async def run() -> None:
-        connection = await own_node.connect()
+        connection = await timed_node.connect()
         client = await connection.start_sftp_client()
         file = await client.open("p", "wb")
         await file.write(b"z" * 5000)
         await client.mkdir("later")
-        await asyncio.to_thread(wait_for, "a checkpoint", lambda: own_node.ops("fs.checkpoint"))
+        await asyncio.to_thread(wait_for, "a checkpoint", lambda: timed_node.ops("fs.checkpoint"))
         connection.abort()
-        await asyncio.to_thread(wait_for, "its end", lambda: own_node.ops("fs.end"))
+        await asyncio.to_thread(wait_for, "its end", lambda: timed_node.ops("fs.end"))
 
     asyncio.run(run())
-    ids = dict(own_node.op_ids)
+    ids = dict(timed_node.op_ids)
     assert ids["fs.begin"] == ids["fs.checkpoint"] == ids["fs.end"] != ids["fs.mkdir"]

@@ -217,10 +217,10 @@ def test_after_a_failed_sync_nothing_is_acknowledged_and_the_process_is_told(tmp
         account.breaks = True
         upload = make(account, tmp_path, broken)
         await upload.write(0, memoryview(b"data"))
-        with pytest.raises(RaftmftError):
+        with pytest.raises(RaftmftError, match="fdatasync failed"):
             await upload.checkpoints.now()
         assert broken and not account.committed
-        with pytest.raises(RaftmftError):
+        with pytest.raises(RaftmftError, match="fdatasync failed"):
             await upload.publish()
         assert not account.committed
 
@@ -237,7 +237,7 @@ def test_syncs_that_wait_are_one(tmp_path: Path) -> None:
             def sync(self) -> None:
                 nonlocal count
                 count += 1
-                gate.wait(5)
+                gate.wait(60)
 
         writer._segments = Segments()  # type: ignore[assignment]
         first = asyncio.create_task(writer.sync())

@@ -55,7 +55,6 @@ def test_a_certificate_that_its_authority_did_not_sign_is_refused(own_node: Fake
     assert reason(own_node) == "a forged certificate" and not own_node.ops("auth.login")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("algorithm", "is_good"), [("rsa-sha2-256", True), ("rsa-sha2-512", True), ("ssh-rsa", False)])
 def test_rsa_signs_without_sha1(own_node: FakeNode, algorithm: str, is_good: bool) -> None:
     own_node.key = RSA

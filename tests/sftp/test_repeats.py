@@ -42,8 +42,8 @@ def test_only_the_latest_repeats_are_remembered() -> None:
 
 
 
-def test_a_hit_is_neither_appended_nor_put_and_its_bytes_count_in_the_digest(untimed_node: FakeNode) -> None:
-    node, data = untimed_node, os.urandom(5 * CHUNK_SIZE + 70_000)
+def test_a_hit_is_neither_appended_nor_put_and_its_bytes_count_in_the_digest(own_node: FakeNode) -> None:
+    node, data = own_node, os.urandom(5 * CHUNK_SIZE + 70_000)
 
     async def test(sftp: RawSftp) -> None:
         await sftp.put("first", data)
@@ -66,8 +66,8 @@ def test_a_hit_is_neither_appended_nor_put_and_its_bytes_count_in_the_digest(unt
     run(node, test)
 
 
-def test_a_hit_says_nothing_of_the_chunks_beside_it(untimed_node: FakeNode) -> None:
-    node, data = untimed_node, os.urandom(6 * CHUNK_SIZE)
+def test_a_hit_says_nothing_of_the_chunks_beside_it(own_node: FakeNode) -> None:
+    node, data = own_node, os.urandom(6 * CHUNK_SIZE)
 
     async def test(sftp: RawSftp) -> None:
         await sftp.put("first", data)
@@ -80,8 +80,8 @@ def test_a_hit_says_nothing_of_the_chunks_beside_it(untimed_node: FakeNode) -> N
     run(node, test)
 
 
-def test_repeated_blocks_of_one_upload_are_put_once(untimed_node: FakeNode) -> None:
-    node, data = untimed_node, bytes(64 * CHUNK_SIZE)
+def test_repeated_blocks_of_one_upload_are_put_once(own_node: FakeNode) -> None:
+    node, data = own_node, bytes(64 * CHUNK_SIZE)
 
     async def test(sftp: RawSftp) -> None:
         await sftp.put("zeros", data)

@@ -61,4 +61,4 @@ async def run(folder: Path) -> None:
 
 
 def test_what_is_being_copied_is_not_in_memory(tmp_path: Path) -> None:
-    asyncio.run(asyncio.wait_for(run(tmp_path), 30))
+    asyncio.run(asyncio.wait_for(run(tmp_path), 60))

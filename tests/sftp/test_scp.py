@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 
 from raftmft.sftp.byte_stream import MAX_UNREAD_BYTES, ByteStream, Gone
-from tests.sftp.fake_node import FakeNode, key_of, random_file, rss_kib, wait_for
+from tests.sftp.fake_node import FakeNode, key_of, random_file, wait_for
 
-LIMIT_S = 30
+LIMIT_S = 60
 THEN = 1_500_000_000
 FILES = {"a": b"alpha", "b c": b"beta", "b*": b"star", "ü": b"umlaut", "empty": b"", "d/e/f": b"deep",
          "d2/e/g": b"also", ".hidden": b"hidden", "~": b"tilde", "line\nend": b"two", "$x": b"dollar"}
@@ -177,30 +177,30 @@ def test_trouble_is_told_and_the_next_file_goes_on(node: FakeNode, operation: st
     node.sftp("rm troubled\n")
 
 
-def test_damaged_bytes_are_never_sent(untimed_node: FakeNode, tmp_path: Path) -> None:
+def test_damaged_bytes_are_never_sent(own_node: FakeNode, tmp_path: Path) -> None:
     random_file(tmp_path / "x", 3 << 20)
-    scp(untimed_node, tmp_path / "x", ":x")
-    for segment in untimed_node.store.glob("*.seg"):
+    scp(own_node, tmp_path / "x", ":x")
+    for segment in own_node.store.glob("*.seg"):
         data = bytearray(segment.read_bytes())
         data[5 << 19] ^= 1
         segment.write_bytes(data)
-    untimed_node.trouble["chunk.fetch"] = ("failed", "no member has it")
-    done = scp(untimed_node, ":x", tmp_path / "back")
+    own_node.trouble["chunk.fetch"] = ("failed", "no member has it")
+    done = scp(own_node, ":x", tmp_path / "back")
     assert done.returncode == 1 and b"scp: x: " in done.stderr
     assert (tmp_path / "x").read_bytes().startswith((tmp_path / "back").read_bytes())
     assert (tmp_path / "back").stat().st_size < 3 << 20
 
 
-def test_a_large_file_passes_through(node: FakeNode, tmp_path: Path) -> None:
+def test_a_large_file_passes_through(measured_node: FakeNode, tmp_path: Path) -> None:
     """In memory that does not grow by its size."""
     with open(tmp_path / "large", "wb") as file:
         for number in range(64):
             file.write(number.to_bytes(4, "big") * (1 << 18))
-    before = rss_kib(node.process.pid)
-    assert scp(node, tmp_path / "large", ":large").returncode == 0
-    assert scp(node, ":large", tmp_path / "back").returncode == 0
+    before = measured_node.rss_kib()
+    assert scp(measured_node, tmp_path / "large", ":large").returncode == 0
+    assert scp(measured_node, ":large", tmp_path / "back").returncode == 0
     assert subprocess.run(["cmp", tmp_path / "large", tmp_path / "back"], check=False).returncode == 0
-    assert rss_kib(node.process.pid) - before < 40 << 10
+    assert measured_node.rss_kib() - before < 40 << 10
 
 
 def test_a_client_that_is_killed_leaves_a_partial(node: FakeNode) -> None:
@@ -212,7 +212,7 @@ def test_a_client_that_is_killed_leaves_a_partial(node: FakeNode) -> None:
     client.kill()
     client.wait()
     key = ("anna", (b"killed",))
-    wait_for("the partial", lambda: key in node.partials and node.ended)
+    wait_for("the partial", lambda: key in node.partials and node.last_session not in node.sessions)
     assert node.bytes_of(node.partials[key]).strip(b"x") == b"" and not node.has("killed")
 
 

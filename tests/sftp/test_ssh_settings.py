@@ -43,7 +43,7 @@ def knows(node: FakeNode, *keys: asyncssh.SSHKey) -> str:
 def said(node: FakeNode, *options: str) -> str:
     """What OpenSSH's client says of a connection."""
     command = [word for word in node.sftp_command("-v", *options) if word != "-q"]
-    return subprocess.run(command, input=b"pwd\n", capture_output=True, timeout=20).stderr.decode()
+    return subprocess.run(command, input=b"pwd\n", capture_output=True, timeout=60).stderr.decode()
 
 
 def known(node: FakeNode) -> set[str]:
@@ -131,12 +131,13 @@ def test_a_connection_keeps_what_it_began_with(fresh: FakeNode) -> None:
     asyncio.run(main())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("keys", [(ED25519,), (RSA,), (ECDSA, ED25519)], ids=["ed25519", "rsa", "ecdsa first"])
 @pytest.mark.parametrize("algorithms", ["modern", "fips"])
 def test_dropbear_guesses_and_gets_in(fresh: FakeNode, keys: tuple[asyncssh.SSHKey, ...], algorithms: str,
                                       tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     if not shutil.which("dbclient"):
-        pytest.skip("dbclient is not installed (Debian: dropbear-bin)")
+        pytest.skip("dbclient is missing: apt-get install dropbear-bin")
     if algorithms == "fips":
         keys = (*keys, ECDSA)
     fresh.ask("settings", fresh.ssh_settings(*keys, algorithms=algorithms))
@@ -146,7 +147,7 @@ def test_dropbear_guesses_and_gets_in(fresh: FakeNode, keys: tuple[asyncssh.SSHK
     subprocess.run(["dropbearconvert", "openssh", "dropbear", key, converted], check=True, capture_output=True)
     done = subprocess.run(
         ["dbclient", "-y", "-y", "-i", converted, "-p", str(fresh.port), "-s", "anna@127.0.0.1", "sftp"],
-        input=b"\0\0\0\5\1\0\0\0\3", capture_output=True, timeout=20, env={"HOME": str(tmp_path), "PATH": "/usr/bin"})
+        input=b"\0\0\0\5\1\0\0\0\3", capture_output=True, timeout=60, env={"HOME": str(tmp_path), "PATH": "/usr/bin"})
     assert b"SSH_MSG" not in done.stderr and b"Permission denied" not in done.stderr, done.stderr
     assert done.stdout[4:9] == b"\2\0\0\0\3", done.stderr
 

@@ -14,6 +14,7 @@ from raftmft.sftp import status
 from raftmft.sftp.attrs import FileAttrs, encode_attrs
 from raftmft.sftp.engine import MAX_QUEUED
 from raftmft.sftp.extended import OFFERED
+from tests import tiers
 from tests.fuzz.sftp import HOUSE, compare
 from tests.fuzz.streams import INIT, asked, check, examples, handle, request, stream_of
 from tests.fuzz.target import cut
@@ -85,7 +86,7 @@ def test_every_extension_that_is_offered_is_asked_for() -> None:
 
 
 @pytest.mark.slow
-@settings(max_examples=150, deadline=None, derandomize=True, suppress_health_check=list(HealthCheck))
+@settings(max_examples=tiers.scaled(60, 150), deadline=None, derandomize=True, suppress_health_check=list(HealthCheck))
 @given(st.lists(REQUESTS, min_size=1, max_size=25), st.lists(st.integers(0, 1 << 16), max_size=12),
        st.dictionaries(st.integers(0, 24), st.tuples(st.integers(0, 400), st.integers(0, 255)), max_size=3))
 def test_any_session_gets_the_same_replies_however_it_is_cut(

@@ -14,6 +14,7 @@ import pytest
 from raftmft.core.manifest import EMPTY
 from raftmft.sftp import packets as p
 from raftmft.sftp.attrs import FileAttrs
+from tests import tiers
 from tests.sftp.fake_node import FakeNode, key_of, wait_for
 from tests.sftp.raw_client import PUT, RESUME, RW_CREAT, RawSftp, Status, s
 
@@ -25,7 +26,7 @@ def run(node: FakeNode, test: Callable[[RawSftp], Awaitable[Any]], **options: An
     async def main() -> Any:
         sftp = await RawSftp.open(node, **options)
         try:
-            async with asyncio.timeout(40):
+            async with asyncio.timeout(120):
                 return await test(sftp)
         finally:
             await sftp.close()
@@ -106,22 +107,22 @@ def test_a_lost_connection_during_close_does_not_undo_it(own_node: FakeNode) -> 
     assert own_node.content("mid") == b"data"
 
 
-def test_close_waits_for_every_copy(untimed_node: FakeNode) -> None:
-    untimed_node.gate("chunk.put")
+def test_close_waits_for_every_copy(own_node: FakeNode) -> None:
+    own_node.gate("chunk.put")
 
     async def test(sftp: RawSftp) -> None:
         handle = await sftp.open_file("slow", PUT)
         await sftp.write(handle, 0, b"data" * 600_000)
         number = sftp.send(p.CLOSE, s(handle))
-        while len(untimed_node.ops("chunk.put")) < 3:
+        while len(own_node.ops("chunk.put")) < 3:
             await asyncio.sleep(0.001)
         # Everything is appended and asked for; only the acknowledgements are missing.
-        assert not untimed_node.ops("fs.publish")
-        untimed_node.open_gate("chunk.put")
+        assert not own_node.ops("fs.publish")
+        own_node.open_gate("chunk.put")
         await sftp.answer(number)
-    run(untimed_node, test)
-    assert untimed_node.content("slow") == b"data" * 600_000
-    order = [op for op, _ in untimed_node.log]
+    run(own_node, test)
+    assert own_node.content("slow") == b"data" * 600_000
+    order = [op for op, _ in own_node.log]
     assert order.index("fs.publish") > max(i for i, op in enumerate(order) if op == "chunk.put")
 
 
@@ -182,9 +183,9 @@ def test_a_checkpoint_does_not_publish(node: FakeNode) -> None:
     assert node.files["anna"][key_of("kept")].digest, "a checkpoint in the middle does not cost the digest"
 
 
-def test_checkpoints_follow_the_stream_closely(untimed_node: FakeNode) -> None:
+def test_checkpoints_follow_the_stream_closely(own_node: FakeNode) -> None:
     """At most 16 MiB behind: with checkpoints held back, no more than that is acknowledged."""
-    untimed_node.gate("fs.checkpoint")
+    own_node.gate("fs.checkpoint")
 
     async def test(sftp: RawSftp) -> None:
         handle = await sftp.open_file("stream", PUT)
@@ -197,31 +198,35 @@ def test_checkpoints_follow_the_stream_closely(untimed_node: FakeNode) -> None:
                 await asyncio.wait_for(sftp.answer(number), 1.0 if acknowledged > 8 * MIB else None)
                 acknowledged += len(piece)
         assert 8 * MIB < acknowledged <= 16 * MIB
-        untimed_node.open_gate("fs.checkpoint")
+        own_node.open_gate("fs.checkpoint")
         for number in numbers[acknowledged // len(piece):]:
             await sftp.answer(number)
         await sftp.close_handle(handle)
-    run(untimed_node, test)
-    assert len(untimed_node.content("stream")) == 120 * p.MAX_DATA
+    run(own_node, test)
+    assert len(own_node.content("stream")) == 120 * p.MAX_DATA
 
 
-def test_a_slow_upload_is_checkpointed_in_time(node: FakeNode) -> None:
+@pytest.mark.timed
+def test_a_slow_upload_is_checkpointed_in_time(timed_node: FakeNode) -> None:
     async def test(sftp: RawSftp) -> None:
         handle = await sftp.open_file("trickle", PUT)
         await sftp.write(handle, 0, b"only a little")
         begun = asyncio.get_running_loop().time()
-        while ("anna", key_of("trickle")) not in node.partials:
+        while ("anna", key_of("trickle")) not in timed_node.partials:
             await asyncio.sleep(0.005)
-        assert asyncio.get_running_loop().time() - begun < 2.0
+        tiers.assert_within(asyncio.get_running_loop().time() - begun, 2.0, "the checkpoint")
         await sftp.close_handle(handle)
-    run(node, test)
-    assert node.content("trickle") == b"only a little"
+    run(timed_node, test)
+    assert timed_node.content("trickle") == b"only a little"
 
 
-def test_acknowledgements_do_not_run_two_seconds_ahead_of_a_checkpoint_that_is_late(node: FakeNode) -> None:
+@pytest.mark.soak
+@pytest.mark.timed
+def test_acknowledgements_do_not_run_two_seconds_ahead_of_a_checkpoint_that_is_late(timed_node: FakeNode) -> None:
+    """In real time; test_checkpoint_lag.py asserts the same in simulated time."""
     async def test(sftp: RawSftp) -> int:
         handle, size, loop = await sftp.open_file("late", PUT), 1, asyncio.get_running_loop()
-        node.gate("fs.checkpoint")
+        timed_node.gate("fs.checkpoint")
         try:
             await sftp.write(handle, 0, b"x")
             first = loop.time()
@@ -231,14 +236,14 @@ def test_acknowledgements_do_not_run_two_seconds_ahead_of_a_checkpoint_that_is_l
                 size += 1
                 if not (await asyncio.wait([writing], timeout=first + 2.5 - sent))[0]:
                     break
-                assert sent < first + 2.0, "acknowledged, and nothing is kept"
+                tiers.assert_within(sent - first, 2.0, "acknowledged, and nothing is kept")
         finally:
-            node.open_gate("fs.checkpoint")
+            timed_node.open_gate("fs.checkpoint")
         await writing
         await sftp.close_handle(handle)
         return size
-    size = run(node, test)
-    assert node.content("late") == b"x" * size
+    size = run(timed_node, test)
+    assert timed_node.content("late") == b"x" * size
 
 
 def test_an_interrupted_upload_is_continued(node: FakeNode) -> None:
