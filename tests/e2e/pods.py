@@ -91,6 +91,10 @@ class Pods:
         (cluster,) = {json.loads((host.data_dir / "seed.json").read_text())["cluster_id"] for host in hosts}
         return cluster
 
+    def settle(self) -> None:
+        """Waits until the running pods, which are members of one cluster, have settled (settling.py)."""
+        self.hosts.settle(*(self[ordinal] for ordinal in self.running))
+
     def _publish(self) -> None:
         lines = [f"{address} {name}" for ordinal, (_, _, address) in self.running.items()
                  for name in (f"files-{ordinal}.members.test", "members.test")]

@@ -13,6 +13,8 @@ from tests.e2e.harness import Cluster
 
 RELEASED = "f2deae8"
 """Version 0.1.0."""
+RELEASED_0_2 = "c2b6931"
+"""Version 0.2.0, which reports itself as 0.1.0."""
 _GIT = ("git", "-C", Path(__file__).parents[2])
 
 

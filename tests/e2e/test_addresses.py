@@ -31,8 +31,7 @@ def grown(hosts: Hosts, listen: str, advertised: list[str]) -> list[Host]:
         member = hosts.join(f"h{number}", hosts.token(first), "--advertise", address, "--listen", listen)
         hosts.start(member)
         members.append(member)
-    hosts.wait_ready(*members)
-    hosts.wait_members(first, len(members))
+    hosts.settle(*members)
     return members
 
 
@@ -55,28 +54,31 @@ def works(hosts: Hosts, listen: str, advertised: list[str]) -> None:
     done = hosts.run("user", "add", "ann", "--password-stdin", "--data-dir", str(first.data_dir),
                      input=PASSWORD.encode())
     assert done.returncode == 0, done.stderr
+    hosts.settle(*members)
     rows = {row["name"]: row for row in hosts.members(first)}
     ports = {name: int(row["sftp"].rpartition(":")[2]) if "sftp" in row else row["sftp_port"]
              for name, row in rows.items()}
     asyncio.run(_put_and_get(listen, second, third, ports, "one"))
     # A drained member sends its clients on to the others: relayed over the advertised addresses.
     assert hosts.run("member", "drain", "h3", "--data-dir", str(first.data_dir)).returncode == 0
+    hosts.settle(*members)
     asyncio.run(_put_and_get(listen, third, first, ports, "two"))
+    logins = hosts.json_lines(first, "audit", "query", "--kind", "login")
+    assert len(logins) == 4 and [login["member"] for login in logins].count("h3") == 1, "only before it was drained"
     assert hosts.run("member", "undrain", "h3", "--data-dir", str(first.data_dir)).returncode == 0
     hosts.end(second, signal.SIGKILL)
+    hosts.settle(first, third)
     asyncio.run(_put_and_get(listen, third, first, ports, "three"))
     hosts.start(second)
-    hosts.wait_ready(second)
+    hosts.settle(*members)
     asyncio.run(_put_and_get(listen, first, second, ports, "four"))
 
 
-@pytest.mark.slow
 def test_three_hosts_on_ipv6(hosts: Hosts) -> None:
     if not has_ipv6():
-        pytest.skip("this machine has no IPv6")
+        pytest.skip("IPv6 is missing")
     works(hosts, "::1", ["::1", "::1", "::1"])
 
 
-@pytest.mark.slow
 def test_three_hosts_found_by_names(hosts: Hosts) -> None:
     works(hosts, "127.0.0.1", ["localhost", "localhost", "127.0.0.1"])

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -11,25 +11,9 @@ import pytest
 from raftmft.cluster.certificates import fingerprint_of_pem
 from raftmft.cluster.keyring import KeyRing
 from raftmft.node.host.datadir import DataDir
+from tests import tiers
+from tests.e2e.fixtures import Clusters
 from tests.e2e.harness import Cluster, wait_for
-
-pytestmark = pytest.mark.slow
-Make = Callable[[int], Cluster]
-
-
-@pytest.fixture
-def make(tmp_path: Path) -> Iterator[Make]:
-    made: list[Cluster] = []
-
-    def cluster_of(nodes: int) -> Cluster:
-        made.append(Cluster(tmp_path / "c", nodes))
-        return made[-1].start()
-
-    try:
-        yield cluster_of
-    finally:
-        for cluster in made:
-            cluster.stop()
 
 
 def keys(cluster: Cluster, name: str) -> list[str]:
@@ -59,15 +43,14 @@ def renew(cluster: Cluster, *names: str) -> None:
 
 def assert_well(cluster: Cluster, *names: str) -> None:
     """All of these serve, hear each other by gossip too, and take files."""
-    cluster.wait_ready(*names)
-    wait_for("a healthy cluster", lambda: all(cluster.status(name).get("verdict") == "ok" for name in names), 40)
+    cluster.settle(*names)
+    wait_for("a healthy cluster", lambda: all(cluster.status(name).get("verdict") == "ok" for name in names))
     for name in names:
         cluster.sftp(name, f"put {Path(__file__)} through-{name}")
 
 
 @pytest.mark.parametrize("times", [1, 2])
-def test_who_was_away_while_all_others_renewed_comes_back(make: Make, times: int) -> None:
-    cluster = make(3)
+def test_who_was_away_while_all_others_renewed_comes_back(cluster: Cluster, times: int) -> None:
     leader = cluster.leader()
     away, other = (name for name in cluster.names if name != leader)
     cluster.kill(away)
@@ -78,11 +61,11 @@ def test_who_was_away_while_all_others_renewed_comes_back(make: Make, times: int
     renew(cluster, away)
     cluster.kill(away)
     cluster.restart(away)
-    assert_well(cluster, away)
+    assert_well(cluster, *cluster.names)
 
 
-def test_the_cluster_key_was_changed_too_meanwhile(make: Make) -> None:
-    cluster = make(5)
+def test_the_cluster_key_was_changed_too_meanwhile(clusters: Clusters) -> None:
+    cluster = clusters(5)
     leader = cluster.leader()
     away, gone, *stay = (name for name in cluster.names if name != leader)
     stay.append(leader)
@@ -99,12 +82,10 @@ def test_the_cluster_key_was_changed_too_meanwhile(make: Make) -> None:
     assert "the one that is listed vouches for it" in log_of(cluster, away)
 
 
-def test_a_power_cut_right_after_all_renewed_at_once_locks_nobody_out(make: Make) -> None:
+def test_a_power_cut_right_after_all_renewed_at_once_locks_nobody_out(cluster: Cluster) -> None:
     """Their states are made again from what was known to be committed, and that is written once a second at most: so
     none of them may list what the others show.
     """
-    cluster = make(3)
-    cluster.wait_ready()
     with ThreadPoolExecutor(len(cluster.names)) as pool:
         list(pool.map(lambda name: renew(cluster, name), cluster.names))
     cluster.kill(*cluster.names)
@@ -112,8 +93,7 @@ def test_a_power_cut_right_after_all_renewed_at_once_locks_nobody_out(make: Make
     assert_well(cluster, *cluster.names)
 
 
-def test_who_was_removed_while_away_hears_so_from_members_it_does_not_list(make: Make) -> None:
-    cluster = make(3)
+def test_who_was_removed_while_away_hears_so_from_members_it_does_not_list(cluster: Cluster) -> None:
     leader = cluster.leader()
     away, other = (name for name in cluster.names if name != leader)
     cluster.kill(away)
@@ -127,17 +107,20 @@ def test_who_was_removed_while_away_hears_so_from_members_it_does_not_list(make:
     cluster.sftp(other, f"put {Path(__file__)} after")
 
 
-def test_a_host_that_renewed_and_was_revoked_meanwhile_is_shut_out_again(make: Make) -> None:
+@pytest.mark.timed
+def test_a_host_that_renewed_and_was_revoked_meanwhile_is_shut_out_again(cluster: Cluster) -> None:
     """Who comes back cannot know that the host was stolen; it believes it at most until it hears of it from the log."""
-    cluster = make(3)
     away, stolen = min(cluster.names), max(cluster.names)
     (stays,) = set(cluster.names) - {away, stolen}
     cluster.kill(away)
+    cluster.settle()
     renew(cluster, stolen, stays)
     cluster.run("cert", "revoke", stolen, node=stays)
     cluster.restart(away)
     cluster.wait_ready(away, stays)
-    wait_for("it to be alone", lambda: cluster.status(stolen)["verdict"] == "no-quorum", 10)
+    began = time.monotonic()
+    wait_for("it to be alone", lambda: cluster.status(stolen)["verdict"] == "no-quorum")
+    tiers.assert_within(time.monotonic() - began, 10, "the revoked member reports no quorum")
     wait_for("gossip to miss it, once the cluster key is changed", lambda: all(
         next(m for m in cluster.status(name)["members"] if m["name"] == stolen)["state"] != "alive"
         for name in (away, stays)))

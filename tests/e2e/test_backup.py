@@ -13,19 +13,19 @@ import pytest
 
 from tests.e2e.harness import wait_for
 from tests.e2e.hosts import Hosts, port_options, refused
+from tests.e2e.injection import FAST_REPAIR
 from tests.e2e.test_recover import get, names, put, sftp_port, three
-
-pytestmark = pytest.mark.slow
 
 
 def host_key(port: int) -> str:
-    found = subprocess.run(["ssh-keyscan", "-t", "ed25519", "-p", str(port), "127.0.0.1"], capture_output=True,
-                           text=True, timeout=20)
+    found = subprocess.run(["ssh-keyscan", "-T", "60", "-t", "ed25519", "-p", str(port), "127.0.0.1"],
+                           capture_output=True, text=True, timeout=90)
     return found.stdout.split()[-1]
 
 
+@pytest.mark.timings(FAST_REPAIR)
 def test_a_backup_becomes_a_cluster_of_another_size(hosts: Hosts, tmp_path: Path) -> None:
-    a, b, _ = three(hosts)
+    a, b, c = three(hosts)
     put(a, "kept", b"content that only the old members hold")
     put(a, "empty", b"")
     assert hosts.run("config", "set", "login.limit_s", "20", "--data-dir", str(a.data_dir)).returncode == 0
@@ -35,6 +35,7 @@ def test_a_backup_becomes_a_cluster_of_another_size(hosts: Hosts, tmp_path: Path
     export, file = tmp_path / "k.export", tmp_path / "files.backup"
     with_pass = ["--passphrase-file", str(pass_file)]
     assert hosts.run("key", "export", "--data-dir", str(a.data_dir), *with_pass, "--out", str(export)).returncode == 0
+    hosts.settle(a, b, c)
     made = hosts.json(b, "backup", "create", "--out", str(file))
     assert made["index"] > 0 and file.stat().st_mode & 0o777 == 0o600
     assert "is not overwritten" in refused(
@@ -64,8 +65,7 @@ def test_a_backup_becomes_a_cluster_of_another_size(hosts: Hosts, tmp_path: Path
     restored = hosts._made("r", done)
     assert json.loads(done.stdout)["cluster_id"] != found["cluster_id"]
     hosts.start(restored)
-    wait_for("the restored node to serve", lambda: hosts.run(
-        "user", "list", "--data-dir", str(restored.data_dir)).returncode == 0, 30)
+    hosts.settle(restored, copies=False)
     assert names(hosts, restored) == ["r"]
     assert b"ann" in hosts.run("user", "list", "--data-dir", str(restored.data_dir)).stdout
     assert b"20" in hosts.run("config", "get", "login.limit_s", "--data-dir", str(restored.data_dir)).stdout
@@ -88,10 +88,9 @@ def test_a_backup_becomes_a_cluster_of_another_size(hosts: Hosts, tmp_path: Path
     # It grows, and a member that never saw the backup has it all.
     second = hosts.join("s", hosts.token(restored))
     hosts.start(second)
-    hosts.wait_members(restored, 2)
-    hosts.wait_ready(second)
+    hosts.settle(restored, second)
     assert get(second, "kept") == b"uploaded again"
-    wait_for("all to be well", lambda: hosts.json(second, "status")["verdict"] == "ok", 40)
+    wait_for("all to be well", lambda: hosts.json(second, "status")["verdict"] == "ok")
     # A member's own snapshot does as well as a backup.
     (snapshot,) = (b.data_dir / "raft").glob("snapshot.*")
     shutil.copy(snapshot, tmp_path / "from-a-disk")

@@ -11,9 +11,8 @@ import pytest
 
 from raftmft.cluster.certificates import fingerprint_of_pem
 from raftmft.node.host.datadir import DataDir
+from tests import tiers
 from tests.e2e.harness import Cluster, wait_for
-
-pytestmark = pytest.mark.slow
 
 
 def certs(cluster: Cluster, node: str) -> list[dict[str, Any]]:
@@ -24,6 +23,7 @@ def on_disk(cluster: Cluster, node: str) -> str:
     return fingerprint_of_pem((Path(cluster.node(node)["data_dir"]) / "keys" / "node.crt").read_bytes())
 
 
+@pytest.mark.timed
 def test_certificates_are_told_renewed_and_revoked(cluster: Cluster) -> None:
     ids = {name: DataDir(cluster.node(name)["data_dir"]).read_seed().me for name in cluster.names}
     third = min(ids, key=ids.__getitem__)  # all others are to dial it, and then none does
@@ -31,6 +31,7 @@ def test_certificates_are_told_renewed_and_revoked(cluster: Cluster) -> None:
     if leader == third:
         leader = max(ids, key=ids.__getitem__)
         cluster.run("member", "transfer-leader", leader)
+        cluster.settle()
     (other,) = set(cluster.names) - {leader, third}
     wait_for("all ends to be known", lambda: all(c["not_after"] for c in certs(cluster, other)))
     for name in (other, leader):
@@ -38,6 +39,7 @@ def test_certificates_are_told_renewed_and_revoked(cluster: Cluster) -> None:
         cluster.run("cert", "renew", node=name)
         after = on_disk(cluster, name)
         assert after != before
+        cluster.settle()
         states = {c["fingerprint"]: c["state"] for c in certs(cluster, third)}
         assert states[after] == "listed" and states[before] == "retired"
         wait_for("a healthy cluster", lambda: cluster.status(third)["verdict"] == "ok")
@@ -45,14 +47,16 @@ def test_certificates_are_told_renewed_and_revoked(cluster: Cluster) -> None:
     # It starts with what it renewed.
     cluster.kill(other)
     cluster.restart(other)
-    cluster.wait_ready(other)
+    cluster.settle()
     revoked = json.loads(cluster.run("cert", "revoke", third, "-o", "json", node=other).stdout)["revoked"]
     assert revoked == [on_disk(cluster, third)]
     began = time.monotonic()
     wait_for("the others to shut it out", lambda: all(
         next(m for m in cluster.status(name)["members"] if m["name"] == third)["state"] != "alive"
         for name in (leader, other)))
-    wait_for("it to know that it is alone", lambda: cluster.status(third)["verdict"] == "no-quorum", 10)
+    shut_out = time.monotonic()
+    wait_for("it to know that it is alone", lambda: cluster.status(third)["verdict"] == "no-quorum")
+    tiers.assert_within(time.monotonic() - shut_out, 10, "the revoked member reports no quorum")
     print(f"no quorum and not alive after {time.monotonic() - began:.1f} s")
     for name in (leader, other):
         assert "no longer listed" in (cluster.folder / f"{name}.log").read_text(), "people can read why"

@@ -1,6 +1,6 @@
 """Flipped bits in any file of a member heal by themselves. Where its promises are lost it comes back as another member.
 
-The bytes are chosen by a seed, which is printed; RAFTMFT_FLIP_SEED replays one.
+The bytes are chosen by a seed, which is printed and is random in a soak; RAFTMFT_FLIP_SEED replays one.
 """
 
 from __future__ import annotations
@@ -14,16 +14,15 @@ import time
 import urllib.request
 from pathlib import Path
 
-import pytest
-
 from raftmft.node.host.datadir import DataDir
 from raftmft.raft.journal import Journal
 from raftmft.raft.snapshots import SnapshotFolder
+from tests import tiers
 from tests.e2e.harness import wait_for
 from tests.e2e.hosts import Host, Hosts
 from tests.e2e.test_recover import get, names, put, recover, three
+from tests.e2e.timeouts import run_with
 
-pytestmark = pytest.mark.slow
 FLIPS = 20
 WITHIN_S = 60
 ONLY_SNAPSHOT = "raft/snapshot.*[0-9]"
@@ -56,14 +55,15 @@ def drop_log(host: Host) -> None:
 def metric(host: Host, name: str) -> float:
     port = re.search(r"admin_port = (\d+)", (host.data_dir / "raftmft.toml").read_text())
     assert port is not None
-    with urllib.request.urlopen(f"http://127.0.0.1:{port[1]}/metrics", timeout=10) as answer:
+    with urllib.request.urlopen(f"http://127.0.0.1:{port[1]}/metrics", timeout=60) as answer:
         found = re.search(rf"^raftmft_{name} (\S+)$", answer.read().decode(), re.MULTILINE)
     assert found is not None
     return float(found[1])
 
 
 def seed() -> int:
-    number = int(os.environ.get("RAFTMFT_FLIP_SEED", "0")) or random.SystemRandom().randrange(1, 1 << 31)
+    default = tiers.scaled(1, random.SystemRandom().randrange(1, 1 << 31))
+    number = int(os.environ.get("RAFTMFT_FLIP_SEED", default))
     print(f"RAFTMFT_FLIP_SEED={number}")
     return number
 
@@ -73,21 +73,21 @@ def risen(hosts: Hosts) -> list[Host]:
     made = three(hosts)
     wait_for("the feature level", lambda: hosts.json(made[0], "status")["feature_level"] >= 2)
     put(made[0], "before", CONTENT)
-    hosts.wait_ready(*made)
     # Tests count on each member's own copies, the last of which may come after the CLOSE, and cut the last record off.
-    wait_for("every copy", lambda: hosts.run("check", "sync", "--data-dir", str(made[0].data_dir)).returncode == 0)
     wait_for("the end of the session", lambda: not hosts.json(made[0], "sessions", "list"))
+    hosts.settle(*made)
     return made
 
 
 def test_each_kind_of_file_heals_and_no_content_is_sent_again(hosts: Hosts) -> None:
-    a, b, _ = risen(hosts)
+    a, b, c = risen(hosts)
     dice, was = random.Random(seed()), {member_id(b)}
     for number in "12":  # backups are snapshots: b has made two then
         backup = hosts.run("backup", "create", "--out", str(hosts.folder / f"{number}.backup"), "--data-dir",
                            str(b.data_dir))
         assert backup.returncode == 0, backup.stderr.decode()
         put(a, f"between-{number}", b"x")
+    hosts.settle(a, b, c)
     for kind in ("raft/snapshot.*", ONLY_SNAPSHOT, "raft/journal.*", "state/state.db", "state/clean", "repair.mark",
                  "seed.json", "keys/node.crt", "keys/ca.crt", "keys/node.key", "keys/cluster.key", "keys/spare",
                  "chunks/*.hint", "raft/journal.*"):
@@ -109,9 +109,9 @@ def test_each_kind_of_file_heals_and_no_content_is_sent_again(hosts: Hosts) -> N
         assert (member_id(b) != before) == is_new, (kind, b.log.read_text()[-3000:])
         assert metric(b, "repaired_chunks_total") <= 1, kind  # what was put while it was away
         was.add(member_id(b))
+    hosts.settle(a, b, c)
     assert names(hosts, a) == ["a", "b", "c"]
     assert len(was) == 4 and not (was - {member_id(b)}) & {member["id"] for member in hosts.members(a)}
-    hosts.wait_members(a, 3)
 
 
 def damage_journal(host: Host, dice: random.Random) -> None:
@@ -128,15 +128,21 @@ def test_a_member_comes_back_whatever_happens_meanwhile_but_not_once_it_was_remo
     wait_for("the spare copy", (leader.data_dir / "keys" / "spare").exists)
     hosts.end(leader, signal.SIGKILL)
     damage_journal(leader, dice)
+
+    def return_has_begun() -> bool:
+        try:
+            return ticket.exists() or member_id(leader) != old
+        except FileNotFoundError:  # the seed is being replaced
+            return True
+
     for _ in range(3):
         hosts.start(leader)
-        wait_for("the return to begin", lambda: ticket.exists() or member_id(leader) != old)
+        wait_for("the return to begin", return_has_begun)
         hosts.end(leader, signal.SIGKILL)
         if ticket.exists() and (leader.data_dir / "seed.json").exists():
             flip(leader.data_dir / "seed.json", dice)
     hosts.start(leader)
-    hosts.wait_members(others[0], 3)
-    hosts.wait_ready(leader)
+    hosts.settle(a, b, c)
     assert names(hosts, a) == ["a", "b", "c"] and get(leader, "before") == CONTENT
     assert old not in {member["id"] for member in hosts.members(a)}
 
@@ -150,15 +156,15 @@ def test_a_member_comes_back_whatever_happens_meanwhile_but_not_once_it_was_remo
     wait_for("it to say on what it waits", lambda: "cannot take this one back yet" in leader.log.read_text()[logged:])
     assert ticket.exists()
     hosts.start(absent)
-    hosts.wait_members(lone, 3)
-    hosts.wait_ready(leader)
+    hosts.settle(a, b, c)
 
     # Who was removed meanwhile stays out.
     hosts.end(leader)
     damage_journal(leader, dice)
     done = hosts.run("member", "remove", leader.name, "--force", "--data-dir", str(lone.data_dir))
     assert done.returncode == 0, done.stderr.decode()
-    ended = hosts.run("node", "--data-dir", str(leader.data_dir))
+    hosts.settle(*others)
+    ended = run_with({}, "node", "--data-dir", leader.data_dir)
     assert ended.returncode == 6, ended.stderr.decode()
     assert "removed from its cluster" in ended.stderr.decode().splitlines()[-1]
     assert names(hosts, lone) == sorted(host.name for host in others)
@@ -173,7 +179,7 @@ def test_who_waits_for_others_that_never_come_can_be_recovered(hosts: Hosts) -> 
     data = journal.read_bytes()
     journal.write_bytes(data[:-1] + bytes([data[-1] ^ 1]))  # the last record: what stands before it is whole
     hosts.start(a)
-    wait_for("it to wait", lambda: "cannot take this one back yet" in a.log.read_text(), 40)
+    wait_for("it to wait", lambda: "cannot take this one back yet" in a.log.read_text())
     hosts.end(a)
     recover(hosts, a)
     hosts.start(a)

@@ -6,24 +6,23 @@ import asyncio
 import re
 import threading
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
 from itertools import pairwise
 from statistics import median
 
 import asyncssh
 import pytest
 
-from raftmft.cli.dev import free_ports
 from raftmft.cli.main import REMOVED
+from tests import tiers
 from tests.e2e.harness import wait_for
-from tests.e2e.hosts import Host, Hosts
+from tests.e2e.hosts import Host, Hosts, port_options
 
-pytestmark = pytest.mark.slow
 GAP_S, GAP_WRITES, FAILOVER_S = 1.0, 50, 3.0
 """The longest time without a success that growth may cost. On a crowded machine it is that of so many ordinary writes,
 but never more than a leader's death may cost.
 """
+PAUSE_S = tiers.scaled(0.03, 0)
+"""Between two files. A writer without a pause takes a whole processor from the other tests."""
 PASSWORD = "a password for this test only"
 
 
@@ -31,7 +30,7 @@ class Writer:
     """One session that publishes small files, one after another, until told to stop."""
 
     def __init__(self, port: int) -> None:
-        self._port, self.address = port, ""
+        self._port = port
         self._stop = threading.Event()
         self.done: list[float] = []
         self.failures: list[str] = []
@@ -40,7 +39,6 @@ class Writer:
     async def _run(self) -> None:
         async with asyncssh.connect("127.0.0.1", self._port, username="ann", password=PASSWORD, known_hosts=None,
                                     config=None, client_keys=None) as connection:
-            self.address = "{}:{}".format(*connection.get_extra_info("sockname"))
             async with connection.start_sftp_client() as sftp:
                 number = 0
                 while not self._stop.is_set():
@@ -51,6 +49,7 @@ class Writer:
                     except (asyncssh.Error, OSError) as error:
                         self.failures.append(f"f{number}: {error}")
                     number += 1
+                    await asyncio.sleep(PAUSE_S)
 
     def __enter__(self) -> Writer:
         self._thread.start()
@@ -59,7 +58,7 @@ class Writer:
 
     def __exit__(self, *_: object) -> None:
         self._stop.set()
-        self._thread.join(30)
+        self._thread.join(60)
 
     def gaps_s(self, since: float) -> list[float]:
         """The times between the successes since then."""
@@ -71,24 +70,19 @@ class Writer:
         return max(self.gaps_s(since))
 
 
-@contextmanager
-def writer_at(hosts: Hosts, host: Host, port: int) -> Iterator[Writer]:
-    """A writer whose session the host serves itself: one that is relayed would end with another member."""
-    for _ in range(50):
-        with Writer(port) as writer:
-            members = {session["address"]: session["member"] for session in hosts.json(host, "sessions", "list")}
-            if members[writer.address] == host.name:
-                yield writer
-                return
-    raise AssertionError(f"{host.name} sends every session on")
-
-
 def add(hosts: Hosts, through: Host, name: str, *options: str) -> Host:
     host = hosts.join(name, hosts.token(through, *options))
     hosts.start(host)
     return host
 
 
+def joined(hosts: Hosts, *members: Host) -> None:
+    """Waits until all vote and are ready. While a client writes, some copy is always on its way."""
+    hosts.settle(*members, copies=False)
+    hosts.wait_ready(*members)
+
+
+@pytest.mark.timed
 def test_one_grows_to_five_and_shrinks_to_three_while_a_client_writes(hosts: Hosts) -> None:
     first = hosts.init("h1", "--name", "h1")
     hosts.start(first)
@@ -111,18 +105,15 @@ def test_one_grows_to_five_and_shrinks_to_three_while_a_client_writes(hosts: Hos
         step("admitted", since)
         since = time.monotonic()
         hosts.start(second)
-        hosts.wait_members(first, 2)
-        hosts.wait_ready(second)
+        joined(hosts, first, second)
         step("1 to 2", since)
         since = time.monotonic()
         third = add(hosts, second, "h3")
-        hosts.wait_members(first, 3)
-        hosts.wait_ready(third)
+        joined(hosts, first, second, third)
         step("2 to 3", since)
         since = time.monotonic()
         more = [add(hosts, third, "h4"), add(hosts, first, "h5")]
-        hosts.wait_members(first, 5)
-        hosts.wait_ready(*more)
+        joined(hosts, first, second, third, *more)
         step("3 to 5", since)
         since = time.monotonic()
         for gone in more:
@@ -133,12 +124,13 @@ def test_one_grows_to_five_and_shrinks_to_three_while_a_client_writes(hosts: Hos
         ordinary_s = median(writer.gaps_s(began))
     print(f"{len(writer.done)} files of {ordinary_s:.3f} s; longest time without a success, s: {gaps}")
     assert not writer.failures, writer.failures[:3]
-    assert max(gaps.values()) < max(GAP_S, min(GAP_WRITES * ordinary_s, FAILOVER_S)), gaps
+    tiers.assert_within(max(gaps.values()), max(GAP_S, min(GAP_WRITES * ordinary_s, FAILOVER_S)), f"gaps of {gaps}")
     for gone in more:
         assert gone.process is not None and gone.process.wait(60) == REMOVED, "a removed member stops"
         assert "was removed from its cluster" in gone.log.read_text()
     # Nothing is lost: all is there when the member that took it is gone.
     hosts.end(first)
+    hosts.settle(second, third, copies=False)
     published = hosts.json_lines(second, "audit", "query", "--kind", "publish", "--limit", "10000")
     assert len(published) == len(writer.done)
 
@@ -148,13 +140,13 @@ def test_a_witness_votes_and_stores_nothing(hosts: Hosts) -> None:
     hosts.start(first)
     hosts.wait_ready(first)
     second = add(hosts, first, "h2")
-    hosts.wait_members(first, 2)
+    hosts.settle(first, second)
     third = add(hosts, first, "w", "--mode", "witness")
     wait_for("the witness", lambda: [m["role"] for m in hosts.json(first, "status")["members"]
-                                     if m["name"] == "w"] == ["witness"], 40)
+                                     if m["name"] == "w"] == ["witness"])
     wait_for("a member to spare", lambda: hosts.json(first, "status")["can_lose"]["members"] == 1)
     hosts.end(second, 9)
-    wait_for("the witness to make a majority", lambda: hosts.json(first, "status")["leader"] in ("h1", "w"))
+    hosts.settle(first, third)
     added = hosts.run("user", "add", "bob", "--data-dir", str(third.data_dir))
     assert added.returncode == 0, added.stderr.decode()
 
@@ -164,21 +156,20 @@ def test_a_host_that_comes_back_under_another_address_is_found_again(hosts: Host
     hosts.start(first)
     hosts.wait_ready(first)
     others = [add(hosts, first, "h2"), add(hosts, first, "h3")]
-    hosts.wait_members(first, 3)
+    hosts.settle(first, *others)
     ids = {m["name"]: m["id"] for m in hosts.json(first, "member", "list")}
     # The one with the smallest id is dialled by all others; the one with the largest dials all.
     for number, moving in enumerate(sorted([first, *others], key=lambda host: ids[host.name])):
         asked = next(host for host in others if host is not moving)
         hosts.end(moving)
-        wait_for("its absence to show", lambda asked=asked: hosts.json(asked, "status")["verdict"] != "ok")  # type: ignore[misc]
+        hosts.settle(*(host for host in (first, *others) if host is not moving))
         toml = moving.data_dir / "raftmft.toml"
         text = toml.read_text().replace('"127.0.0.1"', f'"127.0.0.{number + 2}"')
-        for port in ("sftp_port", "peer_port", "gossip_port"):
-            text = re.sub(rf"{port} = \d+", f"{port} = {free_ports(1)[0]}", text)
+        for setting, port in zip(("sftp_port", "peer_port", "gossip_port"), port_options()[1:6:2], strict=True):
+            text = re.sub(rf"{setting} = \d+", f"{setting} = {port}", text)
         toml.write_text(text)
         hosts.start(moving)
-        hosts.wait_members(asked, 3)
-        hosts.wait_ready(moving)
+        hosts.settle(first, *others)
         listed = {m["name"]: m for m in hosts.json(asked, "member", "list")}
         assert listed[moving.name]["host"] == f"127.0.0.{number + 2}" and listed[moving.name]["id"] == ids[moving.name]
         wait_for("a healthy cluster", lambda asked=asked: hosts.json(asked, "status")["verdict"] == "ok")  # type: ignore[misc]

@@ -13,7 +13,6 @@ from raftmft.node.host.datadir import DataDir
 from tests.e2e.hosts import Hosts, port_options, refused, small_disk, snapshot, taken_port
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("advertise", "name"), [
     ("127.0.0.1", "127.0.0.1"), ("::1", "ip6---1"), ("localhost", "localhost")])
 def test_a_cluster_of_one_serves(hosts: Hosts, advertise: str, name: str) -> None:
@@ -31,7 +30,6 @@ def test_a_cluster_of_one_serves(hosts: Hosts, advertise: str, name: str) -> Non
     assert (status["cluster"], status["verdict"], status["leader"]) == ("files", "ok", name)
 
 
-@pytest.mark.slow
 def test_a_second_init_changes_nothing(hosts: Hosts) -> None:
     host = hosts.init("d1")
     before = snapshot(host.data_dir)
@@ -41,7 +39,6 @@ def test_a_second_init_changes_nothing(hosts: Hosts) -> None:
     hosts.wait_ready(host)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("options", "text"), [
     (["--advertise", "0.0.0.0"], "own address"), (["--advertise", "10.0.0.1:7400"], "without a port"),
     (["--name", "a/b"], "--name"), (["--name", ""], "--name"), (["--cluster-name", "a\nb"], "--cluster-name"),
@@ -52,7 +49,6 @@ def test_bad_options_get_one_line(hosts: Hosts, options: list[str], text: str) -
     assert text in line and not (hosts.folder / "d1").exists()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("setting", ["sftp-port", "peer-port", "admin-port", "gossip-port"])
 def test_a_port_in_use_is_named(hosts: Hosts, setting: str) -> None:
     with taken_port(setting) as port:
@@ -79,11 +75,9 @@ def test_a_full_or_read_only_disk_is_told_and_left_as_it_was(hosts: Hosts, optio
         assert list(disk.iterdir()) == []
 
 
+@pytest.mark.timings({"node.keys.clusterkeys.LOOK_EVERY_S": 2})  # so that the key is later than the workers
 def test_a_new_cluster_has_its_key_for_content_once_it_is_ready(hosts: Hosts) -> None:
     host = hosts.init("ready")
-    bent = hosts.folder / "sitecustomize.py"
-    bent.write_text("from raftmft.node.keys import clusterkeys; clusterkeys.LOOK_EVERY_S = 4")  # later than the workers
-    hosts.env["PYTHONPATH"] = str(hosts.folder)
     hosts.start(host)
     hosts.wait_ready(host)
     with closing(open_reader(str(DataDir(host.data_dir).state))) as state:

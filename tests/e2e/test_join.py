@@ -6,7 +6,6 @@ import os
 import re
 import socket
 import time
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from dataclasses import replace
@@ -23,8 +22,10 @@ from raftmft.core.features import CURRENT
 from raftmft.node.host.datadir import DataDir
 from raftmft.wire.joining import JoinRequest
 from raftmft.wire.token import JoinToken, decode_token, encode_token
+from tests import tiers
 from tests.e2e.harness import Cluster, wait_for
 from tests.e2e.hosts import Host, Hosts, port_options, refused, small_disk, snapshot, taken_port
+from tests.e2e.timeouts import run_with
 
 FIRST = "first"
 YEAR_S = 365 * 86_400
@@ -36,21 +37,12 @@ time.time_ns = lambda: of_day_ns() + {shift_s} * 10**9
 """
 
 
-@pytest.fixture(scope="module")
-def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Hosts]:
-    hosts = Hosts(tmp_path_factory.mktemp("hosts"))
-    try:
-        host = hosts.init(FIRST, "--name", FIRST)
-        hosts.start(host)
-        hosts.wait_ready(host)
-        yield hosts
-    finally:
-        hosts.stop()
-
-
 @pytest.fixture
 def first(hosts: Hosts) -> Host:
-    return hosts.started[0]
+    host = hosts.init(FIRST, "--name", FIRST)
+    hosts.start(host)
+    hosts.wait_ready(host)
+    return host
 
 
 @pytest.fixture
@@ -64,7 +56,6 @@ def names(hosts: Hosts, host: Host) -> set[str]:
     return {FIRST, *re.findall(r"member join (\S+) ", log)}
 
 
-@pytest.mark.slow
 def test_two_hosts_join_at_once_and_a_used_token_admits_nobody(hosts: Hosts, first: Host) -> None:
     tokens = [hosts.token(first), hosts.token(first, "--mode", "standby")]
     with ThreadPoolExecutor() as pool:
@@ -87,7 +78,6 @@ def test_a_name_that_is_taken_leaves_the_token_good(hosts: Hosts, first: Host) -
     hosts.join("d", token)
 
 
-@pytest.mark.slow
 def test_a_forged_an_expired_and_a_foreign_token_are_told_apart(hosts: Hosts, first: Host) -> None:
     good = decode_token(hosts.token(first))
     forged = encode_token(JoinToken(good.cluster_id, good.ca_fingerprint, bytes(32), good.expires_ms, good.addresses))
@@ -111,14 +101,12 @@ def is_good(hosts: Hosts, token: str) -> bool:
     return "exists already" in line
 
 
-@pytest.mark.slow
 def test_a_used_token_is_not_good(hosts: Hosts, first: Host, token: str) -> None:
     assert is_good(hosts, token)
     hosts.join("e", token)
     assert not is_good(hosts, token)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("setting", ["sftp-port", "peer-port", "admin-port", "gossip-port"])
 def test_a_port_in_use_is_named(hosts: Hosts, token: str, setting: str) -> None:
     with taken_port(setting) as port:
@@ -133,13 +121,13 @@ def keys_of(host: Host) -> dict[str, bytes]:
     return {file.name: file.read_bytes() for file in data_dir.keys.iterdir() if data_dir.spare.name not in file.name}
 
 
-@pytest.mark.slow
 def test_a_member_is_not_made_anew(hosts: Hosts, first: Host, token: str) -> None:
     member = hosts.join("f", hosts.token(first))
     before = snapshot(member.data_dir)
     assert "made there already" in refused(hosts.run_join("f", token))
     assert "made there already" in refused(hosts.run_init("f", *port_options()))
     assert snapshot(member.data_dir) == before
+    wait_for("the spare copy", DataDir(first.data_dir).spare.exists)
     keys = keys_of(first)
     assert "made there already" in refused(hosts.run_join(FIRST, token)), "while it runs"
     assert keys_of(first) == keys and DataDir(first.data_dir).spare.exists() and is_good(hosts, token)
@@ -150,7 +138,6 @@ def test_too_few_open_files_are_told(hosts: Hosts, token: str) -> None:
     assert not (hosts.folder / "c").exists() and is_good(hosts, token)
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root to mount a small disk")
 @pytest.mark.parametrize(("options", "text"), [("size=64k", "No space left"), ("size=16m,ro", "Read-only")])
 def test_a_full_or_read_only_disk_is_told_and_left_as_it_was(hosts: Hosts, token: str, options: str,
@@ -161,7 +148,6 @@ def test_a_full_or_read_only_disk_is_told_and_left_as_it_was(hosts: Hosts, token
     assert is_good(hosts, token)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("shift_s", [-YEAR_S, YEAR_S])
 def test_a_clock_that_is_a_year_off_is_called_by_its_name(hosts: Hosts, token: str, tmp_path: Path,
                                                           shift_s: int) -> None:
@@ -184,7 +170,7 @@ def test_the_member_too_looks_at_the_clock(hosts: Hosts, token: str) -> None:
         ask(0)
 
 
-@pytest.mark.slow
+@pytest.mark.timed
 @pytest.mark.parametrize("how", ["closed", "silent", "full"])
 def test_nobody_answers(hosts: Hosts, token: str, how: str) -> None:
     with ExitStack() as opened:
@@ -200,24 +186,24 @@ def test_nobody_answers(hosts: Hosts, token: str, how: str) -> None:
         good = decode_token(token)
         nowhere = replace(good, addresses=(f"{address[0]}:{address[1]}",))
         began = time.monotonic()
-        line = refused(hosts.run_join("c", encode_token(nowhere)), code=5)
+        impatient = {"cluster.joining.CONNECT_LIMIT_S": 0.5, "cluster.hello.HANDSHAKE_TIMEOUT_S": 0.5}
+        line = refused(run_with(impatient, *hosts.join_words("c", encode_token(nowhere))), code=5)
         assert "no member answers" in line and f":{address[1]}" in line and not (hosts.folder / "c").exists()
-        assert time.monotonic() - began < 10
+        tiers.assert_within(time.monotonic() - began, 10, "a join that nobody answers")
     assert is_good(hosts, token)
 
 
-@pytest.mark.slow
-def test_without_a_quorum_it_is_told_soon_and_the_token_stays_good(cluster: Cluster) -> None:
-    hosts = Hosts(cluster.folder)
+@pytest.mark.timed
+def test_without_a_quorum_it_is_told_soon_and_the_token_stays_good(cluster: Cluster, hosts: Hosts) -> None:
     stopped, also, alive = cluster.names
     token = cluster.run("token", "create").stdout.decode().split()[-1]
     cluster.kill(stopped, also)
+    words = hosts.join_words("d", token, cluster.node(alive)["peer"])
     began = time.monotonic()
-    line = refused(hosts.run_join("c", token, cluster.node(alive)["peer"]), code=4)
-    took_s = time.monotonic() - began
-    print(f"no quorum told after {took_s:.1f} s")
-    assert "no quorum" in line and "raftmft status" in line and took_s < 12, (line, took_s)
-    assert not (hosts.folder / "c").exists()
+    line = refused(run_with({"cluster.joining.NO_QUORUM_LIMIT_S": 0.5}, *words), code=4)
+    tiers.assert_within(time.monotonic() - began, 12, "a join without a quorum")
+    assert "no quorum" in line and "raftmft status" in line, line
+    assert not (hosts.folder / "d").exists()
     cluster.restart(stopped, also)
-    cluster.wait_ready()
-    hosts.join("c", token)
+    cluster.settle()
+    hosts.join("d", token)

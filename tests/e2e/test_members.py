@@ -10,10 +10,13 @@ from pathlib import Path
 
 import pytest
 
+from raftmft.cli.main import REMOVED
 from raftmft.cluster.keyring import FIRST, KeyRing
+from tests import tiers
 from tests.e2e.harness import Cluster, process_is_alive, wait_for
-
-pytestmark = pytest.mark.slow
+from tests.e2e.injection import FAST_REPAIR
+from tests.e2e.templates import ForkedCluster
+from tests.e2e.timeouts import STEADY_GOSSIP, STEADY_LEADER
 
 
 class Load:
@@ -29,7 +32,7 @@ class Load:
         self._thread = threading.Thread(target=self._run)
 
     def _run(self) -> None:
-        while not self._stop.is_set():
+        while not self._stop.wait(tiers.scaled(0.1, 0)):
             number = len(self.done) + len(self.failed)
             result = self._cluster.sftp(self._node, f"put {self._file} {self._node}-{number}", check=False)
             if result.returncode == 0:
@@ -59,7 +62,10 @@ def names_and_modes(cluster: Cluster, node: str) -> dict[str, str]:
     return {m["name"]: m["mode"] for m in json.loads(cluster.run("member", "list", "-o", "json", node=node).stdout)}
 
 
-def test_five_shrink_to_two_under_load(five: Cluster, tmp_path: Path) -> None:
+@pytest.mark.timed
+@pytest.mark.timings(STEADY_LEADER)
+def test_five_shrink_to_two_under_load(five: ForkedCluster, tmp_path: Path) -> None:
+    five.unpin()  # uploads are also routed to the members that are about to leave
     leader = five.leader()
     stays = [name for name in five.names if name != leader][:2]
     goes = [name for name in five.names if name not in stays and name != leader]
@@ -67,22 +73,27 @@ def test_five_shrink_to_two_under_load(five: Cluster, tmp_path: Path) -> None:
     with Load(five, stays[0], tmp_path) as load:
         five.run("member", "remove", goes[0], node=stays[1])
         wait_for("the end of the removed node", lambda: not process_is_alive(five.pid_or(goes[0])))
-        wait_for("a list without it", lambda: goes[0] not in names_and_modes(five, stays[0]))
+        five.settle(*stays, goes[1], leader, copies=False)
+        assert goes[0] not in names_and_modes(five, stays[0])
         # The leader goes, too: it hands over before.
         five.run("member", "remove", leader, node=stays[1])
         assert leader not in names_and_modes(five, stays[1]) and five.status(stays[1])["leader"] != leader
-        wait_for("the other to know", lambda: five.status(stays[0])["leader"] != leader)
+        five.settle(*stays, goes[1], copies=False)
         count = len(load.done)
         wait_for("more uploads", lambda: len(load.done) > count + 2)
     assert not load.failed, load.failed[:3]
     print(f"{len(load.done)} uploads, longest time between two: {load.longest_gap_s:.2f} s")
     # A host that was stolen or is dead is not waited for.
+    if five.status(stays[0])["leader"] == goes[1] and not tiers.IS_TIMED:  # STEADY_LEADER makes elections slow
+        five.run("member", "transfer-leader", stays[0], node=stays[0])
+        five.settle(*stays, goes[1])
     five.kill(goes[1])
     begun = time.monotonic()
     five.run("member", "remove", goes[1], "--force", node=stays[0])
-    assert time.monotonic() - begun < 15  # a busy machine takes seconds to start the command alone
+    tiers.assert_within(time.monotonic() - begun, 15, "a forced removal")
+    five.settle(*stays)
     wait_for("two healthy members", lambda: five.status(stays[0]).get("verdict") == "ok")
-    wait_for("the other to know", lambda: {m["name"] for m in five.status(stays[1])["members"]} == set(stays))
+    assert {m["name"] for m in five.status(stays[1])["members"]} == set(stays)
     assert five.status(stays[1])["can_lose"]["members"] == 0
     five.sftp(stays[1], f"get kept {tmp_path}/back")
     assert (tmp_path / "back").read_bytes() == Path(__file__).read_bytes()
@@ -94,58 +105,61 @@ def test_five_shrink_to_two_under_load(five: Cluster, tmp_path: Path) -> None:
     wait_for("one new key on both", lambda: len(keys(*stays)) == 2 and len(set(keys(*stays)) - known) == 1)
     # A removed host that is started again is nobody: one line, and it does not disturb the others.
     term = five.status(stays[0])["term"]
-    five.restart(goes[1])
+    assert five.start_node(goes[1]).wait(60) == REMOVED
     wait_for("two members still", lambda: five.status(stays[0]).get("verdict") == "ok")
     assert five.status(stays[0])["term"] == term
 
 
+@pytest.mark.timings(STEADY_LEADER, STEADY_GOSSIP)
 def test_drain_mode_weight_and_leadership(cluster: Cluster) -> None:
     leader = cluster.leader()
     other, third = (name for name in cluster.names if name != leader)
     cluster.run("member", "transfer-leader", other, node=third)
     wait_for("the new leader", lambda: cluster.status(third)["leader"] == other)
     cluster.run("member", "drain", third)
-    # A member lists what it has applied so far.
-    wait_for("both to know", lambda: all(names_and_modes(cluster, at)[third] == "draining" for at in (other, third)))
-    wait_for("gossip to tell of it", lambda: cluster.status(third)["verdict"] == "ok")
+    cluster.settle()
+    assert all(names_and_modes(cluster, at)[third] == "draining" for at in (other, third))
+    assert cluster.status(third)["verdict"] == "ok"
+    # Sessions are pinned to the node that they connect to, so only its mode can send them elsewhere.
     before = len([r for r in cluster.audit("--kind", "login") if r["member"] == third])
     for _ in range(6):
         cluster.sftp(third, "ls")
     after = len([r for r in cluster.audit("--kind", "login") if r["member"] == third])
     assert after == before, "a draining member sends new sessions on"
     cluster.run("member", "undrain", third)
-    wait_for("the mode from before", lambda: names_and_modes(cluster, other)[third] == "active")
+    cluster.settle()
+    assert names_and_modes(cluster, other)[third] == "active"
     cluster.run("member", "set-mode", third, "standby")
     cluster.run("member", "set-weight", third, "250")
-    wait_for("mode and weight", lambda: [("standby", 250)] == [
+    cluster.settle()
+    assert [("standby", 250)] == [
         (m["mode"], m["weight"]) for m in json.loads(cluster.run("member", "list", "-o", "json", node=other).stdout)
-        if m["name"] == third])
+        if m["name"] == third]
     refused = cluster.run("member", "remove", "nobody", "--force", check=False)
     assert refused.returncode == 1 and b"there is no member" in refused.stderr
 
 
-def test_what_only_a_leaving_member_has_is_shown_read_and_taken_over(tmp_path: Path) -> None:
+@pytest.mark.timings(FAST_REPAIR)
+def test_what_only_a_leaving_member_has_is_shown_read_and_taken_over(cluster: Cluster, tmp_path: Path) -> None:
     source = tmp_path / "source"
-    cluster = Cluster(tmp_path / "c", 3)
-    try:
-        one, _, goes = cluster.start().names
-        cluster.run("config", "set", "replicas", "1")
+    one, two, goes = cluster.names
+    cluster.run("config", "set", "replicas", "1")
+    cluster.settle()
 
-        def holders() -> set[str]:
-            told = json.loads(cluster.run("file", "show", "/demo/file", "-o", "json", node=one).stdout)
-            assert told["health"] in ("ok", "degraded")
-            return {name for chunk in told["chunks"] if len(chunk["holders"]) == 1 for name in chunk["holders"]}
+    def holders() -> set[str]:
+        told = json.loads(cluster.run("file", "show", "/demo/file", "-o", "json", node=one).stdout)
+        assert told["health"] in ("ok", "degraded")
+        return {name for chunk in told["chunks"] if len(chunk["holders"]) == 1 for name in chunk["holders"]}
 
-        def has_one_alone() -> bool:
-            source.write_bytes(os.urandom(12 << 20))
-            cluster.sftp(goes, f"put {source} file")
-            return goes in holders()
+    def has_one_alone() -> bool:
+        source.write_bytes(os.urandom(12 << 20))
+        cluster.sftp(goes, f"put {source} file")
+        return goes in holders()
 
-        wait_for("a chunk that it has alone", has_one_alone)  # of one such file in 130 it owns no chunk
-        cluster.run("member", "remove", goes, node=one)
-        wait_for("the end of the removed node", lambda: not process_is_alive(cluster.pid_or(goes)))
-        assert goes not in holders()
-        cluster.sftp(one, f"get file {tmp_path}/got")
-        assert (tmp_path / "got").read_bytes() == source.read_bytes()
-    finally:
-        cluster.stop()
+    wait_for("a chunk that it has alone", has_one_alone)  # of one such file in 130 it owns no chunk
+    cluster.run("member", "remove", goes, node=one)
+    wait_for("the end of the removed node", lambda: not process_is_alive(cluster.pid_or(goes)))
+    cluster.settle(one, two)
+    assert goes not in holders()
+    cluster.sftp(one, f"get file {tmp_path}/got")
+    assert (tmp_path / "got").read_bytes() == source.read_bytes()

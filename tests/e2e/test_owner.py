@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import os
 import site
 import subprocess
@@ -19,6 +20,7 @@ OWNER = 12345
 PROGRAM = [Path(raftmft.__file__).parents[1], *map(Path, site.getsitepackages())]
 
 
+@functools.cache
 def readable_python() -> str:
     """A Python that the owner of the directories can run the program with, or ""."""
     for python in (sys.executable, "/usr/bin/python3"):
@@ -31,7 +33,7 @@ def readable_python() -> str:
     return ""
 
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
+pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 
 
 @pytest.fixture
@@ -39,7 +41,7 @@ def owned() -> Iterator[Hosts]:
     """Hosts whose folder other users may pass through, which pytest's own folders do not let them."""
     python = readable_python()
     if not python:
-        pytest.skip("needs a Python that other users can run")
+        pytest.skip("a Python that other users can run is missing")
     with tempfile.TemporaryDirectory(prefix="raftmft-owned-") as folder:
         os.chmod(folder, 0o755)
         hosts = Hosts(Path(folder), [python, "-m", "raftmft"])
@@ -47,7 +49,7 @@ def owned() -> Iterator[Hosts]:
         try:
             yield hosts
         finally:
-            hosts.stop()
+            hosts.destroy()
 
 
 def give(folder: Path) -> None:

@@ -7,13 +7,11 @@ import json
 import signal
 
 import asyncssh
-import pytest
 
 from raftmft.cluster.keyring import KeyRing
 from tests.e2e.harness import wait_for
 from tests.e2e.hosts import Host, Hosts, refused
 
-pytestmark = pytest.mark.slow
 PASSWORD = "a password for this test only"
 
 
@@ -25,10 +23,9 @@ def three(hosts: Hosts) -> list[Host]:
     made = [first]
     for name in ("b", "c"):
         made.append(hosts.join(name, hosts.token(first)))
-        hosts.start(made[-1])
-        hosts.wait_members(first, len(made))
-    hosts.wait_ready(*made)
     add_user(hosts, first, "ann")
+    hosts.start(*made[1:])
+    hosts.settle(*made)
     return made
 
 

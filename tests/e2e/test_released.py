@@ -1,28 +1,43 @@
-"""A cluster that the released program made and filled is upgraded host by host, and then has all that is new."""
+"""A cluster that a released program made and filled is upgraded host by host, and then has all that is new."""
 
 import json
 import os
 import signal
+import time
 
 import pytest
 
+from raftmft import __version__
+from tests import tiers
+from tests.e2e.fixtures import timings_of
 from tests.e2e.harness import Cluster, process_is_alive, wait_for
-from tests.e2e.released import is_in_history, start_released
+from tests.e2e.injection import FAST_SWEEP
+from tests.e2e.released import RELEASED, RELEASED_0_2, is_in_history, start_released
+from tests.e2e.templates import ForkedCluster
 from tests.e2e.test_space import MIB, PROMISED_S, on_disk
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(not is_in_history(), reason="the released commit is missing")]
+pytestmark = pytest.mark.skipif(not (is_in_history(RELEASED) and is_in_history(RELEASED_0_2)),
+                                reason="the git history of the releases is missing")
+OLD_VERSION = "0.1.0"
+"""What both releases report."""
+ENDS = (signal.SIGTERM, signal.SIGKILL, signal.SIGTERM)
 FILES = {"empty": b"", "small": b"an order\n", "large": os.urandom(3 * MIB + 1)}
 REFUSE_BYTES = 24 * MIB
 
 
+class ReleasedCluster(ForkedCluster):
+    """`raftmft dev` of a release starts it. A node that is started again is a fork of the present version."""
+
+    start = Cluster.start
+
+
 @pytest.fixture
-def old(tmp_path):
-    cluster = Cluster(tmp_path / "c")
+def old(request, tmp_path):
+    cluster = ReleasedCluster(tmp_path / "c", timings_of(request))
     try:
-        start_released(cluster)
         yield cluster
     finally:
-        cluster.stop()
+        cluster.destroy()
 
 
 def fetched(cluster, node, tmp_path):
@@ -31,7 +46,56 @@ def fetched(cluster, node, tmp_path):
     return {file.name: file.read_bytes() for file in back.iterdir()}
 
 
+def assert_versions(cluster, upgraded):
+    """Old and new members alike report which version each member runs, as JSON and in the tables."""
+    wanted = {name: __version__ if name in upgraded else OLD_VERSION for name in cluster.names}
+    for node in cluster.names:
+        listed = json.loads(cluster.run("member", "list", "-o", "json", node=node).stdout)
+        for members in (listed, cluster.status(node)["members"]):
+            assert {member["name"]: member["version"] for member in members} == wanted, node
+        for command in (("member", "list"), ("status",)):
+            rows = [line.split() for line in cluster.run(*command, node=node).stdout.decode().splitlines()]
+            shown = {row[0]: word for row in rows for word in row if word in (__version__, OLD_VERSION)}
+            assert shown == wanted, (node, command)
+
+
+def upgrade(cluster, name, end, wanted, tmp_path):
+    """Upgrades the next member and adds a file through it. Every node must then serve all of `wanted`."""
+    os.kill(pid := cluster.pid(name), end)
+    wait_for("its end", lambda: not process_is_alive(pid))
+    cluster.restart(name)
+    cluster.settle()
+    position = cluster.names.index(name)
+    assert_versions(cluster, cluster.names[:position + 1])
+    cluster.sftp(name, f"put {tmp_path}/large d/{name}\n")
+    wanted[name] = FILES["large"]
+    assert all(fetched(cluster, node, tmp_path) == wanted for node in cluster.names)
+    if name != cluster.names[-1]:
+        cluster.pin(name, cluster.names[-1])
+        assert fetched(cluster, name, tmp_path) == wanted, "relayed to an old member"
+        cluster.pin(name)
+
+
+def test_a_cluster_of_0_2_0_is_upgraded_and_shows_each_members_version(old, tmp_path):
+    start_released(old, RELEASED_0_2)
+    old.settle()
+    for name, data in FILES.items():
+        (tmp_path / name).write_bytes(data)
+    old.sftp("n1", f"lcd {tmp_path}\nmkdir d\ncd d\nput empty\nput small\nput large\n")
+    records, wanted = old.run("audit", "export").stdout, dict(FILES)
+    assert old.status()["feature_level"] == 5
+    assert_versions(old, upgraded=[])
+    for name, end in zip(old.names, ENDS, strict=True):
+        upgrade(old, name, end, wanted, tmp_path)
+    old.wait_upgraded()
+    assert old.run("audit", "export").stdout.startswith(records) and b'"publish"' in records
+    old.run("audit", "verify")
+
+
+@pytest.mark.timed
+@pytest.mark.timings(FAST_SWEEP, {"node.chunks.sweep.LOOK_EVERY_S": 1.0})
 def test_what_it_stored_opens_whole_beside_old_members_and_after_them(old, tmp_path):
+    start_released(old, RELEASED)
     for name, data in (FILES | {"refuse": os.urandom(REFUSE_BYTES)}).items():
         (tmp_path / name).write_bytes(data)
     old.sftp("n1", f"lcd {tmp_path}\nput refuse\nmkdir d\ncd d\nput empty\nput small\nput large\n"
@@ -42,16 +106,10 @@ def test_what_it_stored_opens_whole_beside_old_members_and_after_them(old, tmp_p
     wait_for("all copies of the refuse", lambda: min(on_disk(old)) > REFUSE_BYTES)
     old.sftp("n2", "rm refuse\n")
 
-    for name, end in zip(old.names, (signal.SIGTERM, signal.SIGKILL, signal.SIGTERM), strict=True):
+    for name, end in zip(old.names, ENDS, strict=True):
         assert old.status()["feature_level"] == 1
         assert min(on_disk(old)) > REFUSE_BYTES, "nothing is swept beside a member that does not know the rule"
-        os.kill(pid := old.pid(name), end)
-        wait_for("its end", lambda pid=pid: not process_is_alive(pid))
-        old.restart(name)
-        old.wait_ready()
-        old.sftp(name, f"put {tmp_path}/large d/{name}\n")
-        wanted[name] = FILES["large"]
-        assert all(fetched(old, node, tmp_path) == wanted for node in old.names)
+        upgrade(old, name, end, wanted, tmp_path)
 
     old.wait_upgraded()
     assert old.sftp_with_password("n2", "ls\n", "qm²x gehµeim", "anna").returncode == 0
@@ -59,12 +117,15 @@ def test_what_it_stored_opens_whole_beside_old_members_and_after_them(old, tmp_p
     old.run("config", "set", "audit.keep_records", "16")
     old.run("retention", "set", "/demo", "--trash", "1d")
     old.run("rule", "add", "again", "--on", "rename", "--do", "copy to=again")
+    old.settle()
     old.sftp("n3", "rename d/small d/moved\nrename d/empty gone\nrm gone\nrm d/link\n")
     old.run("file", "restore", "/demo/gone", "--to", "/demo/d/empty")
     wait_for("the rule's copy", lambda: not old.sftp("n1", "ls d/again\n", check=False).returncode)
     wanted |= dict.fromkeys(("moved", "again"), wanted.pop("small"))
     del wanted["link"]
-    wait_for("the old refuse to be swept", lambda: max(on_disk(old)) < REFUSE_BYTES, PROMISED_S)
+    began = time.monotonic()
+    wait_for("the old refuse to be swept", lambda: max(on_disk(old)) < REFUSE_BYTES, 2 * PROMISED_S)
+    tiers.assert_within(time.monotonic() - began, PROMISED_S, "sweeping the old garbage")
     assert all(fetched(old, node, tmp_path) == wanted for node in old.names)
     assert old.run("audit", "export").stdout.startswith(records) and b'"publish"' in records
     old.run("audit", "verify")

@@ -7,41 +7,38 @@ import os
 import signal
 import subprocess
 import time
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from tests.e2e.harness import RAFTMFT, Cluster, process_is_alive, wait_for
-
-pytestmark = pytest.mark.slow
-
-
-@pytest.fixture
-def four(tmp_path: Path) -> Iterator[Cluster]:
-    cluster = Cluster(tmp_path / "c", 4)
-    try:
-        yield cluster.start()
-    finally:
-        cluster.stop()
+from tests import forked, tiers
+from tests.e2e.fixtures import Clusters
+from tests.e2e.harness import RAFTMFT, process_is_alive, wait_for
+from tests.e2e.injection import FAST_REPAIR
+from tests.e2e.timeouts import run_with
 
 
-def test_a_removal_beside_a_dead_member_ends_and_can_be_ended_later(four: Cluster, tmp_path: Path) -> None:
+@pytest.mark.timed
+@pytest.mark.timings(FAST_REPAIR)
+def test_a_removal_beside_a_dead_member_ends_and_can_be_ended_later(clusters: Clusters, tmp_path: Path) -> None:
+    four = clusters(4)
+    remove = ("member", "remove", "n4", "--data-dir", four.node("n1")["data_dir"])
     content = os.urandom(20 << 20)
     (tmp_path / "f").write_bytes(content)
     four.sftp("n1", f"put {tmp_path}/f f")
-    four.wait_ready()
+    four.settle()
     four.kill("n3")
-    with subprocess.Popen([*RAFTMFT, "member", "remove", "n4"], stderr=subprocess.PIPE,
-                          env={**os.environ, "RAFTMFT_DATA_DIR": four.node("n1")["data_dir"]}) as removing:
+    four.settle()
+    with forked.popen([*RAFTMFT, *remove], stderr=subprocess.PIPE) as removing:
         assert removing.stderr is not None
         assert removing.stderr.readline().startswith(b"removing n4: "), "it says what it waits for"
         removing.send_signal(signal.SIGINT)
         told = removing.stderr.read().decode()
     assert removing.returncode == 130 and "n4 is still a member" in told, told
     begun = time.monotonic()
-    refused = four.run("member", "remove", "n4", check=False)
-    assert refused.returncode == 1 and time.monotonic() - begun < 60, "not after an hour"
+    refused = run_with({"cli.leaving.PATIENCE_S": 1.0}, *remove)
+    tiers.assert_within(time.monotonic() - begun, 60, "a removal that cannot finish")
+    assert refused.returncode == 1
     line = refused.stderr.decode().splitlines()[-1]
     assert "n3 is dead" in line and "raftmft member remove n3 --force" in line, line
     modes = {m["name"]: m["mode"] for m in json.loads(four.run("member", "list", "-o", "json").stdout)}

@@ -10,12 +10,16 @@ from pathlib import Path
 
 import pytest
 
+from tests import tiers
 from tests.e2e.harness import wait_for
 from tests.e2e.hosts import Host, Hosts, refused
-from tests.e2e.test_growth import writer_at
+from tests.e2e.injection import FAST_REPAIR
+from tests.e2e.test_growth import Writer, joined
 from tests.e2e.test_recover import get, names, put, put_everywhere, recover, sftp_port, three
+from tests.e2e.timeouts import run_with
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.timings(FAST_REPAIR)
+DEAD_WAIT = "node.members.admitting.DEAD_WAIT_S"
 GAP_S = 3.0
 """What docs/contract.md grants for a leader's death."""
 
@@ -24,9 +28,9 @@ def member_id(host: Host) -> str:
     return str(json.loads((host.data_dir / "seed.json").read_text())["me"])
 
 
-def line_of_the_end(hosts: Hosts, host: Host) -> str:
+def line_of_the_end(host: Host) -> str:
     """The one line with which a node that cannot run ends."""
-    done = hosts.run("node", "--data-dir", str(host.data_dir))
+    done = run_with({}, "node", "--data-dir", host.data_dir)
     assert done.returncode == 1, done
     return done.stderr.decode().splitlines()[-1]
 
@@ -41,30 +45,30 @@ def damage(file: Path) -> None:
     file.write_bytes(data)
 
 
+@pytest.mark.timed
+@pytest.mark.timings({DEAD_WAIT: 30})
 def test_a_wiped_member_is_replaced_under_load_and_never_votes_again(hosts: Hosts, tmp_path: Path) -> None:
     a, b, c = three(hosts)
     put(a, "before", b"x" * 2_000_000)
-    assert "the member b is alive" in refused(
-        hosts.run(*hosts.join_words("x", hosts.token(a), "--name", "b", "--replace")))
     old_id = member_id(b)
-    with writer_at(hosts, a, sftp_port(a)) as writer:
+    with Writer(sftp_port(a)) as writer:
         hosts.end(b, signal.SIGKILL)
         b.data_dir.rename(tmp_path / "old-b")
         begun = time.monotonic()
         new = hosts.join("b", hosts.token(a), "--replace")
         hosts.start(new)
-        hosts.wait_members(a, 3)
-        hosts.wait_ready(new)
+        joined(hosts, a, new, c)
         print(f"replaced and ready after {time.monotonic() - begun:.1f} s")
         count = len(writer.done)
         wait_for("writes with the new member", lambda: len(writer.done) > count + 20)
         gap = writer.gap_s(begun)
     assert not writer.failures, writer.failures[:3]
-    assert gap < GAP_S, gap
+    tiers.assert_within(gap, GAP_S, "the longest time without a write")
     assert member_id(new) != old_id and names(hosts, a) == ["a", "b", "c"]
     assert get(new, "before") == b"x" * 2_000_000
     # The old self, from a copy of its disk: refused by all, and no election takes it for a voter.
     hosts.end(new)
+    hosts.settle(a, c, copies=False)
     term = hosts.json(a, "status")["term"]
     old = Host("old-b", tmp_path / "old-b")
     hosts.start(old)
@@ -77,11 +81,14 @@ def test_a_wiped_member_is_replaced_under_load_and_never_votes_again(hosts: Host
     assert hosts.json(a, "status")["term"] <= term + 5
     hosts.end(old, signal.SIGKILL)
     hosts.start(new)
-    hosts.wait_members(a, 3)
+    hosts.settle(a, new, c)
 
 
+@pytest.mark.timings({DEAD_WAIT: 0.5})
 def test_lost_and_damaged_files_name_the_one_command_that_helps(hosts: Hosts) -> None:
-    a, _, c = three(hosts)
+    a, b, c = three(hosts)
+    assert "the member b is alive" in refused(
+        hosts.run(*hosts.join_words("x", hosts.token(a), "--name", "b", "--replace")))
     put_everywhere(hosts, a, "before", b"y" * 2_000_000)
     hosts.end(c)
     shutil.rmtree(c.data_dir / "state")
@@ -105,8 +112,9 @@ def test_lost_and_damaged_files_name_the_one_command_that_helps(hosts: Hosts) ->
             for folder in what.split():
                 shutil.rmtree(c.data_dir / folder)
                 (c.data_dir / folder).mkdir(mode=0o700)
-        line = line_of_the_end(hosts, c)
+        line = line_of_the_end(c)
         assert "raftmft join --replace" in line, (what, line)
+    hosts.settle(a, b)
     old_id, before_chunks = member_id(c), segments(c)
     before = (c.data_dir / "raftmft.toml").read_bytes()
     token = hosts.folder / "c.token"
@@ -120,8 +128,7 @@ def test_lost_and_damaged_files_name_the_one_command_that_helps(hosts: Hosts) ->
     assert member_id(c) != old_id and (c.data_dir / "raftmft.toml").read_bytes() == before
     assert before_chunks and before_chunks.items() <= segments(c).items()
     hosts.start(c)
-    hosts.wait_members(a, 3)
-    hosts.wait_ready(c)
+    hosts.settle(a, b, c)
     assert names(hosts, a) == ["a", "b", "c"]
     assert hosts.json(a, "file", "show", "/ann/before")["health"] == "ok"
     assert "is in use by a running node" in refused(hosts.run(
@@ -147,7 +154,6 @@ def test_a_member_of_before_a_recovery_joins_anew_with_its_chunks(hosts: Hosts) 
     done = hosts.run("join", "--replace", "--token-file", str(token), "--data-dir", str(b.data_dir))
     assert done.returncode == 0, done.stderr.decode()
     hosts.start(b)
-    hosts.wait_members(a, 2)
-    hosts.wait_ready(a, b)
+    hosts.settle(a, b)
     assert get(a, "content") == b"z" * 3_000_000
-    wait_for("all copies", lambda: hosts.json(a, "file", "show", "/ann/content")["health"] == "ok", 40)
+    wait_for("all copies", lambda: hosts.json(a, "file", "show", "/ann/content")["health"] == "ok")

@@ -16,15 +16,16 @@ from tests.e2e.harness import wait_for
 from tests.e2e.machines import why_not
 from tests.e2e.pods import begin, stateful_set
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(bool(why_not()), reason=why_not())]
+pytestmark = pytest.mark.skipif(bool(why_not()), reason=why_not())
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def pods(tmp_path_factory):
     with stateful_set(tmp_path_factory.mktemp("set")) as pods:
         begin(pods, 1)
         subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", pods.folder / "key"], check=True)
         pods.hosts.json(pods[0], "user", "add", "ann", "--key", str(pods.folder / "key.pub"))
+        pods.settle()
         yield pods
 
 
@@ -93,6 +94,7 @@ def test_without_udp_nobody_is_dead_and_the_firewall_is_named(pods):
 def test_pod_0_with_an_empty_volume_makes_no_second_cluster_and_replaces_itself(pods):
     cluster = pods.one_cluster()
     put(pods, 0, "kept")
+    pods.settle()
     for ordinal in range(3):
         pods.end(ordinal)
     shutil.rmtree(pods[0].data_dir.parent)
@@ -110,6 +112,7 @@ def test_a_pod_that_is_scaled_in_leaves_after_its_content_and_can_come_again(pod
     pods.start(3)
     cluster = pods.one_cluster()
     pods.hosts.json(pods[0], "config", "set", "replicas", "1")  # so that some chunks are on it alone
+    pods.settle()
     put(pods, 3, "spread")
     assert "stays" in pre_stop(pods, 3, replicas=4) and "stays" in pre_stop(pods, 3, replicas=0)
     assert "has left" in pre_stop(pods, 3, replicas=3)

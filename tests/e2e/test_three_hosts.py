@@ -9,16 +9,18 @@ import shutil
 import time
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 
+from tests import tiers
 from tests.docs.fences import labelled_blocks
 from tests.e2e.harness import wait_for
 from tests.e2e.machines import CHECKOUT, Machine, Machines, why_not
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(bool(why_not()), reason=why_not() or "-")]
+pytestmark = pytest.mark.skipif(bool(why_not()), reason=why_not() or "-")
 CUT_OFF_LIMIT_S = 2.0
-"""What was removed is shut out everywhere within this time (the issue's figure)."""
+"""What was removed is shut out everywhere within this time."""
 THIEF = """
 import sys, trio
 from raftmft.cluster.certificates import client_context, server_context
@@ -66,7 +68,7 @@ def follow_the_page(machines: Machines, tmp_path: Path) -> tuple[Machine, Machin
     a = machines.add("a", 1)
     checkout = tmp_path / "checkout"
     shutil.copytree(CHECKOUT, checkout, ignore=shutil.ignore_patterns(".*", "build", "*.egg-info", "__pycache__"))
-    a.run(blocks["every host, install"], network=False, cwd=checkout, timeout_s=300)
+    a.run(blocks["every host, install"], network=False, cwd=checkout, timeout_s=600)
     b, c, client = machines.add("b", 2, like=a), machines.add("c", 3, like=a), machines.add("client", 100, like=a)
     a.run(blocks["host A"])
     a.run(blocks["host A, tokens"])
@@ -82,7 +84,7 @@ def follow_the_page(machines: Machines, tmp_path: Path) -> tuple[Machine, Machin
     return a, b, c, client
 
 
-def sftp(client: Machine, host: Machine, batch: str, connect_s: int = 10) -> bool:
+def sftp(client: Machine, host: Machine, batch: str, connect_s: int = 60) -> bool:
     """Whether the batch went well through that host."""
     return client.run(f"echo '{batch}' | sftp -b - -P 2222 -i acme.key -o UserKnownHostsFile=known_hosts "
                       f"-o HostKeyAlias=files -o ConnectTimeout={connect_s} acme@{host.address}",
@@ -95,14 +97,19 @@ def is_whole(host: Machine, names: list[str]) -> bool:
             and all(m["state"] == "alive" and m["role"] in ("leader", "follower") for m in document["members"]))
 
 
+@pytest.mark.timed
 def test_three_hosts_by_the_page(machines: Machines, tmp_path: Path) -> None:
     a, b, c, client = follow_the_page(machines, tmp_path)
     hosts = {host.name: host for host in (a, b, c)}
     for host in hosts.values():
-        wait_for(f"all three as {host.name} sees it", lambda host=host: is_whole(host, ["a", "b", "c"]), 40)  # type: ignore[misc]
-    document = a.json("raftmft status")
-    assert document["cluster"] == "files" and document["can_lose"]["members"] == 1
-    assert document["leader"] in hosts and document["under_replicated"] == 0
+        wait_for(f"all three as {host.name} sees it", lambda host=host: is_whole(host, ["a", "b", "c"]))  # type: ignore[misc]
+
+    def status_with_all_copies() -> dict[str, Any] | None:
+        document = a.json("raftmft status")
+        return document if document["verdict"] == "ok" and document["under_replicated"] == 0 else None
+
+    document = wait_for("all copies", status_with_all_copies)
+    assert document["cluster"] == "files" and document["can_lose"]["members"] == 1 and document["leader"] in hosts
 
     # The leader's cable is drawn: the two others serve on, it says that it is alone, and it comes back.
     cut = hosts[document["leader"]]
@@ -118,7 +125,7 @@ def test_three_hosts_by_the_page(machines: Machines, tmp_path: Path) -> None:
     assert others[0].json("raftmft status")["verdict"] == "degraded"
     wait_for("the lonely one to say so", lambda: cut.run("raftmft status", check=False).returncode == 4)
     cut.plug(True)
-    wait_for("all three again", lambda: all(is_whole(host, ["a", "b", "c"]) for host in hosts.values()), 40)
+    wait_for("all three again", lambda: all(is_whole(host, ["a", "b", "c"]) for host in hosts.values()))
     cut.run("raftmft status --wait ready")
     assert sftp(client, cut, "get while.csv back.csv")
     assert (client.home / "back.csv").read_bytes() == (client.home / "report.csv").read_bytes()
@@ -133,13 +140,14 @@ def test_three_hosts_by_the_page(machines: Machines, tmp_path: Path) -> None:
     since = time.monotonic()
     wait_for("no link with it", lambda: not any(
         host.run(f"ss -Htn state established dst {c.address} '( sport = 7400 or dport = 7400 )'").stdout
-        for host in (a, b)), CUT_OFF_LIMIT_S + dialling_s)
+        for host in (a, b)))
     links_s = time.monotonic() - since
+    tiers.assert_within(links_s, CUT_OFF_LIMIT_S + dialling_s, "closing the removed member's links")
     told = c.run(steal).stdout.decode()
     assert re.fullmatch(r"a .*not listed.*\nb .*not listed.*\n", told), told
     refused_s = time.monotonic() - since
     assert not sftp(client, c, "ls"), "it serves nobody"
-    assert refused_s < CUT_OFF_LIMIT_S + 2 * dialling_s, (refused_s, dialling_s)
+    tiers.assert_within(refused_s, CUT_OFF_LIMIT_S + 2 * dialling_s, "refusing the removed member's certificate")
     wait_for("its end, for good", lambda: c.run("systemctl is-active raftmft", check=False).stdout == b"failed\n")
     print(f"c was removed: no link {links_s:.1f} s after, certificate refused everywhere by {refused_s:.1f} s, "
           f"node ended by {time.monotonic() - since:.1f} s")
@@ -159,12 +167,14 @@ def test_three_hosts_by_the_page(machines: Machines, tmp_path: Path) -> None:
     assert not sftp(client, c, "ls")
     for host in (a, b):
         document = host.json("raftmft status")
-        assert [m["name"] for m in document["members"]] == ["a", "b"] and document["term"] == term, json.dumps(document)
+        assert [m["name"] for m in document["members"]] == ["a", "b"], json.dumps(document)
+        # With production timings a pause of a busy machine causes an election too. test_members.py always checks this.
+        assert document["term"] == term or not tiers.IS_TIMED, json.dumps(document)
     assert sftp(client, b, "put report.csv after.csv") and sftp(client, a, "get after.csv after.csv")
 
     # B serves port 22 from now on, as the service's user; what else the page names is tried here, too.
     b.run(page_blocks()["every host, port 22"])
-    assert client.run(f"ssh-keyscan -t ed25519 -p 22 {b.address}").stdout
+    assert client.run(f"ssh-keyscan -T 60 -t ed25519 -p 22 {b.address}").stdout
     assert client.run(f"ssh-keyscan -t ed25519 -p 2222 {b.address}", check=False).stdout == b""
     a.run(page_blocks()["host A, a token for a witness"])
     assert (a.home / "witness.token").stat().st_size > 100

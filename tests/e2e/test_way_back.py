@@ -18,7 +18,6 @@ from tests.e2e.harness import wait_for
 from tests.e2e.hosts import Host, Hosts
 from tests.e2e.test_recover import add_user, get, names, put, recover, three
 
-pytestmark = pytest.mark.slow
 DAY_S = 86_400
 CONTENT = b"kept through it all" * 100_000
 
@@ -28,7 +27,7 @@ def clock_library(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A library to preload that shifts the wall clock by CLOCK_SHIFT_S, also for what is written in C (OpenSSL)."""
     compiler = shutil.which("cc") or shutil.which("gcc")
     if compiler is None:
-        pytest.skip("no C compiler for a shifted clock")
+        pytest.skip("a C compiler is missing: apt-get install gcc")
     made = tmp_path_factory.mktemp("clock") / "clock_shift.so"
     subprocess.run([compiler, "-shared", "-fPIC", "-O1", "-o", str(made), str(Path(__file__).with_name(
         "clock_shift.c")), "-ldl"], check=True)
@@ -41,6 +40,12 @@ def address(host: Host, at: str) -> None:
     changed = [f'{line.split("=")[0]}= "{at}"' if line.startswith(("advertise ", "listen ")) else line
                for line in file.read_text().splitlines()]
     file.write_text("\n".join(changed) + "\n")
+
+
+def use_one_worker(host: Host) -> None:
+    """Processes with a shifted clock cannot be forked, and each costs a whole start-up."""
+    with open(host.data_dir / "raftmft.toml", "a") as settings:
+        settings.write("workers = 1\n")
 
 
 def replaced(hosts: Hosts, by: Host, host: Host) -> None:
@@ -56,23 +61,23 @@ def come_back(hosts: Hosts, survivor: Host, *others: Host) -> None:
     """What docs/recovery.md says: one goes on alone, the others join it again. No node runs before; all do after."""
     recover(hosts, survivor)
     hosts.start(survivor)
-    hosts.wait_ready(survivor)
-    for host in others:
+    hosts.settle(survivor)
+    for count, host in enumerate(others, 1):
         replaced(hosts, survivor, host)
-        hosts.wait_ready(host)
-    hosts.wait_members(survivor, 1 + len(others))
+        hosts.settle(survivor, *others[:count])
 
 
 def no_quorum(hosts: Hosts, host: Host) -> None:
-    wait_for("no quorum", lambda: hosts.run("status", "--data-dir", str(host.data_dir)).returncode == 4, 30)
+    wait_for("no quorum", lambda: hosts.run("status", "--data-dir", str(host.data_dir)).returncode == 4)
 
 
 def test_every_certificate_has_expired(hosts: Hosts, clock_library: Path) -> None:
     a, b, c = every = three(hosts)
     put(a, "kept", CONTENT)
-    hosts.wait_ready(*every)
+    hosts.settle(*every)
     for host in every:
         hosts.end(host)
+        use_one_worker(host)
     hosts.env = {**os.environ, "LD_PRELOAD": str(clock_library), "CLOCK_SHIFT_S": str((NODE_DAYS + 1) * DAY_S)}
     hosts.start(*every)
     for host in every:
@@ -88,6 +93,7 @@ def test_every_certificate_has_expired(hosts: Hosts, clock_library: Path) -> Non
         assert expires_at(DataDir(host.data_dir).certificates.certificate.read_bytes()) > old
     # Nobody rests on the one member that was certain before: another leader, another reader.
     hosts.end(a)
+    hosts.settle(b, c)
     assert get(b, "kept") == CONTENT
     put(c, "after", b"written by two of them")
     assert get(b, "after") == b"written by two of them"
@@ -95,23 +101,25 @@ def test_every_certificate_has_expired(hosts: Hosts, clock_library: Path) -> Non
 
 def test_a_host_joins_a_cluster_whose_first_certificates_have_expired(hosts: Hosts, clock_library: Path) -> None:
     a = hosts.init("a", "--name", "a")
+    use_one_worker(a)
     for days in (0, 2 * NODE_DAYS // 3 + 2, NODE_DAYS + 5):
         hosts.env = {**os.environ, "LD_PRELOAD": str(clock_library), "CLOCK_SHIFT_S": str(days * DAY_S)}
         hosts.start(a)
-        hosts.wait_ready(a)
+        hosts.settle(a)
         wait_for("one certificate, renewed", lambda days=days: [
             row["state"] for row in hosts.json(a, "cert", "list")].count("retired") == (days > 0))
         if days <= NODE_DAYS:
             hosts.end(a)
     b = hosts.join("b", hosts.token(a))
+    use_one_worker(b)
     hosts.start(b)
-    hosts.wait_members(a, 2)
+    hosts.settle(a, b)
 
 
 def test_every_host_has_another_address(hosts: Hosts) -> None:
     a, b, c = every = three(hosts)
     put(a, "kept", CONTENT)
-    hosts.wait_ready(*every)
+    hosts.settle(*every)
     for host in every:
         hosts.end(host)
     for host, at in zip(every, ("127.0.0.2", "127.0.0.3", "127.0.0.4"), strict=True):
@@ -125,4 +133,5 @@ def test_every_host_has_another_address(hosts: Hosts) -> None:
         "a": "127.0.0.2", "b": "127.0.0.3", "c": "127.0.0.4"}
     hosts.end(b)
     add_user(hosts, a, "bob")
+    hosts.settle(a, c)
     assert b"bob" in hosts.run("user", "list", "--data-dir", str(c.data_dir)).stdout
