@@ -100,6 +100,10 @@ class PowerDisk:
         if os.path.ismount(self.folder):
             wait_for(f"{self.folder} to be left by all", lambda: subprocess.run(
                 ["umount", str(self.folder)], capture_output=True).returncode == 0)
+            # A mount namespace that another test created meanwhile has a copy of the mount. Removing the mount point
+            # detaches it there too (mount_namespaces(7)).
+            self.folder.rmdir()
+            self.folder.mkdir()
             wait_for(f"{self.image} to be left by other mount namespaces", lambda: not subprocess.run(
                 ["losetup", "--associated", str(self.image)], capture_output=True, check=True).stdout)
 
@@ -146,6 +150,7 @@ class StallingDisk(PowerDisk):
     def remove(self) -> None:
         super().remove()
         subprocess.run(["umount", str(self._below)], check=True)
+        self._below.rmdir()
         self._below_image.unlink()
 
 
