@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from pathlib import Path
 
+from tests import forked
 from tests.e2e.harness import Cluster
 
 
@@ -40,6 +41,8 @@ def _status(pid: int, field: str) -> int:
 
 
 def _children(pid: int) -> list[int]:
+    """The workers of a node. A forked one has the command line of its fork server."""
+    signs = (forked.WORKER_MODULE.encode(), forked.__file__.encode())
     return [int(child) for thread in Path(f"/proc/{pid}/task").iterdir()
             for child in (thread / "children").read_text().split()
-            if b"raftmft.sftp.worker" in Path(f"/proc/{child}/cmdline").read_bytes()]
+            if any(sign in Path(f"/proc/{child}/cmdline").read_bytes() for sign in signs)]

@@ -11,25 +11,25 @@ from pathlib import Path
 import pytest
 
 from bench.anysize import GIB, MIB, connect, life
+from tests import tiers
 from tests.e2e.harness import Cluster
 from tests.sftp.raw_client import PUT, RESUME
 
 MAX_GROWN_MIB = 48.0
 """Its ids alone are 32 MiB, three times as much as Python objects; the bytes of its chunks would be a million MiB."""
-MAX_MS = 8_000.0
+MAX_STEP_S = 8.0
 
 
-@pytest.mark.slow
+@pytest.mark.timed
 def test_a_file_of_1_tib(shared_cluster: Cluster) -> None:
     user = "anysize"
     key = shared_cluster.about["users"][0]["key"]
     shared_cluster.run("user", "add", user, "--key", str(Path(key + ".pub")))
     for row in asyncio.run(life(shared_cluster, 1024 * GIB, user, key, is_short=True)):
         assert max(row["node_mib"], row["worker_mib"]) < MAX_GROWN_MIB, row
-        assert row["ms"] < MAX_MS, row
+        tiers.assert_within(row["ms"] / 1000, MAX_STEP_S, row["step"])
 
 
-@pytest.mark.slow
 def test_an_upload_with_index_chunks_goes_on_through_another_node(shared_cluster: Cluster) -> None:
     first, other = shared_cluster.names[:2]
     key = shared_cluster.about["users"][0]["key"]
@@ -54,7 +54,6 @@ def test_an_upload_with_index_chunks_goes_on_through_another_node(shared_cluster
         await sftp.close()
         sftp = await connect(shared_cluster, first, "grows", key)
         assert hashlib.sha256(await sftp.read_all("f")).digest() == hashlib.sha256(data).digest()
-        await sftp.remove("f")
         await sftp.close()
 
     asyncio.run(run())

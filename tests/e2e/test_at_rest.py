@@ -3,21 +3,13 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
 from pathlib import Path
 
-import pytest
 from blake3 import blake3
 
-from tests.e2e.harness import Cluster, wait_for
+from tests.e2e.harness import Cluster
 
 MIB = 1 << 20
-
-
-@pytest.fixture
-def cluster(shared_cluster: Cluster) -> Iterator[Cluster]:
-    yield shared_cluster
-    shared_cluster.run("config", "set", "content.encryption", "")
 
 
 def copies(cluster: Cluster, needle: bytes) -> dict[str, int]:
@@ -36,19 +28,18 @@ def test_content_is_on_no_disk_unless_an_operator_wants_it(cluster: Cluster, tmp
         cluster.sftp(one, f"put {tmp_path}/source hidden{number}\n")
         cluster.sftp(other, f"get hidden{number} {tmp_path}/back\n")
         assert (tmp_path / "back").read_bytes() == data
+        cluster.settle()
         assert copies(cluster, data[:64]) == copies(cluster, data[-64:]) == {}
         assert copies(cluster, blake3(data[:MIB]).digest()) == {}, "an id would tell whoever has the file"
 
-    cluster.run("config", "set", "content.encryption", "off")
+    cluster.store_plain()
     plain = os.urandom(5000)
     (tmp_path / "source").write_bytes(plain)
-
-    def is_plain() -> bool:
-        cluster.sftp(other, f"put {tmp_path}/source plain\n")
-        return len(copies(cluster, plain[:64])) == 3
-
-    wait_for("the workers to go by the option", is_plain)
+    cluster.sftp(other, f"put {tmp_path}/source plain\n")
+    cluster.settle()
+    assert len(copies(cluster, plain[:64])) == 3
     cluster.run("config", "set", "content.encryption", "on")
+    cluster.settle()
     for name, expected in (("hidden2", data), ("plain", plain)):
         cluster.sftp(third, f"get {name} {tmp_path}/back\n")
         assert (tmp_path / "back").read_bytes() == expected

@@ -14,7 +14,6 @@ from tests.e2e.clients.base import Door, run
 from tests.e2e.harness import Cluster
 from tests.e2e.test_clients import contents, doors
 
-pytestmark = pytest.mark.slow
 MIB = 1 << 20
 needs_restic = pytest.mark.skipif(shutil.which("restic") is None, reason="restic is missing: apt-get install restic")
 needs_duplicity = pytest.mark.skipif(shutil.which("duplicity") is None,

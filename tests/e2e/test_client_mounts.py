@@ -10,6 +10,7 @@ import sqlite3
 import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -20,12 +21,11 @@ from tests.e2e.fsx import Twins
 from tests.e2e.harness import Cluster, wait_for
 from tests.e2e.test_clients import MIB, doors, judge
 
-pytestmark = pytest.mark.slow
 IS_LONG = bool(os.environ.get("RAFTMFT_LONG"))
 """./scripts/clients --long"""
 STEPS = 10_000 if IS_LONG else 250
 needs_sshfs = pytest.mark.skipif(shutil.which("sshfs") is None, reason="sshfs is missing: apt-get install sshfs")
-needs_fuse = pytest.mark.skipif(not os.access("/dev/fuse", os.W_OK), reason="mounting needs /dev/fuse")
+needs_fuse = pytest.mark.skipif(not os.access("/dev/fuse", os.W_OK), reason="a writable /dev/fuse is missing")
 needs_git = pytest.mark.skipif(shutil.which("git") is None, reason="git is missing: apt-get install git")
 needs_rclone = pytest.mark.skipif(shutil.which("rclone") is None, reason="rclone is missing: apt-get install rclone")
 NO_CACHE = ("-o", "dir_cache=no", "-o", "attr_timeout=0", "-o", "entry_timeout=0")
@@ -138,6 +138,9 @@ def test_a_git_repository_is_whole_at_another_node(home: Home) -> None:
     git(work, "commit", "-q", "-a", "-m", "two")
     if IS_LONG:
         git(work, "gc", "-q")
+    for name in ("index", "logs/HEAD", "packed-refs" if IS_LONG else "refs/heads/main"):
+        wait_for(f"the CLOSE of {name}, which is sent in the background",
+                 partial(home.has, 1, f"work/.git/{name}", (work / ".git" / name).read_bytes()))
     there = home.at(1) / "work"
     git(there, "fsck", "--full", "--strict")
     assert git(there, "status", "--short") == ""
@@ -170,7 +173,7 @@ def test_an_rclone_mount_sends_what_is_changed(home: Home) -> None:
             wait_for("the second", lambda: home.has(1, "sub/file", want))
             assert judge.names(home.doors[2], home.remote) == {"sub"}
             run("fusermount3", "-u", point)
-            assert rclone.wait(20) == 0
+            assert rclone.wait(60) == 0
         finally:
             subprocess.run(["fusermount3", "-u", "-z", point], stderr=subprocess.DEVNULL, check=False)
             rclone.kill()

@@ -21,11 +21,11 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.clients.base import Door, run
-from tests.e2e.harness import Cluster, process_is_alive, wait_for
+from tests.e2e.harness import Cluster, wait_for
 from tests.e2e.test_client_mounts import git, needs_fuse, needs_git, needs_sshfs
 from tests.e2e.test_clients import doors, judge
 
-pytestmark = [pytest.mark.slow, needs_sshfs, needs_fuse]
+pytestmark = [needs_sshfs, needs_fuse]
 SAID = 6
 """How often the program must have said that something is safe before its mount breaks."""
 
@@ -113,9 +113,7 @@ def break_mount(cluster: Cluster, folder: Path, what: str, program: str, *words:
     """Runs the program on a mount, and kills sshfs (`what`: client) or the member that serves it (node)."""
     all_doors, remote = doors(cluster, folder), f"/synced {folder.name[:60]}"
     judge.make(all_doors[0], remote)
-    before = {session["id"] for session in sessions(cluster)}
     with mount(all_doors[0], remote, folder / "here") as sshfs:
-        (own,) = (session for session in sessions(cluster) if session["id"] not in before)
         with subprocess.Popen([sys.executable, "-c", program, *words], cwd=folder / "here", stdout=subprocess.PIPE,
                               stderr=subprocess.DEVNULL, env={**os.environ, "HOME": str(folder)},
                               start_new_session=True) as process:
@@ -125,15 +123,15 @@ def break_mount(cluster: Cluster, folder: Path, what: str, program: str, *words:
             if what == "client":
                 sshfs.kill()
             else:
-                cluster.kill(own["member"])
+                cluster.kill(cluster.names[0])
             said += process.stdout.readlines()
             with suppress(ProcessLookupError):
                 os.killpg(process.pid, signal.SIGKILL)
     if what == "client":  # its node brings the last request to its end, and holds its exclusive names until then
-        wait_for("the end of its session", lambda: own not in sessions(cluster))
-    alive = [door for door, name in zip(all_doors, cluster.names, strict=True)
-             if process_is_alive(cluster.pid(name)) and door is not all_doors[0]]
-    return Broken(cluster, remote, folder, alive, int(said[-1]))
+        wait_for("the end of its session", lambda: not sessions(cluster))
+    else:
+        cluster.settle(copies=False)
+    return Broken(cluster, remote, folder, all_doors[1:], int(said[-1]))
 
 
 def sessions(cluster: Cluster) -> list[dict[str, str]]:
@@ -142,7 +140,8 @@ def sessions(cluster: Cluster) -> list[dict[str, str]]:
 
 
 @pytest.mark.parametrize(("journal", "what"), [
-    ("delete", "client"), ("delete", "node"), ("truncate", "node"), ("persist", "client")])
+    ("delete", "client"), ("delete", "node"), pytest.param("truncate", "node", marks=pytest.mark.soak),
+    pytest.param("persist", "client", marks=pytest.mark.soak)])
 def test_a_database_has_all_that_was_committed(cluster: Cluster, tmp_path: Path, what: str, journal: str) -> None:
     left = break_mount(cluster, tmp_path, what, DATABASE, journal)
     with left.elsewhere() as there:
@@ -185,5 +184,3 @@ def test_a_repository_has_every_commit(cluster: Cluster, tmp_path: Path) -> None
         subjects = [int(subject) for subject in git(there, "log", "--format=%s").split()]
         assert subjects == list(range(len(subjects), 0, -1)) and len(subjects) in (left.said, left.said + 1)
         run("git", "-C", there, "-c", "safe.directory=*", "show", "HEAD:file")
-
-

@@ -11,10 +11,17 @@ import pytest
 
 from tests.e2e.clients.base import Client
 from tests.e2e.clients.programs import Lftp, Rclone
+from tests.e2e.fixtures import Clusters
 from tests.e2e.harness import Cluster, wait_for
 from tests.e2e.test_clients import MIB, Place, contents, doors, judge
 
-pytestmark = pytest.mark.slow
+
+@pytest.fixture(scope="module")
+def shared_cluster(module_clusters: Clusters) -> Cluster:
+    """Not pinned: these clients open several connections at once, which different members then serve."""
+    cluster = module_clusters(3)
+    cluster.unpin()
+    return cluster
 
 
 @pytest.fixture
@@ -55,7 +62,6 @@ def test_lftp_gets_segments_and_mirrors_what_changed(shared_cluster: Cluster, pl
         shared_cluster.run("user", "set", user, "--download-rate", "0")
         getting.result()
     assert (place.folder / "back").read_bytes() == local.read_bytes()
-    shared_cluster.run("user", "remove", user, "--yes")
     tree.mkdir()
     for name in ("stays", "changes", "goes"):
         (tree / name).write_text(name)

@@ -1,6 +1,8 @@
 """Promise 3 of docs/contract.md: the clients that people use, each through every scenario that it has verbs for: it
-works at one node, and another client sees the outcome at another. tests/e2e/clients holds the clients;
-`./scripts/clients` prints the table. The two are different users, and meet in a shared folder.
+works at one node, and another client sees the outcome at another. The two are different users, and meet in a shared
+folder. tests/e2e/clients holds the clients.
+
+The suite runs each client and each scenario at least once. `./scripts/soak clients` runs and prints the whole matrix.
 """
 
 from __future__ import annotations
@@ -10,7 +12,7 @@ import hashlib
 import json
 import os
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from pathlib import Path
 
@@ -36,6 +38,7 @@ from tests.e2e.clients.libraries import Asyncssh, Fsspec, Paramiko
 from tests.e2e.clients.node import Node
 from tests.e2e.clients.programs import Curl, Dropbear, Lftp, OldScp, Rclone, Scp, Sftp
 from tests.e2e.clients.putty import OldPscp, Pscp, Psftp
+from tests.e2e.fixtures import Clusters
 from tests.e2e.harness import Cluster
 
 CLIENTS: tuple[Client, ...] = (
@@ -44,8 +47,7 @@ CLIENTS: tuple[Client, ...] = (
 LIBRARIES: tuple[Library, ...] = (
     Phpseclib2(), Phpseclib3(), Jsch(), NetSftp(), Foreign(), Ssh2V10(), Ssh2V12(), Ssh2V13(), Ssh2(), Paramiko3(),
     Paramiko4())
-"""They have one quick pass each, and the whole table only in `./scripts/clients` (RAFTMFT_ALL_CLIENTS)."""
-TABLE = (*CLIENTS, *LIBRARIES) if os.environ.get("RAFTMFT_ALL_CLIENTS") else CLIENTS
+"""In the suite, `test_library` stands in for their rows of the matrix."""
 MIB = 1 << 20
 ODD_NAME = "ein Wort, ünï & more+50%.txt"
 THEN, MODE = 1_500_000_000, 0o640
@@ -208,6 +210,20 @@ SCENARIOS: dict[Callable[[Client, Place], None], tuple[str, ...]] = {
     names: ("make", "rename", "names", "remove", "unmake"), resume_upload: ("go_on_putting",),
     resume_download: ("go_on_getting",), drop_box: ("put",), password: ("login",)}
 """With the verbs that each needs of a client."""
+FURTHER_IN_SUITE = {
+    "sftp": tuple(SCENARIOS), "scp -O": (tree, patterns), "pscp -scp": (tree,), "dropbear": (password,),
+    "rclone": (drop_box,), "curl": (resume_upload,), "psftp": (names,), "libssh": (names,)}
+"""The scenarios that the suite runs besides upload and download: all with OpenSSH, and where a client is peculiar."""
+
+
+def matrix() -> Iterator[object]:
+    """Each client with each scenario that it has the verbs for."""
+    for client in (*CLIENTS, *LIBRARIES):
+        in_suite = (upload, download, *FURTHER_IN_SUITE.get(client.name, ())) if client in CLIENTS else ()
+        for scenario, verbs in SCENARIOS.items():
+            if not client.lacks(*verbs):
+                yield pytest.param(client, scenario, id=f"{client.name}-{scenario.__name__}",
+                                   marks=() if scenario in in_suite else pytest.mark.soak)
 
 
 def contents(folder: Path) -> dict[str, bytes | None]:
@@ -229,6 +245,15 @@ def doors(cluster: Cluster, folder: Path) -> list[Door]:
         found.append(Door(int(port), user["name"], user["password"], Path(user["key"]), known_hosts, *prints, folder,
                           host))
     return found
+
+
+@pytest.fixture(scope="module")
+def shared_cluster(module_clusters: Clusters) -> Cluster:
+    """The first two nodes relay their sessions to each other, and the third serves its own: clients meet both paths."""
+    cluster = module_clusters(3)
+    cluster.pin("n1", "n2")
+    cluster.pin("n2", "n1")
+    return cluster
 
 
 @pytest.fixture(scope="module")
@@ -274,16 +299,12 @@ def test_library(shared_cluster: Cluster, tmp_path: Path, client: Library) -> No
     assert set(told) - {".", ".."} == {"renamed"} == judge.names(one, place.remote)
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("scenario", SCENARIOS, ids=lambda scenario: scenario.__name__)
-@pytest.mark.parametrize("client", TABLE, ids=lambda client: client.name)
+@pytest.mark.parametrize(("client", "scenario"), list(matrix()))
 @pytest.mark.usefixtures("shared_folder")
 def test_client(shared_cluster: Cluster, tmp_path: Path, client: Client,
                 scenario: Callable[[Client, Place], None]) -> None:
     if client.missing():
         pytest.skip(client.missing())
-    if why := client.lacks(*SCENARIOS[scenario]):
-        pytest.skip(f"{client.name} cannot: {why}")
     own = tmp_path / "client"
     own.mkdir()
     place = Place([replace(door, user=PARTNER) for door in doors(shared_cluster, own)],

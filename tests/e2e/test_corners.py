@@ -12,12 +12,13 @@ import asyncssh
 import pytest
 
 from raftmft.sftp import packets as p
+from tests import tiers
 from tests.e2e.harness import SFTP, Cluster
 from tests.e2e.memory import processes, resident_mib
 from tests.sftp.raw_client import RawSftp, s
 
 SERVER = Path("/usr/lib/openssh/sftp-server")
-NAMES, SESSIONS, ROUNDS = 10_000, 40, 3
+NAMES, SESSIONS, ROUNDS = tiers.scaled(2_500, 10_000), 40, tiers.scaled(1, 3)
 MAX_TIMES_SLOWER, MAX_GROWTH_MIB = 8, 24
 
 
@@ -46,8 +47,8 @@ def test_any_bytes_and_any_length(shared_cluster: Cluster, tmp_path: Path) -> No
     assert sorted(os.listdir(os.fsencode(back))) == sorted([*names, b"d" * 240])
 
 
-@pytest.mark.slow
-def test_a_directory_of_ten_thousand_names(shared_cluster: Cluster, tmp_path: Path) -> None:
+@pytest.mark.timed
+def test_a_directory_of_thousands_of_names(shared_cluster: Cluster, tmp_path: Path) -> None:
     """`ls -l` of it, beside the same client with OpenSSH's server on this machine's disk."""
     node = shared_cluster.names[0]
     asyncio.run(fill(shared_cluster, node))
@@ -60,7 +61,7 @@ def test_a_directory_of_ten_thousand_names(shared_cluster: Cluster, tmp_path: Pa
         begun = time.monotonic()
         lines = shared_cluster.sftp(node, "ls -l many\n").stdout.splitlines()
         ours.append(time.monotonic() - begun)
-        assert len(lines) == NAMES + 1 and lines[-1].endswith(b"many/name09999"), lines[-1]
+        assert len(lines) == NAMES + 1 and lines[-1].endswith(b"many/name%05d" % (NAMES - 1)), lines[-1]
         begun = time.monotonic()
         local = subprocess.run([str(SFTP), "-q", "-b", "-", "-D", str(SERVER)], capture_output=True, check=True,
                                input=f"ls -l {tmp_path}/many\n".encode())
@@ -68,7 +69,7 @@ def test_a_directory_of_ten_thousand_names(shared_cluster: Cluster, tmp_path: Pa
         assert len(local.stdout.splitlines()) == NAMES + 1
     growth = max(resident_mib(pid) - was for pid, was in before.items())
     print(f"ls -l of {NAMES}: {min(ours):.2f} s, OpenSSH's without SSH {min(theirs):.2f} s, growth {growth:.0f} MiB")
-    assert min(ours) < MAX_TIMES_SLOWER * min(theirs)
+    tiers.assert_within(min(ours), MAX_TIMES_SLOWER * min(theirs), "ls -l")
     assert growth < MAX_GROWTH_MIB
 
 

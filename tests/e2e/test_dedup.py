@@ -9,9 +9,13 @@ from pathlib import Path
 import pytest
 
 from raftmft.store import format
-from tests.e2e.harness import Cluster, wait_for
+from tests.e2e.harness import Cluster
 
 MIB = 1 << 20
+NO_FALSE_DEATHS = {"core.membership.Timing.suspicion_s": 60.0}
+"""For tests that count copies: a pause of a member must not start a repair."""
+
+pytestmark = pytest.mark.timings(NO_FALSE_DEATHS)
 
 
 def full_chunks(path: Path) -> list[bytes]:
@@ -38,10 +42,10 @@ def stored(cluster: Cluster) -> list[Counter[bytes]]:
             for name in cluster.names]
 
 
-def added(cluster: Cluster, before: list[Counter[bytes]], start: list[Counter[bytes]]) -> list[int]:
-    """What other tests had left at the `start` may be deleted meanwhile, or moved: that does not count."""
-    return [sum(count for chunk_id, count in (now - then).items() if not any(chunk_id in old for old in start))
-            for now, then in zip(stored(cluster), before, strict=True)]
+def added(cluster: Cluster, before: list[Counter[bytes]]) -> list[int]:
+    """How many copies each node has gained, once no copy is on its way any more."""
+    cluster.settle()
+    return [(now - then).total() for now, then in zip(stored(cluster), before, strict=True)]
 
 
 @pytest.fixture
@@ -58,44 +62,40 @@ def everywhere(cluster: Cluster, name: str, content: bytes, folder: Path, user: 
         assert (folder / "got").read_bytes() == content
 
 
-@pytest.mark.slow
-def test_what_the_home_has_is_stored_and_sent_once(shared_cluster: Cluster, dump: Path, tmp_path: Path) -> None:
-    one, two, three = shared_cluster.names
-    start = stored(shared_cluster)
-    shared_cluster.sftp(one, f"mkdir dd\nput {dump} dd/monday\n")
-    wait_for("three copies", lambda: added(shared_cluster, start, start) == [12, 12, 12])
-    before = stored(shared_cluster)
+def test_what_the_home_has_is_stored_and_sent_once(cluster: Cluster, dump: Path, tmp_path: Path) -> None:
+    one, two, three = cluster.names
+    start = stored(cluster)
+    cluster.sftp(one, f"mkdir dd\nput {dump} dd/monday\n")
+    assert added(cluster, start) == [12, 12, 12]
+    before = stored(cluster)
     for node, name in ((two, "tuesday"), (one, "monday"), (three, "wednesday")):
-        shared_cluster.sftp(node, f"put {dump} dd/{name}\n")
-        everywhere(shared_cluster, f"dd/{name}", dump.read_bytes(), tmp_path)
-        assert added(shared_cluster, before, start) == [0, 0, 0], f"{name} through {node}"
+        cluster.sftp(node, f"put {dump} dd/{name}\n")
+        everywhere(cluster, f"dd/{name}", dump.read_bytes(), tmp_path)
+        assert added(cluster, before) == [0, 0, 0], f"{name} through {node}"
     changed = bytearray(dump.read_bytes())
     changed[5 * MIB + 1] ^= 1
     dump.write_bytes(changed)
-    shared_cluster.sftp(two, f"put {dump} dd/thursday\n")
-    everywhere(shared_cluster, "dd/thursday", bytes(changed), tmp_path)
-    wait_for("the one that changed", lambda: added(shared_cluster, before, start) == [1, 1, 1])
+    cluster.sftp(two, f"put {dump} dd/thursday\n")
+    everywhere(cluster, "dd/thursday", bytes(changed), tmp_path)
+    assert added(cluster, before) == [1, 1, 1], "the one that changed"
 
 
-@pytest.mark.slow
 def test_what_only_another_home_has_is_stored_again_unless_the_setting_says_otherwise(
-        shared_cluster: Cluster, dump: Path, tmp_path: Path) -> None:
-    one, two, three = shared_cluster.names
-    public = Path(shared_cluster.about["users"][0]["key"] + ".pub")
+        cluster: Cluster, dump: Path, tmp_path: Path) -> None:
+    one, two, three = cluster.names
+    public = Path(cluster.about["users"][0]["key"] + ".pub")
     for user in ("other", "third"):
-        shared_cluster.run("user", "add", user, "--key", str(public))
-    start = stored(shared_cluster)
-    shared_cluster.sftp(one, f"put {dump} theirs\n")
-    wait_for("three copies", lambda: added(shared_cluster, start, start) == [12, 12, 12])
-    before = stored(shared_cluster)
-    shared_cluster.sftp(two, f"put {dump} mine\n", user="other")
-    wait_for("three copies more", lambda: added(shared_cluster, before, start) == [12, 12, 12])
-    everywhere(shared_cluster, "mine", dump.read_bytes(), tmp_path, "other")
-    shared_cluster.run("config", "set", "dedup.scope", "cluster")
-    try:
-        before = stored(shared_cluster)
-        shared_cluster.sftp(three, f"put {dump} mine\n", user="third")
-        everywhere(shared_cluster, "mine", dump.read_bytes(), tmp_path, "third")
-        assert added(shared_cluster, before, start) == [0, 0, 0]
-    finally:
-        shared_cluster.run("config", "set", "dedup.scope", "home")
+        cluster.run("user", "add", user, "--key", str(public))
+    start = stored(cluster)
+    cluster.sftp(one, f"put {dump} theirs\n")
+    assert added(cluster, start) == [12, 12, 12]
+    before = stored(cluster)
+    cluster.sftp(two, f"put {dump} mine\n", user="other")
+    assert added(cluster, before) == [12, 12, 12]
+    everywhere(cluster, "mine", dump.read_bytes(), tmp_path, "other")
+    cluster.run("config", "set", "dedup.scope", "cluster")
+    cluster.settle()
+    before = stored(cluster)
+    cluster.sftp(three, f"put {dump} mine\n", user="third")
+    everywhere(cluster, "mine", dump.read_bytes(), tmp_path, "third")
+    assert added(cluster, before) == [0, 0, 0]

@@ -2,23 +2,56 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import random
 import subprocess
+import time
+from collections import Counter
 from pathlib import Path
 
+import asyncssh
+import pytest
+
+from raftmft.sftp import packets as p
+from tests import tiers
 from tests.e2e.harness import Cluster, wait_for
+from tests.e2e.templates import ForkedCluster
+from tests.sftp.raw_client import PUT, RawSftp, Status, s
+
+MIB = 1 << 20
 
 
-def test_a_file_put_through_one_node_is_there_through_all_at_once(shared_cluster: Cluster, tmp_path: Path) -> None:
-    one, *others = shared_cluster.names
-    for number, size in enumerate((0, 1, 4096, (1 << 20) - 1, 1 << 20, (1 << 20) + 1, 5_000_000)):
+async def connect(cluster: Cluster, node: str) -> RawSftp:
+    """A session for what OpenSSH's client cannot do step by step."""
+    host, port = cluster.node(node)["sftp"].rsplit(":", 1)
+    return await RawSftp.open(None, await asyncssh.connect(
+        host, int(port), username="demo", client_keys=[cluster.about["users"][0]["key"]],
+        known_hosts=cluster.about["known_hosts"], config=[], agent_path=None))
+
+
+@pytest.mark.promise(1)
+def test_a_file_put_through_one_node_is_there_through_all_at_once(cluster: Cluster, tmp_path: Path) -> None:
+    """It is also there after every node was killed."""
+    one, *others = cluster.names
+    sizes = (0, 1, 4096, MIB - 1, MIB, MIB + 1, 5_000_000)
+
+    def check(node: str, number: int) -> None:
+        (tmp_path / "back").unlink(missing_ok=True)
+        cluster.sftp(node, f"get visible{number} {tmp_path}/back\n")
+        assert (tmp_path / "back").read_bytes() == (tmp_path / f"s{number}").read_bytes(), (node, number)
+
+    for number, size in enumerate(sizes):
         source = tmp_path / f"s{number}"
         source.write_bytes(random.Random(number).randbytes(size))
-        shared_cluster.sftp(one, f"put {source} visible{number}\n")
-        for name in [one, *others]:
-            shared_cluster.sftp(name, f"get visible{number} {tmp_path}/{name}-{number}\n")
-            assert (tmp_path / f"{name}-{number}").read_bytes() == source.read_bytes()
+        cluster.sftp(one, f"put {source} visible{number}\n")
+        for name in [*others, one]:
+            check(name, number)
+    cluster.kill(*cluster.names)
+    cluster.restart(*cluster.names)
+    cluster.settle()
+    for number in range(len(sizes)):
+        check(others[0], number)
 
 
 def test_directories_and_names(shared_cluster: Cluster, tmp_path: Path) -> None:
@@ -35,7 +68,41 @@ def test_directories_and_names(shared_cluster: Cluster, tmp_path: Path) -> None:
     assert shared_cluster.sftp(three, "ls d\n", check=False).returncode != 0
 
 
+@pytest.mark.promise(2)
+def test_other_sessions_see_the_old_file_until_the_new_one_is_closed(shared_cluster: Cluster, tmp_path: Path) -> None:
+    one, two, three = shared_cluster.names
+    old, new, step = b"old" * 100, os.urandom(4 * MIB + 5), 3 * MIB // 2
+
+    def check(expected: bytes) -> None:
+        for node in shared_cluster.names:
+            listing = shared_cluster.sftp(node, f"get whole/f {tmp_path}/seen\nls -ln whole\n").stdout
+            assert (tmp_path / "seen").read_bytes() == expected, node
+            assert [int(line.split()[4]) for line in listing.splitlines() if line.startswith(b"-")] == [len(expected)]
+
+    async def play() -> None:
+        writer, reader = await connect(shared_cluster, one), await connect(shared_cluster, two)
+        await writer.call(p.MKDIR, s("whole"))
+        await writer.put("whole/f", old)
+        reading = await reader.open_file("whole/f", p.FXF_READ)
+        over, unclosed = await writer.open_file("whole/f", PUT), await writer.open_file("whole/unclosed", PUT)
+        await writer.write(unclosed, 0, b"a partial")
+        await writer.checkpoint("whole/unclosed")
+        for offset in range(0, len(new), step):
+            await writer.write(over, offset, new[offset:offset + step])
+            await asyncio.to_thread(check, old)
+        await writer.close_handle(over)
+        await asyncio.to_thread(check, new)
+        assert await reader.read(reading, 0, MIB // 8) == old, "a reader keeps the version that it opened"
+        for sftp in (writer, reader):
+            await sftp.close()
+
+    asyncio.run(play())
+    assert shared_cluster.sftp(three, f"get whole/unclosed {tmp_path}/seen\n", check=False).returncode != 0
+
+
+@pytest.mark.soak
 def test_overwriting_is_atomic_and_unpublished_bytes_are_nobody_elses(shared_cluster: Cluster, tmp_path: Path) -> None:
+    """The same with OpenSSH as the writer, and a reader that looks at arbitrary moments."""
     one, two, _ = shared_cluster.names
     old, new = tmp_path / "old", tmp_path / "new"
     old.write_bytes(b"old" * 100)
@@ -68,9 +135,9 @@ def test_overwriting_is_atomic_and_unpublished_bytes_are_nobody_elses(shared_clu
 def test_a_lost_connection_publishes_nothing(shared_cluster: Cluster, tmp_path: Path) -> None:
     one, two, _ = shared_cluster.names
     source = tmp_path / "big"
-    source.write_bytes(os.urandom(40 << 20))
+    source.write_bytes(os.urandom(tiers.scaled(10, 40) * MIB))
     client = subprocess.Popen(
-        shared_cluster.sftp_command(one, "-l", "4000"),  # over a minute: under way however busy this machine is
+        shared_cluster.sftp_command(one, "-l", "1000"),  # over a minute: under way however busy this machine is
         stdin=subprocess.PIPE,
         stdout=subprocess.DEVNULL,
         stderr=subprocess.DEVNULL,
@@ -133,34 +200,83 @@ def test_users_do_not_see_each_other(shared_cluster: Cluster, tmp_path: Path) ->
     assert not (tmp_path / "stolen").exists()
 
 
+@pytest.mark.promise(4)
+def test_commands_in_flight_when_the_leader_dies_are_committed_once(cluster: Cluster) -> None:
+    """The followers propose them again to the next leader. A MKDIR that was applied twice would fail."""
+    leader = cluster.leader()
+    followers = [name for name in cluster.names if name != leader]
+    acknowledged: list[list[str]] = [[] for _ in range(8)]
+
+    async def work(number: int, sftp: RawSftp, over: asyncio.Event) -> None:
+        turn = 0
+        while not over.is_set():
+            turn += 1
+            path = f"/once-{number}-{turn}"
+            try:
+                await (sftp.put(path, path.encode()) if number % 2 else sftp.call(p.MKDIR, s(path)))
+                acknowledged[number].append(path)
+            except Status as refusal:  # if the election outlasts the deadline; then it is applied at most once
+                assert "no quorum" in refusal.text, refusal
+        await sftp.close()
+
+    def wait_for_progress() -> None:
+        before = [len(paths) for paths in acknowledged]
+        wait_for("progress of each session", lambda: all(
+            len(paths) >= count + 3 for paths, count in zip(acknowledged, before, strict=True)))
+
+    async def play() -> None:
+        over = asyncio.Event()
+        sessions = [await connect(cluster, followers[number // 2 % 2]) for number in range(len(acknowledged))]
+        async with asyncio.TaskGroup() as group:
+            for number, sftp in enumerate(sessions):
+                group.create_task(work(number, sftp, over))
+            await asyncio.to_thread(wait_for_progress)
+            await asyncio.to_thread(cluster.kill, leader)
+            await asyncio.to_thread(wait_for_progress)
+            over.set()
+
+    asyncio.run(play())
+    for node in followers:
+        committed = Counter(record["path"] for record in cluster.audit(node=node)
+                            if record["kind"] in ("mkdir", "publish"))
+        assert set(committed.values()) == {1}, committed.most_common(3)
+        assert {path for paths in acknowledged for path in paths} <= committed.keys()
+
+
+@pytest.mark.promise(5)
+@pytest.mark.timed
 def test_audit_tells_who_did_what_once(shared_cluster: Cluster, tmp_path: Path) -> None:
     one, two, _ = shared_cluster.names
     source = tmp_path / "audited"
     source.write_bytes(b"12345")
     shared_cluster.sftp(one, f"put {source} audited\n")
     shared_cluster.sftp(two, f"get audited {tmp_path}/back\n")
-    wait_for(
-        "the end of the read",
-        lambda: any(r["kind"] == "read_end" for r in shared_cluster.audit("--path", "audited")),
-        5,
-    )
+    began = time.monotonic()
+    wait_for("the end of the read", lambda: shared_cluster.audit("--kind", "read_end", "--path", "audited"))
+    tiers.assert_within(time.monotonic() - began, 5, "recording the end of a read")
     records = shared_cluster.audit("--path", "audited")
     kinds = [r["kind"] for r in records]
     assert kinds == ["open", "publish", "open", "read_end"], kinds
     publish = next(r for r in records if r["kind"] == "publish")
     assert publish["user"] == "demo" and publish["size"] == 5 and publish["address"].startswith("127.0.0.1")
     assert all(shared_cluster.audit("--path", "audited", node=n) == records for n in shared_cluster.names)
+    logins = [r["session"] for r in shared_cluster.audit("--kind", "login")]
+    assert [logins.count(r["session"]) for r in records] == [1] * len(records)
+    assert shared_cluster.run("audit", "verify").returncode == 0
 
 
-def test_new_sessions_are_spread(shared_cluster: Cluster) -> None:
-    one = shared_cluster.names[0]
-    # What earlier tests left behind would rightly weigh in.
-    wait_for("an idle cluster", lambda: not any(m["sessions"] for m in shared_cluster.status()["members"]))
+@pytest.mark.promise(8)
+@pytest.mark.timings({"core.routing.BUSY_SESSIONS": 0.0, "core.routing.BUSY_SHARE": 0.0})
+def test_new_sessions_are_spread(cluster: ForkedCluster) -> None:
+    """Only sessions count as load here, since the CPU figures of the members depend on what else the machine runs."""
+    cluster.unpin()
+    one = cluster.names[0]
     clients = []
     try:
         for _ in range(9):
+            wait_for("no suspect member", lambda: {m["state"] for m in cluster.status(one)["members"]} == {"alive"})
             client = subprocess.Popen(
-                shared_cluster.sftp_command(one),
+                cluster.sftp_command(one),
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=subprocess.DEVNULL,
@@ -171,8 +287,8 @@ def test_new_sessions_are_spread(shared_cluster: Cluster) -> None:
             client.stdin.flush()
             client.stdout.readline()
             client.stdout.readline()
-        logins = shared_cluster.audit("--kind", "login")[-9:]
-        counts = {name: sum(r["member"] == name for r in logins) for name in shared_cluster.names}
+        logins = cluster.audit("--kind", "login")
+        counts = {name: sum(r["member"] == name for r in logins) for name in cluster.names}
         assert all(2 <= count <= 4 for count in counts.values()), counts
         assert {r["address"].rsplit(":", 1)[0] for r in logins} == {"127.0.0.1"}
         assert len({r["address"] for r in logins}) == 9, "the client's real address and port is recorded"

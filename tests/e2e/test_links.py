@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.harness import Cluster, wait_for
-from tests.e2e.test_dedup import added, stored
+from tests.e2e.harness import Cluster
+from tests.e2e.test_dedup import NO_FALSE_DEATHS, added, stored
 
 
 @pytest.fixture(scope="module")
@@ -27,7 +27,6 @@ def content(cluster: Cluster, node: str, name: str, folder: Path) -> bytes:
     return (folder / "got").read_bytes()
 
 
-@pytest.mark.slow
 def test_symbolic_links(shared_cluster: Cluster, source: Path, tmp_path: Path) -> None:
     one, two, three = shared_cluster.names
     shared_cluster.sftp(one, f"mkdir sy\nmkdir sy/d\nput {source} sy/d/real\nln -s d/real sy/rel\n"
@@ -69,28 +68,28 @@ def test_hard_links(shared_cluster: Cluster, source: Path, tmp_path: Path) -> No
     assert (record["path"], record["target"]) == ("/ha/a", "/ha/b")
 
 
-@pytest.mark.slow
-def test_cp_moves_no_bytes(shared_cluster: Cluster, source: Path, tmp_path: Path) -> None:
-    one, two, three = shared_cluster.names
-    source.write_bytes(os.urandom(source.stat().st_size))  # so that its copies are new ones, and can be waited for
-    start = stored(shared_cluster)
-    shared_cluster.sftp(one, f"put {source} cp-from\n")
-    wait_for("three copies", lambda: added(shared_cluster, start, start) == [4, 4, 4])
-    before = stored(shared_cluster)
-    shared_cluster.sftp(two, "cp cp-from cp-to\n")
-    assert added(shared_cluster, before, start) == [0, 0, 0], "nothing was stored anew"
-    assert content(shared_cluster, three, "cp-to", tmp_path) == source.read_bytes()
-    (copy,) = shared_cluster.audit("--kind", "copy", "--path", "cp-from", node=three)
-    put, copied = shared_cluster.audit("--kind", "publish", "--path", "cp-from"), shared_cluster.audit(
+@pytest.mark.timings(NO_FALSE_DEATHS)
+def test_cp_moves_no_bytes(cluster: Cluster, source: Path, tmp_path: Path) -> None:
+    one, two, three = cluster.names
+    start = stored(cluster)
+    cluster.sftp(one, f"put {source} cp-from\n")
+    assert added(cluster, start) == [4, 4, 4]
+    before = stored(cluster)
+    cluster.sftp(two, "cp cp-from cp-to\n")
+    assert added(cluster, before) == [0, 0, 0], "nothing was stored anew"
+    assert content(cluster, three, "cp-to", tmp_path) == source.read_bytes()
+    (copy,) = cluster.audit("--kind", "copy", "--path", "cp-from", node=three)
+    put, copied = cluster.audit("--kind", "publish", "--path", "cp-from"), cluster.audit(
         "--kind", "publish", "--path", "cp-to")
     assert (copy["path"], copy["target"], copy["size"]) == ("/cp-from", "/cp-to", source.stat().st_size)
     assert put[0]["digest"] == copied[0]["digest"] == copy["digest"] != ""
-    shared_cluster.sftp(three, "rm cp-from\n")
-    assert content(shared_cluster, one, "cp-to", tmp_path) == source.read_bytes()
+    cluster.sftp(three, "rm cp-from\n")
+    assert content(cluster, one, "cp-to", tmp_path) == source.read_bytes()
 
 
 def test_df_tells_of_the_quota_and_else_of_the_cluster(shared_cluster: Cluster, source: Path, tmp_path: Path) -> None:
     one, two, three = shared_cluster.names
+    disk_at_start = os.statvfs(tmp_path)
     key = Path(shared_cluster.about["users"][0]["key"])
     shared_cluster.run("user", "add", "small", "--quota", "20MiB", "--key", str(key) + ".pub", node=one)
 
@@ -102,11 +101,12 @@ def test_df_tells_of_the_quota_and_else_of_the_cluster(shared_cluster: Cluster, 
     shared_cluster.sftp(two, f"put {source} x\nln x y\n", user="small")
     used = -(-source.stat().st_size // 1024)
     assert df(three, "small") == [20480, used, 20480 - used, 20480 - used, 100 * used // 20480], "charged once"
+    shared_cluster.settle()  # the members' reports of free space are now newer than `disk_at_start`
     disk = os.statvfs(shared_cluster.node(one)["data_dir"])
     total, _, free, *_ = df(one, "demo")
     usable = disk.f_blocks - disk.f_bfree + disk.f_bavail
     assert abs(total - usable * disk.f_frsize // 1024) <= 1024, "three copies on three disks of this size"
-    most = max(disk.f_bavail, os.statvfs(shared_cluster.node(one)["data_dir"]).f_bavail)  # other tests free gigabytes
+    most = max(seen.f_bavail for seen in (disk_at_start, disk, os.statvfs(tmp_path)))  # other tests share the disk
     assert free < most * disk.f_frsize // 1024, "the reserve is not free"
     done = shared_cluster.sftp(three, "cp x z1\ncp x z2\ncp x z3\ncp x z4\n", user="small", check=False)
     assert done.returncode == 1 and b"z4" in done.stderr, "a copy counts, though its chunks are stored once"

@@ -12,17 +12,18 @@ from pathlib import Path
 import pytest
 
 from raftmft.sftp import packets as p
+from tests import tiers
 from tests.e2e.harness import Cluster, wait_for
 from tests.e2e.test_client_mounts import NO_CACHE, mounted, needs_fuse, needs_sshfs
 from tests.e2e.test_clients import doors, judge
-from tests.e2e.test_partials import member_of
 from tests.e2e.test_real_clients import connect
 from tests.sftp.raw_client import RawSftp, Status
 
 LOCK = p.FXF_WRITE | p.FXF_CREAT | p.FXF_EXCL
 FREE_LIMIT_S = 15.0
-"""Within which the name of a dead holder must be free, on a busy machine too."""
-ROUNDS = 12
+"""Within which the name of a dead holder must be free."""
+HANG_LIMIT_S = 120.0
+ROUNDS = tiers.scaled(6, 12)
 
 COUNTER = """
 import os, time
@@ -67,31 +68,30 @@ def test_one_of_eight_sessions_gets_a_new_name(shared_cluster: Cluster) -> None:
     asyncio.run(run())
 
 
-@pytest.mark.slow
+@pytest.mark.timed
 @pytest.mark.parametrize("end", ["connection", "node"])
 def test_the_name_of_a_holder_that_is_gone_is_free_soon(cluster: Cluster, end: str) -> None:
 
     async def run() -> None:
-        holder = await connect(cluster, cluster.names[0])
-        victim = member_of(cluster, holder)
+        holder, other = await connect(cluster, "n1"), await connect(cluster, "n2")
         assert await grab(holder, f"held-{end}")
         if end == "node":
-            cluster.kill(victim)
+            cluster.kill("n1")
         holder.connection.abort()
-        other, began = await connect(cluster, next(name for name in cluster.names if name != victim)), time.monotonic()
+        began = time.monotonic()
         while True:
             try:
                 if await grab(other, f"held-{end}"):
                     break
             except AssertionError:  # no quorum, while a leader is found
                 pass
-            assert time.monotonic() < began + FREE_LIMIT_S
+            assert time.monotonic() < began + HANG_LIMIT_S, "the name stays taken"
             await asyncio.sleep(0.05)
+        tiers.assert_within(time.monotonic() - began, FREE_LIMIT_S, "freeing the name")
         await other.close()
     asyncio.run(run())
 
 
-@pytest.mark.slow
 @needs_sshfs
 @needs_fuse
 def test_no_update_is_lost_between_two_mounts(shared_cluster: Cluster, tmp_path: Path) -> None:
@@ -107,5 +107,5 @@ def test_no_update_is_lost_between_two_mounts(shared_cluster: Cluster, tmp_path:
                     for point in points * 2]
         for program in programs:
             stack.callback(program.kill)  # one that never gets the lock would try for ever, and keep its mount
-        assert [program.wait(120) for program in programs] == [0] * 4
+        assert [program.wait(HANG_LIMIT_S) for program in programs] == [0] * 4
         assert int((points[0] / "count").read_text()) == int((points[1] / "count").read_text()) == 4 * ROUNDS

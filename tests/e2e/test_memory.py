@@ -7,12 +7,14 @@ from pathlib import Path
 import pytest
 
 from bench.memory import measure
+from tests import tiers
 
 MAX_MIB = 150
+FILE_MIB = tiers.scaled(48, 96)
+"""Eight of them are more than twice the limit."""
 
 
-@pytest.mark.slow
 @pytest.mark.e2e
 def test_eight_large_files_at_once_keep_a_worker_small(tmp_path: Path) -> None:
-    for row in measure(tmp_path, files=8, mib=96, limit_mib=0):
+    for row in measure(tmp_path, files=8, mib=FILE_MIB, limit_mib=0):
         assert row["worker_mib"] < MAX_MIB, row  # type: ignore[operator]

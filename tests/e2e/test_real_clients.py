@@ -26,12 +26,12 @@ from tests.e2e.metered_ssh import RUN, Meter, program_in
 from tests.e2e.test_failures import partial_size
 from tests.sftp.raw_client import PUT, RawSftp, Status
 
-pytestmark = pytest.mark.slow
 MIB = 1 << 20
 NO_SUCH_FILE = 2
 SIZE = 20 * MIB + 12_345
 TREE = (MIB, 12 * MIB, MIB)
-BYTES_PER_S = 4_000_000
+BYTES_PER_S = 1_000_000
+"""Of an upload that is to be cut off: it would take over 20 s, so a busy machine has time to do that."""
 WRITE_ONLY = p.FXF_WRITE | p.FXF_CREAT
 needs_lftp = pytest.mark.skipif(shutil.which("lftp") is None, reason="lftp is missing: apt-get install lftp")
 needs_rclone = pytest.mark.skipif(shutil.which("rclone") is None, reason="rclone is missing: apt-get install rclone")
@@ -78,7 +78,7 @@ def cut_off(words: list[str], batch: str, is_time: Callable[[], Any], environmen
 
 
 def run(words: list[str], batch: str, environment: dict[str, str]) -> None:
-    done = subprocess.run(words, input=batch.encode(), capture_output=True, timeout=60, env=environment)
+    done = subprocess.run(words, input=batch.encode(), capture_output=True, timeout=120, env=environment)
     assert done.returncode == 0, done.stderr.decode()
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Iterator
+from collections import Counter
 from contextlib import closing
 from pathlib import Path
 from typing import Any
@@ -15,6 +15,7 @@ import pytest
 from raftmft.core.schema import open_reader
 from raftmft.node.host.datadir import DataDir
 from raftmft.sftp import packets as p
+from tests import tiers
 from tests.e2e.harness import Cluster, wait_for
 from tests.sftp.raw_client import PUT, RawSftp
 
@@ -44,15 +45,15 @@ def settled(cluster: Cluster) -> int:
         if now != seen[0]:
             seen[:] = [now, time.monotonic()]
         return time.monotonic() - seen[1] > QUIET_S
-    wait_for("a quiet log", look, 30)
+    wait_for("a quiet log", look)
     return int(seen[0])
 
 
 @pytest.fixture
-def relaxed(shared_cluster: Cluster) -> Iterator[Cluster]:
-    shared_cluster.run("config", "set", "audit.opens", "relaxed")
-    yield shared_cluster
-    shared_cluster.run("config", "set", "audit.opens", "")
+def relaxed(cluster: Cluster) -> Cluster:
+    cluster.run("config", "set", "audit.opens", "relaxed")
+    cluster.settle()
+    return cluster
 
 
 def opens_of(cluster: Cluster, path: str, node: str | None = None) -> list[dict[str, Any]]:
@@ -78,17 +79,15 @@ async def costs(cluster: Cluster, prefix: str) -> tuple[float, float, float]:
         await sftp.close()
 
 
-@pytest.mark.slow
-def test_a_put_is_two_entries_and_a_get_is_one_beside_its_share_of_a_batch(shared_cluster: Cluster) -> None:
+def test_a_put_is_two_entries_and_a_get_is_one_beside_its_share_of_a_batch(cluster: Cluster) -> None:
     """OPEN to write and CLOSE are acknowledged, and audited, each on its own; so is an OPEN to read. The ends of reads
     go together, at most four times a second. The cheaper of two rounds counts: the cluster's chores add entries, too.
     """
-    rounds = [asyncio.run(costs(shared_cluster, f"cost-{number}")) for number in range(2)]
+    rounds = [asyncio.run(costs(cluster, f"cost-{number}")) for number in range(2)]
     assert min(put for put, _, _ in rounds) == 2 * FILES
     assert any(FILES < get <= FILES + 2 + 4 * took_s for _, get, took_s in rounds), rounds
 
 
-@pytest.mark.slow
 def test_relaxed_opens_are_recorded_within_a_second_and_survive_their_reader(relaxed: Cluster) -> None:
     async def play() -> None:
         sftp = await connect(relaxed, relaxed.names[0])
@@ -112,72 +111,81 @@ def test_relaxed_opens_are_recorded_within_a_second_and_survive_their_reader(rel
     assert end["outcome"] == "ok" and end["index"] >= record["index"]
 
 
-@pytest.mark.slow
-def test_the_setting_is_switched_while_sessions_read(shared_cluster: Cluster) -> None:
-    async def reader(name: str, over: asyncio.Event) -> int:
-        sftp = await connect(shared_cluster, name)
-        count = 0
+def test_the_setting_is_switched_while_sessions_read(cluster: Cluster) -> None:
+    answered = Counter[int]()
+
+    async def reader(number: int, name: str, over: asyncio.Event) -> None:
+        sftp = await connect(cluster, name)
         try:
             while not over.is_set():
                 handle = await sftp.open_file("switched", p.FXF_READ)
                 assert await sftp.read(handle, 0, 100) == b"content"
                 await sftp.close_handle(handle)
-                count += 1
+                answered[number] += 1
         finally:
             await sftp.close()
-        return count
 
-    async def play() -> int:
-        sftp = await connect(shared_cluster, shared_cluster.names[0])
+    def switch(value: str, readers: int) -> None:
+        cluster.run("config", "set", "audit.opens", value)
+        before = [answered[number] for number in range(readers)]
+        wait_for(f"opens of each reader with {value!r}", lambda: all(
+            answered[number] >= count + 3 for number, count in enumerate(before)))
+
+    async def play() -> None:
+        sftp = await connect(cluster, cluster.names[0])
         await sftp.put("switched", b"content")
         await sftp.close()
         over = asyncio.Event()
-        readers = [asyncio.create_task(reader(name, over)) for name in shared_cluster.names * 2]
-        for value in ("relaxed", "strict", "relaxed", ""):
-            await asyncio.to_thread(shared_cluster.run, "config", "set", "audit.opens", value)
-        over.set()
-        return sum(await asyncio.gather(*readers))
+        async with asyncio.TaskGroup() as group:
+            readers = [group.create_task(reader(number, name, over)) for number, name in enumerate(cluster.names * 2)]
+            for value in ("relaxed", "strict", "relaxed", ""):
+                await asyncio.to_thread(switch, value, len(readers))
+            over.set()
 
-    count = asyncio.run(play())
-    wait_for("every open, once", lambda: len(opens_of(shared_cluster, "/switched")) >= count, 10)
-    records = opens_of(shared_cluster, "/switched")
+    asyncio.run(play())
+    count = answered.total()
+    wait_for("every open, once", lambda: len(opens_of(cluster, "/switched")) >= count)
+    records = opens_of(cluster, "/switched")
     assert len(records) == count, "each open that was answered is recorded once"
     assert {r["outcome"].split(" index")[0] for r in records} == {"ok", "ok, as of"}
-    assert shared_cluster.run("audit", "verify").returncode == 0
+    assert cluster.run("audit", "verify").returncode == 0
 
 
-@pytest.mark.slow
-def test_a_killed_node_loses_no_more_than_its_last_second(cluster: Cluster, tmp_path: Path) -> None:
-    one = cluster.names[0]
-    cluster.run("config", "set", "audit.opens", "relaxed")
+@pytest.mark.timed
+def test_a_killed_node_loses_no_more_than_its_last_second(relaxed: Cluster, tmp_path: Path) -> None:
+    one, other, _ = relaxed.names
     source = tmp_path / "x"
     source.write_bytes(b"content")
-    cluster.sftp(one, f"put {source} kept\n")
+    relaxed.sftp(one, f"put {source} kept\n")
+    answered_at: list[float] = []
 
-    async def play() -> tuple[int, int, str]:
-        """How many opens were answered in all, how many of them over a second before the kill, and of which member."""
-        sftp = await connect(cluster, one)
-        name = wait_for("the session", lambda: next((n for n in cluster.names if _serves(cluster, n)), None))
-        times = []
-        begun = time.monotonic()
-        while time.monotonic() - begun < 2.5:
+    async def open_for(sftp: RawSftp, duration_s: float) -> None:
+        end = time.monotonic() + duration_s
+        while True:
             handle = await sftp.open_file("kept", p.FXF_READ)
-            times.append(time.monotonic())
+            answered_at.append(time.monotonic())
             await sftp.close_handle(handle)
-        killed = time.monotonic()
-        cluster.kill(name)
-        return len(times), sum(1 for at in times if at < killed - 1.0), name
+            if time.monotonic() >= end:
+                return
 
-    answered, due, killed = asyncio.run(play())
-    other = next(name for name in cluster.names if name != killed)
-    found = wait_for("what was recorded", lambda: opens_of(cluster, "/kept", other), 20)
-    assert due <= len(found) <= answered and due > 0
+    async def play() -> tuple[int, float]:
+        """How many opens were known to be recorded, and when the node was killed."""
+        sftp = await connect(relaxed, one)
+        await open_for(sftp, 0.5)
+        early = len(answered_at)
+        await asyncio.to_thread(wait_for, "their records", lambda: len(opens_of(relaxed, "/kept", other)) >= early)
+        await open_for(sftp, tiers.scaled(1.0, 2.5))
+        killed_at = time.monotonic()
+        relaxed.kill(one)
+        return early, killed_at
+
+    early, killed_at = asyncio.run(play())
+    relaxed.settle(copies=False)
+    found = opens_of(relaxed, "/kept", other)
+    assert early <= len(found) <= len(answered_at)
     assert len({(r["index"], r["hash"]) for r in found}) == len(found)
-
-
-def _serves(cluster: Cluster, name: str) -> bool:
-    """Whether the node has a live session."""
-    return any(m["name"] == name and m["sessions"] for m in cluster.status(name)["members"])
+    oldest_lost_at = min(answered_at[len(found):], default=killed_at)
+    tiers.assert_within(killed_at - oldest_lost_at, 1.0, "the age of the oldest open that was lost")
 
 
 def test_files_that_were_synced_and_closed_do_not_stay_open_in_the_state(shared_cluster: Cluster) -> None:

@@ -1,5 +1,5 @@
-"""Prints what tests/e2e/test_clients.py finds as a table, client x scenario (ok, FAILED, or why it was skipped), and a
-line for every other test with real clients. With --long those take more than CI has time for.
+"""Prints what tests/e2e/test_clients.py finds as a table, client x scenario (ok, FAILED, or why it did not run), and a
+line for every other test with real clients, soak cases included. With --long the tests on mounts take many more steps.
 """
 
 from __future__ import annotations
@@ -11,10 +11,11 @@ import tempfile
 from pathlib import Path
 from xml.etree import ElementTree
 
+from tests import tiers
 from tests.e2e.test_clients import CLIENTS, LIBRARIES, SCENARIOS
 
 LIMIT_S, LONG_LIMIT_S = 1800, 7200
-OTHERS = ("ways", "mounts", "backups")
+OTHERS = ("ways", "mounts", "syncs", "backups")
 
 
 def outcome(case: ElementTree.Element) -> str:
@@ -22,7 +23,7 @@ def outcome(case: ElementTree.Element) -> str:
     if case.find("failure") is not None or case.find("error") is not None:
         return "FAILED"
     skipped = case.find("skipped")
-    return "ok" if skipped is None else skipped.get("message", "").rsplit(" cannot: ")[-1]
+    return "ok" if skipped is None else skipped.get("message", "")
 
 
 def main() -> int:
@@ -36,14 +37,15 @@ def main() -> int:
         report = Path(folder) / "report.xml"
         done = subprocess.run([sys.executable, "-m", "pytest", "-q", f"--junitxml={report}", *files],
                               stdout=sys.stderr, timeout=LONG_LIMIT_S if is_long else LIMIT_S, check=False,
-                              env={**os.environ, "RAFTMFT_ALL_CLIENTS": "1",
+                              env={**os.environ, tiers.SOAK_VARIABLE: "full",
                                    **({"RAFTMFT_LONG": "1"} if is_long else {})})
         cells = {case.get("name", ""): outcome(case) for case in ElementTree.parse(report).iter("testcase")}
     scenarios = [scenario.__name__ for scenario in SCENARIOS]
     print("| client | " + " | ".join(scenarios) + " |")
     print("|---" * (len(scenarios) + 1) + "|")
     for client in (*CLIENTS, *LIBRARIES):
-        row = [cells.pop(f"test_client[{client.name}-{scenario}]", "not run") for scenario in scenarios]
+        row = [client.lacks(*verbs) or cells.pop(f"test_client[{client.name}-{scenario.__name__}]", "not run")
+               for scenario, verbs in SCENARIOS.items()]
         print(f"| {client.name} | " + " | ".join(row) + " |")
     print("\n| and | |\n|---|---|")
     for name, cell in cells.items():
