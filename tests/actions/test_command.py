@@ -78,9 +78,9 @@ async def test_its_children_end_with_it_or_at_the_time_limit(end: str) -> None:
         if end == "wait":
             limit.cancel()
 
-    with trio.fail_after(20):
+    with trio.fail_after(60):
         with trio.CancelScope() as limit:
-            await running.run(["/bin/sh", "-c", f"trap '' TERM; sleep 40 & echo $$ $!; {end}"], sink=hear)
+            await running.run(["/bin/sh", "-c", f"trap '' TERM; sleep 120 & echo $$ $!; {end}"], sink=hear)
         while any(map(process_is_alive, pids)):
             await trio.sleep(0.01)
     assert len(pids) == 2

@@ -1,5 +1,6 @@
 """decrypt and encrypt, beside a partner's gpg."""
 
+import shutil
 import subprocess
 from dataclasses import replace
 from tempfile import TemporaryDirectory
@@ -10,6 +11,7 @@ import trio
 from raftmft.node.actions.base import Failed
 from tests.actions.world import checked, do, job
 
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(shutil.which("gpg") is None, reason="gpg is missing")]
 DATA = bytes(range(256)) * 2000
 
 

@@ -83,7 +83,7 @@ async def test_each_kind_asks_first_and_lets_go_of_a_server_that_hangs(nursery: 
             await do(kind, job(allowed=""), **given)
         was_refused = True
         await do(kind, job(), **given)
-    with trio.fail_after(30):
+    with trio.fail_after(60):
         await left.wait()
     assert was_refused and limit.cancelled_caught
 

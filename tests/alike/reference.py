@@ -26,8 +26,10 @@ class Reference:
     """Starts servers in new homes below `folder`."""
 
     def __init__(self, folder: Path) -> None:
-        if not SERVER.exists() or os.geteuid() != 0:
-            pytest.skip("needs root and OpenSSH's sftp-server, to keep it in a home")
+        if not SERVER.exists():
+            pytest.skip("OpenSSH's sftp-server is missing: apt-get install openssh-sftp-server")
+        if os.geteuid() != 0:
+            pytest.skip("needs root: sftp-server runs in a chroot")
         self._folder, self._count = folder, 0
         self._tools = folder / "tools"
         self._tools.mkdir()

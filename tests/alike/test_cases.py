@@ -13,6 +13,8 @@ from tests.alike.cases import PATHS, REQUESTS, SEQUENCES
 from tests.alike.pair import Pair
 from tests.alike.wanted import difference
 
+pytestmark = pytest.mark.slow  # OpenSSH's server runs in a chroot, which needs root
+
 
 def run(folder: Path, work: Callable[[Pair], Awaitable[Any]]) -> Any:
     """With both servers."""
@@ -58,7 +60,6 @@ def test_every_path(request_name: str, tmp_path: Path) -> None:
     assert not (found := run(tmp_path, work)), "\n".join(found)
 
 
-@pytest.mark.slow
 def test_every_sequence(tmp_path: Path) -> None:
     async def work(pair: Pair) -> list[str]:
         found = []

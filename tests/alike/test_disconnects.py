@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from raftmft.sftp import closing
 from raftmft.sftp import packets as p
 from raftmft.sftp.attrs import FileAttrs, encode_attrs
 from tests.sftp.raw_client import PUT, RESUME, Status, s
@@ -23,7 +24,9 @@ PACKETS = PIECES + 3
 
 @pytest.mark.parametrize("is_answered", [True, False])
 @pytest.mark.parametrize("old", [OLD, None])
-def test_each_packet(tmp_path: Path, old: bytes | None, is_answered: bool) -> None:
+def test_each_packet(tmp_path: Path, old: bytes | None, is_answered: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(closing, "LAST_CHECKPOINT_S", 120.0)  # a slow disk must not cost the last checkpoint
+
     async def main() -> None:
         cluster = TwoNodes(tmp_path, ["anna"])
         other = await cluster.login("anna", 1)

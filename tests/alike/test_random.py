@@ -14,12 +14,13 @@ from hypothesis import HealthCheck, Phase, given, settings
 from hypothesis import strategies as st
 
 from raftmft.sftp import packets as p
+from tests import tiers
 from tests.alike import asking as a
 from tests.alike.asking import APPEND, CREAT, EXCL, PUT, READ, TRUNC, WRITE, Ask, by_handle, by_path
 from tests.alike.pair import Pair
 from tests.alike.test_cases import compare, run
 
-EXAMPLES, MAX_STEPS = 60, 12
+EXAMPLES, MAX_STEPS = tiers.scaled(25, 60), 12
 PATHS = st.sampled_from((
     "file", "other", "dir", "full", "full/inner", "dir/new", "new", "tofile", "todir", "todir/inner", "todir/new",
     "dangling", "new/new", "dir/../file", "todir/../other", "dir/", "new/", "/"))

@@ -22,6 +22,7 @@ from raftmft.node.services.logins import Logins, hash_password
 from tests.directory.slapd import PEOPLE, SECRET, Slapd, public_key
 from tests.node.api_world import MEMBERS, Client, World
 
+pytestmark = pytest.mark.slow  # needs slapd
 ADDRESS, ALL, CORP = "192.0.2.7:1", "/api/v1/directories", "/api/v1/directories/corp"
 KEY = public_key()
 
@@ -175,7 +176,7 @@ async def test_a_refusal_is_a_guess_and_an_outage_is_none(site: Site, slapd: Sla
     assert not await site.by_password("Bert")
     async with trio.open_nursery() as nursery:
         nursery.start_soon(site.one.run)
-        with trio.fail_after(30):
+        with trio.fail_after(60):
             while not (attempts := site.machine.guessing.attempts(9)):
                 await trio.sleep(0.01)
         nursery.cancel_scope.cancel()

@@ -25,6 +25,7 @@ def ask(slapd: Slapd, name: str, password: str | None = "right", secret: str = S
     return ldap.ask(it, it.servers[0], secret.encode(), name, None if password is None else password.encode())
 
 
+@pytest.mark.slow
 def test_only_the_right_password_is_a_proof_by_search_or_pattern(slapd: Slapd) -> None:
     slapd.person("Anna", "grün²")
     for way in WAYS:
@@ -34,6 +35,7 @@ def test_only_the_right_password_is_a_proof_by_search_or_pattern(slapd: Slapd) -
         assert ask(slapd, "anna", "grün²", filter="description=sftp", **way) == NOBODY
 
 
+@pytest.mark.slow
 def test_certificates_are_verified_by_authority_and_name(slapd: Slapd) -> None:
     slapd.person("anna")
     for url in (slapd.ldap, slapd.ldaps):
@@ -44,6 +46,7 @@ def test_certificates_are_verified_by_authority_and_name(slapd: Slapd) -> None:
                 ask(slapd, "anna", **{"servers": url, **wrong})
 
 
+@pytest.mark.slow
 def test_a_server_without_tls_is_used_only_if_asked_for(tmp_path: Path) -> None:
     with Slapd(tmp_path, tls=False) as slapd:
         slapd.person("anna")
@@ -52,6 +55,7 @@ def test_a_server_without_tls_is_used_only_if_asked_for(tmp_path: Path) -> None:
         assert ask(slapd, "anna", servers=slapd.ldap, plain=True).is_proven
 
 
+@pytest.mark.slow
 def test_marks_in_a_name_stand_for_themselves(slapd: Slapd) -> None:
     names = ("anna", "a*", "a)(uid=b", "doe, jo+x", "#a<=b", "{dn}", "jörg m", "r&d")
     staff = slapd.group("staff", *map(slapd.person, names))
@@ -62,6 +66,7 @@ def test_marks_in_a_name_stand_for_themselves(slapd: Slapd) -> None:
         assert ask(slapd, "*", **way) == ask(slapd, "jörg  m", **way) == NOBODY
 
 
+@pytest.mark.slow
 def test_one_name_is_one_entry_and_one_entry_one_name(slapd: Slapd) -> None:
     slapd.person("anna")
     for twin in "ab":
@@ -71,6 +76,7 @@ def test_one_name_is_one_entry_and_one_entry_one_name(slapd: Slapd) -> None:
     assert "several names" in ask(slapd, "bertie").problem
 
 
+@pytest.mark.slow
 def test_groups_by_member_of_or_by_a_search_and_never_a_part_of_them(slapd: Slapd) -> None:
     anna, _ = slapd.person("anna"), slapd.person("bert")
     staff = slapd.group("staff", anna)
@@ -85,6 +91,7 @@ def test_groups_by_member_of_or_by_a_search_and_never_a_part_of_them(slapd: Slap
         ask(slapd, "anna", group_base=GROUPS, bind_dn="")
 
 
+@pytest.mark.slow
 def test_a_key_that_cannot_count_is_left_out_alone(slapd: Slapd) -> None:
     good = f'from="10.0.0.0/8" {public_key()}'
     slapd.person("anna", sshPublicKey=[good, "junk", f'command="ls" {public_key()}',
@@ -93,6 +100,7 @@ def test_a_key_that_cannot_count_is_left_out_alone(slapd: Slapd) -> None:
     assert entry.keys == (good,) and len(entry.bad_keys) == 3
 
 
+@pytest.mark.slow
 def test_the_standing_of_an_account_is_known_without_a_bind(slapd: Slapd) -> None:
     for number, (attributes, word) in enumerate([
         ({"accountExpires": "0", "shadowExpire": "-1"}, ""), ({"accountExpires": str(2**63 - 1)}, ""),
@@ -106,6 +114,7 @@ def test_the_standing_of_an_account_is_known_without_a_bind(slapd: Slapd) -> Non
         assert word in problem and bool(word) == bool(problem), attributes
 
 
+@pytest.mark.slow
 def test_referrals_are_not_followed(slapd: Slapd) -> None:
     slapd.person("anna")
     with socket.create_server((HOST, 0)) as other:
@@ -116,6 +125,7 @@ def test_referrals_are_not_followed(slapd: Slapd) -> None:
         assert not select.select([other], [], [], 0)[0]
 
 
+@pytest.mark.slow
 def test_wrong_settings_are_no_verdict_on_a_user(slapd: Slapd) -> None:
     for name in ("anna", ""):
         for secret in ("wrong", ""):
@@ -125,6 +135,7 @@ def test_wrong_settings_are_no_verdict_on_a_user(slapd: Slapd) -> None:
             ask(slapd, name, base=f"ou=typo,{PEOPLE}")
 
 
+@pytest.mark.slow
 def test_an_answer_is_bounded_in_time_and_size(slapd: Slapd, monkeypatch: pytest.MonkeyPatch) -> None:
     slapd.person("anna", sshPublicKey="x" * 200)
     with slowed(slapd.port, 0.02, 1) as port, pytest.raises(NotApplied, match="no answer within 1 s"):

@@ -7,14 +7,16 @@ from __future__ import annotations
 
 import pytest
 
-from tests.e2e.harness import Cluster
+from tests import tiers
+from tests.e2e.templates import ForkedCluster
 from tests.table.real import run_seed_on
 
 STEPS = 150
 
 
-@pytest.mark.parametrize("seed", [0, 1])
-def test_every_answer_is_the_models(shared_cluster: Cluster, seed: int) -> None:
-    report = run_seed_on(shared_cluster, seed, STEPS)
+@pytest.mark.parametrize("seed", tiers.scaled([0], [0, 1]))
+def test_every_answer_is_the_models(cluster: ForkedCluster, seed: int) -> None:
+    cluster.pin("n3", "n2")  # some sessions are relayed
+    report = run_seed_on(cluster, seed, STEPS)
     assert not report.failure, "\n".join(
         [*report.trace[-40:], f"replay it: ./scripts/table --cluster --seed {seed} --steps {STEPS}"])

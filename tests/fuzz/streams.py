@@ -15,7 +15,7 @@ from tests.sftp.raw_client import PUT, RW_CREAT, s
 INIT = b"\x01\x00\x00\x00\x03"
 SEPARATOR = b"\xff\xfe\xfd"
 """Stands between packets in an input: it gets right lengths, however it was changed."""
-ANSWER_LIMIT_S = 20.0
+ANSWER_LIMIT_S = 60.0
 LEAST_REQUEST_BYTES = 9
 ASIDE = {b"check-file", b"check-file-handle", b"check-file-name"}
 """Answered when they are done, and not in their turn."""

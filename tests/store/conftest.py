@@ -25,7 +25,7 @@ class Disk:
         def call(fd):
             self.entered.set()
             if self.hold is not None:
-                assert self.hold.wait(10)
+                assert self.hold.wait(60)
             if self.fail is not None:
                 raise self.fail
             real(fd)

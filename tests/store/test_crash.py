@@ -68,6 +68,7 @@ def copy_of(left: Path) -> TemporaryDirectory[str]:
     return holder
 
 
+@pytest.mark.slow
 @settings(max_examples=100, deadline=None)
 @given(data=st.data())
 def test_whatever_happens_after_the_last_sync(left, data):

@@ -107,11 +107,12 @@ def small_disk(tmp_path):
     """A file system of 4 MiB."""
     mounted = subprocess.run(["mount", "-t", "tmpfs", "-o", "size=4m", "none", str(tmp_path)], capture_output=True)
     if mounted.returncode:
-        pytest.skip("needs the right to mount")
+        pytest.skip("needs root: it mounts a tmpfs")
     yield tmp_path
     subprocess.run(["umount", str(tmp_path)], check=True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reserve", [0, 1 << 20])
 def test_a_disk_that_is_really_full(small_disk, reserve):
     store = SegmentStore(small_disk / "chunks", reserve_bytes=reserve)

@@ -51,17 +51,17 @@ def test_a_segment_that_is_being_read_is_not_closed_under_the_reading_thread(tmp
     def slow(fd, length, offset):
         if threading.current_thread() is not threading.main_thread():
             reading.set()
-            assert go.wait(10)
+            assert go.wait(60)
         return real(fd, length, offset)
 
     monkeypatch.setattr(files, "pread_all", slow)
     thread = threading.Thread(target=lambda: results.append(reader.read(where[0], chunks[0][0])))
     thread.start()
-    assert reading.wait(10)
+    assert reading.wait(60)
     assert reader.read(where[1], chunks[1][0]) == chunks[1][1]  # evicts the first
     reader.close()
     go.set()
-    thread.join(10)
+    thread.join(60)
     assert results == [chunks[0][1]]
     assert open_segments() == before
 

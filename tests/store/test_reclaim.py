@@ -246,11 +246,12 @@ def small_disk(tmp_path):
     """A file system of 16 MiB."""
     mounted = subprocess.run(["mount", "-t", "tmpfs", "-o", "size=16m", "none", str(tmp_path)], capture_output=True)
     if mounted.returncode:
-        pytest.skip("needs the right to mount")
+        pytest.skip("needs root: it mounts a tmpfs")
     yield tmp_path
     subprocess.run(["umount", str(tmp_path)], check=True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("punches", [True, False])
 @pytest.mark.parametrize("size", [4096, 60_000])
 def test_a_full_disk_has_room_again(small_disk, size, punches):

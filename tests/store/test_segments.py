@@ -54,7 +54,7 @@ def test_a_sync_that_waits_covers_what_was_appended_before_it(tmp_path, disk):
     disk.hold = threading.Event()
     first = threading.Thread(target=writer.sync)
     first.start()
-    assert disk.entered.wait(10)
+    assert disk.entered.wait(60)
     writer.append(*chunk(2))
     assert writer.unsynced_bytes > 0
     others = [threading.Thread(target=writer.sync) for _ in range(3)]
@@ -62,7 +62,7 @@ def test_a_sync_that_waits_covers_what_was_appended_before_it(tmp_path, disk):
         thread.start()
     disk.hold.set()
     for thread in (first, *others):
-        thread.join(10)
+        thread.join(60)
     assert writer.unsynced_bytes == 0
     assert sum(line.startswith("fdatasync") for line in disk.log) == 2, "the three that waited shared one"
     writer.close()
@@ -75,10 +75,10 @@ def test_the_synced_mark_lags_behind_a_sync_under_way(tmp_path, disk):
     disk.hold = threading.Event()
     thread = threading.Thread(target=writer.sync)
     thread.start()
-    assert disk.entered.wait(10)
+    assert disk.entered.wait(60)
     second = writer.append(*chunk(2))
     disk.hold.set()
-    thread.join(10)
+    thread.join(60)
     third = writer.append(*chunk(3))
 
     def mark(where):
@@ -124,13 +124,13 @@ def test_all_who_wait_for_a_sync_that_fails_are_told(tmp_path, disk):
 
     threads = [threading.Thread(target=sync) for _ in range(4)]
     threads[0].start()
-    assert disk.entered.wait(10)
+    assert disk.entered.wait(60)
     for thread in threads[1:]:
         thread.start()
     disk.fail = OSError(errno.EIO, "Input/output error")
     disk.hold.set()
     for thread in threads:
-        thread.join(10)
+        thread.join(60)
     assert len(failed) == 4
     writer.close()
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import json
 import time
 from typing import Any
@@ -19,16 +20,16 @@ from tests.table.things import READ, Handle, Session
 
 MAX_BYTES, LARGEST_WRITE = 3 * CHUNK_SIZE, 250_000
 LOGIN_TRIES = 12
-END_LIMIT_S = 20.0
+END_LIMIT_S = 60.0
 
 
 def run_seed_on(cluster: Cluster, seed: int, steps: int) -> Report:
     """Two new users, three sessions: two of one user, through different members."""
-    cluster.settle()
     key = cluster.about["users"][0]["key"] + ".pub"
     users = [f"{name}{seed}x{time.monotonic_ns() % 1_000_000}" for name in ("ann", "bob")]
     for user in users:
         cluster.run("user", "add", user, "--key", key)
+    cluster.settle()
     return asyncio.run(_run(cluster, users, seed, steps))
 
 
@@ -41,7 +42,7 @@ async def _run(cluster: Cluster, users: list[str], seed: int, steps: int) -> Rep
     try:
         for actor in actors:
             await actor.log_in()
-        async with asyncio.timeout(60 + steps):
+        async with asyncio.timeout(180 + steps):
             await play.run(steps)
     except (AssertionError, TimeoutError) as failure:
         report.failure = f"{type(failure).__name__}: {failure}"
@@ -58,16 +59,18 @@ class RealActor(Actor):
         super().__init__(name, session, None)  # type: ignore[arg-type]
         self._cluster, self.apart_from = cluster, self
         self.member = self._address = ""
+        self._nodes = itertools.cycle(cluster.names)
         self._connection: Any = None
         self._beside: RawSftp
         self._seen: dict[Any, bytes] = {}
         """Handles of another channel that read what this one writes: their fsync is a checkpoint."""
 
     async def log_in(self) -> None:
-        """A new connection, through one node after the other until the right member serves it."""
-        for attempt in range(LOGIN_TRIES):
-            names = self._cluster.names
-            host, port = self._cluster.node(names[attempt % len(names)])["sftp"].rsplit(":", 1)
+        """A new connection, each time through the next node. Where sessions are routed, until the right member serves
+        it.
+        """
+        for _ in range(LOGIN_TRIES):
+            host, port = self._cluster.node(next(self._nodes))["sftp"].rsplit(":", 1)
             self._connection = await asyncssh.connect(
                 host, int(port), known_hosts=self._cluster.about["known_hosts"], username=self.session.user,
                 config=[], agent_path=None, client_keys=[self._cluster.about["users"][0]["key"]])

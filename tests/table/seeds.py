@@ -11,7 +11,7 @@ from pathlib import Path
 from unittest import mock
 
 from raftmft.core.manifest import CHUNK_SIZE
-from raftmft.sftp import checkpoint
+from raftmft.sftp import checkpoint, closing
 from raftmft.sftp.extended import MAX_DATA
 from raftmft.sftp.ssh import connections
 from tests.table.model import Model
@@ -41,7 +41,8 @@ def run_seed(seed: int, steps: int) -> Report:
     """Runs a seed from an empty cluster; in odd ones checkpoints come by themselves, and often."""
     folder = Path(tempfile.mkdtemp(prefix="table"))
     pace = EAGER if seed % 2 else NEVER
-    with mock.patch.multiple(checkpoint, **pace), mock.patch.object(connections, "TICK_S", 0.002):
+    with (mock.patch.multiple(checkpoint, **pace), mock.patch.object(connections, "TICK_S", 0.002),
+          mock.patch.object(closing, "LAST_CHECKPOINT_S", 120.0)):  # a slow disk must not change any answer
         try:
             return asyncio.run(_run(seed, steps, folder))
         finally:

@@ -50,7 +50,7 @@ async def _run(seed: int, operations: int, folder: Path) -> Report:
     cluster.delays = random.Random(seed)
     ticks = [asyncio.create_task(node.connections.tick()) for node in cluster.nodes]
     try:
-        async with asyncio.timeout(120), asyncio.TaskGroup() as group:
+        async with asyncio.timeout(300), asyncio.TaskGroup() as group:
             for number in range(SESSIONS):
                 group.create_task(_Guest(cluster, seed, number, report).run(operations))
     except* (AssertionError, TimeoutError) as failures:

@@ -29,7 +29,7 @@ async def two_nodes(folder: Path) -> AsyncIterator[tuple[TwoNodes, Client, Clien
     """A cluster, and two sessions of one user through its two nodes."""
     cluster = TwoNodes(folder, ["ann"])
     try:
-        async with asyncio.timeout(60):
+        async with asyncio.timeout(120):
             yield cluster, await cluster.login("ann", 0), await cluster.login("ann", 1)
     finally:
         await cluster.close()

@@ -23,12 +23,14 @@ from raftmft.node.services.files import Files
 from raftmft.sftp import closing, operations
 from raftmft.sftp.buffers import Prefix
 from raftmft.sftp.upload import Upload
+from tests import tiers
 from tests.table.seeds import run_seed
 from tests.table.storm import run_storm
 
 ROOT = Path(__file__).parents[2]
-SEEDS, STEPS, MAX_SEEDS = 12, 400, 40
-STORMS, STORM_STEPS = 4, 40
+SEEDS, STEPS, MAX_SEEDS = tiers.scaled(6, 12), 400, 40
+SMALL_CHUNK_SEEDS = tiers.scaled(8, 40)
+STORMS, STORM_STEPS = tiers.scaled(1, 4), 40
 
 
 @pytest.mark.parametrize("seed", range(SEEDS))
@@ -41,8 +43,9 @@ def test_every_answer_is_the_models(seed: int) -> None:
 @pytest.mark.slow
 def test_files_of_many_small_chunks() -> None:
     """Up to 70 chunks a file, where manifests get a second level."""
-    done = subprocess.run([sys.executable, "-m", "tests.table", "--seeds", "40", "--steps", str(STEPS)], cwd=ROOT,
-                          capture_output=True, text=True, timeout=500, env={**os.environ, "PYTHONHASHSEED": "0"})
+    command = [sys.executable, "-m", "tests.table", "--seeds", str(SMALL_CHUNK_SEEDS), "--steps", str(STEPS)]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=500,
+                          env={**os.environ, "PYTHONHASHSEED": "0"})
     assert done.returncode == 0, done.stdout + done.stderr
 
 
@@ -126,8 +129,8 @@ def rebase_forgets_where_bytes_were_appended(patch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("break_it", [pytest.param(b, id=b.__name__) for b in (
-    publish_at_eof, rebase_forgets_where_bytes_were_appended)])
+@pytest.mark.parametrize("break_it", [
+    publish_at_eof, pytest.param(rebase_forgets_where_bytes_were_appended, marks=pytest.mark.soak)])
 def test_a_broken_rule_is_seen_in_a_storm(
         break_it: Callable[[pytest.MonkeyPatch], None], monkeypatch: pytest.MonkeyPatch) -> None:
     break_it(monkeypatch)
