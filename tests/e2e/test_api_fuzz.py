@@ -24,49 +24,43 @@ from schemathesis.specs.openapi.checks import (
     unsupported_method,
 )
 
-from tests.e2e.harness import Cluster
+from tests import tiers
+from tests.e2e.fixtures import Clusters
 
-EXAMPLES, SOAK_EXAMPLES = 5, 30
-"""For each route, right and wrong: in the suite, and with a --hypothesis-seed as ./scripts/soak api gives it."""
+EXAMPLES = tiers.scaled(5, 30)
+"""For each route, right and wrong."""
 CHECKS = [not_a_server_error, status_code_conformance, content_type_conformance, response_schema_conformance,
           negative_data_rejection, unsupported_method, ignored_auth]
 
 
 @pytest.fixture(scope="module")
-def api(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Any]:
-    cluster = Cluster(tmp_path_factory.mktemp("fuzz") / "c", nodes=1)
-    try:
-        cluster.start()
-        token = Path(cluster.about["admin_token_file"]).read_text().strip()
-        headers = {"authorization": f"Bearer {token}"}
-        schema = schemathesis.openapi.from_url(
-            f"{cluster.node(cluster.names[0])['admin']}/api/v1/openapi.json", headers=headers)
-        # Each request gets the token, so one that was made without it would not be wrong. `ignored_auth` tries that.
-        schema.config.generation.update(with_security_parameters=False)
-        yield schema, headers, cluster
-        assert cluster.status()["verdict"] == "ok"
-    finally:
-        cluster.stop()
+def api(module_clusters: Clusters) -> Iterator[Any]:
+    cluster = module_clusters(1)
+    token = Path(cluster.about["admin_token_file"]).read_text().strip()
+    headers = {"authorization": f"Bearer {token}"}
+    schema = schemathesis.openapi.from_url(f"{cluster.node('n1')['admin']}/api/v1/openapi.json", headers=headers)
+    # Each request gets the token, so one that was made without it would not be wrong. `ignored_auth` tries that.
+    schema.config.generation.update(with_security_parameters=False)
+    yield schema, headers, cluster
+    assert cluster.status()["verdict"] == "ok"
 
 
-@pytest.mark.slow
-def test_no_request_is_answered_wrongly(api: Any, pytestconfig: pytest.Config) -> None:
+def test_no_request_is_answered_wrongly(api: Any) -> None:
     schema, headers, _ = api
-    is_soak = pytestconfig.getoption("hypothesis_seed") is not None
     asked: Counter[int] = Counter()
     for found in schema.get_all_operations():
-        operation = found.ok()
+        operation, before = found.ok(), asked.total()
         for mode in GenerationMode:
             try:
                 cases = operation.as_strategy(generation_mode=mode)
             except Unsatisfiable:
                 continue
 
-            @settings(max_examples=SOAK_EXAMPLES if is_soak else EXAMPLES, derandomize=not is_soak, deadline=None,
+            @settings(max_examples=EXAMPLES, derandomize=not tiers.IN_SOAK, deadline=None,
                       suppress_health_check=list(HealthCheck), database=None, phases=[Phase.explicit, Phase.generate])
             @given(cases)
             def ask(case: Any) -> None:
-                response = case.call(headers=headers)
+                response = case.call(headers=headers, timeout=60)
                 asked[response.status_code] += 1
                 case.validate_response(response, checks=CHECKS, headers=headers)
                 if response.status_code >= 400 and response.content:
@@ -76,6 +70,7 @@ def test_no_request_is_answered_wrongly(api: Any, pytestconfig: pytest.Config) -
                 ask()
             except Unsatisfiable:  # nothing can be wrong about a request that takes nothing
                 assert mode is GenerationMode.NEGATIVE, operation.label
+        assert asked.total() > before, f"no request was sent to {operation.label}"
     assert asked[200] > 50 and asked[400] > 50, asked
 
 
@@ -89,7 +84,7 @@ def test_malformed_bodies_get_one_line_everywhere(api: Any) -> None:
     assert len(with_body) >= 5
     for path, method in with_body:
         for body in bodies:
-            connection = http.client.HTTPConnection(host, int(port), timeout=10)
+            connection = http.client.HTTPConnection(host, int(port), timeout=60)
             try:
                 connection.request(method.upper(), path.replace("{", "").replace("}", ""), body, headers)
                 answer = connection.getresponse()

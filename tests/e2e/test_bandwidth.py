@@ -7,17 +7,14 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-import pytest
-
 from raftmft.core.bandwidth import BURST_S
 from tests.e2e.harness import Cluster, wait_for
 
 RATE, SIZE = 300_000, 250_000
 
 
-@pytest.mark.slow
-def test_all_nodes_share_one_limit_and_a_change_reaches_live_sessions(shared_cluster: Cluster, tmp_path: Path) -> None:
-    cluster, source, back = shared_cluster, tmp_path / "source", tmp_path / "back"
+def test_all_nodes_share_one_limit_and_a_change_reaches_live_sessions(cluster: Cluster, tmp_path: Path) -> None:
+    source, back = tmp_path / "source", tmp_path / "back"
     source.write_bytes(os.urandom(SIZE))
     cluster.run("user", "add", "paced", "--key", cluster.about["users"][0]["key"] + ".pub",
                 "--upload-rate", str(RATE), "--download-rate", "100")
@@ -33,5 +30,3 @@ def test_all_nodes_share_one_limit_and_a_change_reaches_live_sessions(shared_clu
         cluster.run("user", "set", "paced", "--download-rate", "0")
         getting.result()
     assert back.read_bytes() == source.read_bytes()
-    cluster.sftp("n1", "rm n*\n", user="paced")
-    cluster.run("user", "remove", "paced", "--yes")

@@ -6,6 +6,7 @@ import json
 from pathlib import Path
 
 from tests.e2e.harness import Cluster
+from tests.e2e.templates import ForkedCluster
 
 WORDS = "bench", "--sessions", "4", "--sizes", "4k:8,3m:1", "--duration", "3s", "-o", "json"
 
@@ -19,32 +20,33 @@ def accounts(cluster: Cluster) -> list[dict]:
     return [user | {"sessions": 0} for user in json.loads(cluster.run("user", "list", "-o", "json").stdout)]
 
 
-def test_a_running_cluster_is_measured_and_left_as_it_was(shared_cluster: Cluster, tmp_path: Path) -> None:
-    demo, before = shared_cluster.about["users"][0], names(shared_cluster)
-    users = accounts(shared_cluster)
+def test_a_running_cluster_is_measured_and_left_as_it_was(cluster: ForkedCluster, tmp_path: Path) -> None:
+    cluster.unpin()
+    demo, before = cluster.about["users"][0], names(cluster)
+    users = accounts(cluster)
     results = []
     for number, more in enumerate(((), ("--user", "demo", "--key", demo["key"], "--cipher", "aes256-ctr"))):
-        found = json.loads(shared_cluster.run(*WORDS, *more).stdout)
+        found = json.loads(cluster.run(*WORDS, *more).stdout)
         results.append(tmp_path / f"{number}.json")
         results[-1].write_text(json.dumps(found))
         assert not found["errors"] and found["seconds"] >= 3
         assert found["puts_s"] > 0 < found["gets_s"] and found["up_mb_s"] > 0 < found["down_mb_s"]
         assert sum(row["sessions"] for row in found["members"]) == 4
-        assert {row["name"] for row in found["members"]} <= {*shared_cluster.names}
+        assert {row["name"] for row in found["members"]} <= {*cluster.names}
         assert {"login", "open to write", "write", "close", "open to read", "read"} <= found["latency_ms"].keys()
         assert len(found["each_second_mb"]) == 3
-    assert names(shared_cluster) == before
-    assert accounts(shared_cluster) == users
-    rows = json.loads(shared_cluster.run("bench", "--compare", *map(str, results), "-o", "json").stdout)
+    assert names(cluster) == before
+    assert accounts(cluster) == users
+    rows = json.loads(cluster.run("bench", "--compare", *map(str, results), "-o", "json").stdout)
     assert rows[0]["name"] == "MB/s up" and rows[0]["ratio"] == round(rows[0]["b"] / rows[0]["a"], 2)
-    assert b"B/A" in shared_cluster.run("bench", "--compare", *map(str, results)).stdout
+    assert b"B/A" in cluster.run("bench", "--compare", *map(str, results)).stdout
 
 
-def test_what_cannot_be_measured_gets_one_line(shared_cluster: Cluster, tmp_path: Path) -> None:
+def test_what_cannot_be_measured_gets_one_line(lone: Cluster, tmp_path: Path) -> None:
     (tmp_path / "a").write_text("{}")
     for words, said in {("--user", "demo"): b"--user and --key together",
                         ("--compare", str(tmp_path / "a"), str(tmp_path / "a")): b"is no result of raftmft bench",
                         ("--sizes", "4k:x"): b"is no weight",
                         ("--cipher", "rot13"): b"rot13"}.items():
-        done = shared_cluster.run("bench", *words, check=False)
+        done = lone.run("bench", *words, check=False)
         assert done.returncode in (1, 2) and said in done.stderr and done.stderr.count(b"\n") == 1, done.stderr

@@ -13,23 +13,19 @@ import pytest
 from tests.directory.slapd import PEOPLE, SECRET, Slapd
 from tests.e2e.harness import Cluster, wait_for
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
-def slapd(shared_cluster: Cluster, tmp_path: Path) -> Iterator[Slapd]:
+def slapd(cluster: Cluster, tmp_path: Path) -> Iterator[Slapd]:
     with Slapd(tmp_path) as server:
-        server.add_to(shared_cluster, "corp")
+        server.add_to(cluster, "corp")
         yield server
-    shared_cluster.run("directory", "remove", "corp")
 
 
-def test_a_first_login_at_three_nodes_at_once_then_the_server_gone_and_back(
-        shared_cluster: Cluster, slapd: Slapd) -> None:
-    cluster = shared_cluster
+def test_a_first_login_at_three_nodes_at_once_then_the_server_gone_and_back(cluster: Cluster, slapd: Slapd) -> None:
     key = subprocess.check_output(["ssh-keygen", "-yf", cluster.about["users"][0]["key"]], text=True)
     slapd.person("Dora", sshPublicKey=key)
     cluster.run("directory", "set", "corp", "--cache", "0s", "--template", "quota_bytes=1 MiB")
+    cluster.settle()
     assert b"SHA256:" in cluster.run("directory", "test", "corp", "--user", "dora").stdout
     with ThreadPoolExecutor(3) as pool:
         list(pool.map(lambda node, user: cluster.sftp(node, f"mkdir by-{node}\n", user=user), cluster.names,
@@ -48,12 +44,12 @@ def test_a_first_login_at_three_nodes_at_once_then_the_server_gone_and_back(
     for node in cluster.names:
         assert cluster.sftp_with_password(node, "ls\n", "right", "Dora").stdout.count(b"by-") == 3
     cluster.run("user", "remove", "dora", "--yes")
+    cluster.run("directory", "remove", "corp")
 
 
-def test_keys_offered_before_a_password_that_nobody_can_judge_are_no_guess(
-        shared_cluster: Cluster, slapd: Slapd) -> None:
-    cluster = shared_cluster
+def test_keys_offered_before_a_password_that_nobody_can_judge_are_no_guess(cluster: Cluster, slapd: Slapd) -> None:
     cluster.run("directory", "set", "corp", "--bind-dn", "", "--bind-pattern", f"uid={{user}},{PEOPLE}")
+    cluster.settle()
     slapd.stop()
     cluster.sftp_with_password(cluster.names[0], "", "right", "dirk", "-i", cluster.about["users"][0]["key"],
                                "-oIdentitiesOnly=yes", "-oPreferredAuthentications=publickey,keyboard-interactive")

@@ -20,7 +20,9 @@ import pytest
 from raftmft.cluster.keyring import FIRST, KeyRing
 from raftmft.cluster.relay import PrefaceGuard
 from raftmft.wire.proxy_header import V2_SIGNATURE
+from tests import tiers
 from tests.e2e.harness import Cluster, wait_for
+from tests.e2e.templates import ForkedCluster
 
 BANNER = b"SSH-2.0-client\r\n"
 LIMIT_S = 4
@@ -41,18 +43,10 @@ socket.socket(fileno=1).sendmsg([b"x"], rights)
 """A balancer for OpenSSH's ProxyCommand, with ProxyUseFdpass: the header goes first, the rest is the client's own."""
 
 
-def serve_all_through(cluster: Cluster, name: str) -> None:
-    """Drains the others, so that they relay to this node whatever comes to them."""
-    for other in cluster.names:
-        if other != name:
-            cluster.run("member", "drain", other)
-    cluster.settle()
-
-
 def greeting(cluster: Cluster, name: str, first: bytes = b"", port: str = "sftp") -> bytes:
     """What the port answers to these bytes: the beginning of SSH's banner, or b"" when it is closed."""
     host, number = cluster.node(name)[port].rsplit(":", 1)
-    with socket.create_connection((host, int(number)), 10) as connection:
+    with socket.create_connection((host, int(number)), 60) as connection:
         try:
             if first:
                 connection.sendall(first)
@@ -61,13 +55,11 @@ def greeting(cluster: Cluster, name: str, first: bytes = b"", port: str = "sftp"
             return b""
 
 
-@pytest.mark.slow
 def test_a_ban_holds_on_every_node_at_once_and_ends_live_sessions(cluster: Cluster) -> None:
     one, two, three = cluster.names
     assert cluster.run("ban", "add", "127.0.0.1", check=False).returncode == 1, "locks out without --force"
     assert cluster.run("ban", "add", "nonsense", check=False).returncode == 1
     assert cluster.run("ban", "add", "192.0.2.1", "--ttl", "soon", check=False).returncode == 2
-    wait_for("earlier sessions to end", lambda: not json.loads(cluster.run("sessions", "list", "-o", "json").stdout))
     session = cluster.sftp_process(two)
     try:
         wait_for("the session", lambda: json.loads(cluster.run("sessions", "list", "-o", "json").stdout))
@@ -91,8 +83,7 @@ def test_a_ban_holds_on_every_node_at_once_and_ends_live_sessions(cluster: Clust
         session.wait()
 
 
-@pytest.mark.slow
-def test_a_trusted_balancers_word_is_in_the_audit_log_and_bans_what_it_names(cluster: Cluster) -> None:
+def test_a_trusted_balancers_word_is_in_the_audit_log_and_bans_what_it_names(cluster: ForkedCluster) -> None:
     one, two, _ = cluster.names
     assert greeting(cluster, one, b"PROXY TCP4 203.0.113.9 10.0.0.1 4711 22\r\n") == b"SSH-2.0-", "never looked for"
     cluster.run("config", "set", "proxy.trusted", "127.0.0.0/8")
@@ -104,7 +95,8 @@ def test_a_trusted_balancers_word_is_in_the_audit_log_and_bans_what_it_names(clu
     assert greeting(cluster, two, b"PROXY TCP4 203.0.113.9 10.0.0.1 4711 22\r\n") == b""
     assert greeting(cluster, two, b"PROXY TCP4 203.0.114.9 10.0.0.1 4711 22\r\n") == b"SSH-2.0-"
     cluster.run("ban", "remove", "203.0.113.0/24")
-    serve_all_through(cluster, one)
+    cluster.settle()
+    cluster.pin(two, one)
     says_header = cluster.folder / "says_header.py"
     says_header.write_text(SAYS_HEADER)
     for through in (one, two):
@@ -117,20 +109,20 @@ def test_a_trusted_balancers_word_is_in_the_audit_log_and_bans_what_it_names(clu
             assert (login["address"], login["member"], login["user"]) == (address, one, "demo"), through
 
 
-def test_only_a_fresh_preface_for_this_member_from_the_cluster_is_taken(shared_cluster: Cluster) -> None:
-    one, two, _ = shared_cluster.names
-    data_dir = Path(shared_cluster.node(one)["data_dir"])
-    members = {m["name"]: m["id"] for m in json.loads(shared_cluster.run("member", "list", "-o", "json").stdout)}
+def test_only_a_fresh_preface_for_this_member_from_the_cluster_is_taken(cluster: Cluster) -> None:
+    one, two, _ = cluster.names
+    data_dir = Path(cluster.node(one)["data_dir"])
+    members = {m["name"]: m["id"] for m in json.loads(cluster.run("member", "list", "-o", "json").stdout)}
     key = KeyRing.load(data_dir / "keys" / "cluster.key").present(FIRST)
     good = PrefaceGuard(key, members[two])
     fresh = good.make(members[one], "192.0.2.7", 4711, 30)
-    assert greeting(shared_cluster, one, fresh, "peer") == b"SSH-2.0-"
-    assert greeting(shared_cluster, one, fresh, "peer") == b"", "replayed"
-    assert greeting(shared_cluster, one, good.make(members[two], "192.0.2.7", 1, 30), "peer") == b"", "misaddressed"
+    assert greeting(cluster, one, fresh, "peer") == b"SSH-2.0-"
+    assert greeting(cluster, one, fresh, "peer") == b"", "replayed"
+    assert greeting(cluster, one, good.make(members[two], "192.0.2.7", 1, 30), "peer") == b"", "misaddressed"
     stale = PrefaceGuard(key, members[two], clock_ms=lambda: 1_700_000_000_000)
-    assert greeting(shared_cluster, one, stale.make(members[one], "192.0.2.7", 1, 30), "peer") == b"", "stale"
+    assert greeting(cluster, one, stale.make(members[one], "192.0.2.7", 1, 30), "peer") == b"", "stale"
     forged = PrefaceGuard(bytes(32), members[two])
-    assert greeting(shared_cluster, one, forged.make(members[one], "192.0.2.7", 1, 30), "peer") == b"", "forged"
+    assert greeting(cluster, one, forged.make(members[one], "192.0.2.7", 1, 30), "peer") == b"", "forged"
 
 
 # --- the limit to log in -----------------------------------------------------------------------------------------
@@ -172,13 +164,13 @@ def closed_after_s(cluster: Cluster, name: str, talk: Callable[[socket.socket], 
     """How long the node lets a client be that never logs in. `first` is sent after `held_back_s` without an answer."""
     host, port = cluster.node(name)["sftp"].rsplit(":", 1)
     begun = time.monotonic()
-    with socket.create_connection((host, int(port)), 10) as connection:
+    with socket.create_connection((host, int(port)), 60) as connection:
         if held_back_s:
             connection.settimeout(held_back_s)
             with pytest.raises(TimeoutError):
                 connection.recv(1)
         connection.sendall(first)
-        connection.settimeout(LIMIT_S + 10)
+        connection.settimeout(60)
         talk(connection)
         try:
             while connection.recv(65536):
@@ -188,18 +180,26 @@ def closed_after_s(cluster: Cluster, name: str, talk: Callable[[socket.socket], 
         return time.monotonic() - begun
 
 
-@pytest.mark.slow
-def test_a_client_that_does_not_log_in_is_cut_at_the_limit_relayed_or_not(cluster: Cluster) -> None:
+def assert_cut_at_the_limit(took_s: float, what: str) -> None:
+    assert took_s >= LIMIT_S - 0.5, what
+    tiers.assert_within(took_s, LIMIT_S + 2, what)
+
+
+@pytest.mark.timed
+def test_a_client_that_does_not_log_in_is_cut_at_the_limit_relayed_or_not(cluster: ForkedCluster) -> None:
     one, two, _ = cluster.names
     cluster.run("config", "set", "login.limit_s", str(LIMIT_S))
-    serve_all_through(cluster, one)
+    cluster.settle()
+    cluster.pin(two, one)
     session = cluster.sftp_process(two)  # relayed; who has logged in may stay
     try:
-        wait_for("the session", lambda: json.loads(cluster.run("sessions", "list", "-o", "json").stdout))
+        (listed,) = wait_for("the session", lambda: json.loads(cluster.run("sessions", "list", "-o", "json").stdout))
+        assert listed["member"] == one
         cases = [(name, talk) for name in (one, two) for talk in (stays_silent, sends_its_banner, begins_key_exchange)]
         with ThreadPoolExecutor(len(cases)) as pool:
             took = dict(zip(cases, pool.map(lambda case: closed_after_s(cluster, *case), cases), strict=True))
-        assert all(LIMIT_S - 0.5 <= took_s <= LIMIT_S + 2 for took_s in took.values()), took
+        for (name, talk), took_s in took.items():
+            assert_cut_at_the_limit(took_s, f"a client of {name} that {talk.__name__}")
         # What the door itself takes counts, too: here, a balancer that holds its header back, just long enough
         # for a limit that began with the header to be over the bound.
         cluster.run("config", "set", "proxy.trusted", "127.0.0.0/8")
@@ -207,7 +207,8 @@ def test_a_client_that_does_not_log_in_is_cut_at_the_limit_relayed_or_not(cluste
         with ThreadPoolExecutor(2) as pool:
             late = list(pool.map(lambda name: closed_after_s(cluster, name, sends_its_banner, HEADER, 2.2),
                                  (one, two)))
-        assert all(LIMIT_S - 0.5 <= took_s <= LIMIT_S + 2 for took_s in late), late
+        for name, took_s in zip((one, two), late, strict=True):
+            assert_cut_at_the_limit(took_s, f"a client of {name} with a late header")
         assert session.poll() is None
         assert len(json.loads(cluster.run("sessions", "list", "-o", "json").stdout)) == 1
     finally:
@@ -216,11 +217,11 @@ def test_a_client_that_does_not_log_in_is_cut_at_the_limit_relayed_or_not(cluste
 
 
 # --- many --------------------------------------------------------------------------------------------------------
-@pytest.mark.slow
-def test_fifty_at_once_and_two_hundred_in_a_row_from_one_address_are_all_let_in(cluster: Cluster) -> None:
+def test_fifty_at_once_and_two_hundred_in_a_row_from_one_address_are_all_let_in(cluster: ForkedCluster) -> None:
+    cluster.unpin()
     before = cluster.status()["commit_index"]
     one = cluster.names[0]  # its door counts them all, wherever they are served
-    processes = [subprocess.Popen(cluster.sftp_command(one), stdin=subprocess.PIPE,
+    processes = [subprocess.Popen(cluster.sftp_command(one, "-o", "ConnectTimeout=60"), stdin=subprocess.PIPE,
                                   stdout=subprocess.DEVNULL, stderr=subprocess.PIPE) for _ in range(50)]
     try:
         wait_for("fifty sessions at once",

@@ -16,6 +16,7 @@ INPUTS = 3000
 
 @pytest.fixture
 def one(tmp_path: Path) -> Iterator[Cluster]:
+    """Started as in production, since the memory of its processes is compared."""
     cluster = Cluster(tmp_path / "c", 1)
     try:
         yield cluster.start()
@@ -23,7 +24,6 @@ def one(tmp_path: Path) -> Iterator[Cluster]:
         cluster.stop()
 
 
-@pytest.mark.slow
 def test_hostile_inputs_on_every_port_leave_nothing_behind(one: Cluster) -> None:
     siege, before, after = besiege(one, INPUTS)
     assert siege.sent.total() > INPUTS * 0.9 and siege.sent.keys() == SHARES.keys()

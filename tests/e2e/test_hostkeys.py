@@ -6,14 +6,9 @@ import json
 import subprocess
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any
-
-import pytest
 
 from raftmft.cluster.keyring import KeyRing
 from tests.e2e.harness import Cluster, wait_for
-
-pytestmark = pytest.mark.slow
 
 PASSPHRASE = "sesame"
 
@@ -56,20 +51,21 @@ def test_an_old_servers_identity_is_taken_over(cluster: Cluster, tmp_path: Path)
     first = next(line for line in host_keys(cluster) if line.startswith("ssh-ed25519"))
     with cluster.sftp_process("n2") as there:
         assert there.stdin is not None
-        there.stdin.write(b"put /etc/hostname before\n")
+        there.stdin.write(f"put {__file__} before\n".encode())
         there.stdin.flush()
         wait_for("the session", lambda: b"before" in cluster.sftp("n1", "ls").stdout)
         assert b"--passphrase-file" in cluster.run("hostkey", "import", str(ecdsa), check=False).stderr
         cluster.run("hostkey", "import", "-", input=rsa.read_bytes())
         cluster.run("hostkey", "import", str(ecdsa), "--passphrase-file", str(passphrase), node="n3")
         assert set(host_keys(cluster)) == {first, rsa_line, ecdsa_line}
+        cluster.settle()
         for line in (rsa_line, ecdsa_line, first):
             client = Client(cluster, tmp_path / "known", [line])
             for node in cluster.names:
-                wait_for(f"{line[:12]} at {node}", lambda c=client, n=node: c.connects(n))  # type: ignore[misc]
-        there.stdin.write(b"put /etc/hostname after\n")
+                assert client.connects(node), (line, node)
+        there.stdin.write(f"put {__file__} after\n".encode())
         there.stdin.close()
-        assert there.wait(20) == 0, "a session that was there goes on"
+        assert there.wait(60) == 0, "a session that was there goes on"
 
 
 def test_clients_learn_the_next_key_and_who_was_away_serves_it(cluster: Cluster, tmp_path: Path) -> None:
@@ -82,15 +78,14 @@ def test_clients_learn_the_next_key_and_who_was_away_serves_it(cluster: Cluster,
     assert b"-o UpdateHostKeys=yes" in told, "what the client below is given"
     new = host_keys(cluster, "next", here)
     assert host_keys(cluster, node=here) == old and len(new) == len(old) == 3
-    wait_for("the client to learn it", lambda: client.connects(leader, "-o", "UpdateHostKeys=yes")
-             and client.known == {*old, *new})
+    cluster.settle()
+    assert client.connects(leader, "-o", "UpdateHostKeys=yes") and client.known == {*old, *new}
     assert not Client(cluster, tmp_path / "new", new).connects(leader), "the old one still identifies the server"
     cluster.run("hostkey", "rotate", "--now", node=here)
     assert client.connects(here), "it is not warned"
-    # The door may send it on to a member whose workers have yet to hear of it.
-    wait_for("the old one's end", lambda: not Client(cluster, tmp_path / "old", old).connects(here))
-    wait_for("the old one to be forgotten", lambda: client.connects(leader, "-o", "UpdateHostKeys=yes")
-             and client.known == set(new))
+    cluster.settle()
+    assert not Client(cluster, tmp_path / "old", old).connects(here)
+    assert client.connects(leader, "-o", "UpdateHostKeys=yes") and client.known == set(new)
 
     # The one that was away has the new key from its first connection on, also when the cluster key was changed, too.
     cluster.restart(away)
@@ -118,9 +113,8 @@ def test_clients_learn_the_next_key_and_who_was_away_serves_it(cluster: Cluster,
 def test_algorithms_hold_on_every_node(cluster: Cluster, tmp_path: Path) -> None:
     client = Client(cluster, tmp_path / "known", host_keys(cluster))
 
-    def everywhere(is_in: bool, *options: str) -> Any:
-        return wait_for(f"{options}: {is_in}", lambda: all(
-            client.connects(node, *options) is is_in for node in cluster.names))
+    def everywhere(is_in: bool, *options: str) -> None:
+        assert [client.connects(node, *options) for node in cluster.names] == [is_in] * 3, options
 
     everywhere(True, "-o", "KexAlgorithms=curve25519-sha256")
     for kind in ("ssh-ed25519", "ecdsa-sha2-nistp256", "rsa-sha2-512"):
@@ -128,6 +122,7 @@ def test_algorithms_hold_on_every_node(cluster: Cluster, tmp_path: Path) -> None
     key, line = keygen(tmp_path, "ecdsa")
     cluster.run("user", "add", "acme", "--key", str(key.with_suffix(".pub")))
     cluster.run("config", "set", "ssh.algorithms", "fips")
+    cluster.settle()
     client = Client(cluster, tmp_path / "known", host_keys(cluster))
     everywhere(False)  # demo's key is Ed25519; its password is still good
     for node in cluster.names:
@@ -138,4 +133,5 @@ def test_algorithms_hold_on_every_node(cluster: Cluster, tmp_path: Path) -> None
         assert acme("-o", "KexAlgorithms=curve25519-sha256") == 255
         assert acme("-o", "HostKeyAlgorithms=ssh-ed25519") == 255
     cluster.run("config", "set", "ssh.algorithms", "")
+    cluster.settle()
     everywhere(True)

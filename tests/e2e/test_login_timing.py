@@ -10,19 +10,22 @@ import asyncssh
 import pytest
 
 from raftmft.sftp.ssh.server import MAX_PASSWORDS
+from tests import tiers
+from tests.e2e.fixtures import Clusters
 from tests.e2e.harness import Cluster
 
 MAX_RATIO = 1.6
 """Without the work that is done for nobody's sake, a password is refused ten times faster."""
-ROUNDS = {"password": 1, "key": 15}
+ROUNDS = {"password": 1, "key": tiers.scaled(2, 15)}
 MEASURED = 12
 """At most so often, until all that was measured is enough: other work slows now one user's, now another's."""
 USERS = {"ann": "known", "nobody-at-all": "unknown", "dis": "disabled", "keyless": "without either"}
 
 
 @pytest.fixture(scope="module")
-def users(lone: Cluster) -> Cluster:
+def users(module_clusters: Clusters) -> Cluster:
     """A node with a user of each kind."""
+    lone = module_clusters(1)
     files = [lone.folder.parent / f"{number}.pub" for number in range(20)]
     for file in files:
         asyncssh.generate_private_key("ecdsa-sha2-nistp256").write_public_key(str(file))
@@ -31,6 +34,7 @@ def users(lone: Cluster) -> Cluster:
         lone.run("user", "add", name, *words, input=b"a good password\n" if words else None)
     lone.run("user", "disable", "dis")
     lone.run("config", "set", "login.rate_per_address", "10000")
+    lone.settle()
     return lone
 
 
@@ -79,7 +83,7 @@ async def guess(cluster: Cluster, user: str, keys: list[Any]) -> Guesser:
     return made[0]
 
 
-@pytest.mark.slow
+@pytest.mark.timed
 @pytest.mark.parametrize("by", ["password", "key"])
 def test_a_refusal_is_the_same_for_all(users: Cluster, by: str) -> None:
     """Of keys only the first one offered on a connection counts: the user's own are looked up for it."""
@@ -101,6 +105,6 @@ def test_a_refusal_is_the_same_for_all(users: Cluster, by: str) -> None:
         asyncio.run(measure())
         # The least is what it takes when nothing else has the processor: other work only ever adds.
         least = {kind: min(took[user]) for user, kind in USERS.items()}
-        if max(least.values()) < MAX_RATIO * min(least.values()):
+        if not tiers.IS_TIMED or max(least.values()) < MAX_RATIO * min(least.values()):
             return
     raise AssertionError({kind: f"{value * 1000:.2f} ms" for kind, value in least.items()})

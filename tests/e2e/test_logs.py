@@ -10,33 +10,36 @@ import signal
 import subprocess
 import urllib.error
 import urllib.request
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from tests.e2e.harness import Cluster, process_is_alive, wait_for
-from tests.e2e.test_processes import workers_of
+from tests.e2e.fixtures import Clusters
+from tests.e2e.harness import Cluster, wait_for
+from tests.e2e.templates import ForkedCluster
+from tests.e2e.test_processes import command_line, workers_of
 
 
-@pytest.mark.slow
-def test_json_lines_parse_and_hold_no_secret(cluster: Cluster, tmp_path: Path) -> None:
-    name = cluster.names[0]
-    old = workers_of(cluster.pid(name))
-    cluster.kill(name)
-    wait_for("its workers' end", lambda: not any(map(process_is_alive, old)))  # they log text
-    settings = Path(cluster.node(name)["data_dir"]) / "raftmft.toml"
-    settings.write_text(settings.read_text().replace('log_format = "text"', 'log_format = "json"'))
+def replace_setting(data_dir: Path, old: str, new: str) -> None:
+    settings = data_dir / "raftmft.toml"
+    text = settings.read_text()
+    assert old in text
+    settings.write_text(text.replace(old, new))
+
+
+def test_json_lines_parse_and_hold_no_secret(clusters: Clusters) -> None:
+    cluster, name = clusters(3, start=False), "n1"
+    replace_setting(cluster.folder / name, 'log_format = "text"', 'log_format = "json"')
     log = cluster.folder / f"{name}.log"
-    before = log.stat().st_size
-    cluster.restart(name)
-    cluster.wait_ready(name)
+    cluster.start()
     cluster.sftp_with_password(name, "ls\n", cluster.about["users"][0]["password"])
     (worker,) = workers_of(cluster.pid(name))
-    assert b"--log-format\0json" in Path(f"/proc/{worker}/cmdline").read_bytes()
     os.kill(worker, signal.SIGKILL)
-    wait_for("the node to tell", lambda: b"starting another" in log.read_bytes()[before:])
-    lines = log.read_bytes()[before:].rpartition(b"\n")[0].splitlines()  # the last one may be in the writing
+    wait_for("the node to tell", lambda: b"starting another" in log.read_bytes())
+    # The first worker was a fork, whose command line does not show its arguments.
+    wait_for("another worker that logs JSON", lambda: any(
+        b"--log-format\0json" in command_line(pid) for pid in workers_of(cluster.pid(name))))
+    lines = log.read_bytes().rpartition(b"\n")[0].splitlines()  # the last one may be in the writing
     assert len(lines) >= 2
     for line in lines:
         assert set(json.loads(line)) >= {"time", "level", "process", "logger", "event"}, line
@@ -47,8 +50,8 @@ def test_json_lines_parse_and_hold_no_secret(cluster: Cluster, tmp_path: Path) -
     assert cluster.about["users"][0]["password"].encode() not in log.read_bytes()
 
 
-def test_each_operation_has_one_line_with_its_id_and_raft_index(shared_cluster: Cluster, tmp_path: Path) -> None:
-    cluster, name = shared_cluster, shared_cluster.names[0]
+def test_each_operation_has_one_line_with_its_id_and_raft_index(cluster: Cluster, tmp_path: Path) -> None:
+    name = cluster.names[0]
     (tmp_path / "f").write_bytes(b"x" * 3_000_000)
     cluster.sftp(name, f"mkdir oplog\nput {tmp_path / 'f'} \"oplog/a b\"\nrename \"oplog/a b\" oplog/c\nrm oplog/c\n")
 
@@ -60,9 +63,7 @@ def test_each_operation_has_one_line_with_its_id_and_raft_index(shared_cluster: 
 
     told = wait_for("all lines", lambda: len(found := lines()) >= 5 and found)
     assert set(told) == {"mkdir", "open to write", "publish", "rename", "remove"}
-    first = min(int(found[1]) for line in told.values() if (found := re.search(r" index=(\d+) ", line)))
-    # Since the first of them: a cluster that others used has more records than one query gives.
-    indexes = {record["index"]: record["kind"] for record in cluster.audit("--after", str(first - 1))}
+    indexes = {record["index"]: record["kind"] for record in cluster.audit()}
     kinds = {"mkdir": "mkdir", "publish": "publish", "rename": "rename", "remove": "remove"}
     for event, line in told.items():
         fields = re.fullmatch(
@@ -74,18 +75,16 @@ def test_each_operation_has_one_line_with_its_id_and_raft_index(shared_cluster: 
     assert 'path="/oplog/a b"' in told["publish"] and "target=/oplog/c" in told["rename"]
 
 
-@pytest.mark.slow
-def test_sighup_opens_the_log_file_again_in_node_and_worker(cluster: Cluster, tmp_path: Path) -> None:
-    name = cluster.names[0]
+def test_sighup_opens_the_log_file_again_in_node_and_worker(lone: Cluster) -> None:
+    cluster, name = lone, "n1"
     data_dir, started_with = Path(cluster.node(name)["data_dir"]), cluster.pid(name)
     os.kill(started_with, signal.SIGHUP)  # no log_file: it changes nothing
     cluster.sftp(name, "mkdir before\n")
     assert cluster.pid(name) == started_with
     cluster.kill(name)
-    settings = data_dir / "raftmft.toml"
-    settings.write_text(settings.read_text().replace('log_file = ""', 'log_file = "node.log"'))
+    replace_setting(data_dir, 'log_file = ""', 'log_file = "node.log"')
     cluster.restart(name)
-    cluster.wait_ready(name)
+    cluster.settle()
     pid, log, old = cluster.pid(name), data_dir / "node.log", data_dir / "node.log.1"
     (worker,) = workers_of(pid)
     assert log.stat().st_mode & 0o777 == 0o600 and log.stat().st_size
@@ -105,27 +104,17 @@ def test_sighup_opens_the_log_file_again_in_node_and_worker(cluster: Cluster, tm
 
 
 @pytest.fixture
-def talkative(tmp_path: Path) -> Iterator[Cluster]:
-    """Two nodes that log all they can."""
-    cluster = Cluster(tmp_path / "c", 2)
-    try:
-        cluster.start()
-        cluster.kill(*cluster.names)
-        for node in cluster.about["nodes"]:
-            settings = Path(node["data_dir"]) / "raftmft.toml"
-            text = settings.read_text()
-            assert 'log_level = "info"' in text
-            settings.write_text(text.replace('log_level = "info"', 'log_level = "debug"'))
-        cluster.restart(*cluster.names)
-        cluster.wait_ready()
-        yield cluster
-    finally:
-        cluster.stop()
+def talkative(clusters: Clusters) -> ForkedCluster:
+    """Three nodes that log all they can. n1 relays its sessions to n3."""
+    cluster = clusters(3, start=False)
+    for data_dir in cluster.folder.glob("n?"):
+        replace_setting(data_dir, 'log_level = "info"', 'log_level = "debug"')
+    cluster.pin("n1", "n3")
+    return cluster.start()
 
 
-@pytest.mark.slow
 def test_no_secret_stands_in_any_log_after_logins_of_every_kind(talkative: Cluster, tmp_path: Path) -> None:
-    cluster, (first, second) = talkative, talkative.names
+    cluster, (first, second, _) = talkative, talkative.names
     demo, token = cluster.about["users"][0], Path(cluster.about["admin_token_file"]).read_text().strip()
     subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(tmp_path / "other")], check=True)
     cluster.run("user", "add", "eve", "--password-stdin", input=b"eves own passphrase\n")
@@ -139,12 +128,12 @@ def test_no_secret_stands_in_any_log_after_logins_of_every_kind(talkative: Clust
         url = cluster.node(name)["admin"]
         asked = [urllib.request.Request(f"{url}/api/v1/users", headers={"authorization": f"Bearer {shown}"})
                  for shown in (token, "forged-token-value")]
-        with urllib.request.urlopen(asked[0], timeout=10) as answer:
+        with urllib.request.urlopen(asked[0], timeout=60) as answer:
             assert answer.status == 200
         with pytest.raises(urllib.error.HTTPError):
-            urllib.request.urlopen(asked[1], timeout=10)
+            urllib.request.urlopen(asked[1], timeout=60)
     wait_for("the refusals' records", lambda: cluster.audit("--kind", "login_refused"))
-    logs = b"".join(log.read_bytes() for log in [*cluster.folder.glob("*.log"), cluster.folder.with_suffix(".log")])
+    logs = b"".join(log.read_bytes() for log in cluster.folder.glob("*.log"))
     for control in (b": login ", b"user=eve", b"user=nobody", b"outcome=permission"):
         assert control in logs, f"the logs do not tell of {control!r}: there is nothing to search"
     key_bodies = [line for file in (demo["key"], tmp_path / "other") for line in Path(file).read_bytes().splitlines()

@@ -22,13 +22,12 @@ import yaml
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 
 from raftmft.cli.dev import free_ports
+from tests import forked
 from tests.e2e.harness import RAFTMFT, wait_for
 
-pytestmark = pytest.mark.slow
 ROOT = Path(__file__).parents[2]
 RULES = ROOT / "deploy/prometheus"
 ALERTS = yaml.safe_load((RULES / "alerts.yml").read_text())["groups"][0]["rules"]
-SPANS = []
 
 
 def program(name):
@@ -39,24 +38,39 @@ class Collector(BaseHTTPRequestHandler):
     def do_POST(self):
         assert self.path == "/v1/traces"
         request = ExportTraceServiceRequest.FromString(self.rfile.read(int(self.headers["content-length"])))
-        SPANS.extend(span for one in request.resource_spans for scope in one.scope_spans for span in scope.spans)
+        self.server.spans.extend(
+            span for one in request.resource_spans for scope in one.scope_spans for span in scope.spans)
         self.send_response_only(200)
         self.end_headers()
 
 
-@pytest.fixture(scope="module")
-def node(lone):
+@pytest.fixture
+def collector():
+    with ThreadingHTTPServer(("127.0.0.1", 0), Collector) as server:
+        server.spans = []
+        threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
+        yield server
+        server.shutdown()
+
+
+@pytest.fixture
+def node(collector, clusters):
     """It sends traces, and speaks TLS on loopback, by a certificate of its own for want of the site's."""
-    with ThreadingHTTPServer(("127.0.0.1", 0), Collector) as collector:
-        threading.Thread(target=collector.serve_forever, daemon=True).start()
-        lone.kill("n1")
-        settings = lone.folder / "n1/raftmft.toml"
-        settings.write_text(settings.read_text() + 'admin_certificate = "missing.pem"\n'
-                            + f'traces_endpoint = "http://127.0.0.1:{collector.server_port}"\n')
-        lone.restart("n1")
-        lone.wait_ready()
-        yield lone
-        collector.shutdown()
+    lone = clusters(1, start=False)
+    settings = lone.folder / "n1/raftmft.toml"
+    settings.write_text(settings.read_text() + 'admin_certificate = "missing.pem"\n'
+                        + f'traces_endpoint = "http://127.0.0.1:{collector.server_port}"\n')
+    return lone.start()
+
+
+@pytest.fixture(scope="module")
+def used_node(module_clusters):
+    """A node whose audit log has long records, for the tests that only read."""
+    lone = module_clusters(1)
+    lone.sftp("n1", f"put {__file__} a\nget a /dev/null\nrename a {'long-name-' * 10}\n")
+    lone.sftp_with_password("n1", "", "wrong")
+    lone.run("user", "set", "demo", "--quota", "100k")
+    return lone
 
 
 def scrape(node):
@@ -97,9 +111,10 @@ def test_transfers_and_logins_are_counted_by_result_and_outlive_their_worker(nod
     assert all(after[name] >= value for name, value in before.items())
 
 
-def test_a_trace_leads_from_the_request_through_the_node_to_raft(node):
+@pytest.mark.timings({"traces.SEND_EVERY_MS": 200})
+def test_a_trace_leads_from_the_request_through_the_node_to_raft(node, collector):
     def chains():
-        known = {(span.trace_id, span.span_id): span for span in list(SPANS)}
+        known = {(span.trace_id, span.span_id): span for span in list(collector.spans)}
 
         def chain(span):
             return () if span is None else (*chain(known.get((span.trace_id, span.parent_span_id))), span.name)
@@ -110,7 +125,7 @@ def test_a_trace_leads_from_the_request_through_the_node_to_raft(node):
     wait_for("the spans", lambda: chains() >= {
         ("sftp close", "fs.publish", "raft commit"), ("sftp opendir", "fs.list", "raft read"), ("sftp write",),
         ("sftp readdir",)})
-    assert not any(span.status.code for span in SPANS if span.name == "sftp readdir")
+    assert not any(span.status.code for span in collector.spans if span.name == "sftp readdir")
 
 
 def test_what_is_not_used_is_not_imported():
@@ -127,6 +142,7 @@ def test_every_alert_is_tested_and_has_its_page():
 
 
 def test_prometheus_checks_the_certificate_and_has_an_answer_for_every_chart(node, tmp_path):
+    node.sftp("n1", f"put {__file__} a\nget a {tmp_path}/a\n")
     text, (port,) = scrape(node), free_ports(1)
     subprocess.run([program("promtool"), "check", "metrics"], input=text, text=True, check=True)
     assert set(re.findall(r"raftmft_\w+", str(ALERTS))) <= set(re.findall(r"(?m)^\w+", text))
@@ -172,8 +188,9 @@ def terminal(node, line):
                 break
         return seen.decode()
 
-    with subprocess.Popen([*RAFTMFT, *line.split(), "--data-dir", node.folder / "n1"], stdout=theirs,
-                          env={"TERM": "xterm"}) as process:
+    env = {name: value for name, value in os.environ.items() if name.startswith(forked.READ_AT_START)}
+    with forked.popen([*RAFTMFT, *line.split(), "--data-dir", node.folder / "n1"], stdout=theirs,
+                      env={**env, "TERM": "xterm"}) as process:
         os.close(theirs)
         try:
             yield read
@@ -184,11 +201,11 @@ def terminal(node, line):
 
 @pytest.mark.parametrize("line", ["status", "member list", "cert list", "hostkey list", "config list", "user list",
                                   "user key list demo", "audit query --limit 30"])
-def test_a_table_fits_80_columns_with_its_fingerprints_whole(node, line):
-    with terminal(node, line) as read:
+def test_a_table_fits_80_columns_with_its_fingerprints_whole(used_node, line):
+    with terminal(used_node, line) as read:
         shown = re.sub(r"\x1b\[\d+m", "", read())
     assert 20 < max(map(len, shown.splitlines())) <= 80, shown
-    for word in re.findall(r"SHA256:\S+|\b[0-9a-f]{16,}", node.run(*line.split()).stdout.decode()):
+    for word in re.findall(r"SHA256:\S+|\b[0-9a-f]{16,}", used_node.run(*line.split()).stdout.decode()):
         assert word in shown
 
 
@@ -199,4 +216,3 @@ def test_watching_clears_no_screen_and_outlives_the_node(node):
         seen += read("NO ANSWER since")
         node.restart("n1")
         assert "\x1b[2J" not in seen + read("until Ctrl-C")
-    node.wait_ready()

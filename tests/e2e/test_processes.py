@@ -8,41 +8,65 @@ import os
 import signal
 import subprocess
 import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
+from tests import forked, tiers
 from tests.e2e.harness import RAFTMFT, Cluster, process_is_alive, wait_for
+from tests.e2e.test_secrets import forms
+
+PATIENT_RAFT = {"raft.timing.Timing.election_min_s": 3.0, "raft.timing.Timing.election_max_s": 4.0,
+                "raft.timing.Timing.step_down_s": 3.5}
+"""A pause of a busy machine causes no election."""
+Dev = Callable[[int], Cluster]
+
+
+@pytest.fixture
+def dev(tmp_path: Path) -> Iterator[Dev]:
+    """Starts a cluster of so many nodes as users do: nothing in it is forked from the tests."""
+    with ExitStack() as started:
+        def start(nodes: int) -> Cluster:
+            cluster = Cluster(tmp_path / "c", nodes)
+            started.callback(cluster.destroy)
+            return cluster.start()
+
+        yield start
 
 
 def workers_of(pid: int) -> list[int]:
-    children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
-    return [int(child) for child in children if b"raftmft.sftp.worker" in command_line(child)]
+    """The workers of a node. A forked one has the command line of the fork server."""
+    children = map(int, Path(f"/proc/{pid}/task/{pid}/children").read_text().split())
+    names = forked.WORKER_MODULE.encode(), os.fsencode(forked.__file__)
+    return [child for child in children if any(name in command_line(child) for name in names)]
 
 
-def command_line(pid: str) -> bytes:
+def command_line(pid: int) -> bytes:
     try:
         return Path(f"/proc/{pid}/cmdline").read_bytes()
     except (FileNotFoundError, ProcessLookupError):
         return b""  # it ended between our two looks
 
 
-@pytest.mark.slow
-def test_workers_end_within_a_second_of_their_node(cluster: Cluster) -> None:
+@pytest.mark.timed
+def test_workers_end_within_a_second_of_their_node(dev: Dev) -> None:
+    cluster = dev(1)
     name = cluster.names[0]
     workers = workers_of(cluster.pid(name))
     assert workers
     pid = cluster.pid(name)
     os.kill(pid, signal.SIGKILL)
     killed = time.monotonic()
-    wait_for("the workers' end", lambda: not any(process_is_alive(w) for w in workers), 1.0)
-    assert time.monotonic() - killed < 1.0
+    wait_for("the workers' end", lambda: not any(process_is_alive(w) for w in workers))
+    tiers.assert_within(time.monotonic() - killed, 1.0, "the workers' end")
     wait_for("the node's own end", lambda: not process_is_alive(pid))
 
 
-@pytest.mark.slow
-def test_a_crashed_worker_is_restarted_and_ends_only_its_own_sessions(cluster: Cluster, tmp_path: Path) -> None:
-    one, two, _ = cluster.names
+def test_a_crashed_worker_is_restarted_and_ends_only_its_own_sessions(dev: Dev, tmp_path: Path) -> None:
+    cluster = dev(2)
+    one, two = cluster.names
     source = tmp_path / "s"
     source.write_bytes(b"x")
     before = {name: workers_of(cluster.pid(name)) for name in cluster.names}
@@ -58,15 +82,18 @@ def test_a_crashed_worker_is_restarted_and_ends_only_its_own_sessions(cluster: C
     assert workers_of(cluster.pid(two)) == before[two]
 
 
-@pytest.mark.slow
-def test_sigterm_stops_a_node_cleanly_and_it_comes_back(cluster: Cluster, tmp_path: Path) -> None:
+@pytest.mark.timed
+def test_sigterm_stops_a_node_cleanly_and_it_comes_back(dev: Dev, tmp_path: Path) -> None:
+    cluster = dev(3)
     one, two, _ = cluster.names
     source = tmp_path / "s"
     source.write_bytes(b"kept")
     cluster.sftp(one, f"put {source} kept\n")
     pid = cluster.pid(one)
     os.kill(pid, signal.SIGTERM)
-    wait_for("a clean stop", lambda: not process_is_alive(pid), 10)
+    begun = time.monotonic()
+    wait_for("a clean stop", lambda: not process_is_alive(pid))
+    tiers.assert_within(time.monotonic() - begun, 10, "a clean stop")
     assert "ended (exit code 0)" in wait_for(
         "dev to tell", lambda: (t := cluster.folder.with_suffix(".log").read_text()) and "ended" in t and t
     )
@@ -79,7 +106,7 @@ def test_sigterm_stops_a_node_cleanly_and_it_comes_back(cluster: Cluster, tmp_pa
     assert (tmp_path / "back").read_bytes() == (tmp_path / "back2").read_bytes() == b"kept"
 
 
-@pytest.mark.slow
+@pytest.mark.timed
 def test_dev_stops_all_nodes_and_resumes(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path / "c")
     source = tmp_path / "s"
@@ -97,7 +124,7 @@ def test_dev_stops_all_nodes_and_resumes(tmp_path: Path) -> None:
         pids = [cluster.pid(n) for n in cluster.names]
         begun = time.monotonic()
         cluster.stop()
-        assert time.monotonic() - begun < 10
+        tiers.assert_within(time.monotonic() - begun, 10, "the stop of dev")
         assert not any(process_is_alive(p) for p in pids), "a node outlives dev"
         assert not where.exists()
         cluster.start()
@@ -113,6 +140,9 @@ def test_dev_stops_all_nodes_and_resumes(tmp_path: Path) -> None:
         for file in [*files, *cluster.folder.glob("*.log")]:
             content = file.read_bytes()
             assert not any(secret in content or secret.hex().encode() in content for secret in secrets), file
+        secrets.append(Path(about["admin_token_file"]).read_bytes().strip())
+        for file in [cluster.folder.with_suffix(".log"), *cluster.folder.glob("*.log")]:
+            assert [secret for secret in secrets if any(form in file.read_bytes() for form in forms(secret))] == []
     finally:
         cluster.stop()
 
@@ -125,10 +155,9 @@ def one_line(done: subprocess.CompletedProcess[bytes]) -> str:
 
 
 def node(data_dir: Path) -> subprocess.CompletedProcess[bytes]:
-    return subprocess.run([*RAFTMFT, "node", "--data-dir", str(data_dir)], capture_output=True, timeout=30)
+    return subprocess.run([*RAFTMFT, "node", "--data-dir", str(data_dir)], capture_output=True, timeout=60)
 
 
-@pytest.mark.slow
 def test_bad_data_directories_settings_and_ports_get_one_line(cluster: Cluster, tmp_path: Path) -> None:
     name = cluster.names[0]
     data_dir = Path(cluster.node(name)["data_dir"])
@@ -136,7 +165,7 @@ def test_bad_data_directories_settings_and_ports_get_one_line(cluster: Cluster, 
     assert "raftmft.toml" in one_line(node(tmp_path))
     assert "init" in one_line(node(tmp_path / "nowhere"))
     (tmp_path / "something").touch()
-    done = subprocess.run([*RAFTMFT, "dev", "--dir", str(tmp_path)], capture_output=True, timeout=30)
+    done = subprocess.run([*RAFTMFT, "dev", "--dir", str(tmp_path)], capture_output=True, timeout=60)
     assert "not empty" in one_line(done)
     cluster.kill(name)
     settings = data_dir / "raftmft.toml"
@@ -161,8 +190,9 @@ def test_bad_data_directories_settings_and_ports_get_one_line(cluster: Cluster, 
     os.chmod(data_dir, 0o700)
     journal = data_dir / "raft" / "journal.00000001"
     whole = journal.read_bytes()
-    journal.write_bytes(b"\x80\x04\x95" + b"cos\nsystem\n(S'touch /tmp/raftmft-pwned'\ntR." * 10)
+    journal.write_bytes(b"\x80\x04\x95" + f"cos\nsystem\n(S'touch {tmp_path}/pwned'\ntR.".encode() * 10)
     assert str(journal) in one_line(node(data_dir)), "pickles in the journal"
+    assert not (tmp_path / "pwned").exists()
     middle = bytearray(whole)
     middle[len(whole) // 2] ^= 0xFF
     journal.write_bytes(middle)
@@ -174,7 +204,8 @@ def test_bad_data_directories_settings_and_ports_get_one_line(cluster: Cluster, 
     cluster.wait_ready(name)
 
 
-def test_random_bytes_and_pickles_at_the_ports_change_nothing(shared_cluster: Cluster, tmp_path: Path) -> None:
+@pytest.mark.timings(PATIENT_RAFT)
+def test_random_bytes_and_pickles_at_the_ports_change_nothing(cluster: Cluster, tmp_path: Path) -> None:
     import pickle
     import random
     import socket
@@ -184,7 +215,7 @@ def test_random_bytes_and_pickles_at_the_ports_change_nothing(shared_cluster: Cl
             return os.system, (f"touch {tmp_path}/pwned",)
 
     rng = random.Random(7)
-    before = shared_cluster.status()["term"]
+    before = cluster.status()["term"]
     payloads = [
         pickle.dumps(Bomb()),
         b"\x16\x03\x01" + rng.randbytes(500),
@@ -194,11 +225,11 @@ def test_random_bytes_and_pickles_at_the_ports_change_nothing(shared_cluster: Cl
         b"SSH-2.0-x\r\n" + rng.randbytes(4000),
         b"\0" * 9000,
     ]
-    for name in shared_cluster.names:
+    for name in cluster.names:
         for port in ("peer", "sftp", "admin"):
-            host, number = shared_cluster.node(name)[port].removeprefix("http://").rsplit(":", 1)
+            host, number = cluster.node(name)[port].removeprefix("http://").rsplit(":", 1)
             for payload in payloads:
-                with socket.create_connection((host, int(number)), 5) as connection:
+                with socket.create_connection((host, int(number)), 60) as connection:
                     try:
                         connection.sendall(payload)
                         connection.shutdown(socket.SHUT_WR)
@@ -207,33 +238,34 @@ def test_random_bytes_and_pickles_at_the_ports_change_nothing(shared_cluster: Cl
                             pass
                     except OSError:
                         pass
-        host, number = shared_cluster.node(name)["gossip"].rsplit(":", 1)
+        host, number = cluster.node(name)["gossip"].rsplit(":", 1)
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as udp:
             for payload in payloads:
                 udp.sendto(payload[:1400], (host, int(number)))
     assert not (tmp_path / "pwned").exists()
     # Whoever is slow for a moment is suspect for a moment.
-    status = wait_for("ok", lambda: (told := shared_cluster.status())["verdict"] == "ok" and told)
+    status = wait_for("ok", lambda: (told := cluster.status())["verdict"] == "ok" and told)
     assert status["term"] == before
-    for name in shared_cluster.names:
-        shared_cluster.sftp(name, "ls\n")
+    for name in cluster.names:
+        cluster.sftp(name, "ls\n")
 
 
-def test_bad_names_get_the_right_sftp_status(shared_cluster: Cluster, tmp_path: Path) -> None:
-    one = shared_cluster.names[0]
+def test_bad_names_get_the_right_sftp_status(lone: Cluster, tmp_path: Path) -> None:
+    one = lone.names[0]
     source = tmp_path / "s"
     source.write_bytes(b"x")
-    shared_cluster.sftp(one, f"put {source} {'n' * 255}\nrm {'n' * 255}\n")
-    done = shared_cluster.sftp(one, f"put {source} {'n' * 256}\n", check=False)
+    lone.sftp(one, f"put {source} {'n' * 255}\nrm {'n' * 255}\n")
+    done = lone.sftp(one, f"put {source} {'n' * 256}\n", check=False)
     assert done.returncode != 0
-    done = shared_cluster.sftp(one, f"get missing {tmp_path}/x\n", check=False)
+    done = lone.sftp(one, f"get missing {tmp_path}/x\n", check=False)
     assert done.returncode != 0 and b"not found" in done.stderr or b"No such file" in done.stderr
-    assert shared_cluster.sftp(one, f"put {source} no/such/dir/x\n", check=False).returncode != 0
-    assert shared_cluster.sftp(one, "mkdir bad1\nrmdir bad1\nrmdir bad1\n", check=False).returncode != 0
+    assert lone.sftp(one, f"put {source} no/such/dir/x\n", check=False).returncode != 0
+    assert lone.sftp(one, "mkdir bad1\nrmdir bad1\nrmdir bad1\n", check=False).returncode != 0
 
 
-def test_cli_errors_are_one_line_with_the_right_exit_code(shared_cluster: Cluster, tmp_path: Path) -> None:
-    cluster = shared_cluster
+def test_cli_errors_are_one_line_with_the_right_exit_code(lone: Cluster, tmp_path: Path) -> None:
+    cluster, no_key = lone, tmp_path / "text"
+    no_key.write_text("ann:x:1001:100::/home/ann:/bin/sh\n")
     for words, code, says in (
         (("user", "show", "nobody"), 1, "user list"),
         (("user", "add", "demo"), 1, "demo"),
@@ -242,7 +274,7 @@ def test_cli_errors_are_one_line_with_the_right_exit_code(shared_cluster: Cluste
         (("user", "add", "x", "--quota", "many"), 2, "50GiB"),
         (("audit", "query", "--since", "soon"), 2, "2027-03-01"),
         (("status", "--data-dir", str(tmp_path)), 5, "node"),
-        (("user", "key", "add", "demo", "/etc/passwd"), 2, "key"),
+        (("user", "key", "add", "demo", str(no_key)), 2, "key"),
         (("frobnicate",), 2, "frobnicate"),
     ):
         done = cluster.run(*words, check=False)
@@ -252,8 +284,7 @@ def test_cli_errors_are_one_line_with_the_right_exit_code(shared_cluster: Cluste
     plain = {k: v for k, v in os.environ.items() if not k.startswith("RAFTMFT")}
 
     def status(**env: str) -> subprocess.CompletedProcess[bytes]:
-        return subprocess.run([*RAFTMFT, "status"], env={**plain, "RAFTMFT_ADMIN": admin, **env}, capture_output=True,
-                              timeout=30)
+        return forked.run(["status"], env={**plain, "RAFTMFT_ADMIN": admin, **env}, timeout=60)
 
     assert (done := status()).returncode == 1, done.stderr
     done = wait_for("a cluster that is not degraded", lambda: (

@@ -8,9 +8,9 @@ import pytest
 from tests.e2e.harness import wait_for
 
 
-@pytest.mark.slow
-def test_files_are_restored_archived_while_nobody_is_there_and_protected(shared_cluster, tmp_path):
-    cluster, (one, two, three) = shared_cluster, shared_cluster.names
+@pytest.mark.timings({"node.retention.LOOK_EVERY_S": 0.2, "node.retention.LEAST_PAUSE_S": 0.2})
+def test_files_are_restored_archived_while_nobody_is_there_and_protected(cluster, tmp_path):
+    one, two, three = cluster.names
     old, new, got = (tmp_path / name for name in ("old", "new", "got"))
 
     def run(line):
@@ -28,6 +28,7 @@ def test_files_are_restored_archived_while_nobody_is_there_and_protected(shared_
     run(f"retention keepers token:keeper-{one} token:keeper-{two}")
     run("retention set /:kept --versions 2 --trash 1d")
     run("retention set /:vault --write-once forever")
+    cluster.settle()
     cluster.sftp(one, f"mkdir kept/d\nput {old} kept/d/x\nput {new} kept/d/x\nrm kept/d/x\nrmdir kept/d\n"
                       f"put -fp {new} vault/y.part\nrename vault/y.part vault/y\n")
     run("file restore /:kept --all")

@@ -9,6 +9,8 @@ import pytest
 
 from tests.e2e.harness import wait_for
 
+pytestmark = pytest.mark.timings({"node.rules.watch.LOOK_EVERY_S": 0.2, "node.rules.delivery.LOOK_EVERY_S": 0.2})
+
 
 class Receiver(BaseHTTPRequestHandler):
     def do_POST(self):
@@ -28,12 +30,7 @@ def hook(cluster):
         threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
         yield server
         server.may_answer.set()
-        try:
-            cluster.heal()
-            for words in ("rule set r --disabled", "event drop --rule r --waiting", "rule remove r"):
-                cluster.run(*words.split())
-        finally:
-            server.shutdown()  # on a closed socket its thread would spin
+        server.shutdown()  # on a closed socket its thread would spin
 
 
 def events(cluster, *words, node=None):
@@ -46,6 +43,7 @@ def test_a_failed_event_stays_in_sight_and_goes_on_when_its_rule_is_mended(clust
     copy = ("--do", "copy to=ruled/{{user}}/")
     cluster.run("rule", "add", "r", "--on", "upload", "--names", "*.order", "--attempts", "1", *copy,
                 "--do", hook.action + "broken")
+    cluster.settle()
     cluster.sftp("n2", f"put -f {file}\n")
     (failed,) = wait_for("it to fail", lambda: events(cluster, "--failed"))
     cluster.run("rule", "set", "r", *copy, "--do", hook.action, "--do", "delete")
@@ -59,11 +57,13 @@ def test_a_failed_event_stays_in_sight_and_goes_on_when_its_rule_is_mended(clust
         (failed["facts"]["key"] + "-2", 1_500_000)}
     assert cluster.sftp("n3", f"get ruled/demo/a.order {tmp_path}/back\nls a.order\n", check=False).returncode
     assert (tmp_path / "back").read_bytes() == file.read_bytes()
+    for words in ("rule set r --disabled", "event drop --rule r --waiting", "rule remove r"):
+        cluster.run(*words.split())
 
 
-@pytest.mark.slow
 def test_the_owner_is_killed_between_delivery_and_its_record(cluster, hook):
     cluster.run("rule", "add", "r", "--on", "upload", "--on", "member-down", "--do", hook.action)
+    cluster.settle()
     cluster.sftp("n1", f"put {__file__} for-a-rule\n")
     first = wait_for("the first delivery", lambda: [one for one in hook.heard if one["event"] == "upload"])[0]
     cluster.kill(first["member"])

@@ -9,6 +9,8 @@ import pytest
 
 from tests.e2e.harness import wait_for
 
+pytestmark = pytest.mark.timings({"node.rules.watch.LOOK_EVERY_S": 0.2, "node.rules.screener.LOOK_EVERY_S": 0.2})
+
 
 class Scanner(StreamRequestHandler):
     def handle(self):
@@ -32,12 +34,10 @@ def scanner(cluster, tmp_path):
         cluster.run("config", "set", "rules.allowed_hosts", where)
         cluster.run("rule", "add", "scan", "--on", "inspect", "--names", "*.doc", "--do", server.action + " timeout=5m")
         threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
+        cluster.settle()
         yield server
         server.may_answer.set()
         server.shutdown()
-        cluster.heal()
-        cluster.run("rule", "remove", "scan")
-        cluster.run("config", "set", "rules.allowed_hosts", "none")
 
 
 def held(cluster, node=None):
@@ -54,25 +54,24 @@ def test_a_client_that_waits_gets_in_only_what_is_accepted_in_time(cluster, scan
                for one in cluster.audit("--kind", "inspect")) == 5
     scanner.may_answer.clear()
     cluster.run("rule", "set", "scan", "--do", scanner.action + " timeout=1s")
+    cluster.settle()
     assert cluster.sftp("n3", f"put {tmp_path}/good waited/g.doc\n", check=False).returncode
-    cluster.sftp("n1", f"get -r waited {tmp_path}/back\nrm waited/*\nrmdir waited\n")
+    cluster.sftp("n1", f"get -r waited {tmp_path}/back\n")
     assert {one.name: one.stat().st_size for one in (tmp_path / "back").iterdir()} == {
         "a.doc": 1_500_000, "b.doc": 1_500_000}
 
 
-@pytest.mark.slow
 def test_held_files_outlive_their_member(cluster, scanner, tmp_path):
     cluster.run("rule", "set", "scan", "--hold")
+    cluster.settle()
     said = cluster.sftp("n1", f"lcd {tmp_path}\nput good h.doc\nchmod 600 h.doc\nrename h.doc held.doc\n"
                               "ls -l held.doc\nput bad sick.doc\n").stdout
     assert b"1500000" in said and [one["file"] for one in held(cluster)] == ["/demo/held.doc", "/demo/sick.doc"]
-    member = cluster.audit("--kind", "inspect", "--path", "/sick.doc")[-1]["member"]
-    (dead,) = [one["name"] for one in cluster.status()["members"] if member in one.values()]
-    cluster.kill(dead)
+    cluster.kill("n1")
     scanner.may_answer.set()
-    other = next(name for name in cluster.names if name != dead)
+    other = "n2"
     wait_for("the verdicts", lambda: cluster.run(
         "inspection", "list", "-o", "json", node=other, check=False).stdout.strip() == b"[]")
-    cluster.heal()
+    cluster.settle()
     assert cluster.sftp(other, f"get held.doc {tmp_path}/back\nrm held.doc\nls sick.doc\n", check=False).returncode
     assert (tmp_path / "back").read_bytes() == (tmp_path / "good").read_bytes()

@@ -10,7 +10,6 @@ import shutil
 import socket
 import stat
 import time
-from collections.abc import Iterator
 from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
@@ -42,22 +41,13 @@ from raftmft.node.keys.vault import AUTHORITY_KEY, HOST_KEY
 from raftmft.wire import peer
 from raftmft.wire.gossip import MAX_DATAGRAM, GossipCodec
 from raftmft.wire.token import decode_token
+from tests.e2e.fixtures import Clusters
 from tests.e2e.harness import Cluster, wait_for
 from tests.e2e.test_door import greeting
 from tests.test_formats import unknown_files
 
-pytestmark = pytest.mark.slow
-SILENCE_S, ANSWER_S = 2.0, 10.0
+SILENCE_S, ANSWER_S = 2.0, 60.0
 """How long it must stay silent to be taken for silent, and how long a busy machine may take to answer."""
-
-
-@pytest.fixture
-def four(tmp_path: Path) -> Iterator[Cluster]:
-    cluster = Cluster(tmp_path / "c", 4)
-    try:
-        yield cluster.start()
-    finally:
-        cluster.stop()
 
 
 class Thief:
@@ -172,7 +162,9 @@ def test_the_search_finds_a_secret_however_it_was_written(tmp_path: Path) -> Non
     assert where(tmp_path, bytes(reversed(seed))) == set()
 
 
-def test_a_stolen_host_can_do_nothing_and_no_secret_is_on_disk(four: Cluster, tmp_path: Path) -> None:
+@pytest.mark.promise(9)
+def test_a_stolen_host_can_do_nothing_and_no_secret_is_on_disk(clusters: Clusters, tmp_path: Path) -> None:
+    four = clusters(4)
     demo, password = four.about["users"][0], secrets.token_urlsafe(16)
     leader = four.leader()
     stolen = next(name for name in four.names if name != leader)
@@ -183,6 +175,7 @@ def test_a_stolen_host_can_do_nothing_and_no_secret_is_on_disk(four: Cluster, tm
     admin_token = json.loads(four.run("admin-token", "create", "watch", "--role", "viewer", "-o", "json",
                                       node=stay[0]).stdout)["token"]
     join_token = four.run("token", "create", node=stay[0]).stdout.decode().split()[-1]
+    four.settle()
     four.kill(stolen)
     thief = Thief(four, stolen, tmp_path / "stolen")
     sealed = thief.seed
@@ -215,7 +208,6 @@ def test_a_stolen_host_can_do_nothing_and_no_secret_is_on_disk(four: Cluster, tm
     four.stop()
 
     shutil.rmtree(four.folder / stolen)
-    (four.folder / "dev.log").write_bytes(four.folder.with_suffix(".log").read_bytes())
     members = {name: four.folder / name for name in stay}
     assert {name: unknown_files(path) for name, path in members.items()} == {name: [] for name in stay}
     known_plans = {"dev.json", "cluster.json"}

@@ -16,14 +16,15 @@ from typing import Any
 import asyncssh
 import pytest
 
+from tests import tiers
 from tests.e2e.harness import Cluster, wait_for
 from tests.e2e.memory import processes
 
 BESIEGERS = 300
 LIMIT_S = 6
 LOGIN_WITHIN_S = 2.0
-TRIES = 3
-"""Of which one must be as quick: other tests may have the machine for a moment. None may fail."""
+TRIES = 3 if tiers.IS_TIMED else 1
+"""Of which one must be as quick: the besiegers take the processor when they begin. None may fail."""
 BANNER = b"SSH-2.0-besieger\r\n"
 
 
@@ -86,23 +87,25 @@ async def besieged(cluster: Cluster, addresses: list[str]) -> AsyncIterator[list
         await asyncio.gather(*tasks, return_exceptions=True)
 
 
-@pytest.mark.slow
+@pytest.mark.timed
 @pytest.mark.parametrize("addresses", [["127.0.0.2"], [f"127.0.{1 + n // 250}.{1 + n % 250}" for n in range(300)]],
                          ids=["one address", "300 addresses"])
 def test_300_that_never_log_in_keep_nobody_out_and_are_cut_in_time(lone: Cluster, addresses: list[str]) -> None:
     for key, value in (("limit_s", str(LIMIT_S)), ("rate_per_address", "30"), ("max_startups", "100:30:300")):
         lone.run("config", "set", f"login.{key}", value)
+    lone.settle()
 
     async def main() -> None:
         begun = time.monotonic()
         async with besieged(lone, addresses) as tasks:
             took = []
-            while time.monotonic() < begun + LIMIT_S - 2:
+            while not took or time.monotonic() < begun + LIMIT_S - 2:
                 took.append(await asyncio.to_thread(log_in_s, lone))
-            assert max(took) < LOGIN_WITHIN_S, took
-            late = begun + LIMIT_S + 7  # the door lets one address wait for up to 4 s, which counts, too
-            _, left = await asyncio.wait(tasks, timeout=late - time.monotonic())
+            tiers.assert_within(max(took), LOGIN_WITHIN_S, "an honest login")
+            _, left = await asyncio.wait(tasks, timeout=60)
             assert not left, f"{len(left)} are still connected"
+            # The door lets one address wait for up to 4 s, which counts, too.
+            tiers.assert_within(time.monotonic() - begun, LIMIT_S + 7, "the end of the last besieger")
     asyncio.run(main())
 
 
@@ -111,29 +114,29 @@ def cpu_s(pid: int) -> float:
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
-@pytest.mark.slow
 def test_with_256_open_files_it_refuses_politely_and_lives(lone: Cluster) -> None:
     lone.run("config", "set", "login.limit_s", "60")
     lone.run("config", "set", "login.rate_per_address", "10000")
     lone.run("config", "set", "login.max_startups", "10000:30:10000")
+    lone.settle()
     host, port = lone.node("n1")["sftp"].rsplit(":", 1)
     pids = processes(lone)
-    before = resource.prlimit(next(iter(pids)), resource.RLIMIT_NOFILE)
+    assert sorted(pids.values()) == ["n1", "n1 worker"]
+    _, hard_limit = resource.prlimit(next(iter(pids)), resource.RLIMIT_NOFILE)
     for pid in pids:
-        resource.prlimit(pid, resource.RLIMIT_NOFILE, (256, before[1]))
+        resource.prlimit(pid, resource.RLIMIT_NOFILE, (256, hard_limit))
     log = lone.folder / "n1.log"
     said, open_now, words = len(log.read_bytes()), [], set()
     try:
         for _ in range(900):
-            connection = socket.create_connection((host, int(port)), 20)
-            connection.settimeout(20)
+            connection = socket.create_connection((host, int(port)), 60)
             open_now.append(connection)
             words.add(connection.recv(4096)[-60:])
         assert any(b"too many connections" in word for word in words), words
         assert all(word.startswith(b"SSH-2.0-") or b"too many" in word for word in words), words
         talkative = [word for word in lone.sftp_command("n1") if word != "-q"]
         wait_for("OpenSSH to say why", lambda: b"too many connections" in subprocess.run(
-            talkative, input=b"pwd\n", capture_output=True, timeout=20).stderr)
+            talkative, input=b"pwd\n", capture_output=True, timeout=60).stderr)
         lone.run("user", "add", "made-meanwhile")
         spent, begun = {pid: cpu_s(pid) for pid in pids}, time.monotonic()
         wait_for("two seconds", lambda: time.monotonic() > begun + 2)
@@ -147,5 +150,3 @@ def test_with_256_open_files_it_refuses_politely_and_lives(lone: Cluster) -> Non
     finally:
         for connection in open_now:
             connection.close()
-        for pid in pids:
-            resource.prlimit(pid, resource.RLIMIT_NOFILE, before)

@@ -13,20 +13,20 @@ from typing import Any
 
 import pytest
 
+from tests import forked
 from tests.e2e.harness import RAFTMFT, Cluster, wait_for
+from tests.e2e.injection import FAST_REPAIR
+from tests.e2e.templates import ForkedCluster
 
 
-def test_config_is_set_everywhere_and_audited(shared_cluster: Cluster) -> None:
-    cluster = shared_cluster
+def test_config_is_set_everywhere_and_audited(cluster: Cluster) -> None:
     one, two, *_ = cluster.names
     assert cluster.run("config", "get", "login.limit_s").stdout == b"30\n"
-    try:
-        assert b"login.limit_s is 31" in cluster.run("config", "set", "login.limit_s", "31", node=one).stdout
-        assert json.loads(cluster.run("config", "get", "login.limit_s", "-o", "json", node=two).stdout)["value"] == "31"
-        records = cluster.audit("--kind", "admin", node=two)
-        assert [r["target"] for r in records if "login.limit_s" in r["target"]] == ["config set login.limit_s=31"]
-    finally:
-        cluster.run("config", "set", "login.limit_s", "")
+    assert b"login.limit_s is 31" in cluster.run("config", "set", "login.limit_s", "31", node=one).stdout
+    assert json.loads(cluster.run("config", "get", "login.limit_s", "-o", "json", node=two).stdout)["value"] == "31"
+    records = cluster.audit("--kind", "admin", node=two)
+    assert [r["target"] for r in records if "login.limit_s" in r["target"]] == ["config set login.limit_s=31"]
+    cluster.run("config", "set", "login.limit_s", "")
     rows = {o["key"]: o for o in json.loads(cluster.run("config", "list", "-o", "json", node=two).stdout)}
     assert rows["login.limit_s"]["value"] == "30" and not rows["login.limit_s"]["is_set"]
     assert b"replicas" in cluster.run("config", "list").stdout
@@ -54,25 +54,22 @@ def test_a_file_is_shown_with_its_chunks_and_their_holders(shared_cluster: Clust
     assert done.returncode == 1 and done.stderr.count(b"\n") == 1
 
 
-@pytest.mark.slow
-def test_the_number_of_copies_is_configured_for_the_whole_cluster(shared_cluster: Cluster, tmp_path: Path) -> None:
-    cluster = shared_cluster
+@pytest.mark.timings(FAST_REPAIR)
+def test_the_number_of_copies_is_configured_for_the_whole_cluster(cluster: Cluster, tmp_path: Path) -> None:
     one, two, *_ = cluster.names
     source = tmp_path / "f"
     source.write_bytes(os.urandom(3_000_000))
     cluster.sftp(one, f"put {source} copies.bin\n")
-    try:
-        cluster.run("config", "set", "replicas", "2", node=two)
-        for node in cluster.names:
-            value = json.loads(cluster.run("file", "show", "/demo/copies.bin", "-o", "json", node=node).stdout)
-            assert value["replicas"] == 2 and {len(chunk["owners"]) for chunk in value["chunks"]} == {2}, node
-        cluster.sftp(two, f"put {source} copies2.bin\nget copies2.bin {tmp_path}/back\n")
-        assert (tmp_path / "back").read_bytes() == source.read_bytes()
-        for bad in ("0", "17", "many"):
-            done = cluster.run("config", "set", "replicas", bad, check=False)
-            assert done.returncode == 1 and b"1 to 16" in done.stderr and done.stderr.count(b"\n") == 1
-    finally:
-        cluster.run("config", "set", "replicas", "")
+    cluster.run("config", "set", "replicas", "2", node=two)
+    for node in cluster.names:
+        value = json.loads(cluster.run("file", "show", "/demo/copies.bin", "-o", "json", node=node).stdout)
+        assert value["replicas"] == 2 and {len(chunk["owners"]) for chunk in value["chunks"]} == {2}, node
+    cluster.sftp(two, f"put {source} copies2.bin\nget copies2.bin {tmp_path}/back\n")
+    assert (tmp_path / "back").read_bytes() == source.read_bytes()
+    for bad in ("0", "17", "many"):
+        done = cluster.run("config", "set", "replicas", bad, check=False)
+        assert done.returncode == 1 and b"1 to 16" in done.stderr and done.stderr.count(b"\n") == 1
+    cluster.run("config", "set", "replicas", "")
 
     def owed() -> bool:
         shown = json.loads(cluster.run("file", "show", "/demo/copies2.bin", "-o", "json").stdout)
@@ -81,26 +78,24 @@ def test_the_number_of_copies_is_configured_for_the_whole_cluster(shared_cluster
     wait_for("what was written with two copies to have three", owed, 60)
 
 
-def test_a_session_is_killed_wherever_it_is(shared_cluster: Cluster) -> None:
-    cluster = shared_cluster
-    one, two, *_ = cluster.names
-    source = "127.0.0.78"  # sessions of earlier tests may not have ended yet
+def test_a_session_is_killed_wherever_it_is(cluster: ForkedCluster) -> None:
+    one, two, three = cluster.names
+    cluster.pin(one, three)
     words = cluster.sftp_command(one)
     # ssh itself, as sftp does not look at its connection while it waits for a command
-    client = subprocess.Popen(["ssh", "-p", words[words.index("-P") + 1], *words[words.index("-F"):-1], "-b", source,
+    client = subprocess.Popen(["ssh", "-p", words[words.index("-P") + 1], *words[words.index("-F"):-1],
                                "-s", words[-1], "sftp"],
                               stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
     try:
         def sessions() -> list[dict[str, Any]]:
-            rows = json.loads(cluster.run("sessions", "list", "--user", "demo", "-o", "json", node=two).stdout)
-            return [row for row in rows if row["address"].startswith(f"{source}:")]
+            return json.loads(cluster.run("sessions", "list", "--user", "demo", "-o", "json", node=two).stdout)
 
         (session,) = wait_for("one session", lambda: len(s := sessions()) == 1 and s)
-        assert session["member"] in cluster.names and session["method"] == "publickey"
+        assert session["member"] == three and session["method"] == "publickey"
         said = cluster.run("sessions", "kill", str(session["id"]), node=two).stdout.decode()
         assert said == f"session {session['id']} of demo on {session['member']} is ended\n"
         assert sessions() == []
-        client.wait(10)
+        client.wait(60)
         assert client.returncode == 255, "ssh's word for a connection that was closed"
     finally:
         client.kill()
@@ -111,15 +106,13 @@ def test_a_session_is_killed_wherever_it_is(shared_cluster: Cluster) -> None:
     assert done.returncode == 1 and b"sessions list" in done.stderr
 
 
-@pytest.mark.slow
-def test_admin_tokens_hold_on_every_node_at_once_and_in_their_role(shared_cluster: Cluster, tmp_path: Path) -> None:
-    cluster = shared_cluster
+def test_admin_tokens_hold_on_every_node_at_once_and_in_their_role(cluster: Cluster, tmp_path: Path) -> None:
     token = tmp_path / "token"
     plain = {k: v for k, v in os.environ.items() if not k.startswith("RAFTMFT")}
 
     def ask(node: str, *words: str) -> subprocess.CompletedProcess[bytes]:
         env = {**plain, "RAFTMFT_ADMIN": cluster.node(node)["admin"], "RAFTMFT_ADMIN_TOKEN_FILE": str(token)}
-        return subprocess.run([*RAFTMFT, *words], env=env, capture_output=True, timeout=30)
+        return forked.run(words, env=env, timeout=60)
 
     for role, may in (("viewer", (0, 1, 1)), ("operator", (0, 0, 1)), ("admin", (0, 0, 0))):
         token.write_bytes(cluster.run("admin-token", "create", f"t-{role}", "--role", role).stdout)
@@ -135,7 +128,6 @@ def test_admin_tokens_hold_on_every_node_at_once_and_in_their_role(shared_cluste
     assert "admin token t-operator" in {record["user"] for record in cluster.audit("--kind", "admin")}
 
 
-@pytest.mark.slow
 def test_the_audit_log_is_exported_verified_and_followed(shared_cluster: Cluster, tmp_path: Path) -> None:
     cluster = shared_cluster
     file = tmp_path / "audit.jsonl"
@@ -144,8 +136,7 @@ def test_the_audit_log_is_exported_verified_and_followed(shared_cluster: Cluster
     nowhere = {k: v for k, v in os.environ.items() if not k.startswith("RAFTMFT")}
 
     def verify(*words: str) -> subprocess.CompletedProcess[bytes]:
-        return subprocess.run([*RAFTMFT, "audit", "verify", "--file", *words], env=nowhere, capture_output=True,
-                              timeout=30)
+        return forked.run(["audit", "verify", "--file", *words], env=nowhere, timeout=60)
 
     whole = file.read_bytes()
     done = json.loads(verify(str(file), "-o", "json").stdout)
@@ -165,8 +156,8 @@ def test_the_audit_log_is_exported_verified_and_followed(shared_cluster: Cluster
     assert cluster.run("audit", "export").stdout.startswith(whole)
 
     data_dir = cluster.node(cluster.names[1])["data_dir"]
-    tail = subprocess.Popen([*RAFTMFT, "audit", "tail", "-n", "0", "-f", "-o", "json", "--kind", "admin", "--data-dir",
-                             data_dir], stdout=subprocess.PIPE)
+    tail = forked.popen([*RAFTMFT, "audit", "tail", "-n", "0", "-f", "-o", "json", "--kind", "admin", "--data-dir",
+                         data_dir], stdout=subprocess.PIPE)
     try:
         assert tail.stdout is not None
         got: list[bytes] = []
@@ -182,7 +173,7 @@ def test_the_audit_log_is_exported_verified_and_followed(shared_cluster: Cluster
         reader.join()
         assert "user set exported" in json.loads(got[0])["target"]
         tail.send_signal(signal.SIGINT)
-        assert tail.wait(10) == 0
+        assert tail.wait(60) == 0
     finally:
         tail.kill()
         tail.wait()
@@ -196,7 +187,7 @@ def test_metrics_and_the_api_document_are_served(shared_cluster: Cluster) -> Non
 
     cluster = shared_cluster
     admin = cluster.node(cluster.names[0])["admin"]
-    with urllib.request.urlopen(f"{admin}/metrics", timeout=10) as answer:
+    with urllib.request.urlopen(f"{admin}/metrics", timeout=60) as answer:
         text = answer.read().decode()
         assert answer.headers["content-type"].startswith("text/plain")
     assert "\nraftmft_members 3.0\n" in text and "raftmft_raft_term" in text
@@ -204,11 +195,10 @@ def test_metrics_and_the_api_document_are_served(shared_cluster: Cluster) -> Non
         assert f"\nraftmft_{name} " in text, name
     token = Path(cluster.about["admin_token_file"]).read_text().strip()
     request = urllib.request.Request(f"{admin}/api/v1/openapi.json", headers={"authorization": f"Bearer {token}"})
-    with urllib.request.urlopen(request, timeout=10) as answer:
+    with urllib.request.urlopen(request, timeout=60) as answer:
         assert "/api/v1/file" in json.loads(answer.read())["paths"]
 
 
-@pytest.mark.slow
 def test_every_verb_of_user_is_true_on_every_node_at_once(shared_cluster: Cluster, tmp_path: Path) -> None:
     cluster = shared_cluster
     one, two, *_ = cluster.names
@@ -271,16 +261,9 @@ def test_an_interrupted_or_impossible_export_leaves_no_file(shared_cluster: Clus
         assert done.returncode == 1 and b"line 1" in done.stderr and done.stderr.count(b"\n") == 1
 
 
-@pytest.mark.slow
-def test_no_quorum_is_exit_code_4(tmp_path: Path) -> None:
-    cluster = Cluster(tmp_path / "c", nodes=2)
-    try:
-        cluster.start()
-        one, two = cluster.names
-        cluster.kill(two)
-        for words in (("user", "list"), ("config", "set", "login.limit_s", "9"), ("file", "show", "/demo/x")):
-            done = cluster.run(*words, node=one, check=False)
-            assert done.returncode == 4 and b"quorum" in done.stderr and done.stderr.count(b"\n") == 1, (words, done)
-        assert cluster.run("version", node=one).returncode == 0
-    finally:
-        cluster.stop()
+def test_no_quorum_is_exit_code_4(cluster: Cluster) -> None:
+    cluster.kill("n2", "n3")
+    for words in (("user", "list"), ("config", "set", "login.limit_s", "9"), ("file", "show", "/demo/x")):
+        done = cluster.run(*words, check=False)
+        assert done.returncode == 4 and b"quorum" in done.stderr and done.stderr.count(b"\n") == 1, (words, done)
+    assert cluster.run("version").returncode == 0

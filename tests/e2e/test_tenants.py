@@ -16,10 +16,12 @@ from tests.e2e.harness import wait_for
 
 PASSWORD = "the right one"
 REFUSALS = (asyncssh.Error, OSError)
+PATIENT_LOGIN = {"node.tenants.vacancy.WAIT_LIMIT_S": 25.0}
+"""A busy machine needs longer to declare a node dead. The timing soak checks that the production value is enough."""
 
 
 class Partners:
-    """Two users of one group with one folder at /s, all named after the test."""
+    """Two users of one group with one folder at /s, all named after `name`."""
 
     def __init__(self, cluster, name):
         self.cluster, self.name, self.users = cluster, name, (name, f"{name}2")
@@ -74,16 +76,15 @@ class Partners:
 
 
 @pytest.fixture
-def p(cluster, request):
-    partners = Partners(cluster, f"p{abs(hash(request.node.name)):x}")
+def p(cluster):
+    partners = Partners(cluster, "partner")
+    cluster.settle()
     with partners.runner:
         yield partners
         partners.leave()
 
 
 def test_no_limit_of_sessions_is_passed(p):
-    for left in p.ask("GET", "sessions")["sessions"]:  # of earlier tests
-        p.cluster.run("sessions", "kill", str(left["id"]), check=False)
     p.set("user", max_sessions=2)
     assert len(p.rush([p.name] * 2)) == 2
     p.set("group", max_sessions=3)
@@ -115,7 +116,6 @@ def test_a_file_that_was_just_synced_moves_to_a_folder(p):
     assert p.ask("GET", f"folders/{p.name}")["files"] == 1
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("fault", ["leader", "partition"])
 def test_limits_hold_while_the_leader_changes_or_is_cut_off(p, fault):
     p.set("group", max_sessions=8)
@@ -123,7 +123,9 @@ def test_limits_hold_while_the_leader_changes_or_is_cut_off(p, fault):
     six, leader = p.rush(), p.cluster.leader()
     other = next(name for name in p.cluster.names if name != leader)
     if fault == "partition":
+        p.cluster.settle()  # a drill is refused while a member is suspect
         p.ask("POST", f"members/{leader}/fault", leader, kind="partition", seconds=2)
+        wait_for("the partition", lambda: " drill: " in (p.cluster.folder / f"{leader}.log").read_text())
     harm = [] if fault == "partition" else [
         asyncio.to_thread(p.cluster.run, "member", "transfer-leader", other, check=False)]
 
@@ -134,8 +136,7 @@ def test_limits_hold_while_the_leader_changes_or_is_cut_off(p, fault):
 
     done = p.at_once([*harm, *(put(*one) for one in enumerate(six)), *map(p.connect, p.cluster.names * 2)])
     p.leave()
-    wait_for("all to agree", lambda: all(p.cluster.run("user", "list", node=name, check=False).returncode == 0
-                                         for name in p.cluster.names))
+    p.cluster.settle()
     assert done.count("put") <= p.ask("GET", f"folders/{p.name}", other)["files"] <= 2
     live = most = 0
     for record in sorted((one for user in p.users for one in p.cluster.audit("--user", user, node=other)),
@@ -145,31 +146,33 @@ def test_limits_hold_while_the_leader_changes_or_is_cut_off(p, fault):
     assert 6 <= most <= 8
 
 
-@pytest.mark.slow
+@pytest.mark.timed
+@pytest.mark.timings(PATIENT_LOGIN)
 def test_whose_session_died_with_its_node_gets_in_at_the_first_attempt(p):
+    dead, alive = sorted(set(p.cluster.names) - {p.cluster.leader()})
     p.set("user", max_sessions=1)
-    assert p.rush([p.name], ["n1"])
-    dead = p.sessions()[0]["member"]
-    alive = next(name for name in p.cluster.names if name != dead)
-    if p.cluster.leader() == dead:
-        p.cluster.run("member", "transfer-leader", alive)
+    assert p.rush([p.name], [dead]) and [one["member"] for one in p.sessions()] == [dead]
     p.cluster.kill(dead)
     assert p.rush([p.name], [alive])
 
 
-@pytest.mark.slow
-def test_so_does_one_whose_session_was_relayed_by_a_node_that_fell_silent(p):
-    relay = min({"n2", "n3"} - {p.cluster.leader()})
-    p.cluster.run("member", "drain", relay)
-    wait_for("a relayed session", lambda: p.rush([p.name], [relay]) and p.sessions()[-1]["member"] != relay)
+@pytest.mark.timed
+@pytest.mark.timings(PATIENT_LOGIN)
+@pytest.mark.parametrize("is_at_same_node", [True, False], ids=["where it was served", "at the third node"])
+def test_so_does_one_whose_session_was_relayed_by_a_node_that_fell_silent(p, is_at_same_node):
+    leader = p.cluster.leader()
+    relay, serving = sorted(set(p.cluster.names) - {leader})
+    p.cluster.pin(relay, serving)
+    assert p.rush([p.name], [relay]) and [one["member"] for one in p.sessions()] == [serving]
     p.set("user", max_sessions=1)
     os.kill(p.cluster.pid(relay), signal.SIGSTOP)  # as after a power cut, no connection is closed
     try:
-        assert p.rush([p.name], ["n1"])
+        assert p.rush([p.name], [serving if is_at_same_node else leader])
     finally:
         os.kill(p.cluster.pid(relay), signal.SIGCONT)
 
 
+@pytest.mark.timings({"node.tenants.curfew.LOOK_EVERY_S": 0.2})
 def test_sessions_end_and_none_begins_where_or_when_it_may_not(p):
     later = f"{datetime.now(UTC) + timedelta(days=3):%a} 0-24 Europe/Berlin"
     for kind, field, shut, lifted in (("group", "networks", "127.0.0.9", "127.*"), ("group", "hours", later, "0-24"),
@@ -182,6 +185,7 @@ def test_sessions_end_and_none_begins_where_or_when_it_may_not(p):
 
 def test_guesses_at_all_nodes_add_up_to_a_ban(p):
     p.ask("POST", "apply", document={"options": {"guess.always": "127.0.0.1", "guess.ban_after": "3"}})
+    p.cluster.settle()
     guesser = {"users": [p.name], "source": "127.0.20.1"}
     for name in p.cluster.names * 2:
         host, port = p.cluster.node(name)["sftp"].rsplit(":", 1)
@@ -189,6 +193,7 @@ def test_guesses_at_all_nodes_add_up_to_a_ban(p):
     assert len(p.rush(**guesser)) == 3, "probes are no attempts"
     assert not p.rush(password="wrong", **guesser)
     bans = wait_for("the ban", lambda: p.ask("GET", "bans")["bans"])
+    p.cluster.settle()
     assert not p.rush(**guesser) and p.ask("GET", "bans", "n2")["bans"] == bans and len(p.sessions()) == 3
     assert len(p.rush([p.name], source="127.0.20.2")) == 3, "the user is not locked out"
     assert p.name in p.cluster.run("ban", "attempts").stdout.decode()

@@ -17,7 +17,6 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import asyncssh
-import pytest
 from cryptography.hazmat.primitives.hashes import SHA1
 from cryptography.hazmat.primitives.twofactor.totp import TOTP
 
@@ -28,7 +27,6 @@ from tests.e2e.hosts import Host, Hosts, port_options
 from tests.e2e.test_recover import recover, sftp_port
 from tests.e2e.test_secrets import where
 
-pytestmark = pytest.mark.slow
 PASSWORD = "a password for this test only"
 ONE_TRY = ("-o", "NumberOfPasswordPrompts=1", "-o", "PreferredAuthentications=keyboard-interactive")
 
@@ -55,7 +53,7 @@ class Terminal:
 
     def expect(self, *texts: str) -> str:
         """The first of these texts that is shown from now on."""
-        deadline = time.monotonic() + 40
+        deadline = time.monotonic() + 60
         while True:
             found = [(place, text) for text in texts if (place := self.shown.find(text)) >= 0]
             if found:
@@ -155,9 +153,8 @@ def test_one_code_at_two_nodes_at_the_same_moment_lets_in_one(shared_cluster: Cl
         wait_for("the other one in the audit log", lambda user=user: [  # type: ignore[misc]
             record["outcome"] for record in cluster.audit("--user", user, "--kind", "login_refused")])
     for node in cluster.about["nodes"]:
-        for part in ("state", "raft", "keys"):  # chunks hold what clients sent, and gigabytes of it
-            assert where(Path(node["data_dir"]) / part, seed_of(secret)) == set(), "the seed is nowhere in the clear"
-    for log in (cluster.folder.with_suffix(".log"), *cluster.folder.rglob("*.log")):
+        assert where(Path(node["data_dir"]), seed_of(secret)) == set(), "the seed is nowhere in the clear"
+    for log in cluster.folder.rglob("*.log"):
         assert secret not in log.read_text() and PASSWORD not in log.read_text()
 
 
@@ -201,7 +198,7 @@ def test_codes_outlive_cluster_keys_recovery_and_restore(hosts: Hosts, tmp_path:
     hosts.json(first, "backup", "create", "--out", str(backup))
     second = hosts.join("c", hosts.token(first))
     hosts.start(second)
-    hosts.wait_members(first, 2)
+    hosts.settle(first, second)
     for host in (first, second):
         hosts.end(host, signal.SIGKILL)
     recover(hosts, first)

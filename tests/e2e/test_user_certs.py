@@ -8,12 +8,15 @@ import pwd
 import shutil
 import subprocess
 from collections.abc import Iterator
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
 
 from raftmft.cli.dev import free_ports
+from tests.e2e.fixtures import Clusters
 from tests.e2e.harness import Cluster, wait_for
+from tests.e2e.templates import ForkedCluster
 
 ME = pwd.getpwuid(os.getuid()).pw_name
 """sshd lets in whom the host knows; the cluster's user has the same name."""
@@ -102,13 +105,10 @@ class Bank:
 
 
 @pytest.fixture(scope="module")
-def bank(shared_cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Bank]:
-    bank = Bank(shared_cluster, tmp_path_factory.mktemp("bank"))
+def bank(module_clusters: Clusters, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Bank]:
+    bank = Bank(module_clusters(3), tmp_path_factory.mktemp("bank"))
     yield bank
     bank.sshd.stop()
-    for name in ("staff", "rsa"):
-        shared_cluster.run("user-ca", "remove", name, check=False)
-    shared_cluster.run("user", "remove", ME, "--yes")
 
 
 CERTIFICATES: dict[str, tuple[list[str], str]] = {
@@ -128,7 +128,6 @@ CERTIFICATES: dict[str, tuple[list[str], str]] = {
 }
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", CERTIFICATES)
 def test_a_certificate_has_the_verdict_of_sshd(bank: Bank, name: str) -> None:
     options, reason = CERTIFICATES[name]
@@ -160,7 +159,6 @@ def test_a_strangers_authority_and_one_that_was_removed(bank: Bank) -> None:
         assert bank.cluster.sftp(node, "pwd\n", user=ME, key=str(bank.key), check=False).returncode != 0
 
 
-@pytest.mark.slow
 def test_a_revoked_certificate_is_refused_on_every_node_at_once(bank: Bank) -> None:
     bank.certify("-n", ME, "-z", "4711")
     for words, is_let_in in ((["--serial", "4711"], False), (["--serial", "4711", "--lift"], True),
@@ -171,7 +169,6 @@ def test_a_revoked_certificate_is_refused_on_every_node_at_once(bank: Bank) -> N
             assert (done.returncode == 0) is is_let_in, (words, node)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("source", "is_first", "is_second"), [
     ("127.0.0.2", False, True), ("127.0.0.0/8,!127.0.0.1", False, True), ("127.0.0.?", True, True),
     ("192.0.2.0/24", False, False)])
@@ -185,35 +182,38 @@ def test_a_key_counts_from_where_its_line_says(bank: Bank, source: str, is_first
     assert bank.verdicts("-o", "BindAddress=127.0.0.2", key=key) == (is_second, is_second)
 
 
-@pytest.mark.slow
-def test_the_clients_own_address_counts_when_it_is_relayed(cluster: Cluster, tmp_path: Path) -> None:
+def test_the_clients_own_address_counts_when_it_is_relayed(cluster: ForkedCluster, tmp_path: Path) -> None:
     key = make_key(tmp_path / "key")
     cluster.run("user", "key", "add", "demo", str(public(key)), "--from", "127.0.0.2,2001:db8::/32")
-    one, two, three = cluster.names
-    for other in (one, two):
-        cluster.run("member", "drain", other)
-    cluster.run("member", "list", node=one)
+    one, _, three = cluster.names
+    cluster.pin(one, three)
     cluster.sftp(one, "pwd\n", "-o", "BindAddress=127.0.0.2", key=str(key))
     login = cluster.audit("--kind", "login", "--user", "demo")[-1]
-    assert login["address"].startswith("127.0.0.2:")
+    assert login["address"].startswith("127.0.0.2:") and login["member"] == three
     assert cluster.sftp(one, "pwd\n", key=str(key), check=False).returncode != 0
     refusals = wait_for("its record", lambda: cluster.audit(
         "--kind", "login_refused", "--user", "demo", "--after", str(login["index"])))
     assert refusals[-1]["address"] == "127.0.0.1"
 
 
-@pytest.mark.slow
 def test_a_key_expires_on_every_node(bank: Bank) -> None:
-    cluster, key = bank.cluster, make_key(bank.folder / "brief")
-    soon = subprocess.run(["date", "-u", "-d", "+8 seconds", "+%Y-%m-%dT%H:%M:%SZ"], capture_output=True, check=True)
-    cluster.run("user", "key", "add", ME, str(public(key)), "--expires", soon.stdout.decode().strip())
+    cluster, key, lasting = bank.cluster, make_key(bank.folder / "brief"), make_key(bank.folder / "lasting")
+
+    def add(which: Path, lifetime_s: int) -> datetime:
+        expiry = datetime.now(UTC).replace(microsecond=0) + timedelta(seconds=lifetime_s)
+        cluster.run("user", "key", "add", ME, str(public(which)), "--expires", f"{expiry:%Y-%m-%dT%H:%M:%SZ}")
+        return expiry
+
+    def refused(node: str, which: Path = key) -> bool:
+        return cluster.sftp(node, "pwd\n", user=ME, key=str(which), check=False).returncode != 0
+
+    add(lasting, 3600)
+    assert not any(refused(node, lasting) for node in cluster.names)
+    soon = add(key, 6)
+    assert not refused(cluster.names[0]) or datetime.now(UTC) >= soon, "refused before its expiry"
     shown = json.loads(cluster.run("user", "key", "list", ME, "-o", "json").stdout)
-    assert soon.stdout.decode().strip()[:19] in {str(each["expires"])[:19] for each in shown}
-
-    def refused(node: str) -> bool:
-        return cluster.sftp(node, "pwd\n", user=ME, key=str(key), check=False).returncode != 0
-
-    assert not refused(cluster.names[0])
+    assert f"{soon:%Y-%m-%dT%H:%M:%S}" in {str(each["expires"])[:19] for each in shown}
+    wait_for("the time of its expiry", lambda: datetime.now(UTC) >= soon)
     for node in cluster.names:
         wait_for("the key's end", lambda node=node: refused(node))  # type: ignore[misc]
     wait_for("its record", lambda: any(outcome.startswith("an expired key") for outcome in bank.refusals()))
