@@ -67,8 +67,8 @@ class Host:
                 break
         self.began_with = self.machine.applied
         try:
-            replica = Replica(self.name, cluster.names, journal, self.machine, timing=QUICK, rng=Random(),
-                              snapshots=folder.held)
+            replica = Replica(self.name, cluster.names, journal, self.machine, timing=QUICK,
+                              rng=Random(cluster.rng.random()), snapshots=folder.held)
         except BaseException:
             journal.close()
             raise
@@ -114,6 +114,7 @@ class LiveCluster:
         self.nursery, self.directory = nursery, directory
         self.names = [f"n{i}" for i in range(size)]
         self.hosts = {name: Host(self, name) for name in self.names}
+        self.rng = Random(0)
         self.cut: set[str] = set()
         self.drop: Callable[[str, str, bytes], bool] = lambda source, target, body: False
         self.spoil: Callable[[str, bytes, bytes | None], bytes | None] = lambda member, wanted, data: data

@@ -23,7 +23,7 @@ from raftmft.raft.messages import (
 )
 from tests.raft.cluster import Host, LiveCluster, quick_disk, until  # noqa: F401
 from tests.sim.disk import SimDisk
-from tests.sim.steady import steady_clock  # noqa: F401
+from tests.sim.virtual_time import virtual_time  # noqa: F401
 
 
 def command(text: bytes, seq: int = 0) -> Envelope:

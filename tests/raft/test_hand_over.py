@@ -10,7 +10,7 @@ import trio
 from raftmft.raft.messages import TimeoutNow, encode
 from tests.raft.cluster import LiveCluster, quick_disk  # noqa: F401
 from tests.raft.test_driver import command
-from tests.sim.steady import steady_clock  # noqa: F401
+from tests.sim.virtual_time import virtual_time  # noqa: F401
 
 
 @pytest.fixture
