@@ -20,6 +20,7 @@ from raftmft.core.machine import Entry, Machine
 from raftmft.core.outcome import Code, Outcome
 from raftmft.wire.commands import decode_outcome, encode_outcome
 from tests.next_level import FEATURES, NEXT, MarkedMkdir, NextMachine, teach
+from tests.tiers import scaled
 
 BEFORE = NEXT - 1
 LINE = f"the cluster is at feature level {NEXT} and this program knows level {BEFORE} only: run a version that knows"
@@ -207,7 +208,7 @@ class BusyAuthor(Author):
 
 
 @pytest.mark.parametrize("level", range(FIRST, NEXT + 1))
-@settings(max_examples=25, deadline=None, suppress_health_check=list(HealthCheck))
+@settings(max_examples=scaled(8, 25), deadline=None, suppress_health_check=list(HealthCheck))
 @given(steps=STEPS, cuts=st.lists(st.integers(0, 120), max_size=6))
 def test_at_one_level_two_versions_have_the_same_state(
         level: int, steps: list[tuple[str, int, int, bool]], cuts: list[int]) -> None:

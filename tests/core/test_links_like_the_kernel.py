@@ -21,6 +21,7 @@ from machine_world import World
 
 from raftmft.core import commands as c
 from raftmft.core.outcome import Code
+from tests.tiers import scaled
 
 OPENAT2, RESOLVE_IN_ROOT, O_PATH = 437, 0x10, 0o10000000
 ERRORS = {errno.ENOENT: Code.NOT_FOUND, errno.ENOTDIR: Code.NOT_A_DIRECTORY, errno.ELOOP: Code.LOOP}
@@ -58,7 +59,7 @@ def ours(world: World, path: list[str], *, follow: bool) -> Any:
 
 
 @pytest.mark.slow
-@settings(max_examples=150, deadline=None, suppress_health_check=list(HealthCheck))
+@settings(max_examples=scaled(60, 150), deadline=None, suppress_health_check=list(HealthCheck))
 @given(st.lists(st.tuples(st.sampled_from(["dir", "file", "link", "link", "link"]), PATHS, TARGETS), max_size=12),
        st.lists(PATHS, min_size=1, max_size=12))
 def test_links_lead_where_the_kernel_leads_them(steps: list[tuple[str, list[str], str]],

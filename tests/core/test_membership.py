@@ -20,6 +20,7 @@ from raftmft.core.membership import (
     Rumour,
     State,
 )
+from tests.tiers import scaled
 
 
 @pytest.mark.parametrize("count", [2, 3, 5, 12])
@@ -303,7 +304,7 @@ messages = st.builds(Message, st.sampled_from(Kind), st.integers(0, 50), st.samp
                      st.lists(rumours, max_size=5).map(tuple))
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=scaled(40, 100), deadline=None)
 @given(st.lists(st.tuples(st.sampled_from(["b", "c", "d", "x"]), messages, st.floats(0, 1)), max_size=40))
 def test_nothing_received_breaks_the_invariants(received):
     node = Membership("a", incarnation=5, chance=random.Random(1))

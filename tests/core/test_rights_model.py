@@ -11,6 +11,7 @@ from tenant_world import Tenants, change
 from raftmft.core import commands as c
 from raftmft.core.outcome import Code
 from raftmft.core.tenants.rights import WORDS, words_of
+from tests.tiers import scaled
 
 HOLDERS = ("user ann", "user bob", "group all", "group some")
 PLACES, DIRECTORIES = ("/", "/a", "/b", "/a/b"), ("/", "/a", "/b", "/a/a", "/a/b", "/b/a")
@@ -90,7 +91,7 @@ def operate(rng, w, model):
     return kind, outcome.ok
 
 
-@pytest.mark.parametrize("seed", range(int(os.environ.get("RAFTMFT_RIGHTS_SEEDS", 4))))
+@pytest.mark.parametrize("seed", range(int(os.environ.get("RAFTMFT_RIGHTS_SEEDS", scaled(1, 4)))))
 def test_what_is_allowed_is_what_the_paragraph_says(seed):
     rng, w, model, seen = random.Random(seed), Tenants(":memory:"), Model(), Counter()
     w.do("add group some")

@@ -14,6 +14,7 @@ from raftmft.core.outcome import Code
 from raftmft.core.rule_commands import EventFile, EventRetry, EventStep, RuleSet
 from raftmft.core.rules.book import READ_HERE
 from raftmft.core.screening_commands import HeldDecide, HeldVerdict, ScreenedPublish, ScreenedRename, Verdict
+from tests.tiers import scaled
 
 TREES = {"f/": "/:f/", "g/": "/:g/", "": "/ann/"}
 NAMES = ("a.csv", "b", "d/a.csv", "d/b")
@@ -142,7 +143,7 @@ def check_counts(w):
         assert w.machine.rules.counts()[state] == len(w.machine.events.page(state=state, limit=10_000))
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", scaled([0, 3, 5], range(8)))
 def test_names_holds_and_counts_stay_right_and_a_replay_gives_the_same(seed):
     w, dice = Keeps(":memory:"), random.Random(seed)
     with closing(w.machine), closing(open_machine(":memory:")) as other:

@@ -17,6 +17,7 @@ from raftmft.core.keylimits import with_limits
 from raftmft.core.machine import Entry, Machine
 from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.wire.commands import decode_envelope, encode_envelope, encode_outcome
+from tests.tiers import scaled
 
 USERS = ("ann", "bob")
 NAMES = (b"a", b"b", b"\xff", b"d")
@@ -254,7 +255,7 @@ def check_invariants(machine: Machine) -> None:
 
 
 @pytest.mark.slow
-@settings(max_examples=40, deadline=None, suppress_health_check=list(HealthCheck))
+@settings(max_examples=scaled(20, 40), deadline=None, suppress_health_check=list(HealthCheck))
 @given(steps=STEPS, cuts=st.lists(st.integers(0, 90), max_size=6), replay=st.integers(0, 30))
 def test_state_does_not_depend_on_batches_reopening_replay_or_encoding(
         steps: list[tuple[str, int, int, bool]], cuts: list[int], replay: int) -> None:

@@ -13,6 +13,7 @@ from machine_world import MEMBERS, World
 from raftmft.core import commands as c
 from raftmft.core.outcome import Code
 from raftmft.core.totp import MAX_TRIES, STEP_MS, TRY_EVERY_MS
+from tests.tiers import scaled
 
 NAMES = [member.id for member in MEMBERS]
 
@@ -131,7 +132,7 @@ EVENTS = st.lists(st.one_of(
 ), max_size=60)
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=scaled(30, 60), deadline=None)
 @given(events=EVENTS)
 def test_no_step_gets_in_twice_and_tries_are_bounded(events: list[tuple[str, int, str]]) -> None:
     """Whatever members propose: steps only rise, none is beyond two ahead, and wrong codes come at most at the rate."""

@@ -21,6 +21,7 @@ from raftmft.raft.configuration import Configuration
 from raftmft.raft.disk import OsDisk
 from raftmft.raft.journal import Journal, JournalFailed
 from tests.sim.disk import SimDisk, tear
+from tests.tiers import scaled
 
 HEADER = 32
 FIRST = ".00000001"
@@ -216,7 +217,7 @@ def test_an_unwritable_directory_is_an_error(tmp_path: Path) -> None:
         OsDisk().create(str(tmp_path / "nowhere" / "j"), b"x")
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=scaled(60, 150), deadline=None)
 @given(st.lists(st.tuples(st.sampled_from(["add", "add", "cut", "term", "save", "save", "power"]), st.integers(0, 9)),
                 max_size=40), st.integers(0, 1 << 30))
 def test_what_was_settled_survives_any_power_cut(steps: list[tuple[str, int]], seed: int) -> None:
@@ -400,7 +401,7 @@ def test_a_reset_while_a_batch_is_being_written_waits_for_its_own(tmp_path: Path
     journal.close()
 
 
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize("seed", range(scaled(12, 40)))
 def test_segments_behave_as_one_log(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """A model: the log is a list; whatever is rolled, trimmed, compacted or cut, `slice` gives what the list has."""
     for name, value in (("SEGMENT_BYTES", 400), ("STRETCH_BYTES", 120), ("MEMORY_BYTES", 700)):

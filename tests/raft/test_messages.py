@@ -36,6 +36,7 @@ from raftmft.raft.replica import Replica
 from raftmft.wire.frames import FrameError
 from tests.sim.disk import SimDisk
 from tests.sim.machine import MemoryMachine
+from tests.tiers import scaled
 
 GOOD: list[Message] = [
     AppendEntries(3, 4, 1, 0, [(b"\x01", 2, 1), (b"\x00abc", 3, 1), (b"\x01", 4, 3)]),
@@ -109,7 +110,7 @@ def test_what_no_member_sends_is_refused(value: list[Any]) -> None:
         decode(msgpack.packb(value))
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=scaled(100, 300), deadline=None)
 @given(st.binary(max_size=200))
 def test_noise_is_refused_or_means_something(body: bytes) -> None:
     try:
@@ -118,7 +119,7 @@ def test_noise_is_refused_or_means_something(body: bytes) -> None:
         pass
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=scaled(100, 300), deadline=None)
 @given(st.sampled_from(GOOD), st.integers(0, 1 << 30))
 def test_a_damaged_message_never_harms_a_replica(message: Message, seed: int) -> None:
     rng = Random(seed)

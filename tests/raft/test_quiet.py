@@ -13,15 +13,21 @@ import pytest
 from raftmft.core.errors import NotApplied, OutcomeUnknown
 from raftmft.raft import patches
 from tests.raft.virtual import Member, Virtual
+from tests.tiers import scaled
 
 WRITE_PAUSE_S = 3.0
 
 
-@pytest.fixture(params=[(3, 1), (5, 2)], ids=lambda p: f"{p[0]}-{p[1]}")
+@pytest.fixture(params=scaled([(3, 1)], [(3, 1), (5, 2)]), ids=lambda p: f"{p[0]}-{p[1]}")
 def world(request: pytest.FixtureRequest) -> Iterator[Virtual]:
     made = Virtual(*request.param)
     with patches.use_clock(lambda: made.now):
         yield made.start()
+
+
+def fives(seeds: int) -> list[object]:
+    """Parameters of `world`: five members, with this many seeds."""
+    return [pytest.param((5, seed), id=str(seed)) for seed in range(1, seeds + 1)]
 
 
 def others(world: Virtual, member: Member) -> list[str]:
@@ -107,7 +113,7 @@ def test_two_of_three_that_see_only_the_third(world: Virtual, at: int) -> None:
     heals(world)
 
 
-@pytest.mark.parametrize("world", [(5, 1), (5, 2)], indirect=True, ids=["1", "2"])
+@pytest.mark.parametrize("world", fives(scaled(1, 2)), indirect=True)
 def test_two_and_two_that_see_only_the_fifth(world: Virtual) -> None:
     world.settle()
     for one in "ab":
@@ -117,7 +123,7 @@ def test_two_and_two_that_see_only_the_fifth(world: Virtual) -> None:
     heals(world)
 
 
-@pytest.mark.parametrize("world", [(5, 1), (5, 2)], indirect=True, ids=["1", "2"])
+@pytest.mark.parametrize("world", fives(scaled(1, 2)), indirect=True)
 def test_a_chain_of_five(world: Virtual) -> None:
     world.settle()
     for at, one in enumerate(world.names):
@@ -128,7 +134,7 @@ def test_a_chain_of_five(world: Virtual) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("world", [(5, 1), (5, 2), (5, 3)], indirect=True, ids=["1", "2", "3"])
+@pytest.mark.parametrize("world", fives(scaled(1, 3)), indirect=True)
 def test_any_one_way_cuts_around_a_whole_majority(world: Virtual) -> None:
     """Every half minute other cuts, of any directions but those among three; the leader is any of five at first."""
     world.settle()
@@ -183,6 +189,7 @@ def test_a_member_that_was_stopped_wakes_unnoticed(world: Virtual) -> None:
     assert world.terms() == [term] * len(world.names) and leader.leads
 
 
+@pytest.mark.parametrize("world", [(3, 1), (5, 2)], indirect=True, ids=["3-1", "5-2"])
 def test_a_stopped_leader_is_replaced_once_and_wakes_as_a_follower(world: Virtual) -> None:
     leader = world.settle()
     rest = others(world, leader)
@@ -247,6 +254,17 @@ def test_a_stall_of_ten_seconds_of_the_leaders_disk_moves_it_away(world: Virtual
     leader.hangs = False
     quiet(world, 0.2, 0, world.names)
     assert not leader.leads and leader.replica.engine.applied() > 100
+
+
+def test_an_isolated_leader_steps_down_within_a_second_while_its_disk_hangs(world: Virtual) -> None:
+    leader = world.settle()
+    leader.hangs = True
+    world.propose(leader.name, 4.5)
+    world.run(0.1)
+    assert leader.leads and leader.syncing is not None
+    world.isolate(leader.name)
+    world.run(1)
+    assert not leader.leads
 
 
 def test_a_follower_whose_disk_hangs_for_minutes_holds_nobody_up(world: Virtual) -> None:

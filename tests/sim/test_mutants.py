@@ -30,7 +30,7 @@ def test_every_rule_has_its_mutant() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", ["ack_before_fsync", "noprevote"])
+@pytest.mark.parametrize("name", ["ack_before_fsync", pytest.param("noprevote", marks=pytest.mark.soak)])
 def test_a_mutant_is_caught(name: str) -> None:
     verdict = mutate.hunt(name, 40)
     assert verdict.seed >= 0 and verdict.failure

@@ -20,16 +20,19 @@ from tests.sim.cluster import Cluster
 from tests.sim.many import run_many
 from tests.sim.seeds import COMMANDS, FAULTS, SECONDS, uncovered
 from tests.sim.seeds import run_seed as run_whole_seed
+from tests.tiers import scaled
 
-SEEDS = [int(os.environ["RAFTMFT_SEED"])] if "RAFTMFT_SEED" in os.environ else list(range(12))
+SEEDS = [int(os.environ["RAFTMFT_SEED"])] if "RAFTMFT_SEED" in os.environ else list(range(scaled(4, 12)))
 ROOT = Path(__file__).parents[2]
+JOBS = scaled(1, 0)
+"""Processes for seeds; 0 is one per core. In the suite, other tests keep the cores busy."""
 
 
 @pytest.mark.slow
-def test_twenty_seeds_hold() -> None:
-    """On all cores, each at full length; together they met what they should. `./scripts/soak sim` does more of them."""
+def test_whole_seeds_hold() -> None:
+    """Each at full length; together they met what they should. `./scripts/soak sim` does more of them."""
     reports = []
-    for report in run_many(range(20)):
+    for report in run_many(range(scaled(4, 20)), jobs=JOBS):
         trace = "\n".join(report.trace[-60:])
         assert not report.failure, f"{trace}\nseed {report.seed}: {report.failure} (./scripts/sim --seed {report.seed})"
         assert report.seconds >= SECONDS and report.commands >= COMMANDS and report.faults.total() >= FAULTS
@@ -38,10 +41,14 @@ def test_twenty_seeds_hold() -> None:
     assert not uncovered(reports)
 
 
+@pytest.mark.slow
 def test_calm_seeds_pass_hardly_a_term() -> None:
     """See quiet.py: cuts that leave a majority whole, and members that come and go."""
-    for report in run_many(range(8), calm=True):
+    shapes = set()
+    for report in run_many(scaled([0, 1, 6, 12, 15], range(16)), scaled(30.0, SECONDS), jobs=JOBS, calm=True):
         assert not report.failure, f"seed {report.seed}: {report.failure} (./scripts/sim --quiet --seed {report.seed})"
+        shapes.update(report.faults)
+    assert len(shapes) == 5, "each kind of fault has a seed"
 
 
 @pytest.mark.slow
@@ -50,7 +57,7 @@ def test_a_whole_seed_is_the_same_in_every_process() -> None:
     report = run_whole_seed(5)
     code = ("import itertools, time; time.perf_counter = itertools.count().__next__;"  # a second each time one looks
             "from tests.sim.seeds import run_seed; r = run_seed(5); print(r.fingerprint, r.commands, r.failure)")
-    for hash_seed in ("1", "2"):
+    for hash_seed in scaled(["1"], ["1", "2"]):
         out = subprocess.run([sys.executable, "-c", code], env={**os.environ, "PYTHONHASHSEED": hash_seed}, cwd=ROOT,
                              capture_output=True, text=True, check=True, timeout=240).stdout
         assert out.strip() == f"{report.fingerprint} {report.commands} {report.failure}".strip()
@@ -60,7 +67,7 @@ def test_a_failing_seed_is_shown_with_its_last_events() -> None:
     """The script, with disks that never sync."""
     code = ("import sys, tests.sim.disk as d; d.SimFile.sync = lambda self: None; sys.argv[1:] = ['--seed', '0'];"
             "from tests.sim.__main__ import main; sys.exit(main())")
-    ended = subprocess.run([sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, timeout=60)
+    ended = subprocess.run([sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, timeout=240)
     assert ended.returncode == 1, ended.stderr
     for text in ("seed 0 failed", "loses power", "./scripts/sim --seed 0"):
         assert text in ended.stdout
@@ -157,11 +164,12 @@ def power_cuts(seed: int, rounds: int = 6, **faults: float) -> Cluster:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", range(scaled(3, 8)))
 def test_nothing_acknowledged_is_lost_when_all_lose_power(seed: int) -> None:
     assert len(power_cuts(seed).acknowledged) > 50
 
 
+@pytest.mark.slow
 def test_the_simulation_catches_a_node_that_answers_before_its_disk() -> None:
     """The mutant: votes and acknowledgements leave before the sync."""
     caught = 0

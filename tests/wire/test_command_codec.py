@@ -29,6 +29,7 @@ from raftmft.wire.commands import (
     encode_outcome,
 )
 from raftmft.wire.frames import FrameError
+from tests.tiers import scaled
 
 INTS = st.integers(-(1 << 63), (1 << 63) - 1)
 for scalar, strategy in ((int, INTS), (str, st.text(max_size=20)), (bytes, st.binary(max_size=20))):
@@ -98,7 +99,7 @@ FULL: dict[type[c.Command], c.Command] = {type(x): x for x in (
     c.UserCaAdd("n", "k", "a"), c.UserCaRemove("n", "a"), c.UserCaRevoke("n", "serial 1", True, "a"))}
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=scaled(150, 300), deadline=None)
 @given(ENVELOPES)
 def test_envelopes_there_and_back(envelope: c.Envelope) -> None:
     body = encode_envelope(envelope)
@@ -117,7 +118,7 @@ def test_every_command_is_covered_and_comes_back() -> None:
             assert decode_envelope(memoryview(encode_envelope(envelope))) == envelope
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=scaled(60, 200), deadline=None)
 @given(OUTCOMES)
 def test_outcomes_there_and_back(outcome: Outcome) -> None:
     body = encode_outcome(outcome)
@@ -133,7 +134,7 @@ def test_what_is_on_disk_already_must_stay_readable() -> None:
     assert encode_outcome(outcome).hex() == "94010781a16192c40178c092a571756f7461a466756c6c"
 
 
-@settings(max_examples=500, deadline=None)
+@settings(max_examples=scaled(100, 500), deadline=None)
 @given(st.binary(max_size=60))
 def test_random_bytes_give_frame_errors_only(body: bytes) -> None:
     for decode in (decode_envelope, decode_outcome):
@@ -143,7 +144,7 @@ def test_random_bytes_give_frame_errors_only(body: bytes) -> None:
             continue
 
 
-@settings(max_examples=500, deadline=None)
+@settings(max_examples=scaled(100, 500), deadline=None)
 @given(st.sampled_from(sorted(c.COMMANDS)), JUNK, JUNK, JUNK, JUNK)
 def test_random_shapes_give_frame_errors_only(kind: int, version: Any, identity: Any, acked: Any, fields: Any) -> None:
     for value in ([VERSION, kind, identity, acked, fields], [version, kind, None, 0, fields], fields,

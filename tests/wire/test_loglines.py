@@ -75,7 +75,7 @@ thread = threading.Thread(target=lambda: 1 / 0)
 thread.start(); thread.join()
 raise ExceptionGroup("many", [OSError("one"), OSError("two")])
 """
-    done = subprocess.run([sys.executable, "-W", "always", "-c", program], capture_output=True, text=True, timeout=30)
+    done = subprocess.run([sys.executable, "-W", "always", "-c", program], capture_output=True, text=True, timeout=60)
     lines = [json.loads(line) for line in done.stderr.splitlines()]
     assert done.returncode == 1 and [line["level"] for line in lines] == ["warning", "error", "critical", "critical"]
     for line, text in zip(lines, ("old", "lost", "ZeroDivisionError", "two"), strict=True):

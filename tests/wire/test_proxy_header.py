@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from raftmft.wire import proxy_header as ph
 from raftmft.wire.frames import FrameError
 from raftmft.wire.proxy_header import V1_MOST_BYTES, V2_MOST_BYTES, V2_SIGNATURE, HeaderReader, ProxyHeader
+from tests.tiers import scaled
 
 PORTS = st.integers(0, 65535)
 V4 = st.ip_addresses(v=4)
@@ -59,7 +60,7 @@ def read(pieces: list[bytes]) -> tuple[ProxyHeader | None, int]:
     return reader.header, taken
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=scaled(100, 300), deadline=None)
 @given(HEADERS, st.binary(max_size=40), st.data())
 def test_the_header_is_taken_to_its_last_byte_however_it_is_cut(header, after, data):
     whole, client = header
@@ -82,7 +83,7 @@ def test_byte_by_byte_and_never_too_early(header):
     assert reader.header == ProxyHeader(client)
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=scaled(100, 300), deadline=None)
 @given(st.binary(max_size=300), st.sampled_from([b"", b"PROXY ", b"PROXY TCP4 ", V2_SIGNATURE, V2_SIGNATURE + b"\x21"]))
 def test_garbage_is_refused_or_waited_for_within_a_bound(garbage, opening):
     reader, taken = HeaderReader(), 0
