@@ -25,6 +25,7 @@ from raftmft.cluster.replicator import Replicator
 from raftmft.store.index import ChunkIndex
 from raftmft.store.segments import SegmentReader, SegmentWriter
 from raftmft.wire import peer
+from tests.sim.steady import GUARD_S
 
 CLUSTER = "c-1"
 
@@ -209,7 +210,7 @@ class Cluster:
         return tuple(sorted(self.nodes))
 
 
-async def until(condition: Callable[[], object], timeout_s: float = 8.0) -> None:
+async def until(condition: Callable[[], object], timeout_s: float = GUARD_S) -> None:
     """Returns once the condition holds; fails the test if it does not in time."""
     with trio.fail_after(timeout_s):
         while not condition():

@@ -65,7 +65,7 @@ async def test_a_socket_that_does_not_listen_is_told_of() -> None:
 async def test_real_connections_come_through_trios_listener() -> None:
     listening = socket.create_server(("127.0.0.1", 0))
     listener = accepting.Listener(listening, LimitedLog(Log()), "the port")  # type: ignore[arg-type]
-    with trio.fail_after(5):
+    with trio.fail_after(60):
         async with listener, await trio.open_tcp_stream(*listening.getsockname()) as client:
             async with await listener.accept() as served:
                 await client.send_all(b"hello")

@@ -14,7 +14,7 @@ from peer_nodes import cluster_of, until
 from raftmft.cluster import bulk, forwarding, replicator
 from raftmft.cluster.hello import PeerUnreachable
 from raftmft.wire import peer
-from tests.sim.steady import steady_clock  # noqa: F401
+from tests.sim.steady import GUARD_S, NEVER_S, steady_clock, within  # noqa: F401
 
 MIB = 1 << 20
 OWNERS = ("n1", "n2", "n3")
@@ -67,7 +67,7 @@ async def test_a_slow_member_holds_up_neither_the_one_before_nor_the_one_behind(
     gate = threading.Event()
     async with cluster_of(tmp_path, *OWNERS) as cluster:
         n1, n2, n3 = cluster.nodes.values()
-        n3.storage.before_sync = lambda: gate.wait(5)
+        n3.storage.before_sync = lambda: gate.wait(NEVER_S)
         assert await put(n1, chunk()[1], 1) == {"n2"}
         n3.storage.before_sync, n2.storage.before_sync = n2.storage.before_sync, n3.storage.before_sync
         gate.set()
@@ -79,12 +79,15 @@ async def test_a_slow_member_holds_up_neither_the_one_before_nor_the_one_behind(
         await until(lambda: chunk_id in n2.storage.survivors())
 
 
-async def test_who_is_behind_comes_last_in_a_chain(tmp_path):
+@pytest.mark.timed
+async def test_who_is_behind_comes_last_in_a_chain(tmp_path, monkeypatch):
+    monkeypatch.setattr(replicator, "CHAIN_PATIENCE_S", NEVER_S)
+    monkeypatch.setattr(replicator, "STALL_S", NEVER_S)
     gate = threading.Event()
     async with cluster_of(tmp_path, *OWNERS) as cluster:
         n1, n2, n3 = cluster.nodes.values()
-        n2.storage.before_sync = lambda: gate.wait(5)
-        with trio.fail_after(3):
+        n2.storage.before_sync = lambda: gate.wait(NEVER_S)
+        with within(3, "eight puts"):
             for _ in range(8):
                 assert await put(n1, chunk()[1], 1) == {"n3"}
         assert n2.forwarding.counts["passed_on"] == 4 and n3.forwarding.counts["passed_on"] == 0
@@ -92,7 +95,10 @@ async def test_who_is_behind_comes_last_in_a_chain(tmp_path):
         await until(lambda: n3.forwarding.counts["passed_on"] == 4)
 
 
-async def test_who_cannot_be_reached_through_the_chain_is_sent_its_copy_at_once(tmp_path):
+@pytest.mark.timed
+async def test_who_cannot_be_reached_through_the_chain_is_sent_its_copy_at_once(tmp_path, monkeypatch):
+    monkeypatch.setattr(replicator, "CHAIN_PATIENCE_S", NEVER_S)
+    monkeypatch.setattr(replicator, "STALL_S", NEVER_S)
     async with cluster_of(tmp_path, *OWNERS) as cluster:
         n1, n2, _ = cluster.nodes.values()
 
@@ -100,7 +106,7 @@ async def test_who_cannot_be_reached_through_the_chain_is_sent_its_copy_at_once(
             raise PeerUnreachable(f"no way to {member}")
 
         n2.pool._dial = refuse
-        with trio.fail_after(1):
+        with within(1, "the put"):
             assert await put(n1, chunk()[1], 2) == {"n2", "n3"}
         assert n1.replicator.counts["sent_instead"] == 1
         # The same when nobody waits for that copy any more.
@@ -114,7 +120,7 @@ async def test_the_others_get_their_copies_when_the_first_dies(tmp_path):
     gate = threading.Event()
     async with cluster_of(tmp_path, "n1", "n2", "n3", "n4") as cluster:
         n1, n2 = cluster.nodes["n1"], cluster.nodes["n2"]
-        n2.storage.before_sync = lambda: gate.wait(5)
+        n2.storage.before_sync = lambda: gate.wait(NEVER_S)
         result = []
 
         async def one():
@@ -129,7 +135,9 @@ async def test_the_others_get_their_copies_when_the_first_dies(tmp_path):
         assert set(result) == {"n3", "n4"}
 
 
+@pytest.mark.timed
 async def test_a_silent_first_member_is_waited_for_only_so_long(tmp_path, monkeypatch):
+    monkeypatch.setattr(replicator, "STALL_S", NEVER_S)
     monkeypatch.setattr(replicator, "CHAIN_PATIENCE_S", 0.2)
     async with cluster_of(tmp_path, *OWNERS) as cluster:
         n1, n2, n3 = cluster.nodes.values()
@@ -138,11 +146,11 @@ async def test_a_silent_first_member_is_waited_for_only_so_long(tmp_path, monkey
             await trio.sleep_forever()
 
         n2.listener._on_bulk = deaf
-        with trio.fail_after(2):
+        with within(2, "the first put"):
             assert await put(n1, chunk()[1], 1) == {"n3"}
         chained = n1.replicator.counts["chained"]
-        monkeypatch.setattr(replicator, "CHAIN_PATIENCE_S", 60.0)
-        with trio.fail_after(2):  # and nothing more is chained through it for a while
+        monkeypatch.setattr(replicator, "CHAIN_PATIENCE_S", NEVER_S)
+        with within(2, "the second put"):  # and nothing more is chained through it for a while
             assert await put(n1, chunk()[1], 1) == {"n3"}
         assert n1.replicator.counts["chained"] == chained == 1
 
@@ -174,7 +182,7 @@ async def test_what_is_passed_on_is_bounded_and_the_rest_is_sent_from_where_it_c
     gate, most = threading.Event(), []
     async with cluster_of(tmp_path, *OWNERS) as cluster:
         n1, n2, n3 = cluster.nodes.values()
-        n3.storage.before_sync = lambda: gate.wait(5)
+        n3.storage.before_sync = lambda: gate.wait(NEVER_S)
         chunks = [chunk() for _ in range(8)]
         async with trio.open_nursery() as nursery:
             for _, data in chunks:
@@ -192,7 +200,7 @@ async def test_small_chunks_to_be_passed_on_cost_a_buffer_each_and_are_bounded_b
     gate = threading.Event()
     async with cluster_of(tmp_path, *OWNERS) as cluster:
         n1, n2, n3 = cluster.nodes.values()
-        n3.storage.before_sync = lambda: gate.wait(5)
+        n3.storage.before_sync = lambda: gate.wait(NEVER_S)
         stream = await n1.dial_bulk("n2")
         for seq in range(20):
             chunk_id, data = chunk(10)
@@ -227,12 +235,15 @@ async def test_answers_that_were_not_asked_for_end_the_connection(tmp_path, lies
 
         n2.listener._on_bulk = liar
         told = []
-        with pytest.raises(PeerUnreachable), trio.fail_after(3):
+        with pytest.raises(PeerUnreachable), trio.fail_after(GUARD_S):
             await n1.pool.chain(("n2", "n3"), *chunk(100), lambda *answer: told.append(answer))
         assert len(told) == len(lies) - 1 and n1.pool.in_flight_bytes("n2") == 0
 
 
+@pytest.mark.timed
 async def test_the_first_members_budget_and_patience_end_with_its_own_answer(tmp_path, monkeypatch):
+    monkeypatch.setattr(replicator, "CHAIN_PATIENCE_S", NEVER_S)
+    monkeypatch.setattr(replicator, "STALL_S", NEVER_S)
     monkeypatch.setattr(bulk, "MAX_IN_FLIGHT_BYTES", 2 * MIB)
     monkeypatch.setattr(bulk, "PROGRESS_LOOK_S", 0.02)
     async with cluster_of(tmp_path, *OWNERS) as cluster:
@@ -245,7 +256,7 @@ async def test_the_first_members_budget_and_patience_end_with_its_own_answer(tmp
                 told(member, "")
 
         n2.forwarding._chain = slow
-        with trio.fail_after(3):
+        with within(3, "six puts"):
             for _ in range(6):
                 assert await put(n1, chunk()[1], 1) == {"n2"}
         assert n1.pool.in_flight_bytes("n2") == 0
@@ -260,7 +271,7 @@ async def test_a_buffer_is_used_again_only_when_its_chunk_is_stored_and_passed_o
     gate = threading.Event()
     async with cluster_of(tmp_path, *OWNERS) as cluster:
         n1, n2, n3 = cluster.nodes.values()
-        n2.storage.before_append = lambda: gate.wait(5)
+        n2.storage.before_append = lambda: gate.wait(NEVER_S)
         first, second = chunk(), chunk()
         assert await put(n1, first[1], 1) == {"n3"}
         async with trio.open_nursery() as nursery:
@@ -277,7 +288,7 @@ async def test_nobodys_bytes_are_kept_once_all_have_answered_or_were_given_up(tm
     gate, jobs = threading.Event(), []
     async with cluster_of(tmp_path, *OWNERS) as cluster:
         n1, _, n3 = cluster.nodes.values()
-        n3.storage.before_sync = lambda: gate.wait(5)
+        n3.storage.before_sync = lambda: gate.wait(NEVER_S)
         settle = n1.replicator._settle
         monkeypatch.setattr(n1.replicator, "_settle", lambda job: (jobs.append(job), settle(job)))
         monkeypatch.setattr(replicator, "ROOM_WAIT_S", 0.0)
@@ -306,6 +317,7 @@ async def test_a_slow_member_that_gets_on_slows_who_puts_and_loses_nothing(tmp_p
         assert most <= 6, "chunks in memory: the three allowed, the one being put, and those being answered; not twelve"
 
 
+@pytest.mark.timed
 async def test_a_member_that_does_not_get_on_is_waited_for_once(tmp_path, monkeypatch):
     monkeypatch.setattr(replicator, "MAX_BACKGROUND_BYTES", 3 * MIB)
     monkeypatch.setattr(replicator, "STALL_S", 0.9)  # three puts must fit into it
@@ -313,8 +325,8 @@ async def test_a_member_that_does_not_get_on_is_waited_for_once(tmp_path, monkey
     gate = threading.Event()
     async with cluster_of(tmp_path, *OWNERS) as cluster:
         n1, _, n3 = cluster.nodes.values()
-        n3.storage.before_sync = lambda: gate.wait(5)
-        with trio.fail_after(3):
+        n3.storage.before_sync = lambda: gate.wait(NEVER_S)
+        with within(3, "ten puts"):
             for _ in range(10):
                 assert await put(n1, chunk()[1], 1) == {"n2"}
         assert n1.replicator.counts["left_to_repair"] == 7 and 1 <= n1.replicator.counts["held_up"] <= 2

@@ -15,11 +15,10 @@ import trio.testing
 from raftmft.cluster import gossip as gossip_module
 from raftmft.cluster.gossip import Gossip
 from raftmft.core.membership import Load, Timing
-from tests.sim.steady import steady_clock  # noqa: F401
+from tests.sim.steady import GUARD_S, steady_clock  # noqa: F401
 
 KEY = b"a key that all members have"
 FAST = Timing(probe_interval_s=0.06, ack_timeout_s=0.03, suspicion_s=0.25)
-LIMIT_S = 10.0
 
 
 @pytest.fixture(autouse=True)
@@ -69,7 +68,7 @@ async def cluster_of(*names: str):
 
 
 async def until(condition: Callable[[], bool]) -> None:
-    with trio.fail_after(LIMIT_S):
+    with trio.fail_after(GUARD_S):
         while not condition():
             await trio.sleep(0.005)
 

@@ -19,6 +19,7 @@ from raftmft.cluster.listener import PeerListener, open_port
 from raftmft.cluster.tls import TlsStream
 from raftmft.wire import peer
 from raftmft.wire.frames import FrameReader
+from tests.sim.steady import GUARD_S, steady_clock  # noqa: F401
 
 NOW = datetime.now(timezone.utc)
 AUTHORITY = certificates.make_authority("test")
@@ -90,7 +91,7 @@ async def link(dialler: Member, answerer: Member, channel: str = peer.CONTROL) -
         try:
             stream = await hello.dial(dialler.me, answerer.name, address, channel, lambda: dialler.directory)
             read = memoryview(bytearray(6))
-            with trio.fail_after(5):
+            with trio.fail_after(GUARD_S):
                 assert await stream.receive_exactly_into(read) and bytes(read) == b"served"
             stream.close()
             assert answerer.welcomed[-1] == (dialler.name, dialler.issued.fingerprint)
@@ -189,7 +190,7 @@ async def test_who_asks_twice_is_closed(pair: dict[str, Member]) -> None:
         asked = peer.encode_hello(peer.Hello(peer.VERSION, CLUSTER, peer.LINEAGE, "old"))
         await stream.send_all(asked)
         got, reader, view = list[object](), FrameReader(), memoryview(bytearray(4096))
-        with trio.fail_after(5):
+        with trio.fail_after(GUARD_S):
             while not got:
                 got = reader.feed(view[:await stream.receive_into(view)])
             assert peer.decode_welcome(got[0]).chain == new.me.chain()

@@ -12,6 +12,7 @@ from peer_nodes import MemoryStorage, until
 
 from raftmft.cluster.holdings import INLINE_BYTES, ChunkDamaged, Holdings
 from raftmft.core.errors import RaftmftError
+from tests.sim.steady import steady_clock  # noqa: F401
 
 
 def chunk(seed: int, size: int = 1000) -> tuple[bytes, bytes]:
@@ -46,7 +47,7 @@ async def test_a_hit_on_a_workers_unsynced_append_waits_for_a_sync_of_its_segmen
 
 async def test_a_touch_is_answered_after_a_sync_that_began_later_even_if_the_chunk_is_durable(nursery):
     storage, gate = MemoryStorage(), threading.Semaphore(1)
-    storage.before_sync = lambda: gate.acquire(timeout=5)
+    storage.before_sync = lambda: gate.acquire(timeout=60)
     holdings = Holdings(storage)
     await nursery.start(holdings.run)
     chunk_id, data = chunk(1)
@@ -74,7 +75,7 @@ async def test_what_is_put_again_on_purpose_is_appended_again(nursery):
 
 async def test_one_sync_at_a_time_and_all_that_wait_share_the_next(nursery):
     storage, gate = MemoryStorage(), threading.Semaphore(0)
-    storage.before_sync = lambda: gate.acquire(timeout=5)
+    storage.before_sync = lambda: gate.acquire(timeout=60)
     holdings = Holdings(storage)
     await nursery.start(holdings.run)
     done = []

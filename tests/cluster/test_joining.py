@@ -26,7 +26,7 @@ from raftmft.core.errors import (
 from raftmft.wire import joining
 from raftmft.wire.joining import Admitted, JoinRequest
 from raftmft.wire.token import JoinToken, hash_of
-from tests.sim.steady import steady_clock  # noqa: F401
+from tests.sim.steady import GUARD_S, NEVER_S, steady_clock, within  # noqa: F401
 
 KEY, SECRET = b"k" * 32, b"s" * 32
 YEAR_MS = 365 * 86_400_000
@@ -141,13 +141,17 @@ async def test_no_quorum_and_unknown_are_asked_again_with_the_same_key(tmp_path)
     assert [r.public_key for r in asked] == [b"key"] * 3
 
 
+@pytest.mark.timed
 @pytest.mark.parametrize(("outcome", "error", "limit"), [
     (NoQuorum("no quorum"), NoQuorum, "NO_QUORUM_LIMIT_S"), (OutcomeUnknown("x"), OutcomeUnknown, "UNKNOWN_LIMIT_S")])
 async def test_it_gives_up_in_time(tmp_path, monkeypatch, outcome, error, limit):
     asked = []
+    monkeypatch.setattr(ways, "NO_QUORUM_LIMIT_S", NEVER_S)
+    monkeypatch.setattr(ways, "UNKNOWN_LIMIT_S", NEVER_S)
+    monkeypatch.setattr(ways, "PAUSE_S", 0.05)
     monkeypatch.setattr(ways, limit, 0.5)
     async with door(tmp_path, [outcome], asked) as token:
-        with trio.fail_after(4), pytest.raises(error):  # the other limit is longer than that
+        with within(4, "giving up"), pytest.raises(error):
             await ask_to_join(token, request)
     assert len(asked) > 1
 
@@ -179,7 +183,7 @@ async def test_strangers_at_the_door_are_closed(tmp_path, data):
         host, port = token.addresses[0].split(":")
         stream = await trio.open_tcp_stream(host, int(port))
         async with stream:
-            with trio.fail_after(8):
+            with trio.fail_after(GUARD_S):
                 try:
                     await stream.send_all(data)
                     stream.socket.shutdown(socket.SHUT_WR)

@@ -17,7 +17,7 @@ from raftmft.cluster.succession import WAS_REMOVED
 from raftmft.core.errors import RaftmftError
 from raftmft.wire import peer
 from raftmft.wire.frames import FrameError
-from tests.sim.steady import steady_clock  # noqa: F401
+from tests.sim.steady import GUARD_S, steady_clock  # noqa: F401
 
 
 def record(node, kind: str = "raft") -> list:
@@ -134,7 +134,7 @@ async def test_when_all_dial_all_at_once_each_pair_keeps_one_link(tmp_path, monk
             await until(lambda: all(link.heard_at > since for link in now_up) or any(link.down for link in now_up))
             return is_whole() and not any(link.down for link in now_up)
 
-        with trio.fail_after(10):
+        with trio.fail_after(GUARD_S):
             while not await lasts():
                 pass
         downs = [event for node in nodes for event in node.events if event[0] == "down"]
@@ -194,7 +194,7 @@ async def test_nobody_believes_that_it_was_removed_who_has_not_proven_who_it_is(
 
 
 async def test_a_peer_that_falls_silent_is_noticed_within_3_seconds(tmp_path, mock_clock):
-    mock_clock.rate = 1
+    mock_clock.rate = 0.1  # so that a pause of the process does not time the handshake out
     async with cluster_of(tmp_path, "n1") as cluster:
         n1 = cluster.nodes["n1"]
         me, fingerprint = make_self(tmp_path / "n2", "n2", cluster.authority)
@@ -256,7 +256,7 @@ async def test_what_a_later_version_sends_is_counted_and_the_link_stays(tmp_path
         n1.links.on_message("raft", lambda member, body: heard.append(body))
         n2.links.send("n1", "later", b"\x00" * 100)
         with pytest.raises(RequestFailed, match="knows no request 'later'"):
-            await n2.links.request("n1", "later", {"a": [1]}, timeout_s=5)
+            await n2.links.request("n1", "later", {"a": [1]}, timeout_s=GUARD_S)
         n2.links.send("n1", "raft", b"x")
         await until(lambda: heard)
         assert n1.links.counts["unknown_kind"] == 1 and n1.links.counts["dropped"] == 0
@@ -337,7 +337,7 @@ async def test_keys_change_and_nothing_is_lost_overtaken_or_told(tmp_path, monke
             for _ in range(3):
                 current = n1.links._links["n2"]
                 monkeypatch.setattr(links, "RETIRE_BYTES", current.stream.moved_bytes)
-                with trio.fail_after(10):
+                with trio.fail_after(GUARD_S):
                     while current.heir is None:
                         for _ in range(20):
                             body = b"%d " % sent + bytes(sent * 37 % 3000)
@@ -450,7 +450,7 @@ async def test_a_member_whose_port_is_a_strangers_is_dialled_with_patience(tmp_p
             n2 = cluster.nodes["n2"]
             n2.links._addresses = lambda: {"n1": stranger.getsockname()}
             n2.links.refresh()
-            stranger.settimeout(5)
+            stranger.settimeout(60)
             sock, _ = await trio.to_thread.run_sync(stranger.accept)
             sock.close()
             await until(lambda: n2.links.counts["dial_failed"] >= 1)

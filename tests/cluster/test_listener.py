@@ -19,13 +19,13 @@ from raftmft.cluster.hello import PeerRefused, PeerUnreachable
 from raftmft.cluster.limited_log import LimitedLog
 from raftmft.wire import frames, peer
 from raftmft.wire.preface import MAGIC
-from tests.sim.steady import steady_clock  # noqa: F401
+from tests.sim.steady import GUARD_S, NEVER_S, steady_clock, within  # noqa: F401
 
 
-async def closed_by_server(address, data: bytes, timeout_s: float = 3.0) -> bytes:
+async def closed_by_server(address, data: bytes) -> bytes:
     """What the server answered to `data` before it closed."""
     answer = b""
-    with trio.fail_after(timeout_s):
+    with trio.fail_after(GUARD_S):
         stream = await trio.open_tcp_stream(*address)
         async with stream:
             try:
@@ -151,8 +151,10 @@ async def test_a_dialler_does_not_take_one_member_for_another(tmp_path):
             await hello.dial(n2.me, "n3", n1.address, peer.BULK, lambda: cluster.directory)
 
 
+@pytest.mark.timed
 @pytest.mark.parametrize("files_are_few", [False, True])
 async def test_a_slow_loris_is_closed_in_time_and_keeps_no_member_out(tmp_path, monkeypatch, files_are_few):
+    monkeypatch.setattr(listener, "HANDSHAKE_TIMEOUT_S", NEVER_S)
     if files_are_few:
         monkeypatch.setattr(listener.descriptors, "are_few", lambda _: True)
     else:
@@ -162,12 +164,12 @@ async def test_a_slow_loris_is_closed_in_time_and_keeps_no_member_out(tmp_path, 
         lazy = [socket.create_connection(node.address) for _ in range(30)]
         for i, sock in enumerate(lazy):
             sock.sendall((b"", b"\x16", b"\x16\x03\x01\x02\x00\x01", MAGIC[:1])[i % 3])
-        # At once, long before their time is up.
-        await until(lambda: node.listener.counts["slow"] >= 22, timeout_s=listener.HANDSHAKE_TIMEOUT_S / 2)
+        with within(hello.HANDSHAKE_TIMEOUT_S / 2, "closing them"):  # at once, long before their time is up
+            await until(lambda: node.listener.counts["slow"] >= 22)
         assert len(node.listener._undecided) <= 8
         me, fingerprint = make_self(tmp_path / "n2", "n2", cluster.authority)
         cluster.directory[fingerprint] = "n2"
-        with trio.fail_after(1):
+        with within(1, "a member's handshake"):
             stream = await hello.dial(me, "n1", node.address, peer.BULK, lambda: cluster.directory)
         stream.close()
         for sock in lazy:
@@ -203,6 +205,7 @@ async def test_a_relayed_connection_is_handed_over_unread(tmp_path):
         await stream.aclose()
 
 
+@pytest.mark.timed
 async def test_who_is_unlisted_is_cut_off_at_once_and_stays_out(tmp_path):
     async with cluster_of(tmp_path, "n1", "n2", "n3") as cluster:
         n1, n2 = cluster.nodes["n1"], cluster.nodes["n2"]
@@ -212,7 +215,7 @@ async def test_who_is_unlisted_is_cut_off_at_once_and_stays_out(tmp_path):
         for node in (n1, cluster.nodes["n3"]):
             node.listener.recheck()
             node.links.refresh()
-        with trio.fail_after(2):
+        with within(2, "closing its connection"):
             assert await stream.receive_into(memoryview(bytearray(1))) == 0
         stream.close()
         for node in (n1, cluster.nodes["n3"]):

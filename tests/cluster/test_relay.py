@@ -14,6 +14,7 @@ from raftmft.cluster import relay as relay_module
 from raftmft.cluster.relay import PrefaceGuard, RelayDoor, relay
 from raftmft.wire.frames import FrameError
 from raftmft.wire.preface import HEAD_SIZE, LIMIT_MOST_MS, MAGIC
+from tests.sim.steady import GUARD_S, steady_clock  # noqa: F401
 
 KEY = b"k" * 32
 
@@ -165,7 +166,7 @@ async def test_every_byte_goes_both_ways_and_half_closing_is_passed_on(nursery, 
             await near.send_all(data[start : start + 100_000])
         await near.send_eof()
 
-    with trio.fail_after(10):
+    with trio.fail_after(GUARD_S):
         async with trio.open_nursery() as inner:
             inner.start_soon(send)
             async for piece in near:
@@ -260,7 +261,7 @@ async def test_a_client_does_not_hold_a_relay_whose_server_has_closed(nursery, m
     target = Target(close)
     address = await nursery.start(target.run)
     near, far = client_pair()
-    with trio.fail_after(5):
+    with trio.fail_after(GUARD_S):
         await relay(far, *address, lambda: target.source.make("n2", "198.51.100.9", 4711, 30))
     assert far.fileno() < 0
     await near.aclose()
@@ -273,7 +274,7 @@ async def test_a_target_that_says_nothing_leaves_the_client_unread_for_another(n
     address = await nursery.start(target.run)
     near, far = client_pair()
     await near.send_all(b"SSH-2.0-client\r\n")
-    with trio.fail_after(5), pytest.raises(OSError, match=r"said nothing|without a word"):
+    with trio.fail_after(GUARD_S), pytest.raises(OSError, match=r"said nothing|without a word"):
         await relay(far, *address, lambda: target.source.make("n2", "198.51.100.9", 4711, 30))
     with far:
         assert far.recv(100) == b"SSH-2.0-client\r\n"
@@ -309,7 +310,7 @@ async def test_cancelling_closes_both_and_leaks_no_descriptor(nursery):
         inner.start_soon(relay, far, *address, lambda: target.source.make("n2", "198.51.100.9", 4711, 30))
         assert await near.receive_some(10) == b"SSH"
         inner.cancel_scope.cancel()
-    with trio.fail_after(2):
+    with trio.fail_after(GUARD_S):
         assert await near.receive_some(10) == b""
     await near.aclose()
     await until(lambda: len(os.listdir("/proc/self/fd")) == before)

@@ -14,6 +14,7 @@ from raftmft.cluster.fetcher import Fetcher
 from raftmft.cluster.holdings import Holdings
 from raftmft.cluster.repairer import Marker, Repairer
 from raftmft.core.manifest import CHUNK_SIZE, Manifest
+from tests.sim.steady import steady_clock  # noqa: F401
 
 
 class World:

@@ -19,7 +19,8 @@ from raftmft.cluster.fetcher import ChunkUnavailable
 from raftmft.cluster.hello import PeerUnreachable
 from raftmft.cluster.replicator import UNREACHABLE_DEADLINE_S, Alone, NotEnoughHolders
 from raftmft.wire import peer
-from tests.sim.steady import steady_clock  # noqa: F401
+from tests.sim.steady import GUARD_S, NEVER_S, steady_clock, within  # noqa: F401
+from tests.tiers import scaled
 
 MIB = 1 << 20
 
@@ -51,7 +52,7 @@ async def test_many_puts_at_once_share_syncs(tmp_path):
     gate = threading.Event()
     async with cluster_of(tmp_path, "n1", "n2") as cluster:
         n1, n2 = cluster.nodes.values()
-        n2.storage.before_sync = lambda: gate.wait(5)
+        n2.storage.before_sync = lambda: gate.wait(NEVER_S)
         chunks = [chunk(2000) for _ in range(300)]
         async with trio.open_nursery() as nursery:
             for _, data in chunks:
@@ -66,7 +67,7 @@ async def test_no_acknowledgement_before_the_sync(tmp_path):
     gate = threading.Event()
     async with cluster_of(tmp_path, "n1", "n2") as cluster:
         n1, n2 = cluster.nodes.values()
-        n2.storage.before_sync = lambda: gate.wait(5)
+        n2.storage.before_sync = lambda: gate.wait(NEVER_S)
         done = []
         chunk_id, data = chunk()
 
@@ -88,13 +89,15 @@ async def test_no_acknowledgement_before_the_sync(tmp_path):
         assert len(done) == 2
 
 
-async def test_a_dead_owner_has_a_stand_in_and_does_not_delay(tmp_path):
+@pytest.mark.timed
+async def test_a_dead_owner_has_a_stand_in_and_does_not_delay(tmp_path, monkeypatch):
+    monkeypatch.setattr(replicator, "STALL_S", NEVER_S)
     async with cluster_of(tmp_path, "n1", "n2", "n3", "n4") as cluster:
         n1 = cluster.nodes["n1"]
         await cluster.nodes["n2"].kill()
         await until(lambda: "n2" not in n1.links.connected())
         chunk_id, data = chunk()
-        with trio.fail_after(1):
+        with within(1, "the put"):
             assert set(await put(n1, data, need=2)) == {"n3", "n4"}
         assert n1.replicator.counts["stood_in"] == 1
         assert chunk_id in cluster.nodes["n4"].storage.survivors()
@@ -104,7 +107,7 @@ async def test_an_owner_killed_in_the_middle_of_a_put_has_a_stand_in(tmp_path):
     gate = threading.Event()
     async with cluster_of(tmp_path, "n1", "n2", "n3", "n4") as cluster:
         n1, n2 = cluster.nodes["n1"], cluster.nodes["n2"]
-        n2.storage.before_sync = lambda: gate.wait(5)
+        n2.storage.before_sync = lambda: gate.wait(NEVER_S)
         chunk_id, data = chunk()
         result = []
 
@@ -125,18 +128,20 @@ async def test_a_stalled_owner_gets_a_stand_in_beside_it(tmp_path, monkeypatch):
     monkeypatch.setattr(replicator, "STALL_S", 0.2)
     gate = threading.Event()
     async with cluster_of(tmp_path, "n1", "n2", "n3", "n4") as cluster:
-        cluster.nodes["n2"].storage.before_sync = lambda: gate.wait(5)
+        cluster.nodes["n2"].storage.before_sync = lambda: gate.wait(NEVER_S)
         chunk_id, data = chunk()
         assert set(await put(cluster.nodes["n1"], data, need=2)) == {"n3", "n4"}
         gate.set()
         await until(lambda: chunk_id in cluster.nodes["n2"].storage.survivors())
 
 
-async def test_without_enough_members_it_says_no_quorum_in_time(tmp_path):
+@pytest.mark.timed
+async def test_without_enough_members_it_says_no_quorum_in_time(tmp_path, monkeypatch):
+    monkeypatch.setattr(replicator, "UNREACHABLE_DEADLINE_S", scaled(1.0, UNREACHABLE_DEADLINE_S))
     async with cluster_of(tmp_path, "n1", "n2") as cluster:
         n1, n2 = cluster.nodes.values()
         _, data = chunk()
-        with trio.fail_after(5), pytest.raises(NotEnoughHolders, match="no quorum: 1 of 2"):
+        with within(5, "the refusal"), pytest.raises(NotEnoughHolders, match="no quorum: 1 of 2"):
             await put(n1, data, need=2)
         assert await put(n1, data, owners=("n1",), need=0) == ()
 
@@ -189,7 +194,7 @@ async def test_silent_members_are_no_quorum_though_their_links_are_still_kept(tm
         assert not n1.links.hears("n2") and "n2" in n1.links.connected()
         await until(lambda: n1.links.hears("n2"))  # its next ping
         n1.replicator._reachable = n1.replicator._alive = lambda member: False
-        with trio.fail_after(5), pytest.raises(NotEnoughHolders, match="no quorum: 0 of 1"):
+        with trio.fail_after(GUARD_S), pytest.raises(NotEnoughHolders, match="no quorum: 0 of 1"):
             await put(n1, chunk()[1])
 
 
@@ -235,7 +240,7 @@ async def test_the_background_is_bounded_and_leaves_the_rest_to_repair(tmp_path,
     gate = threading.Event()
     async with cluster_of(tmp_path, "n1", "n2", "n3") as cluster:
         n1, n3 = cluster.nodes["n1"], cluster.nodes["n3"]
-        n3.storage.before_sync = lambda: gate.wait(10)
+        n3.storage.before_sync = lambda: gate.wait(NEVER_S)
         for _ in range(12):
             assert await put(n1, chunk()[1]) == ("n2",)
             assert n1.pool.in_flight_bytes("n3") <= 3 * MIB
@@ -261,7 +266,7 @@ async def test_a_peers_death_fails_all_under_way_and_returns_their_budget(tmp_pa
     gate = threading.Event()
     async with cluster_of(tmp_path, "n1", "n2") as cluster:
         n1, n2 = cluster.nodes.values()
-        n2.storage.before_sync = lambda: gate.wait(5)
+        n2.storage.before_sync = lambda: gate.wait(NEVER_S)
         failed = []
 
         async def one():
@@ -392,13 +397,11 @@ async def test_a_peer_that_asks_and_never_reads_costs_bounded_memory(tmp_path):
         chunk_id, data = chunk()
         n2.storage.append(chunk_id, data)
         stream = await n1.dial_bulk("n2")
-        asked = 0
-        with trio.move_on_after(0.5):
+        with trio.fail_after(GUARD_S):
             for seq in range(100):
                 await stream.send_all(peer.encode_bulk(peer.Get(seq, chunk_id)))
-                asked += 1
-            await trio.sleep_forever()
-        assert asked == 100 and n2.server.counts["served"] < 30
+        await trio.sleep(0.5)  # enough to serve them all, if nothing held it back
+        assert n2.server.counts["served"] < 30
         stream.close()
 
 

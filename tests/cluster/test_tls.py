@@ -14,6 +14,7 @@ from peer_nodes import make_files, make_self
 
 from raftmft.cluster import certificates
 from raftmft.cluster.tls import TlsStream
+from tests.sim.steady import GUARD_S, steady_clock  # noqa: F401
 
 
 @pytest.fixture(scope="module")
@@ -58,7 +59,7 @@ async def test_both_directions_at_once_carry_every_byte(selves):
         assert await stream.receive_exactly_into(memoryview(got))
         assert bytes(got) == want
 
-    with trio.fail_after(20):
+    with trio.fail_after(GUARD_S):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(send, client, pieces["c"])
             nursery.start_soon(send, server, pieces["s"])

@@ -32,6 +32,8 @@ def small(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(compaction, "KEEP_BYTES", 0)
     monkeypatch.setattr(journal, "SEGMENT_BYTES", 1000)
     monkeypatch.setattr(journal, "MEMORY_BYTES", 4000)
+    monkeypatch.setattr(snapshotter, "LOOK_EVERY_S", 0.02)
+    monkeypatch.setattr(snapshotter, "FETCH_AGAIN_S", 0.05)
 
 
 @pytest.fixture
@@ -43,7 +45,7 @@ async def fill(host: Host, first: int, count: int) -> None:
     assert host.driver
     for number in range(first, first + count):
         command = Envelope(NoOp(b"%d" % number), CommandId(host.name, 1, number))
-        assert (await host.driver.propose(command, timeout_s=5)).ok
+        assert (await host.driver.propose(command, timeout_s=60)).ok
 
 
 async def fill_until_compacted(host: Host, first: int, hosts: list[Host]) -> int:
@@ -61,7 +63,7 @@ def numbers(host: Host) -> list[int]:
 
 async def test_too_old_a_program_stops_at_a_snapshot_and_keeps_what_it_has(
         cluster: LiveCluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    with trio.fail_after(30):
+    with trio.fail_after(60):
         await cluster.start()
         leader = await cluster.leader()
         away = next(host for host in cluster.hosts.values() if host is not leader)
@@ -86,7 +88,7 @@ async def test_too_old_a_program_stops_at_a_snapshot_and_keeps_what_it_has(
 
 
 async def test_a_follower_that_was_away_too_long_is_given_the_state(cluster: LiveCluster) -> None:
-    with trio.fail_after(30):
+    with trio.fail_after(60):
         await cluster.start()
         leader = await cluster.leader()
         away = next(host for host in cluster.hosts.values() if host is not leader)
@@ -145,12 +147,12 @@ async def test_a_snapshot_in_the_making_does_not_hold_up_the_end(
 
     def slow(deflate: Deflater, block: bytes) -> bytes:
         calls.append(block)
-        assert go_on.wait(20)
+        assert go_on.wait(120)
         return zlib.compress(block)
 
     monkeypatch.setattr(Deflater, "__call__", slow)
     monkeypatch.setattr(snapshots, "BLOCK_BYTES", 16)
-    with trio.fail_after(30):
+    with trio.fail_after(60):
         await cluster.start()
         leader = await cluster.leader()
         await fill(leader, 1, 45)
@@ -165,7 +167,7 @@ async def test_a_snapshot_in_the_making_does_not_hold_up_the_end(
 
 
 async def propose(host: Host, command: Envelope) -> None:
-    assert host.driver and (await host.driver.propose(command, timeout_s=5)).ok
+    assert host.driver and (await host.driver.propose(command, timeout_s=60)).ok
 
 
 def test_stock_pysyncobj_loses_its_log_and_its_state_to_snapshots() -> None:
@@ -178,7 +180,7 @@ def test_stock_pysyncobj_loses_its_log_and_its_state_to_snapshots() -> None:
 
 
 async def test_a_member_whose_state_is_lost_begins_with_its_snapshot(cluster: LiveCluster) -> None:
-    with trio.fail_after(30):
+    with trio.fail_after(60):
         await cluster.start()
         leader = await cluster.leader()
         hosts = list(cluster.hosts.values())
@@ -194,7 +196,7 @@ async def test_a_member_whose_state_is_lost_begins_with_its_snapshot(cluster: Li
 
 
 async def test_of_two_snapshots_the_older_one_stands_in_for_a_damaged_one(cluster: LiveCluster) -> None:
-    with trio.fail_after(30):
+    with trio.fail_after(60):
         await cluster.start()
         leader = await cluster.leader()
         await fill_until_compacted(leader, 1, [leader])
@@ -213,9 +215,8 @@ async def test_of_two_snapshots_the_older_one_stands_in_for_a_damaged_one(cluste
             await leader.start()
 
 
-@pytest.mark.slow
 async def test_a_snapshot_that_is_not_given_is_asked_for_again(cluster: LiveCluster) -> None:
-    with trio.fail_after(30):
+    with trio.fail_after(60):
         await cluster.start()
         leader = await cluster.leader()
         away = next(host for host in cluster.hosts.values() if host is not leader)

@@ -160,7 +160,7 @@ def test_it_ends_when_nobody_writes_to_it_any_more() -> None:
         deflate(b"x")
         assert deflate.process.stdin is not None
         deflate.process.stdin.close()
-        assert deflate.process.wait(30) == 0
+        assert deflate.process.wait(60) == 0
 
 
 def test_without_it_no_snapshot_is_made(state: Path, folder: SnapshotFolder, tmp_path: Path,

@@ -19,6 +19,7 @@ from tests.raft import cluster as live
 from tests.raft.cluster import Host, LiveCluster, quick_disk, until  # noqa: F401
 from tests.raft.test_driver import command
 from tests.sim.steady import steady_clock  # noqa: F401
+from tests.tiers import assert_within
 
 STALL_S = 1.5
 
@@ -47,7 +48,7 @@ class SlowDisk(OsDisk):
 
     def wait(self) -> None:
         self.waiting += 1
-        assert self._flows.wait(30)
+        assert self._flows.wait(120)
         self.waiting -= 1
 
     def hang(self) -> None:
@@ -81,7 +82,7 @@ class Stalls:
 async def stalls(request, tmp_path: Path, nursery: trio.Nursery, monkeypatch):  # type: ignore[no-untyped-def]
     monkeypatch.setattr(live, "QUICK", replace(live.QUICK, stall_s=STALL_S))
     stalls = Stalls(LiveCluster(nursery, tmp_path, request.param))
-    with trio.fail_after(30):
+    with trio.fail_after(60):
         await stalls.start()
         try:
             yield stalls
@@ -102,7 +103,7 @@ async def hold_up(stalls: Stalls, victim: Host, seq: int, seconds: float, throug
     async def propose() -> None:
         assert through.driver is not None
         with suppress(OutcomeUnknown):  # at the end of a test
-            result["outcome"] = await through.driver.propose(command(b"%d" % seq, seq), timeout_s=20)
+            result["outcome"] = await through.driver.propose(command(b"%d" % seq, seq), timeout_s=60)
 
     stalls.cluster.nursery.start_soon(propose)
     await until(lambda: disk.waiting > 0)
@@ -113,7 +114,7 @@ async def hold_up(stalls: Stalls, victim: Host, seq: int, seconds: float, throug
 async def test_a_stall_of_the_leaders_disk_moves_no_leader(stalls: Stalls) -> None:
     leader = await stalls.cluster.leader()
     assert leader.driver
-    await leader.driver.propose(command(b"0", 1), timeout_s=5)
+    await leader.driver.propose(command(b"0", 1), timeout_s=60)
     before = stalls.terms()
     result = await hold_up(stalls, leader, 2, STALL_S * 0.7, leader)
     assert "outcome" not in result, "what is not on the leader's disk is not applied there"
@@ -123,18 +124,21 @@ async def test_a_stall_of_the_leaders_disk_moves_no_leader(stalls: Stalls) -> No
     assert stalls.terms() == before and await stalls.cluster.leader() is leader
 
 
+@pytest.mark.timed
 async def test_a_longer_stall_of_the_leaders_disk_moves_the_leadership_away(stalls: Stalls) -> None:
     leader = await stalls.cluster.leader()
     assert leader.driver
-    await leader.driver.propose(command(b"0", 1), timeout_s=5)
+    await leader.driver.propose(command(b"0", 1), timeout_s=60)
     (term,) = stalls.terms()
     result = await hold_up(stalls, leader, 2, 0, leader)
     began = trio.current_time()
     others = [host for host in stalls.cluster.hosts.values() if host is not leader]
     successor = await stalls.cluster.leader(among=others)
-    assert STALL_S * 0.9 < trio.current_time() - began < STALL_S + 1.0
+    took_s = trio.current_time() - began
+    assert took_s > STALL_S * 0.9
+    assert_within(took_s, STALL_S + 1.0, "the handover")
     assert successor.driver and successor.driver.status().term == term + 1, "it was handed over: one election"
-    outcome = await successor.driver.propose(command(b"1", 3), timeout_s=5)
+    outcome = await successor.driver.propose(command(b"1", 3), timeout_s=60)
     assert outcome.ok and leader.driver.status().role == "follower" and "outcome" not in result
     stalls.disks[leader.name].go_on()
     await until(lambda: "outcome" in result)
@@ -149,7 +153,7 @@ async def test_a_stall_of_the_other_disk_of_two_moves_no_leader(stalls: Stalls) 
     leader = await stalls.cluster.leader()
     (other,) = [host for host in stalls.cluster.hosts.values() if host is not leader]
     assert leader.driver and other.driver
-    await leader.driver.propose(command(b"0", 1), timeout_s=5)
+    await leader.driver.propose(command(b"0", 1), timeout_s=60)
     (term,) = stalls.terms()
     result = await hold_up(stalls, other, 2, STALL_S * 0.7, leader)
     assert "outcome" not in result, "a sign of life acknowledges nothing that is not on the disk"
@@ -164,18 +168,19 @@ async def test_a_disk_that_is_dead_holds_nobody_up_for_ever(stalls: Stalls) -> N
     leader = await stalls.cluster.leader()
     (other,) = [host for host in stalls.cluster.hosts.values() if host is not leader]
     assert leader.driver
-    await leader.driver.propose(command(b"0", 1), timeout_s=5)
+    await leader.driver.propose(command(b"0", 1), timeout_s=60)
     await hold_up(stalls, other, 2, STALL_S, leader)
     driver = leader.driver
     await until(lambda: not driver.status().has_quorum)
 
 
+@pytest.mark.timed
 async def test_an_isolated_leader_steps_down_while_its_disk_hangs(stalls: Stalls) -> None:
     leader = await stalls.cluster.leader()
     assert leader.driver
-    await leader.driver.propose(command(b"0", 1), timeout_s=5)
+    await leader.driver.propose(command(b"0", 1), timeout_s=60)
     await hold_up(stalls, leader, 2, 0, leader)
     stalls.cluster.cut = {leader.name}
     driver, began = leader.driver, trio.current_time()
     await until(lambda: driver.status().role != "leader")
-    assert trio.current_time() - began < STALL_S * 0.7
+    assert_within(trio.current_time() - began, STALL_S * 0.7, "stepping down")

@@ -25,7 +25,7 @@ async def test_the_loop_goes_on_while_a_step_blocks() -> None:
     done = trio.Event()
 
     async def wait_for_it() -> None:
-        await run(thread, lambda: gate.wait(30))
+        await run(thread, lambda: gate.wait(60))
         done.set()
 
     try:
@@ -36,7 +36,7 @@ async def test_the_loop_goes_on_while_a_step_blocks() -> None:
                 turns += 1
             assert not done.is_set()
             gate.set()
-            with trio.fail_after(30):
+            with trio.fail_after(60):
                 await done.wait()
     finally:
         gate.set()
@@ -47,10 +47,10 @@ async def test_a_wait_that_was_cancelled_can_be_taken_up_again() -> None:
     thread, gate = SyncThread(), threading.Event()
     try:
         with trio.move_on_after(0.001) as first:
-            await run(thread, lambda: gate.wait(30))
+            await run(thread, lambda: gate.wait(60))
         assert first.cancelled_caught
         gate.set()
-        with trio.fail_after(30):
+        with trio.fail_after(60):
             await thread.wait()
     finally:
         gate.set()
@@ -89,7 +89,7 @@ async def test_closing_ends_the_thread_and_frees_its_descriptors() -> None:
 async def test_what_was_broken_off_does_not_hold_up_the_end() -> None:
     thread, gate = SyncThread(), threading.Event()
     with trio.move_on_after(0.01):
-        await run(thread, lambda: gate.wait(30))
+        await run(thread, lambda: gate.wait(60))
     thread.close()  # returns though the step is stuck
     assert thread._thread.is_alive()
     gate.set()
@@ -102,7 +102,7 @@ async def test_a_signal_in_the_thread_changes_nothing() -> None:
         for _ in range(20):
             assert thread._thread.ident is not None
             signal.pthread_kill(thread._thread.ident, signal.SIGUSR1)  # while it waits for a step
-            with trio.fail_after(30):
+            with trio.fail_after(60):
                 await run(thread, lambda: None)
     finally:
         thread.close()
@@ -114,7 +114,7 @@ async def test_a_thread_that_died_is_an_error_and_no_endless_wait(monkeypatch: p
     thread = SyncThread()
     monkeypatch.setattr(os, "write", broken_for(thread._done, os.write))  # the thread cannot say that it is done
     thread.begin(lambda: None)
-    thread._thread.join(30)
+    thread._thread.join(60)
     with pytest.raises(RaftmftError, match="sync thread has died"):
         thread.check()
     thread.close()

@@ -8,12 +8,20 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
+from contextlib import contextmanager
 
 import pytest
 import trio
 
 from raftmft.raft import patches
+from tests import tiers
 
+GUARD_S = 20.0
+"""The guard against a hang, on this clock. It is shorter than the product's periodic fallbacks (30 s), so that they
+cannot make a test pass.
+"""
+NEVER_S = 120.0
+"""For a timeout that must play no part in a test: the guard fails first."""
 STEP_S = 0.01
 """As much as counts between two readings, beside what the loop meant to sleep."""
 LONGEST_SLEEP_S = 0.06
@@ -48,3 +56,12 @@ def steady_clock(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     monkeypatch.setattr("trio._core._run.SystemClock", lambda: clock)
     with patches.use_clock(clock.current_time):
         yield
+
+
+@contextmanager
+def within(limit_s: float, what: str) -> Iterator[None]:
+    """A block with a time limit that the timing soak enforces. Elsewhere it only must not hang."""
+    began = trio.current_time()
+    with trio.fail_after(GUARD_S):
+        yield
+    tiers.assert_within(trio.current_time() - began, limit_s, what)
