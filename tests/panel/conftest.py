@@ -1,28 +1,25 @@
-"""One cluster and one browser for all tests of the panel."""
+"""A browser and an administrator for the tests of the panel. The clusters are those of tests/e2e/fixtures.py."""
 
 import shutil
 
 import pytest
 from playwright.sync_api import expect
 
-from tests.e2e.harness import Cluster
 from tests.panel.people import Person, chromium
 
 PATIENCE_MS = 90_000
 expect.set_options(timeout=PATIENCE_MS)
 
 
-@pytest.fixture(scope="package")
-def cluster(tmp_path_factory):
-    cluster = Cluster(tmp_path_factory.mktemp("panel") / "c")
-    try:
-        yield cluster.start()
-    finally:
-        cluster.stop()
+@pytest.fixture
+def cluster(request, clusters):
+    """Three nodes for this test alone, or one if the test is marked with `steps.ONE_NODE`."""
+    return clusters(getattr(request, "param", 3))
 
 
-@pytest.fixture(scope="package")
+@pytest.fixture(scope="module")
 def browser():
+    """Not per session: while Playwright runs, its event loop occupies this thread, and `asyncio.run` fails."""
     if shutil.which("chromium") is None:
         pytest.skip("chromium is missing")
     with chromium() as browser:
@@ -43,7 +40,7 @@ def stranger(browser, cluster):
     assert not troubles
 
 
-@pytest.fixture(scope="package")
+@pytest.fixture
 def ann(cluster):
     return Person(cluster, "ann").enrolled()
 

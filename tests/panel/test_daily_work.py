@@ -15,7 +15,9 @@ from tests.cli.test_commands import LEAVES
 from tests.core.machine_world import key_line
 from tests.e2e.harness import wait_for
 from tests.panel.people import PASSWORD, Person, code, invite
-from tests.panel.steps import MAKES_PICTURES, begin, client, do, picture, row, visit
+from tests.panel.steps import FAST_STATUS, MAKES_PICTURES, ONE_NODE, begin, client, do, picture, row, visit
+
+pytestmark = pytest.mark.timings(FAST_STATUS)
 
 
 def told(cluster, *words):
@@ -103,21 +105,22 @@ def test_a_member_is_drained_and_takes_part_again(page, cluster):
     expect(row(page, "n2")).to_contain_text("active")
 
 
+@ONE_NODE
 def test_the_host_is_checked(page):
     visit(page, "cluster")
     found = do(page, "Check this host")
     assert "nothing wrong" in found or " \N{EN DASH} " in found  # advice, where the machine is slow
 
 
-@pytest.mark.slow
 def test_files_their_copies_uploads_and_charts(page, cluster, tmp_path):
     (tmp_path / "may.csv").write_bytes(os.urandom(2_500_000))
     with open(tmp_path / "big.iso", "wb") as file:
         file.truncate(1 << 30)
     folders = "".join(f"mkdir reports/{number:02d}\n" for number in range(55))
     cluster.sftp("n2", f"mkdir reports\n{folders}put {tmp_path}/may.csv reports/\n")
-    shown = wait_for("all copies", lambda: (
-        file := told(cluster, "file", "show", "/demo/reports/may.csv"))["health"] == "ok" and file)
+    cluster.settle()
+    shown = told(cluster, "file", "show", "/demo/reports/may.csv")
+    assert shown["health"] == "ok"
     assert [one["name"] for one in told(cluster, "file", "list", "/demo/reports")][-2:] == ["54", "may.csv"]
     with client(cluster, "-l", "8000", batch=f"put {tmp_path}/big.iso\n"):
         visit(page, "files")
@@ -136,12 +139,13 @@ def test_files_their_copies_uploads_and_charts(page, cluster, tmp_path):
         expect(chart).to_contain_text("iB/s")
         expect(chart).not_to_contain_text("–")
     if MAKES_PICTURES:  # something to see
+        cluster.unpin()
         cluster.run("bench", "--sessions", "7", "--sizes", "4k:60,1m:40", "--duration", "90s")
         expect(page.get_by_role("heading", name="All is well")).to_be_visible()
         picture(page, "cluster")
 
 
-@pytest.mark.slow
+@ONE_NODE
 def test_what_is_downloaded_passes_the_commands_checks(page, cluster):
     for place, link, check in (("backups", "Download a backup", ("backup", "verify")),
                                ("audit", "The whole log", ("audit", "verify", "--file"))):
@@ -153,7 +157,6 @@ def test_what_is_downloaded_passes_the_commands_checks(page, cluster):
     assert "unbroken" in do(page, "Verify the log")
 
 
-@pytest.mark.slow
 def test_the_less_usual_actions(page, cluster):
     visit(page, "authorities")
     do(page, "Add an authority", {"Name": "ca", "Public key": key_line(7)})
@@ -187,6 +190,7 @@ def test_the_less_usual_actions(page, cluster):
     assert do(page, "Recover", {"Type dev to confirm": "dev"}).endswith("--i-accept-data-loss dev")
 
 
+@ONE_NODE
 def test_every_change_of_the_api_is_an_action_with_its_role_its_fields_and_a_real_command(page, ann):
     visit(page, "cluster")
     actions = page.evaluate("""async () => {

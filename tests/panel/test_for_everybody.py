@@ -6,10 +6,10 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import expect
 
+from tests.core.machine_world import key_line
 from tests.panel.people import invite
 from tests.panel.steps import begin, picture, visit
 
-pytestmark = pytest.mark.slow
 AXE = Path(sys.prefix) / "node/node_modules/axe-core/axe.min.js"
 
 
@@ -22,7 +22,8 @@ def faults(page):
       ({ id, nodes }) => [location.hash, id, nodes[0].html, nodes[0].failureSummary])""")
 
 
-def test_axe_finds_nothing_and_nothing_sticks_out_of_a_phone(stranger, cluster, ann):
+@pytest.mark.timings({"node.panel.pulse.EVERY_S": 1})
+def test_axe_finds_nothing_and_nothing_sticks_out_of_a_phone(stranger, cluster, ann, tmp_path):
     page = stranger
     for place in ("/", invite(cluster, "newcomer")):
         page.goto(place)
@@ -33,6 +34,10 @@ def test_axe_finds_nothing_and_nothing_sticks_out_of_a_phone(stranger, cluster, 
     assert ann.ask("POST", "/api/v1/apply", {"document": {
         "folders": {long: {}}, "users": {long: {"groups": [long], "grants": [{"folder": long, "rights": "none"}]}},
         "groups": {long: {"max_sessions": 2, "grants": [{"folder": long, "rights": "all"}]}}}}).status == 200
+    cluster.run("ban", "add", "192.0.2.0/24", "--ttl", "7d")  # so that these pages have tables
+    cluster.run("admin-token", "create", "script", "--role", "operator")
+    (tmp_path / "ca.pub").write_text(key_line(7))
+    cluster.run("user-ca", "add", str(tmp_path / "ca.pub"), "--name", "ca")
     ann.sit_down(page)
     page.reload()
     visit(page, "cluster")

@@ -13,9 +13,20 @@ from tests.core.machine_world import key_line
 from tests.e2e.harness import wait_for
 from tests.panel.people import PASSWORD, Person, code, invite
 from tests.panel.provider import Provider
-from tests.panel.steps import visit
+from tests.panel.steps import FAST_STATUS, visit
 
+pytestmark = pytest.mark.timings(FAST_STATUS)
 MARKUP = "<img src=x onerror=alert(1)>"
+
+
+@pytest.fixture(scope="module")
+def cluster(shared_cluster):
+    return shared_cluster
+
+
+@pytest.fixture(scope="module")
+def ann(cluster):
+    return Person(cluster, "ann").enrolled()
 
 
 def test_a_stranger_gets_the_page_and_nothing_else(cluster, ann):
@@ -102,7 +113,6 @@ def test_a_cookie_counts_for_the_panel_alone(ann, headers):
     assert ann.ask("POST", "/panel/sign-out", **headers).status == 403
 
 
-@pytest.mark.slow
 def test_a_page_at_another_port_of_the_same_host_gets_nowhere(page, cluster, ann):
     """To a browser that is the same site: it sends the cookie along."""
     panel, other = cluster.node("n1")["admin"], page.context.new_page()
@@ -121,7 +131,6 @@ def test_a_page_at_another_port_of_the_same_host_gets_nowhere(page, cluster, ann
     assert other.frames[1].locator("#panel").count() == 0
 
 
-@pytest.mark.slow
 def test_what_partners_choose_stays_text(page, cluster, ann):
     name, shown = f"{MARKUP}\u202efdp.exe", f"{MARKUP}\\u202efdp.exe"
     cluster.run("user", "add", MARKUP, "--password-stdin", input=b"sesame")

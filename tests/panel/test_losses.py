@@ -9,20 +9,12 @@ import time
 import pytest
 from playwright.sync_api import expect
 
-from tests.e2e.harness import Cluster, wait_for
+from tests.e2e.harness import wait_for
 from tests.panel.people import Person
-from tests.panel.steps import begin, do, picture, row, visit
+from tests.panel.steps import FAST_STATUS, begin, do, picture, row, visit
 
-pytestmark = pytest.mark.slow
-
-
-@pytest.fixture
-def cluster(tmp_path):
-    cluster = Cluster(tmp_path / "c")
-    try:
-        yield cluster.start()
-    finally:
-        cluster.stop()
+SILENT_MS = 7000
+"""As in raftmft/web/live.js."""
 
 
 def samples(person, node):
@@ -30,9 +22,11 @@ def samples(person, node):
         return json.loads(stream.readline().removeprefix(b"data: "))["samples"]
 
 
+@pytest.mark.timings(FAST_STATUS)
 def test_its_node_dies_then_the_majority_and_both_come_back(stranger, cluster):
     page, ann = stranger, Person(cluster, "ann").enrolled()
     ann.sit_down(page)
+    page.clock.install()
     cluster.sftp("n1", f"put {__file__}\n")
     visit(page, "cluster")
     expect(page.get_by_text("It goes on serving if 1 member fails.")).to_be_visible()
@@ -40,6 +34,7 @@ def test_its_node_dies_then_the_majority_and_both_come_back(stranger, cluster):
 
     os.kill(cluster.pid("n1"), signal.SIGSTOP)  # as a cut cable: no connection ends
     try:
+        page.clock.fast_forward(SILENT_MS)
         expect(page.get_by_role("alert")).to_contain_text(re.compile(r"No news from this node since .* \+05:30"))
         expect(page.get_by_text("All is well")).to_have_count(0)
     finally:
@@ -59,7 +54,7 @@ def test_its_node_dies_then_the_majority_and_both_come_back(stranger, cluster):
     expect(page.get_by_role("alert")).to_contain_text("no quorum")
     cluster.restart("n1", "n3")
     expect(row(page, "demo")).to_be_visible()  # by itself
-    cluster.wait_ready()
+    cluster.settle()
     wait_for("the time before its start", lambda: any(second < killed_s for second, _ in samples(ann, "n1")))
 
     cluster.kill("n2")
@@ -69,7 +64,7 @@ def test_its_node_dies_then_the_majority_and_both_come_back(stranger, cluster):
     expect(dialog.get_by_role("alert")).to_contain_text("Look whether it was done")
     page.keyboard.press("Escape")
     cluster.restart("n2")
-    cluster.wait_ready()
+    cluster.settle()
     expect(page.locator("#verdict")).to_have_text("ok")
 
     visit(page, "member?name=n3")

@@ -6,8 +6,17 @@ from playwright.sync_api import expect
 from tests.panel.people import Person
 from tests.panel.provider import CLIENT, SECRET, Provider, new_key
 
-pytestmark = pytest.mark.slow
 EVE = {"sub": "1", "preferred_username": "eve", "realm": {"roles": ["staff", "cn=ops,dc=example"]}}
+
+
+@pytest.fixture(scope="module")
+def cluster(module_clusters):
+    return module_clusters(3)
+
+
+@pytest.fixture(scope="module")
+def ann(cluster):
+    return Person(cluster, "ann").enrolled()
 
 
 @pytest.fixture(scope="module")
@@ -17,7 +26,6 @@ def provider(cluster):
                     "realm.roles", "--grant", "staff=viewer", "--grant", "cn=ops,dc=example=operator",
                     input=f"{SECRET}\r\n".encode("utf-8-sig"))
         yield provider
-    cluster.run("admin", "oidc", "remove")
 
 
 def way_back(person, provider, **claims):
@@ -62,6 +70,14 @@ def test_a_token_of_another_key_or_an_answer_for_another_browser(cluster, provid
     assert comes_as(other, path) == "operator"
     monkeypatch.setattr(provider, "signer", new_key())
     assert comes_as(person, way_back(person, provider)) == "invalid"
+
+
+def test_a_removed_provider_is_no_longer_offered(lone, provider):
+    lone.run("admin", "oidc", "set", provider.url, "--client-id", CLIENT, "--secret-file", "-", "--grant",
+             "staff=viewer", input=SECRET.encode())
+    assert Person(lone).ask("POST", "/panel/oidc").status == 200
+    lone.run("admin", "oidc", "remove")
+    assert 400 <= Person(lone).ask("POST", "/panel/oidc").status < 500
 
 
 def test_who_is_disabled_here_stays_out_under_any_name(cluster, provider):

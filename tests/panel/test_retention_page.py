@@ -1,11 +1,9 @@
 """A policy is set, and a file restored, in the panel."""
 
-import pytest
-
-from tests.panel.steps import do, visit
+from tests.panel.steps import ONE_NODE, do, visit
 
 
-@pytest.mark.slow
+@ONE_NODE
 def test_a_removed_file_is_found_in_the_trash_and_restored(page, cluster):
     visit(page, "retention")
     do(page, "Keep versions and trash", {"Path": "/demo", "Trash": "1d"})

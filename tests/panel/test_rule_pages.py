@@ -1,14 +1,13 @@
 """Rules and events in the panel."""
 
-import pytest
 from playwright.sync_api import expect
 
 from tests.e2e.harness import wait_for
-from tests.panel.steps import do, row, visit
+from tests.panel.steps import ONE_NODE, do, row, visit
 from tests.panel.test_for_everybody import faults
 
 
-@pytest.mark.slow
+@ONE_NODE
 def test_a_failed_event_is_seen_and_dropped(page, cluster):
     visit(page, "rules")
     do(page, "Add a rule", {"Name": "r", "On": "upload", "Actions": "copy to=/:nowhere/", "Attempts": "1"})
@@ -20,4 +19,3 @@ def test_a_failed_event_is_seen_and_dropped(page, cluster):
     visit(page, "events?state=failed")
     expect(row(page, "<b>ruled")).to_contain_text("no folder nowhere")
     do(page, "Drop events", {"Rule": "r"})
-    cluster.run("rule", "remove", "r")

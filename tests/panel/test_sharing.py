@@ -13,10 +13,8 @@ from playwright.sync_api import expect
 from raftmft.core.options import ALWAYS_KEY
 from tests.e2e.harness import wait_for
 from tests.panel.people import Person
-from tests.panel.steps import begin, do, row, visit
+from tests.panel.steps import FAST_STATUS, ONE_NODE, begin, do, row, visit
 from tests.panel.test_for_everybody import faults
-
-pytestmark = pytest.mark.slow
 
 
 def apply(ann, **document):
@@ -60,6 +58,7 @@ def test_a_folder_is_shared_with_a_group_and_taken_back(page, cluster, ann):
     assert ann.ask("GET", "/api/v1/folders/inbox").status == 404
 
 
+@ONE_NODE
 def test_a_change_sends_only_what_was_changed_or_emptied(page, ann):
     apply(ann, users={"edited": {"quota_bytes": 1537, "names": "*.csv", "max_files": 7, "read_only": True,
                                  "expires": "2099-01-01T23:59:59Z"}})
@@ -72,6 +71,7 @@ def test_a_change_sends_only_what_was_changed_or_emptied(page, ann):
     assert sent.value.ok and sent.value.request.post_data_json == {"read_only": False, "names": "", "max_files": 0}
 
 
+@ONE_NODE
 def test_a_document_is_applied_only_as_it_was_tried(page, ann):
     visit(page, "documents")
     dialog = begin(page, "Apply a document", {"Document": "groups:"})
@@ -97,37 +97,35 @@ def test_a_document_is_applied_only_as_it_was_tried(page, ann):
     expect(dialog.get_by_role("button", name="Apply a document")).to_be_disabled()
 
 
+@ONE_NODE
 def test_a_directory_is_added_changed_and_tested(page, ann):
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         url = f"ldaps://127.0.0.1:{closed.getsockname()[1]}"
         visit(page, "directories")
-        try:
-            do(page, "Add a directory", {"Name": "corp", "Servers": url, "Search base": "dc=example",
-                                         "Bind DN": "cn=reader,dc=example", "Bind password": "sesame"})
-            page.get_by_role("link", name="corp").click()
-            do(page, "Change: corp", {"New accounts": "max_files=5"})
-            expect(page.get_by_label("New accounts")).to_have_text("max_files=5")
-            assert ann.ask("GET", "/api/v1/directories/corp").json["has_bind_password"] and not faults(page)
-            begin(page, "Test: corp").locator(".primary").click()
-            expect(page.get_by_label("Outcome")).to_contain_text(re.compile(f"{url}: (?!ok)"))
-        finally:
-            ann.ask("DELETE", "/api/v1/directories/corp")
+        do(page, "Add a directory", {"Name": "corp", "Servers": url, "Search base": "dc=example",
+                                     "Bind DN": "cn=reader,dc=example", "Bind password": "sesame"})
+        page.get_by_role("link", name="corp").click()
+        do(page, "Change: corp", {"New accounts": "max_files=5"})
+        expect(page.get_by_label("New accounts")).to_have_text("max_files=5")
+        assert ann.ask("GET", "/api/v1/directories/corp").json["has_bind_password"] and not faults(page)
+        begin(page, "Test: corp").locator(".primary").click()
+        expect(page.get_by_label("Outcome")).to_contain_text(re.compile(f"{url}: (?!ok)"))
 
 
+@ONE_NODE
 def test_wrong_attempts_stand_beside_the_bans(page, cluster, ann):
     assert ann.ask("PUT", f"/api/v1/config/{ALWAYS_KEY}", {"value": "192.0.2.1"}).status == 200
-    try:
-        with paramiko.Transport(cluster.node("n1")["sftp"]) as ssh, pytest.raises(paramiko.AuthenticationException):
-            ssh.connect(username="<b>guess", password="wrong")
-        wait_for("its count", lambda: b"guess" in ann.ask("GET", "/api/v1/attempts").body)
-        visit(page, "bans")
-        row(page, "<b>guess").get_by_role("button").click()
-        expect(page.get_by_label("Address or network")).to_have_value(re.compile("^127.0.0.1"))
-    finally:
-        ann.ask("PUT", f"/api/v1/config/{ALWAYS_KEY}", {"value": ""})
+    cluster.settle()
+    with paramiko.Transport(cluster.node("n1")["sftp"]) as ssh, pytest.raises(paramiko.AuthenticationException):
+        ssh.connect(username="<b>guess", password="wrong")
+    wait_for("its count", lambda: b"guess" in ann.ask("GET", "/api/v1/attempts").body)
+    visit(page, "bans")
+    row(page, "<b>guess").get_by_role("button").click()
+    expect(page.get_by_label("Address or network")).to_have_value(re.compile("^127.0.0.1"))
 
 
+@ONE_NODE
 def test_a_manager_has_its_users_and_nothing_else(stranger, cluster, ann):
     page, meg, answers = stranger, Person(cluster).enrolled("manager"), []
     apply(ann, groups={"hers": {"managers": [meg.name]}, "not-hers": {}})
@@ -152,6 +150,8 @@ def test_a_manager_has_its_users_and_nothing_else(stranger, cluster, ann):
     assert meg.sign_in().status == 200
 
 
+@pytest.mark.timings(FAST_STATUS)
+@ONE_NODE
 def test_the_status_ends_for_one_who_becomes_a_manager(stranger, cluster):
     page, person = stranger, Person(cluster).enrolled("viewer")
     person.sit_down(page)

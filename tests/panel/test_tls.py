@@ -6,10 +6,7 @@ import pytest
 import trustme
 from playwright.sync_api import expect
 
-from tests.e2e.harness import Cluster
 from tests.panel.provider import CLIENT, SECRET, Provider
-
-pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
@@ -18,22 +15,16 @@ def site():
 
 
 @pytest.fixture
-def cluster(tmp_path, site, monkeypatch):
+def cluster(clusters, tmp_path, site, monkeypatch):
     site.cert_pem.write_to_path(tmp_path / "site.crt")
     monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "site.crt"))
     for other in ("REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE"):
         monkeypatch.delenv(other, raising=False)
-    cluster = Cluster(tmp_path / "c", 1)
-    try:
-        cluster.start().kill("n1")
-        site.issue_cert("127.0.0.1").private_key_and_cert_chain_pem.write_to_path(cluster.folder / "n1/site.pem")
-        with open(cluster.folder / "n1/raftmft.toml", "a") as settings:
-            settings.write('admin_certificate = "site.pem"\n')
-        cluster.restart("n1")
-        cluster.wait_ready()
-        yield cluster
-    finally:
-        cluster.stop()
+    cluster = clusters(1, start=False)
+    site.issue_cert("127.0.0.1").private_key_and_cert_chain_pem.write_to_path(cluster.folder / "n1/site.pem")
+    with open(cluster.folder / "n1/raftmft.toml", "a") as settings:
+        settings.write('admin_certificate = "site.pem"\n')
+    return cluster.start()
 
 
 def test_only_a_provider_of_a_known_authority_is_believed_and_the_cookie_is_secure(browser, cluster, site):
