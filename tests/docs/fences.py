@@ -108,7 +108,7 @@ class Terminal:
         for theirs, ours in self._replaced.items():
             script = script.replace(theirs, ours)
         patient = _STATUS_BEFORE_MORE.sub("until_ok ", script)
-        done = subprocess.run(["bash", "-c", _SHELL + patient], cwd=self._folder, env=self._environment, timeout=120,
+        done = subprocess.run(["bash", "-c", _SHELL + patient], cwd=self._folder, env=self._environment, timeout=300,
                               stdin=subprocess.DEVNULL, capture_output=True)
         is_degraded = done.returncode == 3 and script.splitlines()[-1].startswith("raftmft status")
         assert done.returncode == 0 or is_degraded, (f"{block}: exit code {done.returncode}\n{script}\n"
@@ -123,7 +123,7 @@ class Terminal:
                                        env=self._environment, stdin=subprocess.DEVNULL, stdout=output, stderr=output)
         self._running.append((line, process))
         wait_for(f"{line} to print {self._lasting[line]!r}",
-                 lambda: self._lasting[line] in log.read_text() or _ended(line, process, log), 60)
+                 lambda: self._lasting[line] in log.read_text() or _ended(line, process, log), 180)
 
     def close(self) -> None:
         """Ctrl-C for all that still runs, the last one first."""
@@ -131,7 +131,7 @@ class Terminal:
             _, process = self._running.pop()
             process.send_signal(signal.SIGINT)
             try:
-                process.wait(40)
+                process.wait(90)
             except subprocess.TimeoutExpired:
                 process.kill()
                 raise

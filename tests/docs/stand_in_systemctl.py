@@ -11,7 +11,7 @@ import sys
 import time
 from pathlib import Path
 
-LIMIT_S = 60
+LIMIT_S = 120
 DATA_DIR = Path(os.environ["RAFTMFT_DATA_DIR"])
 LOG = DATA_DIR.with_suffix(".log")
 

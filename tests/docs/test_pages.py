@@ -2,29 +2,33 @@
 
 docs/install.md has a test on machines of its own: tests/e2e/test_three_hosts.py.
 
-The pages share one cluster of four members, which the first ones leave whole. docs/operate.md removes two of them, and
-docs/recovery.md takes whatever is there and loses it.
+Each page has a cluster of its own, with the members that its commands need. The first nodes and the short commands are
+forks (tests/forked.py), except in soaks. The README's commands, and nodes that a page starts, are new interpreters.
 """
 
 from __future__ import annotations
 
-import json
 import os
 import shutil
 import signal
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
+from raftmft.cli.client import Client
 from raftmft.cli.dev import free_ports
 from raftmft.core.features import LEVELS
 from raftmft.node.host.settings import Settings
 from raftmft.node.offline.genesis import FirstMember, make_cluster
-from tests.docs.fences import CHECKOUT, PAGES, Block, Terminal, blocks, labelled_blocks, shell_blocks
-from tests.e2e.harness import process_is_alive, wait_for
+from tests import forked, tiers
+from tests.docs.fences import CHECKOUT, Block, Terminal, labelled_blocks, shell_blocks
+from tests.docs.forking import command_server
+from tests.e2e import settling
+from tests.e2e.harness import kill_node, wait_for
 
 HOSTS = {"a": "127.0.0.1", "b": "127.0.0.2", "c": "127.0.0.3", "d": "127.0.0.4"}
 HERE = ("README.md", "docs/users.md", "docs/clients.md", "docs/panel.md", "docs/upgrade.md", "docs/availability.md",
@@ -35,7 +39,7 @@ ELSEWHERE = {
     "docs/directories.md": "its servers are examples; tests/e2e/test_directories.py gives such commands a real one",
     "docs/install.md": "tests/e2e/test_three_hosts.py runs it",
     "docs/containers.md": "there is no container engine; see tests/test_deploy.py and tests/e2e/test_stateful_set.py",
-    "docs/develop.md": "it names scripts, of which .ci/run runs some; test_commands.py looks whether they exist",
+    "docs/develop.md": "it names scripts, of which .ci/run runs some; tests/test_docs.py looks whether they exist",
 }
 """Pages whose commands are not run here, and why."""
 ABSENT = {
@@ -62,15 +66,18 @@ PROGRAMS = ("lftp", "rclone", "curl", "psftp", "sshfs", "restic")
 WRAPPER = """#!/bin/sh
 # All hosts are this one machine: a member that is made listens on its own address and admin port only.
 case " $* " in *" --advertise "*) set -- "$@" --listen "$LISTEN" $PORTS ;; esac
-exec "$PYTHON" -m raftmft "$@"
+case "$1 $2" in "node "* | "audit tail") FORK_SOCKET= ;; esac  # these may get signals
+[ -z "$FORK_SOCKET" ] || exec "$INTERPRETER" -IS "$FORK_CLIENT" "$@"
+exec "$INTERPRETER" -m raftmft "$@"
 """
 
 
 class Hosts:
-    """The members a, b, c and d, each with an address of its own and with the same ports, and terminals there."""
+    """Members named from HOSTS, each with an address of its own and with the same ports, and terminals there."""
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
+    def __init__(self, folder: Path, names: str, fork_socket: str) -> None:
+        self.folder, self.names, self._fork_socket = folder, names, fork_socket
+        self._first_nodes: list[subprocess.Popen[bytes]] = []
         sftp, peer, *admin = free_ports(2 + len(HOSTS))
         self.sftp, self.peer, self.admin = sftp, peer, dict(zip(HOSTS, admin, strict=True))
         programs = folder / "bin"
@@ -87,7 +94,8 @@ class Hosts:
     def environment(self, name: str) -> dict[str, str]:
         """Of a shell at that host that was set up as docs/install.md says."""
         return {"RAFTMFT_DATA_DIR": str(self.data_dir(name)), "PATH": f"{self.folder}/bin:{os.environ['PATH']}",
-                "PYTHON": sys.executable, "LISTEN": HOSTS[name],
+                "INTERPRETER": sys.executable, "LISTEN": HOSTS[name],
+                "FORK_SOCKET": self._fork_socket, "FORK_CLIENT": str(CHECKOUT / "tests/docs/fork_client.py"),
                 "SFTP_PORT": str(self.sftp),
                 "PORTS": f"--sftp-port {self.sftp} --peer-port {self.peer} --gossip-port {self.peer} "
                          f"--admin-port {self.admin[name]}",
@@ -99,47 +107,67 @@ class Hosts:
 
     def start(self) -> None:
         make_cluster("files", [FirstMember(self.data_dir(name), Settings(
-            name, address, address, self.sftp, self.peer, self.peer, admin_port=self.admin[name], workers=1))
-            for name, address in HOSTS.items()])
-        starts = [subprocess.Popen(["systemctl", "start", "raftmft"], env={**os.environ, **self.environment(name)})
-                  for name in HOSTS]
-        assert not any(start.wait(90) for start in starts)
-        wait_for("the feature level", lambda: LEVELS[-1].number == json.loads(
-            self.run("a", "raftmft status -o json || true"))["feature_level"])
+            name, HOSTS[name], HOSTS[name], self.sftp, self.peer, self.peer, admin_port=self.admin[name], workers=1))
+            for name in self.names])
+        popen = tiers.scaled(forked.popen, subprocess.Popen)
+        for name in self.names:
+            with open(self.folder / f"{name}.log", "ab") as log:
+                self._first_nodes.append(popen([*forked.RAFTMFT, "node", "--data-dir", self.data_dir(name)],
+                                               stdin=subprocess.DEVNULL, stdout=log, stderr=log,
+                                               start_new_session=True))
+        self.settle()
+        client = Client(str(self.data_dir("a")), None)
+        wait_for("the feature level", lambda: client.get("/api/v1/status")["feature_level"] == LEVELS[-1].number)
+        self.settle()
+
+    def settle(self) -> None:
+        settling.settle({name: self.data_dir(name) for name in self.names})
 
     def run(self, name: str, script: str) -> str:
         """A script of the test's own, in a terminal at that host."""
         return self.terminal(name).run(Block("this test", 0, "sh", "", script))
 
-    def pids(self, *names: str) -> list[int]:
-        files = [self.data_dir(name) / "node.pid" for name in names]
-        return [pid for file in files if file.exists() and process_is_alive(pid := int(file.read_text()))]
-
     def kill(self, *names: str) -> None:
         """As when these hosts lose power."""
-        pids = self.pids(*names)
-        for pid in pids:
-            os.kill(pid, signal.SIGKILL)
-        wait_for("their end", lambda: not any(map(process_is_alive, pids)))
+        for name in names:
+            kill_node(self.data_dir(name))
+
+    def destroy(self) -> None:
+        for node in self._first_nodes:
+            node.kill()
+            node.wait()
+        self.kill(*self.names)
 
 
-@pytest.fixture(scope="module")
-def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Hosts]:
-    hosts = Hosts(tmp_path_factory.mktemp("docs"))
-    try:
-        hosts.start()
-        make_key = "ssh-keygen -q -t ed25519 -N '' -f"
-        hosts.run("a", f"{make_key} acme.key; {make_key} laptop.key; {make_key} users_ca; {make_key} id_ed25519\n"
-                       f"{make_key} old_host_key; head -c 3000000 /dev/urandom > report.csv")
-        yield hosts
-    finally:
-        hosts.kill(*HOSTS)
+Members = Callable[[str], Hosts]
+
+
+@pytest.fixture
+def members(tmp_path: Path) -> Iterator[Members]:
+    """Starts a cluster, as in `members("abc")`. The reader's folder has the keys and the file that the pages name."""
+    with ExitStack() as stack:
+        def start(names: str) -> Hosts:
+            hosts = Hosts(tmp_path, names, tiers.scaled(stack.enter_context(command_server()), ""))
+            stack.callback(hosts.destroy)
+            hosts.start()
+            make_key = "ssh-keygen -q -t ed25519 -N '' -f"
+            hosts.run("a", f"{make_key} acme.key; {make_key} laptop.key; {make_key} users_ca; {make_key} id_ed25519\n"
+                           f"{make_key} old_host_key; head -c 3000000 /dev/urandom > report.csv")
+            return hosts
+
+        yield start
+
+
+@pytest.fixture
+def hosts(members: Members) -> Hosts:
+    """For pages that do not depend on the number of members."""
+    return members(tiers.scaled("a", "abcd"))
 
 
 def lacks(program: str) -> str | None:
     """Why a block that needs this program cannot be run here."""
     if program == "sshfs" and not os.access("/dev/fuse", os.W_OK):
-        return "mounting needs /dev/fuse"
+        return "needs root" if os.path.exists("/dev/fuse") else "/dev/fuse is missing"
     return f"{program} is missing" if program in PROGRAMS and shutil.which(program) is None else None
 
 
@@ -165,35 +193,39 @@ def test_readme(tmp_path: Path) -> None:
     assert (folder / "copy.md").read_bytes() == (CHECKOUT / "README.md").read_bytes()
 
 
-@pytest.mark.slow
 def test_users(hosts: Hosts) -> None:
     key = hosts.run("a", "ssh-keygen -lf laptop.key.pub").split()[1]
     run_all(hosts.terminal("a", **{"SHA256:uNiVztksCsDhcc0u9e8BrSl1wnxDp8a9hxBBnMeF9nM": key}), "docs/users.md")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("page", ["docs/sharing.md", "docs/retention.md", "docs/limits.md", "docs/rules.md"])
 def test_partners(hosts: Hosts, page: str) -> None:
     run_all(hosts.terminal("a"), page)
 
 
-@pytest.mark.slow
 def test_evidence(hosts: Hosts) -> None:
+    with_a_file_of_acme(hosts)
     run_all(hosts.terminal("a"), "docs/evidence.md")
 
 
 def with_acme(hosts: Hosts) -> None:
-    """The user of the examples, wherever a page begins."""
-    hosts.run("b", "raftmft user show acme || raftmft user add acme --key acme.key.pub")
+    """Adds the user of the examples."""
+    hosts.run("a", "raftmft user add acme --key acme.key.pub")
 
 
-@pytest.mark.slow
-def test_clients(hosts: Hosts) -> None:
+def with_a_file_of_acme(hosts: Hosts) -> None:
+    with_acme(hosts)
+    hosts.run("a", f"echo 'put report.csv' | {SFTP} 2>&1; raftmft file show /acme/report.csv")
+    hosts.settle()
+
+
+def test_clients(members: Members) -> None:
+    hosts = members("abc")
     with_acme(hosts)
     interrupt_an_upload(hosts)
     run_all(hosts.terminal("b"), "docs/clients.md")
     assert (hosts.home / "copy.csv").read_bytes() == (hosts.home / "report.csv").read_bytes()
-    hosts.run("d", f"echo 'get big.iso back.iso' | {SFTP}; cmp big.iso back.iso")
+    hosts.run("b", f"echo 'get big.iso back.iso' | {SFTP}; cmp big.iso back.iso")
 
 
 def interrupt_an_upload(hosts: Hosts) -> None:
@@ -208,33 +240,29 @@ def interrupt_an_upload(hosts: Hosts) -> None:
             os.killpg(client.pid, signal.SIGKILL)
 
 
-@pytest.mark.slow
 def test_import(hosts: Hosts) -> None:
     hosts.run("a", "raftmft group add carriers")
     run_all(hosts.terminal("a"), "docs/import.md")
 
 
-@pytest.mark.slow
 def test_panel(hosts: Hosts) -> None:
-    hosts.run("a", "echo secret > secret.txt\nraftmft status --wait ready")
+    hosts.run("a", "echo secret > secret.txt")
     run_all(hosts.terminal("a"), "docs/panel.md")
 
 
-@pytest.mark.slow
-def test_upgrade(hosts: Hosts) -> None:
-    run_all(hosts.terminal("b"), "docs/upgrade.md")
+def test_upgrade(members: Members) -> None:
+    run_all(members("abc").terminal("b"), "docs/upgrade.md")
 
 
-@pytest.mark.slow
-def test_availability(hosts: Hosts) -> None:
-    wait_for("all to serve", lambda: "go to a, b, c, d" in hosts.run("a", "raftmft status || true"))
+def test_availability(members: Members) -> None:
+    hosts = members("abc")
+    wait_for("all to serve", lambda: "go to a, b, c" in hosts.run("a", "raftmft status || true"))
     run_all(hosts.terminal("a"), "docs/availability.md")
 
 
-@pytest.mark.slow
-def test_operate(hosts: Hosts) -> None:
-    with_acme(hosts)
-    hosts.run("a", f"echo 'put report.csv' | {SFTP}")
+def test_operate(members: Members) -> None:
+    hosts = members("abcd")
+    with_a_file_of_acme(hosts)
     wait_for("the end of earlier sessions", lambda: not sessions(hosts))
     with subprocess.Popen(["bash", "-c", SFTP], cwd=hosts.home, env={**os.environ, **hosts.environment("a")},
                           stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as client:
@@ -252,8 +280,9 @@ def sessions(hosts: Hosts) -> list[str]:
     return [row.split()[0] for row in hosts.run("a", "raftmft sessions list --user acme").splitlines()[1:]]
 
 
-@pytest.mark.slow
-def test_recovery(hosts: Hosts) -> None:
+def test_recovery(members: Members) -> None:
+    hosts = members("abc")
+    with_a_file_of_acme(hosts)
     told = labelled_blocks("docs/recovery.md")
     assert list(told) == ["any host", "any member", "a member that serves", "the damaged host", "the empty host",
                           "each survivor", "the best survivor", "a new host"], "each is run below"
@@ -265,7 +294,7 @@ def test_recovery(hosts: Hosts) -> None:
         shutil.rmtree(hosts.data_dir(name) / loss)
         a.run(told["a member that serves"])
         hosts.terminal(name).run(told[way])
-    hosts.kill(*set(HOSTS) - {"a"})
+    hosts.kill("b", "c")
     a.run(told["each survivor"])
     a.run(told["the best survivor"])
     assert hosts.run("a", "raftmft member list").count("active") == 1
@@ -273,11 +302,3 @@ def test_recovery(hosts: Hosts) -> None:
     shutil.rmtree(hosts.data_dir("a"))
     a.run(told["a new host"])
     assert "acme" in hosts.run("a", "raftmft user list")
-
-
-def test_every_page_is_run_and_no_exception_is_stale() -> None:
-    assert {page for page in PAGES if shell_blocks(page)} == {*HERE, *ELSEWHERE}
-    assert {block.kind for page in PAGES for block in blocks(page)} <= {"sh", "toml", "json", "yaml", ""}, "use sh"
-    text = "\n".join(block.text for page in HERE for block in shell_blocks(page))
-    stale = [line for line in (*ABSENT, *LASTING) if line not in text]
-    assert not stale, stale

@@ -10,7 +10,8 @@ import click
 import pytest
 
 from raftmft.cli.main import cli
-from tests.docs.fences import CHECKOUT, PAGES, blocks
+from tests.docs.fences import CHECKOUT, PAGES, blocks, shell_blocks
+from tests.docs.test_pages import ABSENT, ELSEWHERE, HERE, LASTING
 
 _SPAN = re.compile(r"(?<!`)`([^`]+)`(?!`)")
 _LINK = re.compile(r"(?<!!)\[[^\]]*\]\(([^)\s]+)\)")
@@ -99,3 +100,11 @@ def test_the_readme_gets_a_newcomer_running_and_leaves_the_rest_to_the_pages() -
     assert text.count("\n") <= 100
     unlisted = [page for page in PAGES if page.startswith("docs/") and f"]({page})" not in text]
     assert not unlisted, unlisted
+
+
+def test_every_page_is_run_and_no_exception_is_stale() -> None:
+    assert {page for page in PAGES if shell_blocks(page)} == {*HERE, *ELSEWHERE}
+    assert {block.kind for page in PAGES for block in blocks(page)} <= {"sh", "toml", "json", "yaml", ""}, "use sh"
+    text = "\n".join(block.text for page in HERE for block in shell_blocks(page))
+    stale = [line for line in (*ABSENT, *LASTING) if line not in text]
+    assert not stale, stale

@@ -1,0 +1,65 @@
+"""Lets a shell run short raftmft commands as forks (tests/forked.py), through fork_client.py.
+
+A fork gets the shell's streams, environment, directory and umask. Signals to the client are not passed on.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import socket
+import socketserver
+import subprocess
+import tempfile
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from tests import forked
+
+_RUN_AND_EXIT = """
+import os, sys
+os.umask({umask})
+try:
+    sys.modules["raftmft.cli.main"].main()
+except SystemExit as end:
+    sys.stdout.flush()
+    sys.stderr.flush()
+    os._exit(end.code or 0)
+"""
+"""Skips the interpreter's shutdown, which takes longer than most commands."""
+
+
+class _Server(socketserver.ThreadingUnixStreamServer):
+    socket_type = socket.SOCK_SEQPACKET
+
+    def __init__(self, path: str) -> None:
+        super().__init__(path, _Command)
+        self.processes: list[subprocess.Popen[bytes]] = []
+
+
+class _Command(socketserver.BaseRequestHandler):
+    def handle(self) -> None:
+        request, (stdin, stdout, stderr), _, _ = socket.recv_fds(self.request, forked.MAX_REQUEST_BYTES, 3)
+        words, env, cwd, umask = json.loads(request)
+        try:
+            process = forked.popen([*forked.RAFTMFT, *words], prelude=_RUN_AND_EXIT.format(umask=umask), env=env,
+                                   cwd=cwd, stdin=stdin, stdout=stdout, stderr=stderr)
+        finally:
+            for fd in (stdin, stdout, stderr):
+                os.close(fd)
+        self.server.processes.append(process)
+        self.request.sendall(b"%d" % process.wait())
+
+
+@contextmanager
+def command_server() -> Iterator[str]:
+    """Serves in a thread, and gives the value for FORK_SOCKET. Commands that still run at the end are killed."""
+    with tempfile.TemporaryDirectory() as folder, _Server(f"{folder}/socket") as server:
+        threading.Thread(target=server.serve_forever, args=(0.1,)).start()
+        try:
+            yield f"{folder}/socket"
+        finally:
+            server.shutdown()
+            for process in server.processes:
+                process.kill()
