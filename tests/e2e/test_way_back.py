@@ -44,8 +44,9 @@ def address(host: Host, at: str) -> None:
 
 def use_one_worker(host: Host) -> None:
     """Processes with a shifted clock cannot be forked, and each costs a whole start-up."""
-    with open(host.data_dir / "raftmft.toml", "a") as settings:
-        settings.write("workers = 1\n")
+    file = host.data_dir / "raftmft.toml"
+    others = [line for line in file.read_text().splitlines() if not line.startswith("workers ")]
+    file.write_text("\n".join([*others, "workers = 1\n"]))
 
 
 def replaced(hosts: Hosts, by: Host, host: Host) -> None:
