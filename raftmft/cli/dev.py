@@ -326,7 +326,7 @@ def free_ports(count: int) -> list[int]:
     random.shuffle(candidates)
     for port in candidates:
         if len(ports) == count:
-            return ports
+            break
         with (
             socket.socket(socket.AF_INET, socket.SOCK_STREAM) as tcp,
             socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as udp,
@@ -337,9 +337,9 @@ def free_ports(count: int) -> list[int]:
             except OSError:
                 continue
             ports.append(port)
-    raise RaftmftError(
-        f"only {len(ports)} of {count} ports between {low} and {high} are free; stop other clusters"
-    )
+    if len(ports) < count:
+        raise RaftmftError(f"only {len(ports)} of {count} ports between {low} and {high} are free; stop other clusters")
+    return ports
 
 
 def port_range() -> tuple[int, int]:

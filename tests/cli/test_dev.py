@@ -9,6 +9,7 @@ import pytest
 
 from raftmft.cli import dev
 from raftmft.cli.dev import DevCluster, _Stop
+from raftmft.core.errors import RaftmftError
 
 
 class ReadyNode:
@@ -55,3 +56,11 @@ def test_openssh_reads_the_config_whatever_the_folder_is_called(tmp_path: Path) 
     assert (read["hostname"], read["port"], read["user"]) == ("127.0.0.1", "1202", "demo")
     assert read["identityfile"].replace("%%", "%") == user["key"]
     assert read["userknownhostsfile"].replace("%%", "%") == str(folder / "known_hosts")
+
+
+def test_a_range_with_just_enough_free_ports_is_enough(monkeypatch: pytest.MonkeyPatch) -> None:
+    (port,) = dev.free_ports(1)
+    monkeypatch.setenv(dev.PORTS_VARIABLE, f"{port}-{port + 1}")
+    assert dev.free_ports(1) == [port]
+    with pytest.raises(RaftmftError, match="only 1 of 2 ports"):
+        dev.free_ports(2)
