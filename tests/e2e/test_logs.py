@@ -18,6 +18,7 @@ from tests.e2e.fixtures import Clusters
 from tests.e2e.harness import Cluster, wait_for
 from tests.e2e.templates import ForkedCluster
 from tests.e2e.test_processes import command_line, workers_of
+from tests.forked import WORKER_MODULE
 
 
 def replace_setting(data_dir: Path, old: str, new: str) -> None:
@@ -95,8 +96,9 @@ def test_sighup_opens_the_log_file_again_in_node_and_worker(lone: Cluster) -> No
     assert log.stat().st_mode & 0o777 == 0o600
     size = old.stat().st_size
     os.kill(worker, signal.SIGKILL)
-    wait_for("another worker", lambda: workers_of(pid) not in ([], [worker]))
-    (other,) = workers_of(pid)
+    # Until it has executed the worker's program, a new child has the command line of the forked node.
+    (other,) = wait_for("another worker", lambda: [
+        child for child in workers_of(pid) if child != worker and WORKER_MODULE.encode() in command_line(child)])
     assert Path(f"/proc/{other}/fd/2").resolve() == log, "a worker that starts later has the new file"
     wait_for("the node to tell", lambda: "starting another" in log.read_text())
     assert old.stat().st_size == size and cluster.pid(name) == pid
@@ -113,6 +115,7 @@ def talkative(clusters: Clusters) -> ForkedCluster:
     return cluster.start()
 
 
+@pytest.mark.promise(9)
 def test_no_secret_stands_in_any_log_after_logins_of_every_kind(talkative: Cluster, tmp_path: Path) -> None:
     cluster, (first, second, _) = talkative, talkative.names
     demo, token = cluster.about["users"][0], Path(cluster.about["admin_token_file"]).read_text().strip()

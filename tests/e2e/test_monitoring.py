@@ -65,9 +65,9 @@ def node(collector, clusters):
 
 @pytest.fixture(scope="module")
 def used_node(module_clusters):
-    """A node whose audit log has long records, for the tests that only read."""
+    """A node whose audit log has records of several kinds, for the tests that only read."""
     lone = module_clusters(1)
-    lone.sftp("n1", f"put {__file__} a\nget a /dev/null\nrename a {'long-name-' * 10}\n")
+    lone.sftp("n1", f"put {__file__} a\nget a /dev/null\nrename a b\n")
     lone.sftp_with_password("n1", "", "wrong")
     lone.run("user", "set", "demo", "--quota", "100k")
     return lone

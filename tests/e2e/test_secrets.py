@@ -14,7 +14,6 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 
-import pytest
 import trio
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
@@ -162,7 +161,6 @@ def test_the_search_finds_a_secret_however_it_was_written(tmp_path: Path) -> Non
     assert where(tmp_path, bytes(reversed(seed))) == set()
 
 
-@pytest.mark.promise(9)
 def test_a_stolen_host_can_do_nothing_and_no_secret_is_on_disk(clusters: Clusters, tmp_path: Path) -> None:
     four = clusters(4)
     demo, password = four.about["users"][0], secrets.token_urlsafe(16)
