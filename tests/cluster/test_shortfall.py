@@ -11,6 +11,7 @@ from test_repairer import World
 from raftmft.cluster import shortfall as shortfall_module
 from raftmft.cluster.shortfall import Shortfall
 from raftmft.core.manifest import CHUNK_SIZE
+from tests.sim.steady import steady_clock  # noqa: F401
 
 
 @pytest.fixture

@@ -28,6 +28,8 @@ from raftmft.node.admin.tokens import make_secret, render
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
 from raftmft.node.panel.downloads import Downloads
+from tests.sim.steady import GUARD_S, steady_clock  # noqa: F401
+from tests.tiers import scaled
 
 
 async def hello(call: Call) -> Any:
@@ -113,7 +115,7 @@ async def is_believed(port: int, authority: bytes, name: str = "m.example") -> b
 
 
 async def until_believed(port: int, authority: bytes) -> None:
-    with trio.fail_after(30):
+    with trio.fail_after(GUARD_S):
         while not await is_believed(port, authority):
             pass
 
@@ -147,7 +149,7 @@ async def test_the_sites_files_are_followed_and_half_a_renewal_breaks_nothing(
         old.private_key_pem.write_to_path(tmp_path / "site.key")
         await until_believed(port, first.cert_pem.bytes())
         new.private_key_pem.write_to_path(tmp_path / "site.key")
-        with trio.fail_after(30):
+        with trio.fail_after(GUARD_S):
             while "the key is not that of the certificate" not in caplog.text:
                 assert await is_believed(port, first.cert_pem.bytes())
         assert await is_believed(port, first.cert_pem.bytes())
@@ -174,7 +176,7 @@ def test_no_damage_to_a_certificate_stops_the_node(host: Host) -> None:
     host.tls()
     file = host.data_dir.admin_certificate
     good = ssl.PEM_cert_to_DER_cert(file.read_text())
-    for at in range(0, len(good), 3):
+    for at in range(0, len(good), scaled(12, 3)):
         file.write_text(ssl.DER_cert_to_PEM_cert(good[:at] + bytes([good[at] ^ 4]) + good[at + 1 :]))
         assert host.tls(admin_certificate=str(file), admin_key=str(host.data_dir.certificates.key)).context
         assert host.tls().end_s > time.time()
@@ -252,7 +254,7 @@ def test_a_token_file_as_it_came_by_mail(tmp_path: Path, form: Callable[[str], s
     (b"HTTP/1.1 500 X\r\ncontent-length: 4\r\n\r\na\n\nb", RaftmftError, RaftmftError)])
 async def test_what_no_node_would_answer(answer: bytes, get: type[Exception], post: type[Exception]) -> None:
     sock, port = listen()
-    sock.settimeout(3)
+    sock.settimeout(60)
     client = Client(None, f"http://127.0.0.1:{port}")
 
     def serve() -> None:
@@ -288,7 +290,7 @@ async def test_other_protocols_are_not_spoken(token: str) -> None:
             stream = await trio.open_tcp_stream("127.0.0.1", port)
             await stream.send_all(request)
             answer = b""
-            with trio.fail_after(5):
+            with trio.fail_after(GUARD_S):
                 while got := await stream.receive_some(65536):
                     answer += got
             assert answer.startswith(b"HTTP/1.1 " + status), answer
@@ -304,7 +306,7 @@ async def test_the_scheme_of_the_token_may_have_any_letter_case(token: str) -> N
                 await stream.send_all(b"GET /api/x HTTP/1.1\r\nhost: x\r\nconnection: close\r\nauthorization: " + given
                                       + b"\r\n\r\n")
                 answer = b""
-                with trio.fail_after(5):
+                with trio.fail_after(GUARD_S):
                     while got := await stream.receive_some(65536):
                         answer += got
             assert answer.startswith(b"HTTP/1.1 " + status), (given, answer)
@@ -316,7 +318,7 @@ async def test_a_wrong_token_is_told_from_none(token: str) -> None:
             async with await trio.open_tcp_stream("127.0.0.1", port) as stream:
                 await stream.send_all(b"GET /api/x HTTP/1.1\r\nhost: x\r\nconnection: close\r\n" + header + b"\r\n")
                 answer = b""
-                with trio.fail_after(30):
+                with trio.fail_after(GUARD_S):
                     while got := await stream.receive_some(65536):
                         answer += got
             assert text in answer, answer
@@ -347,7 +349,7 @@ async def test_garbage_at_the_port_is_survived(token: str, end: str) -> None:
                 await stream.send_all(payload)
                 if end == "fin":
                     await stream.send_eof()
-                    with trio.fail_after(5):
+                    with trio.fail_after(GUARD_S):
                         while await stream.receive_some(65536):
                             pass
                 else:
@@ -366,7 +368,7 @@ async def test_an_answer_that_meets_the_end_of_its_connection_is_no_error(
             stream = await trio.open_tcp_stream("127.0.0.1", port)
             await stream.send_all(b"GET /api/x HTTP/1.1\r\nhost: x\r\nauthorization: Bearer secret\r\n" + rest)
             await stream.send_eof()
-            with trio.fail_after(5):
+            with trio.fail_after(GUARD_S):
                 while await stream.receive_some(65536):
                     pass
             await stream.aclose()
@@ -393,7 +395,7 @@ async def test_connections_beyond_the_bound_are_closed(token: str, monkeypatch: 
     monkeypatch.setattr(server, "MAX_CONNECTIONS", 1)
     async with serving() as port:
         first = await trio.open_tcp_stream("127.0.0.1", port)
-        with trio.fail_after(5):
+        with trio.fail_after(GUARD_S):
             second = await trio.open_tcp_stream("127.0.0.1", port)
             assert await second.receive_some(1) == b""
             await second.aclose()

@@ -29,6 +29,7 @@ from raftmft.node.admin.evidence import EvidenceApi
 from raftmft.node.evidence import syslog
 from raftmft.node.evidence.reading import AuditReader
 from raftmft.node.keys.vault import Vault
+from tests.sim.steady import GUARD_S, steady_clock  # noqa: F401
 
 SYSLOG = "/api/v1/audit/syslog"
 
@@ -183,7 +184,7 @@ async def receiving(world, monkeypatch, ways, name="127.0.0.1"):
 
 
 async def shown(world, condition):
-    with trio.fail_after(20):
+    with trio.fail_after(GUARD_S):
         while not condition(told := await world.api.get(SYSLOG)):
             await trio.sleep(0.01)
     return told

@@ -20,7 +20,7 @@ from raftmft.core.options import Startups
 from raftmft.node.door import early_drop, frontdoor, throttle
 from raftmft.node.door.frontdoor import FrontDoor, format_address
 from raftmft.wire.proxy_header import V2_SIGNATURE
-from tests.sim.steady import steady_clock  # noqa: F401
+from tests.sim.steady import GUARD_S, steady_clock  # noqa: F401
 
 
 class FakeWorkers:
@@ -83,7 +83,7 @@ async def knock(door: FrontDoor, talk: Callable[[trio.SocketStream], Any]) -> An
     listener = trio.socket.socket()
     await listener.bind(("127.0.0.1", 0))
     listener.listen(5)
-    with trio.fail_after(10):
+    with trio.fail_after(GUARD_S):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(door.run, listener)
             stream = await trio.open_tcp_stream(*listener.getsockname())
@@ -129,7 +129,7 @@ async def test_a_network_that_is_gone_for_a_moment_does_not_end_the_door() -> No
 
     workers = FakeWorkers()
     door = make(workers)
-    with trio.fail_after(10):
+    with trio.fail_after(GUARD_S):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(door.run, Flaky())
             assert await everything(await trio.open_tcp_stream(*listening.getsockname())) == b""

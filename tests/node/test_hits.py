@@ -234,6 +234,7 @@ def homes_of(world: World, nursery: trio.Nursery, cluster: Cluster, **bounds: in
     return Homes(lambda: world.machine.references, world.machine.path, cluster.read_index, **bounds)
 
 
+@pytest.mark.slow
 async def test_large_files_are_known_by_their_index_chunks_and_a_lost_one_only_costs_room(
         state: World, cluster: Cluster, nursery: trio.Nursery) -> None:
     rows = [i.to_bytes(32, "little") for i in range(1, IDS_PER_INDEX + 3 * SLICE)]

@@ -12,6 +12,7 @@ from raftmft.core.errors import NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.node.errors import Rejected
 from raftmft.node.workers.link import MAX_FRAME_BYTES, Link
 from raftmft.wire import frames
+from tests.sim.steady import GUARD_S, steady_clock  # noqa: F401
 
 
 def pair() -> tuple[Link, trio.SocketStream]:
@@ -43,7 +44,7 @@ async def test_errors_become_statuses(error: Exception, status: str, value: Any)
     async def handler(op: str, args: dict[str, Any]) -> Any:
         raise error
 
-    with trio.fail_after(5):
+    with trio.fail_after(GUARD_S):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(link.run, handler)
             await worker.send_all(frames.encode([0, 7, "fs.stat", {}]))
@@ -60,7 +61,7 @@ async def test_notifications_are_served_in_order_before_later_requests() -> None
     async def handler(op: str, args: dict[str, Any]) -> Any:
         seen.append((op, args["n"]))
 
-    with trio.fail_after(5):
+    with trio.fail_after(GUARD_S):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(link.run, handler)
             await worker.send_all(
@@ -82,7 +83,7 @@ async def test_garbage_ends_the_link_and_nothing_else(garbage: bytes) -> None:
     async def handler(op: str, args: dict[str, Any]) -> Any:
         raise AssertionError("garbage reached a handler")
 
-    with trio.fail_after(5):
+    with trio.fail_after(GUARD_S):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(link.run, handler)
             await worker.send_all(garbage)
@@ -95,7 +96,7 @@ async def test_a_request_to_a_worker_that_dies_ends() -> None:
     async def handler(op: str, args: dict[str, Any]) -> Any:
         return None
 
-    with trio.fail_after(5):
+    with trio.fail_after(GUARD_S):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(link.run, handler)
 

@@ -18,6 +18,7 @@ from raftmft.node.state import ReplicatedState
 from raftmft.raft.configuration import Configuration
 from raftmft.raft.replica import RaftStatus
 from raftmft.wire.commands import decode_outcome, encode_outcome
+from tests.sim.steady import GUARD_S, steady_clock  # noqa: F401
 
 EVERY = 50
 
@@ -96,7 +97,7 @@ async def group(request: pytest.FixtureRequest, tmp_path: Path, nursery: trio.Nu
     monkeypatch.setattr(machine, "POINT_EVERY", EVERY)
     monkeypatch.setattr("raftmft.core.divergence.POINT_EVERY", EVERY)
     group = Group(tmp_path, getattr(request, "param", 3))
-    with trio.fail_after(20):
+    with trio.fail_after(GUARD_S):
         for host in group.hosts.values():
             nursery.start_soon(host.run)
         yield group

@@ -112,9 +112,10 @@ async def test_a_relaxed_open_is_answered_behind_a_barrier_and_recorded_within_a
         nursery.cancel_scope.cancel()
 
 
-async def test_the_end_of_a_read_comes_after_its_open(log: Log, reads: Reads,
-                                                      autojump_clock: trio.testing.MockClock) -> None:
-    relax(log)
+@pytest.mark.parametrize("opens", ["strict", "relaxed"])
+async def test_the_end_of_a_read_is_recorded_within_a_second_and_after_its_open(
+        log: Log, reads: Reads, autojump_clock: trio.testing.MockClock, opens: str) -> None:
+    relax(log, opens)
     session = log.world.login()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(reads.run)

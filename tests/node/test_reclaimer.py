@@ -12,6 +12,7 @@ from raftmft.node.chunks import reclaimer as module
 from raftmft.node.chunks.reclaimer import Pace, Reclaimer
 from raftmft.store.disk import SegmentStore
 from raftmft.store.writer import SegmentWriter
+from tests.sim.steady import steady_clock  # noqa: F401
 
 MIB = 1 << 20
 

@@ -27,6 +27,7 @@ from raftmft.node.members.renewal import Renewal
 from raftmft.node.state import ReplicatedState
 from raftmft.wire import joining
 from tests.core.machine_world import open_machine
+from tests.sim.steady import GUARD_S, steady_clock  # noqa: F401
 
 NOW = datetime.now(timezone.utc)
 KEY = b"k" * 32
@@ -107,7 +108,7 @@ async def test_a_certificate_that_is_due_is_renewed_and_the_old_one_retired(tmp_
     old = world.issued["b"].fingerprint
     async with trio.open_nursery() as nursery:
         nursery.start_soon(world.renewal().run)
-        with trio.fail_after(10):
+        with trio.fail_after(GUARD_S):
             while world.listed() == {old} or len(world.listed()) != 1:
                 await trio.sleep(0.01)
         nursery.cancel_scope.cancel()
@@ -123,7 +124,7 @@ async def test_one_that_is_not_due_stays_and_its_end_is_told(tmp_path: Path) -> 
     old = world.issued["b"]
     async with trio.open_nursery() as nursery:
         nursery.start_soon(world.renewal().run)
-        with trio.fail_after(10):
+        with trio.fail_after(GUARD_S):
             while not world.state.machine.certificates.get(old.fingerprint).not_after_ms:  # type: ignore[union-attr]
                 await trio.sleep(0.01)
         nursery.cancel_scope.cancel()
@@ -149,7 +150,7 @@ async def test_an_expired_one_is_renewed_through_the_door(tmp_path: Path) -> Non
     renewal = world.renewal()
     assert renewal.warn_if_expired()
     async with world.door() as address:
-        with trio.fail_after(10):
+        with trio.fail_after(GUARD_S):
             await renewal.run_expired(CLUSTER, lambda: [address])
     used = certs.load_member(world.files["b"])
     assert used.fingerprint in world.listed() and not renewal.warn_if_expired()

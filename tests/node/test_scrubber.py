@@ -17,7 +17,7 @@ from raftmft.node.chunks.scrubber import DAY_S, Mark, MarkFile, Round, Scrubber
 from raftmft.store.disk import SegmentStore
 from raftmft.store.format import Location
 from raftmft.store.walk import Step
-from tests.sim.steady import steady_clock  # noqa: F401
+from tests.sim.steady import GUARD_S, steady_clock  # noqa: F401
 
 MIB = 1 << 20
 BEGIN_MS = 1_700_000_000_000
@@ -93,7 +93,7 @@ class World:
 
 
 async def until(condition: Any) -> None:
-    with trio.fail_after(10):
+    with trio.fail_after(GUARD_S):
         while not condition():
             await trio.sleep(0.005)
 

@@ -16,6 +16,7 @@ from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
 from raftmft.node.host.spare import Other, SpareKeeper, mend, read_spare, write_spare
 from raftmft.node.offline.genesis import FirstMember, make_cluster
+from tests.sim.steady import GUARD_S, steady_clock  # noqa: F401
 
 OTHERS = (Other("f" * 64, "10.0.0.2", 7400),)
 COPIED = ("seed.json", "keys/ca.crt", "keys/node.crt", "keys/node.key")
@@ -121,7 +122,7 @@ def test_the_copy_tells_of_a_new_member_at_once(member: DataDir, monkeypatch: py
     keeper = SpareKeeper(member, lambda: tuple(others))
 
     async def copied() -> None:
-        with trio.fail_after(20):
+        with trio.fail_after(GUARD_S):
             while read_spare(member).others != tuple(others):
                 await trio.sleep(0.01)
 

@@ -17,6 +17,7 @@ from raftmft.node.admin.check import CheckApi
 from raftmft.node.chunks import survey as module
 from raftmft.node.chunks.health import Placing
 from raftmft.node.chunks.survey import LACKING, OWED, Survey
+from tests.sim.steady import steady_clock  # noqa: F401
 
 ALL = [member.id for member in MEMBERS]
 

@@ -24,8 +24,10 @@ from raftmft.node.chunks.inuse import InUse
 from raftmft.node.chunks.surplus import Surplus
 from raftmft.node.chunks.sweep import Names, Sweeper
 from tests.node.chunk_cluster import CHUNK_SIZE, CONTENTS, IDS, Client, Cluster, Lost, storm, surplus_and_missing
+from tests.tiers import scaled
 
-SEEDS = 9
+SEEDS = scaled(3, 9)
+"""Three in a row cover one, two and three copies."""
 MUTANT_SEEDS = 200
 SETTLED_S = 600.0
 """Virtual seconds after which all must be as it should be."""
@@ -64,7 +66,7 @@ def play(folder: Path, seed: int, replicas: int, *, clients: int = 60, crashes: 
     return cluster
 
 
-@pytest.mark.parametrize("seed", range(SEEDS))
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, SEEDS))])
 def test_nothing_reachable_is_deleted_and_all_refuse_is(tmp_path, seed):
     cluster = play(tmp_path / "run", seed, 1 + seed % 3)
     assert surplus_and_missing(cluster) == ([], [])

@@ -25,6 +25,7 @@ from raftmft.node.members.admitting import Admitting
 from raftmft.node.offline.comeback import Ticket, come_back, read_ticket, write_ticket
 from raftmft.wire import joining
 from tests.node.test_renewal import CLUSTER, KEY, World, now_ms
+from tests.sim.steady import GUARD_S, steady_clock  # noqa: F401
 
 DAMAGE = PromisesLost("the journal is damaged")
 SETTINGS = Settings("b", "127.0.0.1")
@@ -62,7 +63,7 @@ class Returning(World):
 async def returning(tmp_path: Path) -> AsyncIterator[tuple[Returning, Ticket]]:
     world = Returning(tmp_path)
     async with world.door() as address:
-        with trio.fail_after(20):
+        with trio.fail_after(GUARD_S):
             yield world, await world.begin(int(address.rpartition(":")[2]))
 
 
