@@ -31,7 +31,7 @@ EVERY_S = 1.0
 TICK_S = 0.2
 MAX_BEHIND_BYTES = 16 << 20
 LATE_S = 1.7
-"""A checkpoint that still runs so long after its first byte holds writes back: slow disks must not stretch the 2 s."""
+"""A checkpoint that is not done this long after its first byte holds writes back: delays must not stretch the 2 s."""
 
 
 class Checkpointed(Protocol):
@@ -91,7 +91,7 @@ class Checkpoints:
         """Whether more bytes may not be acknowledged before a checkpoint covers earlier ones."""
         return self._is_kept and not self._is_stopped and not self._upload.is_removed and (
             self._upload.prefix.end - self._done > MAX_BEHIND_BYTES - MAX_DATA  # as much as one WRITE may add
-            or (self._running is not None and time.monotonic() >= self._late_at))
+            or time.monotonic() >= (self._next_late_at() if self._running is None else self._late_at))
 
     def catch_up(self, *, is_idle: bool) -> None:
         """Writes wait for a checkpoint: begins one if nothing else will."""
@@ -139,8 +139,12 @@ class Checkpoints:
         return (self._is_kept and not self._is_stopped and self._running is None and upload.saves.failure is None
                 and not upload.is_removed)
 
+    def _next_late_at(self) -> float:
+        """When the next checkpoint is late, also if it has not begun because a stalled worker missed its ticks."""
+        return math.inf if self._written_at is None else self._written_at + LATE_S
+
     def _start(self, *, with_tail: bool, is_asked: bool = False) -> asyncio.Task[None]:
-        self._late_at = math.inf if self._written_at is None else self._written_at + LATE_S
+        self._late_at = self._next_late_at()
         self._running = asyncio.get_running_loop().create_task(self._run(with_tail, is_asked))
         return self._running
 

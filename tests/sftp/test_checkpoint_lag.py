@@ -93,3 +93,14 @@ def test_a_partial_is_at_most_16_mib_behind(tmp_path: Path, monkeypatch: pytest.
             await upload.write(upload.size, piece)
             assert upload.size - node.kept_bytes <= PROMISED_BYTES
     asyncio.run(asyncio.wait_for(main(), 120))
+
+
+def test_a_worker_that_missed_its_ticks_holds_writes_back(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """After a stall, the writes that have queued up are handled before the next tick."""
+    async def main() -> None:
+        node = SlowCommits(tmp_path, monkeypatch, 0)
+        await node.upload.write(0, memoryview(b"before"))
+        node.now_ms += PROMISED_MS
+        await node.upload.write(6, memoryview(b"after"))
+        assert node.kept_bytes == 6
+    asyncio.run(asyncio.wait_for(main(), 120))
