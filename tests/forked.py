@@ -1,8 +1,8 @@
 """Starts raftmft commands, nodes and workers as forks of a process that has already imported them.
 
 Interpreter start-up and imports are most of what such a process costs in a test. A fork is still a real process, with
-its own arguments, environment, streams, signals and exit code. `tests/docs`, `tests/e2e/test_processes.py`, the demo,
-the soaks and the benchmarks start the program as users do.
+its own arguments, environment, streams, signals and exit code. `tests/e2e/test_processes.py`, the README's commands,
+the demo, the soaks and the benchmarks start the program as users do.
 
 A *fork server* has the modules loaded and forks on request. A long-lived fork must be a child of the process that asked
 for it, so that `wait` and the workers' parent-death signal work: the server forks twice while that process is a

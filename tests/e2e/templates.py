@@ -7,7 +7,6 @@ serves the session itself, unless `pin` or `unpin` says otherwise.
 from __future__ import annotations
 
 import itertools
-import os
 import shutil
 import subprocess
 from collections.abc import Callable
@@ -15,7 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from unittest.mock import patch
 
-from raftmft.cli.dev import PORTS_VARIABLE, DevCluster
+from raftmft.cli.dev import DevCluster
 from raftmft.core.features import LEVELS
 from tests import forked, ports
 from tests.e2e import injection
@@ -101,9 +100,9 @@ class Templates:
 
     def _make(self, shape: tuple[int, int, int]) -> _Template:
         folder = self._new_folder() / "c"
-        own = list(itertools.islice(ports.claim(), 4 * shape[0] + 4))
-        assert own, "no reserved ports are left for another template (tests/ports.py)"
-        with patch.dict(os.environ, {PORTS_VARIABLE: f"{own[0]}-{own[-1] + 1}"}):
+        own = list(itertools.islice(ports.claim(), 4 * shape[0]))
+        assert len(own) == 4 * shape[0], "no reserved ports are left for another template (tests/ports.py)"
+        with patch("raftmft.cli.dev.free_ports", return_value=own):  # it would reject ports in TIME_WAIT
             DevCluster(folder).prepare(*shape)
         cluster = ForkedCluster(folder, {})
         try:
