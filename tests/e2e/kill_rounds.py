@@ -21,6 +21,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
+from tests import tiers
 from tests.e2e.harness import Cluster, wait_for
 
 KINDS = ("leader", "follower", "all")
@@ -83,12 +84,12 @@ class Found:
     lost: list[str]
 
 
-def make_files(folder: Path, seed: int) -> list[Path]:
+def make_files(folder: Path, seed: int, count: int = FILES) -> list[Path]:
     """The files that every client of a round puts."""
     rng = random.Random(seed)
     folder.mkdir()
     files = []
-    for number in range(FILES):
+    for number in range(count):
         file = folder / f"f{number:03}"
         file.write_bytes(rng.randbytes(rng.choice(SIZES)))
         files.append(file)
@@ -121,14 +122,14 @@ def victims(cluster: Cluster, kind: str) -> list[str]:
 def run_round(cluster: Cluster, kind: str, seed: int, folder: Path) -> Found:
     """Clients put files through every node; at a random file the victims are killed, and started again."""
     rng, here = random.Random(f"{kind} {seed}"), f"{kind}{seed}"
-    files = make_files(folder / here, seed)
+    files = make_files(folder / here, seed, tiers.scaled(FILES // 2, FILES))
     cluster.sftp(cluster.names[0], f"mkdir {here}\n" + "".join(f"mkdir {here}/{name}\n" for name in cluster.names))
     uploaders = [Uploader(cluster, name, files, f"{here}/{name}") for name in cluster.names]
     chosen = victims(cluster, kind)
     with running(uploaders):
         for uploader in uploaders:
             assert uploader.begun.wait(60)
-        wait_for("some uploads", partial(_enough, uploaders, rng.randrange(2, FILES)), 60)
+        wait_for("some uploads", partial(_enough, uploaders, rng.randrange(2, len(files))), 60)
         cluster.kill(*chosen)
         for uploader in uploaders:
             uploader.join(120)

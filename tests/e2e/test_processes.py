@@ -17,6 +17,7 @@ import pytest
 from tests import forked, tiers
 from tests.e2e.harness import RAFTMFT, Cluster, process_is_alive, wait_for
 from tests.e2e.test_secrets import forms
+from tests.e2e.timeouts import run_with
 
 PATIENT_RAFT = {"raft.timing.Timing.election_min_s": 3.0, "raft.timing.Timing.election_max_s": 4.0,
                 "raft.timing.Timing.step_down_s": 3.5}
@@ -155,7 +156,7 @@ def one_line(done: subprocess.CompletedProcess[bytes]) -> str:
 
 
 def node(data_dir: Path) -> subprocess.CompletedProcess[bytes]:
-    return subprocess.run([*RAFTMFT, "node", "--data-dir", str(data_dir)], capture_output=True, timeout=60)
+    return run_with({}, "node", "--data-dir", data_dir)
 
 
 def test_bad_data_directories_settings_and_ports_get_one_line(cluster: Cluster, tmp_path: Path) -> None:
