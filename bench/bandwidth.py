@@ -121,7 +121,8 @@ def measure(cluster: Cluster, scope: str, case: str, way: str, rate: int, second
     finally:
         for transfer in transfers:
             transfer.end()
-    cluster.heal()
+    cluster.restart(*set(cluster.names) - set(cluster.running()))
+    cluster.settle()
     set_limit(cluster, scope, way, 0)
 
     def percent(first: tuple[float, int], last: tuple[float, int]) -> float:
