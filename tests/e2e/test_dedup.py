@@ -10,12 +10,11 @@ import pytest
 
 from raftmft.store import format
 from tests.e2e.harness import Cluster
+from tests.e2e.timeouts import STEADY_GOSSIP
 
 MIB = 1 << 20
-NO_FALSE_DEATHS = {"core.membership.Timing.suspicion_s": 60.0}
-"""For tests that count copies: a pause of a member must not start a repair."""
 
-pytestmark = pytest.mark.timings(NO_FALSE_DEATHS)
+pytestmark = pytest.mark.timings(STEADY_GOSSIP)
 
 
 def full_chunks(path: Path) -> list[bytes]:

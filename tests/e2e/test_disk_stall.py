@@ -20,6 +20,7 @@ from tests.e2e.fixtures import Clusters
 from tests.e2e.harness import wait_for
 from tests.e2e.injection import FAST_REPAIR
 from tests.e2e.power import ForkedPoweredCluster, PoweredCluster, StallingDisk, why_not
+from tests.e2e.timeouts import STEADY_LEADER
 
 pytestmark = [pytest.mark.skipif(bool(why_not()), reason=why_not()), pytest.mark.timed,
               pytest.mark.timings(FAST_REPAIR)]
@@ -42,9 +43,7 @@ def add_user(cluster: PoweredCluster, name: str, node: str) -> None:
     cluster.run("user", "add", name, "--key", f"{cluster.about['users'][0]['key']}.pub", node=node)
 
 
-@pytest.mark.timings({  # so that a busy machine neither causes an election nor turns the short stall into a long one
-    "raft.timing.Timing.election_min_s": 2.0, "raft.timing.Timing.election_max_s": 3.0,
-    "raft.timing.Timing.step_down_s": 3.0, "raft.timing.Timing.stall_s": 6.0})
+@pytest.mark.timings(STEADY_LEADER, {"raft.timing.Timing.stall_s": 6.0})  # a busy machine prolongs the short stall
 def test_a_short_stall_moves_no_leader_and_ten_seconds_do(cluster: PoweredCluster) -> None:
     leader = cluster.leader()
     other = next(name for name in cluster.names if name != leader)

@@ -17,11 +17,8 @@ import pytest
 from tests import forked, tiers
 from tests.e2e.harness import RAFTMFT, Cluster, process_is_alive, wait_for
 from tests.e2e.test_secrets import forms
-from tests.e2e.timeouts import run_with
+from tests.e2e.timeouts import STEADY_LEADER, run_with
 
-PATIENT_RAFT = {"raft.timing.Timing.election_min_s": 3.0, "raft.timing.Timing.election_max_s": 4.0,
-                "raft.timing.Timing.step_down_s": 3.5}
-"""A pause of a busy machine causes no election."""
 Dev = Callable[[int], Cluster]
 
 
@@ -205,7 +202,7 @@ def test_bad_data_directories_settings_and_ports_get_one_line(cluster: Cluster, 
     cluster.wait_ready(name)
 
 
-@pytest.mark.timings(PATIENT_RAFT)
+@pytest.mark.timings(STEADY_LEADER)
 def test_random_bytes_and_pickles_at_the_ports_change_nothing(cluster: Cluster, tmp_path: Path) -> None:
     import pickle
     import random

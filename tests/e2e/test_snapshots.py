@@ -15,6 +15,7 @@ import pytest
 from tests.e2e.harness import Cluster, wait_for
 from tests.e2e.hosts import Host, Hosts
 from tests.e2e.test_recover import get, put, three
+from tests.e2e.timeouts import STEADY_LEADER
 
 pytestmark = pytest.mark.timings({
     "raft.compaction.SNAPSHOT_ENTRIES": 300, "raft.compaction.KEEP_BYTES": 0,
@@ -40,9 +41,7 @@ def log_of(cluster: Cluster, name: str) -> str:
     return (cluster.folder / f"{name}.log").read_text()
 
 
-@pytest.mark.timings({  # the test compares terms, so a busy machine must cause no election
-    "raft.timing.Timing.election_min_s": 2.0, "raft.timing.Timing.election_max_s": 3.0,
-    "raft.timing.Timing.step_down_s": 3.0})
+@pytest.mark.timings(STEADY_LEADER)
 def test_the_log_is_dropped_and_nobody_loses_anything(cluster: Cluster, tmp_path: Path) -> None:
     source = tmp_path / "content"
     source.write_bytes(os.urandom(5000))

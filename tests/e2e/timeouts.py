@@ -1,4 +1,4 @@
-"""Other timeouts for tests of membership: longer ones for failure detection, shorter ones for commands that give up."""
+"""Other timeouts for end-to-end tests: longer ones for failure detection, shorter ones for commands that give up."""
 
 from __future__ import annotations
 
