@@ -10,7 +10,8 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.harness import Cluster
-from tests.e2e.test_dedup import NO_FALSE_DEATHS, added, stored
+from tests.e2e.test_dedup import added, stored
+from tests.e2e.timeouts import STEADY_GOSSIP
 
 
 @pytest.fixture(scope="module")
@@ -68,7 +69,7 @@ def test_hard_links(shared_cluster: Cluster, source: Path, tmp_path: Path) -> No
     assert (record["path"], record["target"]) == ("/ha/a", "/ha/b")
 
 
-@pytest.mark.timings(NO_FALSE_DEATHS)
+@pytest.mark.timings(STEADY_GOSSIP)
 def test_cp_moves_no_bytes(cluster: Cluster, source: Path, tmp_path: Path) -> None:
     one, two, three = cluster.names
     start = stored(cluster)
