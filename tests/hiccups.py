@@ -41,7 +41,9 @@ def begin() -> None:
 def pytest_configure(config: pytest.Config) -> None:
     """By a .pth file, since tests use PYTHONPATH and sitecustomize themselves. Other runs are not touched by it."""
     if VARIABLE not in os.environ:
-        os.environ[VARIABLE] = str(os.getpid())
+        from tests import forked
+
+        os.environ[VARIABLE] = forked._ENVIRONMENT[VARIABLE] = str(os.getpid())  # the fork servers stumble too
         hook = Path(sysconfig.get_path("purelib")) / f"stumble-{os.getpid()}.pth"  # sorts after the project's own path
         hook.write_text(f"import os; os.environ.get({VARIABLE!r}) == '{os.getpid()}' and "
                         "__import__('tests.hiccups').hiccups.begin()\n")
