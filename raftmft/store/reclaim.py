@@ -137,7 +137,7 @@ class Reclaimer:
             self._reclaim(due[0], pace)
         except (OSError, SegmentBusy) as error:
             log.error("%s: its space is not reclaimed: %s", due[0], error)
-            self._space.treated(due[0])
+            self._space.treated(due[0], self._index.live_bytes(due[0]))
         return True
 
     def close(self) -> None:
@@ -182,6 +182,7 @@ class Reclaimer:
             hint = files.read_hint(self._directory, segment)
             if hint is None:
                 raise OSError(errno.EIO, "its hint file cannot be read")
+            live_before = self._index.live_bytes(segment)
             layout = self._look(segment, hint, pace)
             if not layout.live and not self._index.live_bytes(segment):
                 self._remove(segment)
@@ -192,7 +193,7 @@ class Reclaimer:
                 return False
             if self._punches:
                 self._punch(segment, hint, layout, pace)
-            self._space.treated(segment)
+            self._space.treated(segment, live_before)
             return self._punches or not may_move
 
     def _remove(self, segment: str) -> None:

@@ -97,11 +97,13 @@ class Space:
                 found.append((live > 0, -waste, name))
         return [name for _, _, name in sorted(found)]
 
-    def treated(self, segment: str) -> None:
-        """The segment was reclaimed, or cannot be: it is not due until less of it lives."""
+    def treated(self, segment: str, live: int) -> None:
+        """The segment was reclaimed, or cannot be: it is not due until less than `live` bytes of it live.
+
+        `live` must be from before the work began. Chunks that were dropped during the work may still be on disk.
+        """
         with self._lock:
             self._finished[segment] = taken = self._taken(segment)
-            live = self._index.live_bytes(segment)
             self._left[segment] = (taken - live, live)
             self._joined.discard(segment)
 

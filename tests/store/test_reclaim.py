@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import os
 import subprocess
 import threading
@@ -203,6 +204,33 @@ def test_what_was_moved_counts_as_synced_where_it_lay(tmp_path):
     assert not (tmp_path / place.segment).exists()
     store.sync([place.segment, store.find(kept[0]).segment])
     store.close()
+
+
+@pytest.mark.parametrize("punches", [True, False])
+@pytest.mark.parametrize("kept", [0, 1])
+def test_chunks_that_are_dropped_while_their_segment_is_being_reclaimed_are_reclaimed_too(tmp_path, punches, kept):
+    """The sweep drops chunks while the reclaimer's thread works. Each moment of that work is tried."""
+    for moment in itertools.count():
+        store = opened(tmp_path / str(moment), punches=punches)
+        chunks = filled(store, [150_000] * 6)
+        for (chunk_id, _), place in chunks[:2]:
+            store.drop(chunk_id, place)
+        calls = itertools.count()
+
+        def pace(_, store=store, late=chunks[2 + kept:], calls=calls, moment=moment):
+            if next(calls) == moment:
+                for (chunk_id, _), _ in late:
+                    store.drop(chunk_id, store.find(chunk_id))
+
+        while store.reclaim(pace):
+            pass
+        usage = reclaimed(store)  # a drop wakes the reclaimer again
+        check_held(store, [c for c, _ in chunks[2 : 2 + kept]])
+        store.close()
+        assert usage.on_disk <= 1.25 * usage.live + (16 << 10), f"dropped at call {moment} of the pace"
+        if next(calls) <= moment:
+            break
+    assert moment > 3
 
 
 def test_work_that_is_interrupted_is_finished_later(tmp_path):
