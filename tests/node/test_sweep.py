@@ -174,6 +174,36 @@ def test_each_part_of_the_rule_for_rare_cases_is_needed(tmp_path, monkeypatch, s
     trio.run(main, clock=trio.testing.MockClock(autojump_threshold=0))
 
 
+def test_garbage_that_a_look_up_saved_is_deleted_later_without_another_entry(tmp_path):
+    """A peer's look-up saves a condemned chunk, and no entry tells when the look-ups have ended."""
+    cluster = Cluster(tmp_path, 1, 1)
+    cluster.random.random = lambda: 0.5  # nothing fails
+    saved = 0
+
+    async def main() -> None:
+        async with trio.open_nursery() as background:
+            await cluster.start(background)
+            (owner,) = [one for one in cluster.members if one.name in one.owners(IDS[0])]
+            ask_all = owner.sweeper._spare_what_is_used
+
+            async def and_then_look_up(condemned: Any) -> None:
+                nonlocal saved
+                await ask_all(condemned)
+                if trio.current_time() < until:
+                    saved += owner.holdings.find(IDS[0]) is not None
+
+            until = trio.current_time() + 30
+            owner.sweeper._spare_what_is_used = and_then_look_up
+            await owner.holdings.put(IDS[0], CONTENTS[0])
+            owner.apply(cluster.append(ConfigSet("dedup.scope", "cluster")))
+            await trio.sleep(120)
+            background.cancel_scope.cancel()
+
+    trio.run(main, clock=trio.testing.MockClock(autojump_threshold=0))
+    assert saved >= sweep.QUIET_PASSES
+    assert surplus_and_missing(cluster) == ([], [])
+
+
 def test_an_owner_vouches_for_its_copy_only_under_the_same_placement(tmp_path):
     """Else a former owner and a new one, each relying on the other, could both let go."""
     cluster = Cluster(tmp_path, 1, 1)

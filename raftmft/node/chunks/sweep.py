@@ -120,6 +120,8 @@ class Sweeper:
         self._changed = trio.Event()
         self._changed.set()
         self._expired = self._turn = 0
+        self._has_spared = False
+        """Whether the last pass kept copies that the state does not name."""
         self.dropped_chunks = self.dropped_bytes = 0
         """Since this node runs."""
         self.trouble = ""
@@ -132,10 +134,12 @@ class Sweeper:
         """Looks after whatever may have freed content, until cancelled."""
         held, pause_s = 0, LOOK_EVERY_S
         while True:
-            # No entry tells that an owner has got its copy of a stray. It is asked again, ever more seldom.
-            await self._until_due(held, pause_s if self._surplus.is_waiting else LONGEST_PAUSE_S)
+            # No entry reports that an owner has received its copy of a stray, or that the look-ups which saved a
+            # condemned chunk have ended. Both are checked again, at growing intervals.
+            is_waiting = self._surplus.is_waiting or self._has_spared
+            await self._until_due(held, pause_s if is_waiting else LONGEST_PAUSE_S)
             await trio.sleep(SETTLE_S)
-            is_retry = self._surplus.is_waiting and not self._changed.is_set()
+            is_retry = is_waiting and not self._changed.is_set()
             pause_s = min(2 * pause_s, LONGEST_PAUSE_S) if is_retry else LOOK_EVERY_S
             self._changed = trio.Event()
             quiet, has_surplus = 0, True
@@ -175,12 +179,15 @@ class Sweeper:
         try:
             marks = await self._mark()
             condemned = await self._condemn(await trio.to_thread.run_sync(self._unmarked, marks))
+            self._has_spared = False
             if not condemned:
                 return 0
             await self._epoch.barrier()
             await self._spare_what_is_used(condemned)
             await self._epoch.barrier()
-            return await self._drop(condemned, names)
+            dropped = await self._drop(condemned, names)
+            self._has_spared = dropped < sum(map(len, condemned.values()))
+            return dropped
         finally:
             self._holdings.condemned.clear()
             self._names = None
