@@ -249,8 +249,6 @@ class ChunkTable:
         may be seen or not.
         """
         for head, bucket in self._all_buckets(start % _HEAPS):
-            if not bucket:
-                continue
             with self._lock:
                 content = bytes(bucket)
             yield from {head + content[at:at + _KEY] for at in range(0, len(content), _ENTRY)}
@@ -294,12 +292,12 @@ class ChunkTable:
         return self._buckets[first][chunk_id[1]]
 
     def _all_buckets(self, start: int = 0) -> Iterator[tuple[bytes, bytearray]]:
-        """Each bucket, and the first byte of the ids in it."""
+        """Each bucket that is not empty, and the first byte of the ids in it."""
         for first in chain(range(start, _HEAPS), range(start)):
             with self._lock:
-                self._spread(first)
-            for bucket in self._buckets[first][::_SHARED]:
-                yield bytes((first,)), bucket
+                if self._heaps[first]:
+                    self._spread(first)
+            yield from zip(repeat(bytes((first,))), filter(None, self._buckets[first][::_SHARED]))
 
     def _spread(self, first: int) -> None:
         """The heap's entries are in their buckets. The lock is held."""
