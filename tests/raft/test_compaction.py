@@ -201,16 +201,16 @@ async def test_of_two_snapshots_the_older_one_stands_in_for_a_damaged_one(cluste
         leader = await cluster.leader()
         await fill_until_compacted(leader, 1, [leader])
         await cluster.stop()
-        held = SnapshotFolder(leader.snapshots_path)
-        newest = Path(held.name(held.held[1]))
-        content = bytearray(newest.read_bytes())
+        folder = SnapshotFolder(leader.snapshots_path)
+        older, newest = folder.held[-2:]  # a stop right after a snapshot was written leaves three
+        content = bytearray(Path(folder.name(newest)).read_bytes())
         content[30] ^= 1
-        newest.write_bytes(content)
+        Path(folder.name(newest)).write_bytes(content)
         await leader.start()
-        assert held.held[0].index <= leader.began_with < held.held[1].index
-        older = Path(held.name(held.held[0]))
-        older.write_bytes(older.read_bytes()[:-9])
+        assert leader.began_with == older.index
         await leader.stop()
+        for file in cluster.directory.glob(f"{Path(leader.snapshots_path).name}.*"):  # it may have made another
+            file.write_bytes(file.read_bytes()[:-9])
         with pytest.raises(CorruptFile, match="no sound snapshot bridges them"):
             await leader.start()
 
