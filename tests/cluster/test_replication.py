@@ -13,7 +13,7 @@ import trio.testing
 from blake3 import blake3
 from peer_nodes import SegmentStorage, cluster_of, until
 
-from raftmft.cluster import bulk, hello, links, replicator
+from raftmft.cluster import bulk, bulk_server, hello, links, replicator
 from raftmft.cluster.bulk import ByteBudget, PutRefused
 from raftmft.cluster.fetcher import ChunkUnavailable
 from raftmft.cluster.hello import PeerUnreachable
@@ -391,7 +391,15 @@ async def test_malformed_bulk_answers_fail_the_request_and_the_connection(tmp_pa
                 await n1.pool.put("n2", *chunk(100))
 
 
-async def test_a_peer_that_asks_and_never_reads_costs_bounded_memory(tmp_path):
+async def test_a_peer_that_asks_and_never_reads_costs_bounded_memory(tmp_path, monkeypatch):
+    connections, run = [], bulk_server._Served.run
+    monkeypatch.setattr(bulk_server._Served, "run", lambda self: connections.append(self) or run(self))
+
+    def is_blocked() -> bool:
+        """The server's socket is full, and it takes no further request."""
+        return bool(trio.lowlevel.current_statistics().io_statistics.tasks_waiting_write
+                    and any(one._gets.statistics().tasks_waiting for one in connections))
+
     async with cluster_of(tmp_path, "n1", "n2") as cluster:
         n1, n2 = cluster.nodes.values()
         chunk_id, data = chunk()
@@ -400,7 +408,7 @@ async def test_a_peer_that_asks_and_never_reads_costs_bounded_memory(tmp_path):
         with trio.fail_after(GUARD_S):
             for seq in range(100):
                 await stream.send_all(peer.encode_bulk(peer.Get(seq, chunk_id)))
-        await trio.sleep(0.5)  # enough to serve them all, if nothing held it back
+        await until(is_blocked)
         assert n2.server.counts["served"] < 30
         stream.close()
 

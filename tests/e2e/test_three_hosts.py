@@ -102,7 +102,7 @@ def test_three_hosts_by_the_page(machines: Machines, tmp_path: Path) -> None:
     a, b, c, client = follow_the_page(machines, tmp_path)
     hosts = {host.name: host for host in (a, b, c)}
     for host in hosts.values():
-        wait_for(f"all three as {host.name} sees it", lambda host=host: is_whole(host, ["a", "b", "c"]))  # type: ignore[misc]
+        wait_for(f"all three as {host.name} sees it", lambda host=host: is_whole(host, ["a", "b", "c"]))
 
     def status_with_all_copies() -> dict[str, Any] | None:
         document = a.json("raftmft status")

@@ -67,9 +67,9 @@ def test_two_and_a_witness_lose_one_and_write_on(hosts: Hosts) -> None:
         for gone, disks in ((b, 0), (w, 1)):
             since, count = time.monotonic(), len(writer.done)
             hosts.end(gone, signal.SIGKILL)
-            wait_for("writes without it", lambda count=count: len(writer.done) > count + 50)  # type: ignore[misc]
+            wait_for("writes without it", lambda count=count: len(writer.done) > count + 50)
             tiers.assert_within(writer.gap_s(since), GAP_S, f"the longest time without a write, without {gone.name}")
-            wait_for("status to say what can be lost", lambda disks=disks: status(hosts, a)["can_lose"] == {  # type: ignore[misc]
+            wait_for("status to say what can be lost", lambda disks=disks: status(hosts, a)["can_lose"] == {
                 "members": 0, "disks": disks})
             hosts.start(gone)
             hosts.wait_ready(gone)
