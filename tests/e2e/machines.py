@@ -124,8 +124,9 @@ class Machines:
         source = like.home.parent / "etc" if like else Path("/etc")
         subprocess.run(["cp", "-a", str(source), str(folder / "etc")], check=True)
         if like:
-            for part in ("opt", "var/lib"):
-                subprocess.run(["cp", "-a", str(like.home.parent / part), str(folder / part)], check=True)
+            # Hard links for the program's thousands of files, which no machine changes.
+            for options, part in (("-al", "opt"), ("-a", "var/lib")):
+                subprocess.run(["cp", options, str(like.home.parent / part), str(folder / part)], check=True)
         else:
             (folder / "opt").mkdir()
             (folder / "var/lib").mkdir()
