@@ -14,6 +14,8 @@ from pathlib import Path
 import pytest
 
 import raftmft
+from raftmft.cluster.keyring import KeyRing
+from tests.e2e.harness import wait_for
 from tests.e2e.hosts import Hosts, port_options, refused
 
 OWNER = 12345
@@ -90,6 +92,8 @@ def test_root_recovers_exports_restores_and_joins_for_the_service(owned: Hosts) 
     (b.data_dir / "keys" / "cluster.key").unlink()
     done(hosts, *hosts.join_words("b", hosts.token(a), "--replace", "--name", "b"))
     assert foreign(b.data_dir) == []
+    # Replacing b begins a rotation of the cluster key, which cannot end while b does not run.
+    wait_for("the offered cluster key", lambda: len(KeyRing.load(a.data_dir / "keys" / "cluster.key").names()) == 2)
 
     done(hosts, "key", "export", *where, *phrase, "--out", str(secret / "export"))
     done(hosts, "key", "verify", str(secret / "export"), *phrase, "--against", str(a.data_dir))
