@@ -35,9 +35,10 @@ _libc = ctypes.CDLL(None, use_errno=True)
 def kernel(root: int, path: list[str], *, follow: bool) -> Any:
     """Where the kernel leads, as a path below the root, or the code of its error."""
     how = struct.pack("QQQ", O_PATH | (0 if follow else os.O_NOFOLLOW), 0, RESOLVE_IN_ROOT)
-    fd = _libc.syscall(OPENAT2, root, "/".join(path).encode(), how, len(how))
-    if fd < 0:
+    while (fd := _libc.syscall(OPENAT2, root, "/".join(path).encode(), how, len(how))) < 0:
         number = ctypes.get_errno()
+        if number == errno.EAGAIN:  # a mount or rename anywhere on the host raced with ".." (openat2(2))
+            continue
         if number == errno.ENOSYS or number == errno.EPERM:
             pytest.skip("this kernel has no openat2")
         return ERRORS[number]
