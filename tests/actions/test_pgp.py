@@ -29,7 +29,7 @@ def gpg():
 
 
 def convert(kind, data, written, **options):
-    async def write(path, pieces, _):
+    async def write(path, pieces):
         written[path] = b"".join([piece async for piece in pieces])
     trio.run(lambda: do(kind, replace(job(b"a.csv", data), write=write), **{"passphrase": "word", **options}))
     return written

@@ -20,17 +20,31 @@ _PLACEHOLDER = re.compile(r"\{\{\s*(\w+)\s*\}\}")
 
 
 class Failed(Exception):
-    """One line without secrets. The action is tried again later, unless that cannot help (`final`)."""
+    """One line without secrets. The action is tried again later, unless that cannot help (`final`). The next attempt
+    comes no sooner than `retry_after_s` seconds from now, up to a day.
+    """
 
-    def __init__(self, text: str, *, final: bool = False) -> None:
+    def __init__(self, text: str, *, final: bool = False, retry_after_s: float = 0) -> None:
         super().__init__(text)
-        self.final = final
+        self.final, self.retry_after_s = final, retry_after_s
+
+
+async def _discard_progress(_text: str) -> None:
+    pass
+
+
+def _no_warnings(_options: Options) -> list[str]:
+    return []
 
 
 @dataclass(frozen=True, slots=True)
 class Job:
-    """One attempt at one action. `key` is the same in all attempts. `content` reads the file as it was at the event;
-    `write(path, content, overwrite)` publishes a file at "/USER/path" or "/:FOLDER/path", once, as the action's end.
+    """One attempt at one action. `key` is the same in all attempts. `content` reads the action's input file;
+    `write(path, content)` publishes a file at "/USER/path" or "/:FOLDER/path", once, as the action's end.
+
+    `save_progress(text)` commits up to 16,000 characters to the replicated state, or raises RaftmftError. Later
+    attempts at this action get them as `progress`, on any member and also after `event retry`. Below feature level 6
+    nothing is saved.
     """
 
     key: str
@@ -38,14 +52,17 @@ class Job:
     machine: Machine
     settings: Settings
     content: Callable[[], AsyncGenerator[bytes, None]]
-    write: Callable[[str, AsyncIterator[bytes], bool], Awaitable[None]]
+    write: Callable[[str, AsyncIterator[bytes]], Awaitable[None]]
+    progress: str = ""
+    save_progress: Callable[[str], Awaitable[None]] = _discard_progress
 
 
 @dataclass(frozen=True, slots=True)
 class Kind:
     """An action is written `NAME option=value ...`. `options`: each with its default, None if it must be given; all
     kinds also have `timeout`, after which `perform` is cancelled. `secrets` are sealed and never shown. `check` raises
-    ValueError with one line when a rule is set. `describe` says what would be done, and does nothing.
+    ValueError with one line when a rule is set. `describe` says what would be done, and does nothing. `warnings`
+    returns lines for the administrator who sets an action that is valid but probably not what was meant.
     """
 
     options: Mapping[str, str | None]
@@ -55,6 +72,7 @@ class Kind:
     secrets: tuple[str, ...] = ()
     timeout_s: int = 30
     needs_file: bool = False
+    warnings: Callable[[Options], list[str]] = _no_warnings
 
 
 def fill(template: str, facts: Facts, quote: Callable[[str], str]) -> str:

@@ -7,6 +7,9 @@ from functools import partial
 
 from raftmft.node.actions.base import Facts, Failed, Kind, Options, fill, is_yes
 
+TARGET_OPTIONS = {"overwrite": "no"}
+"""The options, besides `to`, of every action that writes a file in the cluster."""
+
 
 def target_of(template: str, facts: Facts) -> str:
     """The path that `to=` means: beside the file unless it begins with a slash, with the file's name if it ends by one.
@@ -33,6 +36,6 @@ def _describe(verb: str, options: Options, facts: Facts) -> str:
     return f"{verb} {facts['file']}" + (f" to {target_of(options['to'], facts)}" if "to" in options else "")
 
 
-KINDS = {verb: Kind({"to": None, "overwrite": "no"}, check_target, partial(_describe, verb), None, needs_file=True)
+KINDS = {verb: Kind({"to": None, **TARGET_OPTIONS}, check_target, partial(_describe, verb), None, needs_file=True)
          for verb in ("copy", "move", "rename")}
 KINDS["delete"] = Kind({}, lambda _: None, partial(_describe, "delete"), None, needs_file=True)

@@ -19,7 +19,7 @@ import trio
 from raftmft.core.amounts import size_of
 from raftmft.node.actions import running
 from raftmft.node.actions.base import Facts, Failed, Job, Kind, Options, is_yes
-from raftmft.node.actions.files import check_target, target_of
+from raftmft.node.actions.files import TARGET_OPTIONS, check_target, target_of
 
 MEMORY = "/dev/shm"
 MAX_STATUS_BYTES = 1 << 20
@@ -97,7 +97,7 @@ async def _convert(home: Path, words: list[str], wanted: list[bytes], options: O
 
     try:
         async with trio.open_nursery() as nursery, aclosing(job.content()) as content:
-            nursery.start_soon(job.write, target, receive, is_yes(options, "overwrite"))
+            nursery.start_soon(job.write, target, receive)
             ran = await running.run(_gpg(home, "--status-file", f"{home}/status", *words), content, sink=take)
             if ran.status:
                 raise Failed(ran.last_line or f"gpg ended with {ran.status}", final=ran.status > 0)
@@ -111,7 +111,7 @@ async def _convert(home: Path, words: list[str], wanted: list[bytes], options: O
         raise group.exceptions[0] from None
 
 
-_OPTIONS = {"key": None, "signer": "", "passphrase": "", "overwrite": "no", "limit": "10GiB"}
+_OPTIONS = {"key": None, "signer": "", "passphrase": "", **TARGET_OPTIONS, "limit": "10GiB"}
 _kind = partial(Kind, secrets=("key", "signer", "passphrase"), timeout_s=TIMEOUT_S, needs_file=True)
 KINDS = {
     "decrypt": _kind({**_OPTIONS, "to": "{{stem}}"}, partial(_check, "PRIVATE", "PUBLIC"),

@@ -150,7 +150,9 @@ class Delivery:
                 async for piece in pieces:
                     yield piece
 
-        async def write(path: str, pieces: AsyncIterator[bytes], overwrite: bool) -> None:
+        async def write(path: str, pieces: AsyncIterator[bytes]) -> None:
+            overwrite = is_yes(options, "overwrite")
+
             async def commit(manifest: Manifest, digest: str, placement: int) -> None:
                 await self._file(EventFile(event.id, event.turn, "write", path, overwrite, manifest, digest, placement))
             await self._contents.store(pieces, commit)

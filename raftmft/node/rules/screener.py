@@ -159,5 +159,5 @@ class Screener:
         return slots
 
 
-async def _no_write(_path: str, _content: AsyncIterator[bytes], _overwrite: bool) -> None:
+async def _no_write(_path: str, _content: AsyncIterator[bytes]) -> None:
     raise AssertionError("an inspector writes nothing")
