@@ -7,16 +7,19 @@ import csv
 import hmac
 import json
 import ssl
+import time
+from email.utils import formatdate
 from typing import Any
 from urllib.parse import parse_qs, unquote
 from xml.etree import ElementTree
 
 import h11
 import pytest
+import standardwebhooks
 import trio
 
 from raftmft.core.names import text_of
-from raftmft.node.actions import bodies, http
+from raftmft.node.actions import bodies, http, webhook
 from raftmft.node.actions.base import Failed
 from tests.actions.world import CA_PEM, NAMES, checked, do, job, serve, server_tls
 
@@ -50,6 +53,51 @@ async def test_the_facts_come_signed_and_with_their_key(nursery: trio.Nursery, s
     assert json.loads(body) == job().facts and headers["idempotency-key"] == headers["webhook-id"] == "k-7"
     mac = hmac.digest(b"sesame", f"k-7.{headers['webhook-timestamp']}.".encode() + body, "sha256")
     assert headers["webhook-signature"] == "v1," + base64.b64encode(mac).decode()
+
+
+async def test_the_official_library_verifies_a_generated_secret(nursery: trio.Nursery) -> None:
+    url, got = await receiver(nursery)
+    secret = webhook.new_secret()
+    await do("webhook", job(), url=url, secret=secret + "\n")
+    [(_, headers, body)] = got
+    assert standardwebhooks.Webhook(secret).verify(body, headers) == job().facts
+    assert len(base64.b64decode(secret.removeprefix("whsec_"))) == 32 and secret != webhook.new_secret()
+    for harmless in (secret, ""):
+        assert webhook.KIND.warnings(checked("webhook", url=url, secret=harmless)) == []
+
+
+@pytest.mark.parametrize("secret", ["a long random pässword", "c2VzYW1l"])
+async def test_another_secret_gets_a_warning_whose_advice_works(nursery: trio.Nursery, secret: str) -> None:
+    url, got = await receiver(nursery)
+    [warning] = webhook.KIND.warnings(checked("webhook", url=url, secret=secret))
+    assert "raftmft rule secret" in warning and "whsec_ followed by the base64" in warning and secret not in warning
+    await do("webhook", job(), url=url, secret=secret + "\n")
+    [(_, headers, body)] = got
+    assert standardwebhooks.Webhook("whsec_" + base64.b64encode(secret.encode()).decode()).verify(body, headers)
+
+
+def test_an_empty_key_gets_a_warning() -> None:
+    [warning] = webhook.KIND.warnings(checked("webhook", url="https://h/", secret="whsec_\n"))
+    assert "no key" in warning
+
+
+@pytest.mark.parametrize(("status", "value", "delay_s"), [
+    (429, "120", 120), (500, "7", 7), (302, "7", 7), pytest.param(503, "9" * 5000, 86_400, id="huge"),
+    (503, "Sun, 06 Nov 1994 08:01:30 GMT", 90), (503, "Sunday, 06-Nov-94 08:01:30 GMT", 90),
+    (503, "Sun Nov  6 08:01:30 1994", 90), (503, "Sun, 06 Nov 1994 07:00:00 GMT", 0),
+    (503, "Fri, 31 Dec 9999 23:59:59 GMT", 86_400), (503, "Sun, 06 Nov 99999999999999999999 08:00:00 GMT", 0),
+    (503, "-5", 0), (503, "nan", 0), (503, "soon", 0), (503, "", 0)])
+async def test_retry_after_sets_the_delay(nursery: trio.Nursery, status: int, value: str, delay_s: int) -> None:
+    url, _ = await receiver(nursery, f"{status} No\r\nDate: Sun, 06 Nov 1994 08:00:00 GMT\r\nRetry-After: {value}")
+    with pytest.raises(Failed, match=f"answered {status}") as failure:
+        await do("webhook", job(), url=url)
+    assert (failure.value.retry_after_s, failure.value.final) == (delay_s, False)
+
+
+def test_without_a_date_header_retry_after_is_relative_to_the_local_clock() -> None:
+    retry_at = int(time.time()) + 3600
+    delay_s = http.Answer(503, {"retry-after": formatdate(retry_at, usegmt=True)}, b"").retry_after_s
+    assert retry_at - time.time() <= delay_s <= 3600
 
 
 @pytest.mark.parametrize("name", NAMES)

@@ -1,25 +1,32 @@
-"""One HTTP request to where rules may reach. No redirect is followed, no proxy asked, and nothing decompressed."""
+"""One HTTP request to an address that rules may reach, directly or through a given proxy.
+
+Redirects are not followed, proxy environment variables are ignored, and nothing is decompressed.
+"""
 
 from __future__ import annotations
 
 import re
+import time
 from collections.abc import AsyncIterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
+from datetime import UTC
+from email.utils import parsedate_to_datetime
 from urllib.parse import SplitResult, quote, urlsplit
 
 import h11
 import trio
 
-from raftmft.core.addresses import host_of
+from raftmft.core.addresses import address_text, host_of
 from raftmft.core.errors import ConfigError
 from raftmft.core.machine import Machine
-from raftmft.node.actions import reach
+from raftmft.node.actions import proxies, reach
 from raftmft.node.actions.base import Failed
 from raftmft.node.host.settings import Settings
 
 MAX_BODY_BYTES = 4096
 MAX_RECEIVED_BYTES = 256 << 10
+MAX_RETRY_AFTER_S = 86_400
 _PORTS = {"http": 80, "https": 443}
 
 
@@ -30,6 +37,25 @@ class Answer:
     status: int
     headers: Mapping[str, str]
     body: bytes
+
+    @property
+    def retry_after_s(self) -> float:
+        """The delay that Retry-After asks for, at most MAX_RETRY_AFTER_S; 0 if the header is missing or invalid."""
+        text = self.headers.get("retry-after", "")
+        if re.fullmatch(r"[0-9]+", text):
+            return min(float(text), MAX_RETRY_AFTER_S)
+        if (retry_at := _timestamp(text)) is None:
+            return 0
+        now = _timestamp(self.headers.get("date", "")) or time.time()  # the server's clock may differ from ours
+        return min(max(retry_at - now, 0), MAX_RETRY_AFTER_S)
+
+
+def _timestamp(http_date: str) -> float | None:
+    try:
+        moment = parsedate_to_datetime(http_date)
+        return moment.replace(tzinfo=moment.tzinfo or UTC).timestamp()
+    except (ValueError, OverflowError):
+        return None
 
 
 def check_url(url: str) -> SplitResult:
@@ -48,12 +74,17 @@ def header_text(text: str) -> str:
 
 
 async def request(machine: Machine, settings: Settings, method: str, url: str, headers: Mapping[str, str],
-                  body: bytes | AsyncIterable[bytes], *, ca: str = "", most_bytes: int = MAX_BODY_BYTES) -> Answer:
-    """The answer, whatever its status, with `most_bytes` of its body. A body in pieces is sent chunked unless `headers`
-    has a Content-Length. Failed, which never names path or query. The caller limits the time, by cancelling.
+                  body: bytes | AsyncIterable[bytes], *, ca: str = "", most_bytes: int = MAX_BODY_BYTES,
+                  proxy: proxies.Proxy | None = None) -> Answer:
+    """Sends the request and returns the answer, whatever its status, with up to `most_bytes` of its body.
+
+    A body in pieces is sent chunked unless `headers` has a Content-Length. Raises Failed, also if the proxy refuses the
+    tunnel or the credentials; its message never contains the path or query. The caller limits the time by cancelling.
     """
     parts = check_url(url)
-    host = parts.hostname or ""
+    host, port = parts.hostname or "", parts.port or _PORTS[parts.scheme]
+    has_tls = parts.scheme == "https"
+    peer = f"{parts.netloc} (through {proxy})" if proxy else parts.netloc
     sent = {"host": parts.netloc, "user-agent": "raftmft", "connection": "close"}
     sent |= {name.lower(): value for name, value in headers.items()}
     if isinstance(body, bytes):
@@ -61,15 +92,20 @@ async def request(machine: Machine, settings: Settings, method: str, url: str, h
     elif "content-length" not in sent:
         sent["transfer-encoding"] = "chunked"
     target = quote((parts.path or "/") + (parts.query and "?" + parts.query), safe="%/:?@!$&'()*+,;=[]")
+    if proxy and not has_tls:
+        target = f"http://{parts.netloc}{target}"
+        sent |= proxy.headers
     try:
         head = h11.Request(method=method, target=target, headers=list(sent.items()))
     except (h11.LocalProtocolError, UnicodeError):
         raise Failed("a header holds what HTTP does not allow; set the rule anew", final=True) from None
-    context = await trio.to_thread.run_sync(reach.tls_context, ca) if parts.scheme == "https" else None
-    plain = await reach.connect(machine, settings, host, parts.port or _PORTS[parts.scheme])
+    context = await trio.to_thread.run_sync(reach.tls_context, ca) if has_tls else None
+    plain = await _connect(machine, settings, host, port, proxy)
     stream: trio.abc.Stream = plain
     connection = h11.Connection(h11.CLIENT)
     try:
+        if proxy and has_tls:
+            await _open_tunnel(plain, proxy, address_text(host, port))
         if context:
             stream = trio.SSLStream(plain, context, server_hostname=host, https_compatible=True)
         await stream.send_all(connection.send(head))
@@ -81,13 +117,40 @@ async def request(machine: Machine, settings: Settings, method: str, url: str, h
                     await stream.send_all(connection.send(h11.Data(piece)))
         if end := connection.send(h11.EndOfMessage()):
             await stream.send_all(end)
-        return await _answer(stream, connection, most_bytes)
+        answer = await _answer(stream, connection, most_bytes)
     except trio.BrokenResourceError as error:
-        raise Failed(f"{parts.netloc}: {reach.reason(error)}") from None
+        raise Failed(f"{peer}: {reach.reason(error)}") from None
     except h11.RemoteProtocolError:
-        raise Failed(f"{parts.netloc} gave no whole answer in HTTP; check the url and the receiver's log") from None
+        raise Failed(f"{peer} gave no whole answer in HTTP; check the url and the receiver's log") from None
     finally:
         plain.socket.close()
+    if proxy and not has_tls and answer.status == 407:
+        raise Failed(proxy.refusal(answer.status, parts.netloc), retry_after_s=answer.retry_after_s)
+    return answer
+
+
+async def _connect(machine: Machine, settings: Settings, host: str, port: int,
+                   proxy: proxies.Proxy | None) -> trio.SocketStream:
+    if proxy is None:
+        return await reach.connect(machine, settings, host, port)
+    await proxies.check_target(machine, settings, host, port)
+    try:
+        return await reach.connect(machine, settings, proxy.host, proxy.port)
+    except Failed as failure:
+        raise type(failure)(f"the proxy {failure}") from None  # reach's messages begin with the address
+
+
+async def _open_tunnel(stream: trio.SocketStream, proxy: proxies.Proxy, target: str) -> None:
+    connection = h11.Connection(h11.CLIENT)
+    headers = {"host": target, "user-agent": "raftmft", **proxy.headers}
+    try:
+        await stream.send_all(connection.send(h11.Request(method="CONNECT", target=target, headers=[*headers.items()])))
+        connection.send(h11.EndOfMessage())
+        answer = await _answer(stream, connection, 0)
+    except (trio.BrokenResourceError, h11.RemoteProtocolError):
+        raise Failed(f"{proxy} gave no HTTP answer to CONNECT {target}; check its port and its log") from None
+    if answer.status // 100 != 2:
+        raise Failed(proxy.refusal(answer.status, target), retry_after_s=answer.retry_after_s)
 
 
 async def _answer(stream: trio.abc.Stream, connection: h11.Connection, most_bytes: int) -> Answer:

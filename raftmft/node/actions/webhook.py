@@ -5,25 +5,34 @@ from __future__ import annotations
 import base64
 import hmac
 import re
+import secrets
 import time
 from functools import partial
 from urllib.parse import quote, urlsplit
 
-from raftmft.node.actions import bodies, http, reach
+from raftmft.node.actions import bodies, http, proxies, reach
 from raftmft.node.actions.base import Facts, Failed, Job, Kind, Options, check_template, fill
 
+SECRET_BYTES = 32
+"""The specification asks for 24 to 64."""
+_SECRET_PREFIX = "whsec_"
 _HEADER = re.compile(r"([A-Za-z0-9_-]+):([ -~]*)")
 _OWN_HEADERS = re.compile(r"host|connection|upgrade|transfer-encoding|content-(length|type)|idempotency-key|webhook-.*")
 
 
+def new_secret() -> str:
+    """Returns a random signing secret in the format that Standard Webhooks libraries expect."""
+    return _SECRET_PREFIX + base64.b64encode(secrets.token_bytes(SECRET_BYTES)).decode()
+
+
 def _signing_key(secret: str) -> bytes:
-    if not secret.startswith("whsec_"):
+    if not secret.startswith(_SECRET_PREFIX):
         return secret.encode()
-    text = secret.removeprefix("whsec_")
+    text = secret.removeprefix(_SECRET_PREFIX)
     try:
         return base64.b64decode(text + "=" * (-len(text) % 4), validate=True)
     except ValueError:
-        raise ValueError("a secret that begins with whsec_ goes on in base64; copy it again") from None
+        raise ValueError("the secret has invalid base64 after whsec_; copy it again") from None
 
 
 def headers_of(text: str) -> dict[str, str]:
@@ -50,8 +59,21 @@ def _check(options: Options) -> None:
     for template in (options["url"], *headers_of(options["headers"]).values()):
         check_template(template)
     _signing_key(options["secret"].strip())
+    proxies.parse(options["proxy"])
     bodies.check(options)
     reach.check_ca(options["ca"], options["url"].lower().startswith("https:"))
+
+
+def _warnings(options: Options) -> list[str]:
+    secret = options["secret"].strip()
+    if secret == _SECRET_PREFIX:
+        return ["the secret has no key after whsec_, so anyone can forge signatures; generate one with "
+                "raftmft rule secret"]
+    if secret and not secret.startswith(_SECRET_PREFIX):
+        return ["the secret does not begin with whsec_, so Standard Webhooks libraries reject the signatures; generate "
+                "one with raftmft rule secret, or give the receiver whsec_ followed by the base64 of the current one "
+                "(without its trailing newline)"]
+    return []
 
 
 def _describe(options: Options, facts: Facts) -> str:
@@ -68,11 +90,25 @@ async def _perform(options: Options, job: Job) -> None:
         mac = hmac.digest(_signing_key(secret), f"{key}.{now}.".encode() + body, "sha256")
         headers["webhook-signature"] = "v1," + base64.b64encode(mac).decode()
     # The answer's body is not read: a rule is no way to look at the pages of a private network.
-    answer = await http.request(job.machine, job.settings, "POST", url, headers, body, ca=options["ca"], most_bytes=0)
+    proxy = proxies.parse(options["proxy"])
+    answer = await http.request(job.machine, job.settings, "POST", url, headers, body, ca=options["ca"], most_bytes=0,
+                                proxy=proxy)
     if answer.status // 100 != 2:
-        hint = "redirects are not followed, so give the final url" if answer.status // 100 == 3 else "see its log"
-        raise Failed(f"{urlsplit(url).netloc} answered {answer.status}; {hint}", final=answer.status == 410)
+        raise Failed(_error_message(url, answer.status, proxy), final=answer.status == 410,
+                     retry_after_s=answer.retry_after_s)
 
 
-KIND = Kind({"url": None, "secret": "", "headers": "", "ca": "", **bodies.OPTIONS}, _check, _describe, _perform,
-            secrets=("secret", "headers"))
+def _error_message(url: str, status: int, proxy: proxies.Proxy | None) -> str:
+    parts = urlsplit(url)
+    if status // 100 == 3:
+        return f"{parts.netloc} answered {status}; redirects are not followed, so give the final url"
+    if proxy and parts.scheme == "http":  # without a tunnel, the proxy's own answers look like the receiver's
+        hint = {401: "check the credentials in proxy= and headers=",
+                403: "check that the proxy allows this host and port, and the receiver's log",
+                502: "check that the proxy can reach the receiver"}.get(status, "see the logs of both")
+        return f"{proxy} or {parts.netloc} behind it answered {status}; {hint}"
+    return f"{parts.netloc} answered {status}; see its log"
+
+
+KIND = Kind({"url": None, "secret": "", "headers": "", "ca": "", "proxy": "", **bodies.OPTIONS},
+            _check, _describe, _perform, secrets=("secret", "headers", "proxy"), warnings=_warnings)
