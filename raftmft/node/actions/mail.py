@@ -1,4 +1,4 @@
-"""The action `mail`: one text by SMTP. Each attempt has the same Message-ID."""
+"""The action `mail`: one text by SMTP. Each attempt has the same Message-ID and goes to the pending recipients."""
 
 from __future__ import annotations
 
@@ -8,14 +8,23 @@ from contextlib import suppress
 from email.header import Header
 from email.mime.text import MIMEText
 from email.utils import formatdate
+from functools import partial
+from typing import Any
 
+import trio
+
+from raftmft.core.errors import RaftmftError
 from raftmft.core.names import clipped, one_line
 from raftmft.node.actions import foreign, reach
 from raftmft.node.actions.base import PLACEHOLDERS, Facts, Failed, Job, Kind, Options, check_template, fill
+from raftmft.node.actions.recipients import Recipients, is_permanent, reply_text
 
 MAX_RECIPIENTS = 50
 MAX_SUBJECT_CHARS = 400
 MAX_QUIT_S = 1.0
+MAX_SAVE_ATTEMPTS = 10
+SAVE_AGAIN_S = 1.0
+MAX_SUMMARY_CHARS = 360
 _PORTS = {"starttls": 587, "implicit": 465, "no": 25}
 _ADDRESS = re.compile(r"[\w.!#$%&'*+/=?^`|~-]{1,64}@[\w.-]{1,253}", re.ASCII)
 
@@ -58,31 +67,85 @@ def _message(options: Options, job: Job) -> bytes:
     return message.as_bytes()
 
 
-async def _perform(options: Options, job: Job) -> None:
+async def _send(options: Options, job: Job, host: str, port: int, recipients: Recipients) -> None:
+    """Runs one SMTP session and records the replies in `recipients`. Raises if it fails for all of them."""
+    import aiosmtplib
+
+    class Client(aiosmtplib.SMTP):
+        last_reply: aiosmtplib.SMTPResponse | None = None
+
+        async def execute_command(self, *arguments: bytes, **more: Any) -> aiosmtplib.SMTPResponse:
+            self.last_reply = await super().execute_command(*arguments, **more)
+            return self.last_reply
+
+    def refusal(code: int, message: str) -> Failed:
+        hint = "fix the cause and run raftmft event retry" if is_permanent(code) else "see its log"
+        return Failed(f"{host} answered {reply_text(code, message)}; {hint}", final=is_permanent(code))
+
     tls = options["tls"]
-    host, port = reach.server_of(options["server"], _PORTS[tls])
-
-    async def send() -> None:
-        import aiosmtplib
-
-        client = aiosmtplib.SMTP(
-            hostname=host, port=port, use_tls=tls == "implicit", start_tls=tls == "starttls", timeout=None,
-            tls_context=None if tls == "no" else reach.tls_context(options["ca"]), username=options["user"] or None,
-            password=options["password"].rstrip("\r\n") or None, local_hostname=options["from"].split("@")[1])
+    client = Client(
+        hostname=host, port=port, use_tls=tls == "implicit", start_tls=tls == "starttls", timeout=None,
+        tls_context=None if tls == "no" else reach.tls_context(options["ca"]), username=options["user"] or None,
+        password=options["password"].rstrip("\r\n") or None, local_hostname=options["from"].split("@")[1])
+    try:
+        await client.connect()
+        await client.mail(options["from"])
+    except aiosmtplib.SMTPResponseException as error:
+        raise refusal(error.code, error.message) from None
+    except aiosmtplib.SMTPServerDisconnected:
+        # After a refused EHLO or AUTH the library tries an alternative, and so loses the reply if the server hangs up.
+        if client.last_reply and client.last_reply.code >= 400:
+            raise refusal(client.last_reply.code, client.last_reply.message) from None
+        raise
+    envelope = []
+    for address in recipients.pending():
         try:
-            await client.connect()
-            refused, _ = await client.sendmail(options["from"], _recipients(options), _message(options, job))
-        except aiosmtplib.SMTPRecipientsRefused as error:
-            refused = {one.recipient: aiosmtplib.SMTPResponse(one.code, one.message) for one in error.recipients}
-        except aiosmtplib.SMTPResponseException as error:
-            raise Failed(f"{host} answered {error.code} {clipped(error.message, 160)}") from None
-        with suppress(aiosmtplib.SMTPException, OSError):
-            await client.quit(timeout=MAX_QUIT_S)
-        if refused:
-            told = ", ".join(f"{to} ({answer.code} {answer.message})" for to, answer in refused.items())
-            raise Failed(f"{host} refused {clipped(told)}", final=all(one.code >= 500 for one in refused.values()))
+            await client.rcpt(address)
+            envelope.append(address)
+        except aiosmtplib.SMTPRecipientRefused as error:
+            recipients.reject([address], error.code, error.message)
+    if envelope:
+        try:
+            await client.data(_message(options, job))
+            recipients.accept(envelope)
+        except aiosmtplib.SMTPDataError as error:
+            recipients.reject(envelope, error.code, error.message)
+    with suppress(aiosmtplib.SMTPException, OSError):
+        await client.quit(timeout=MAX_QUIT_S)
 
-    await foreign.run(job, "aiosmtplib", host, send)
+
+async def _save(job: Job, progress: str) -> bool:
+    """Returns whether `progress` was saved. Waits out an election, because lost progress means duplicate mails."""
+    for attempt in range(MAX_SAVE_ATTEMPTS):
+        if attempt:
+            await trio.sleep(SAVE_AGAIN_S)
+        with suppress(RaftmftError):
+            await job.save_progress(progress)
+            return True
+    return False
+
+
+async def _perform(options: Options, job: Job) -> None:
+    host, port = reach.server_of(options["server"], _PORTS[options["tls"]])
+    recipients = Recipients(_recipients(options), job.progress)
+    session_error, is_final = "", False
+    if recipients.pending():
+        try:
+            await foreign.run(job, "aiosmtplib", host, partial(_send, options, job, host, port, recipients))
+        except Failed as failure:
+            session_error, is_final = str(failure), failure.final
+    if not recipients.pending() and not recipients.refused:
+        return
+    is_final = is_final or not recipients.pending()
+    problems = [session_error] if session_error else []
+    if summary := recipients.summary():
+        problems.append(f"{host} {clipped(summary, MAX_SUMMARY_CHARS)}")
+    if is_final and not session_error:
+        problems.append("fix the cause and run raftmft event retry")
+    progress = recipients.progress(keep_refusals=not is_final)
+    if progress != job.progress and not await _save(job, progress):
+        problems.append("the result could not be saved, so a retry may send duplicates")
+    raise Failed("; ".join(problems), final=is_final)
 
 
 KIND = Kind({"server": None, "from": None, "to": None, "subject": "{{rule}}: {{event}} {{path}}", "body": "",
