@@ -100,7 +100,7 @@ def try_amqp(plain: int, tls: int) -> None:
     fails("amqp", options | {"routing_key": "none"}, "no queue")
     fails("amqp", options | {"routing_key": "full"}, "did not take")
     fails("amqp", options | {"exchange": "none"}, "no exchange")
-    fails("amqp", options | {"password": PASSWORD + "x"}, "ACCESS_REFUSED")
+    fails("amqp", options | {"password": PASSWORD + "x"}, "ACCESS_REFUSED.*check user and password")
     fails("amqp", options | {"vhost": "none"}, "vhost")
 
 

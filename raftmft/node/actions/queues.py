@@ -6,9 +6,11 @@ import asyncio
 import re
 from collections.abc import Awaitable
 from contextlib import suppress
+from typing import Any
 from urllib.parse import quote
 
 from raftmft.core.addresses import address_text
+from raftmft.core.names import clipped
 from raftmft.node.actions import bodies, foreign, reach
 from raftmft.node.actions.base import Facts, Failed, Job, Kind, Options, check_template, fill, is_yes
 
@@ -60,6 +62,24 @@ def _describe_amqp(options: Options, facts: Facts) -> str:
             f"'{_routing_key(options, facts)}': {bodies.body(options, facts).decode()}")
 
 
+async def _amqp_login(connection: Any, server: str, user: str) -> None:
+    import aiormq
+
+    try:
+        await connection.connect()
+    except aiormq.ProbableAuthenticationError:
+        raise Failed(f"{server} rejected the authentication of '{clipped(user, 64)}' (ACCESS_REFUSED); check user and "
+                     "password") from None
+    except aiormq.AuthenticationError:
+        raise Failed(f"{server} does not offer the SASL mechanism PLAIN; enable it on the broker") from None
+    except aiormq.AMQPConnectionError as error:
+        if not isinstance(error.__cause__, asyncio.IncompleteReadError | ConnectionResetError):
+            raise
+        # AMQP 0-9-1 prescribes this reaction to a wrong password; the error message is RabbitMQ's extension.
+        raise Failed(f"{server} closed the connection during the login; check user and password, then port and "
+                     "tls") from None
+
+
 async def _amqp(options: Options, job: Job) -> None:
     server, has_tls, key = _amqp_server(options), is_yes(options, "tls"), _routing_key(options, job.facts)
     user, password, vhost = (quote(options[name].rstrip("\r\n"), safe="") for name in ("user", "password", "vhost"))
@@ -70,7 +90,7 @@ async def _amqp(options: Options, job: Job) -> None:
         connection = aiormq.Connection(f"{'amqps' if has_tls else 'amqp'}://{user}:{password}@{server}/{vhost}",
                                        context=reach.tls_context(options["ca"]) if has_tls else None)
         try:
-            await connection.connect()
+            await _amqp_login(connection, server, options["user"])
             channel = await connection.channel(publisher_confirms=True, on_return_raises=True)
             await channel.basic_publish(
                 bodies.body(options, job.facts), exchange=options["exchange"], routing_key=key, mandatory=True,
@@ -113,14 +133,22 @@ async def _kafka(options: Options, job: Job) -> None:
     async def publish() -> None:
         import aiokafka
 
-        producer = aiokafka.AIOKafkaProducer(
-            bootstrap_servers=_brokers(options), client_id="raftmft", acks="all", request_timeout_ms=MAX_REQUEST_MS,
-            security_protocol=("SASL_" if options["user"] else "") + ("SSL" if has_tls else "PLAINTEXT"),
-            ssl_context=reach.tls_context(options["ca"]) if has_tls else None,
-            sasl_mechanism=options["mechanism"].upper(), sasl_plain_username=options["user"],
-            sasl_plain_password=options["password"].rstrip("\r\n"))
+        from raftmft.node.actions import kafka_login
+
+        client_options = {
+            "client_id": "raftmft", "request_timeout_ms": MAX_REQUEST_MS,
+            "security_protocol": ("SASL_" if options["user"] else "") + ("SSL" if has_tls else "PLAINTEXT"),
+            "ssl_context": reach.tls_context(options["ca"]) if has_tls else None,
+            "sasl_mechanism": options["mechanism"].upper(), "sasl_plain_username": options["user"],
+            "sasl_plain_password": options["password"].rstrip("\r\n")}
+        producer = aiokafka.AIOKafkaProducer(bootstrap_servers=_brokers(options), acks="all", **client_options)
         try:
-            await producer.start()
+            try:
+                await producer.start()
+            except aiokafka.errors.KafkaConnectionError:
+                if problem := await kafka_login.diagnose(_brokers(options), client_options):
+                    raise Failed(problem) from None
+                raise
             await producer.send_and_wait(
                 options["topic"], bodies.body(options, job.facts),
                 key=fill(options["key"], job.facts, str).encode() or None,
