@@ -6,6 +6,7 @@ bounded queue, and are dropped when the collector does not take them.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Mapping
 from contextlib import AbstractContextManager, nullcontext
 from typing import Any
@@ -17,6 +18,8 @@ from raftmft.core.errors import ConfigError
 SEND_EVERY_MS = 1000
 PARENT = "traceparent"
 """The key, in a worker's request, of the span that it belongs to (W3C Trace Context)."""
+_SESSION_PLUGINS = ("OTEL_PYTHON_EXPORTER_OTLP_HTTP_CREDENTIAL_PROVIDER",
+                    "OTEL_PYTHON_EXPORTER_OTLP_HTTP_TRACES_CREDENTIAL_PROVIDER")
 _NOTHING = nullcontext()
 _carrier: Any = None
 tracer: Any = None
@@ -39,8 +42,18 @@ def start(endpoint: str, service: str, member: str) -> None:
         endpoint = f"{endpoint.rstrip('/')}/v1/traces"
     about = {"service.name": service, "service.instance.id": member, "service.version": __version__}
     provider = TracerProvider(resource=Resource.create(about), shutdown_on_exit=False)  # a stop waits for no collector
-    provider.add_span_processor(BatchSpanProcessor(OTLPSpanExporter(endpoint), schedule_delay_millis=SEND_EVERY_MS))
+    exporter = OTLPSpanExporter(endpoint, session=_session(endpoint))
+    provider.add_span_processor(BatchSpanProcessor(exporter, schedule_delay_millis=SEND_EVERY_MS))
     tracer, _carrier = provider.get_tracer("raftmft"), TraceContextTextMapPropagator()
+
+
+def _session(endpoint: str) -> Any:
+    """Returns the exporter's HTTP session, or None if it needs no TLS or gets its session from a plugin."""
+    if urlsplit(endpoint).scheme != "https" or any(map(os.environ.get, _SESSION_PLUGINS)):
+        return None
+    from raftmft import outbound_https  # imports requests, which is slow
+
+    return outbound_https.new_session()
 
 
 def span(name: str, **attributes: str | int) -> AbstractContextManager[object]:

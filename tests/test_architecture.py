@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ast
 import functools
+import re
 import sys
 from collections.abc import Iterable, Iterator
 from graphlib import TopologicalSorter
@@ -21,15 +22,16 @@ ALLOWED: dict[str, tuple[set[str], set[str]]] = {
     "store": ({"core"}, {"blake3", "cryptography"}),
     "raft": ({"core", "wire", "beat"}, {"pysyncobj", "trio", "msgpack"}),
     "cluster": ({"core", "wire", "store", "beat"}, {"trio", "cryptography", "blake3", "msgpack"}),
-    "node": ({"core", "wire", "store", "raft", "cluster", "beat", "traces"},
+    "node": ({"core", "wire", "store", "raft", "cluster", "beat", "traces", "outbound_tls", "outbound_https"},
              {"trio", "starlette", "hypercorn", "h11", "argon2", "msgpack", "blake3", "cryptography",
               "aiosmtplib", "aiormq", "aiokafka",
               "prometheus_client", "ifaddr", "segno", "authlib", "joserfc", "ldap3", "cronsim", "bcrypt"}),
     "sftp": ({"core", "wire", "store", "traces"}, {"asyncssh", "uvloop", "blake3", "msgpack", "cryptography"}),
     "bench": ({"core", "sftp"}, set()),
     "drill": ({"core", "sftp", "bench"}, {"jinja2"}),
-    "cli": ({"core", "wire", "store", "raft", "cluster", "node", "sftp", "bench", "drill"},
-            {"click", "rich", "trio", "cryptography", "argon2", "msgpack", "requests", "yaml"}),
+    "cli": ({"core", "wire", "store", "raft", "cluster", "node", "sftp", "bench", "drill", "outbound_tls",
+             "outbound_https"},
+            {"click", "rich", "trio", "cryptography", "argon2", "msgpack", "yaml"}),
 }
 # The worker never shares the node's loop, and only core stays free of every clock, thread and socket.
 FORBIDDEN = {"sftp": {"trio"}, "core": {"time", "random", "threading", "socket", "asyncio", "secrets", "select"}}
@@ -93,6 +95,45 @@ def test_imports_point_down() -> None:
 def test_nothing_is_unpickled() -> None:
     assert_no_violations((path, line, f"imports {name}") for path in modules() for line, name in imports(path)
                          if name.split(".")[0] in {"pickle", "marshal", "shelve", "dill", "cloudpickle"})
+
+
+# These build a client context with the defaults of the Python version.
+DEFAULT_TLS = re.compile(
+    r"ssl\.(create_default_context|_create_\w+_context)|urllib\.request\.\w+|(requests|urllib3|httpx|aiohttp)\..+"
+    r"|smtplib\.\w+|ftplib\.FTP_TLS|ldap3\.Tls|aiokafka\.helpers\.create_ssl_context")
+# These do so unless they are given this argument.
+TLS_ARGUMENTS = {"http.client.HTTPSConnection": "context", "trio.open_ssl_over_tcp_stream": "ssl_context",
+                 "aiosmtplib.SMTP": "tls_context", "aiosmtplib.send": "tls_context", "ldap3.Server": "tls",
+                 "aiormq.connect": "context", "aiormq.Connection": "context",
+                 "opentelemetry.exporter.otlp.proto.http.trace_exporter.OTLPSpanExporter": "session"}
+
+
+def own_client_contexts(source: str) -> Iterator[tuple[int, str]]:
+    """The line and full name of each call that builds a TLS client context, itself or through a library."""
+    nodes = list(ast.walk(ast.parse(source)))
+    imported = {alias.asname or alias.name: f"{node.module}.{alias.name}" if isinstance(node, ast.ImportFrom)
+                else alias.name for node in nodes if isinstance(node, ast.Import | ast.ImportFrom)
+                for alias in node.names}
+    imported |= {name.partition(".")[0]: name.partition(".")[0] for name in imported if "." in name}
+    for call in (node for node in nodes if isinstance(node, ast.Call)):
+        first, dot, rest = ast.unparse(call.func).partition(".")
+        name = imported[first] + dot + rest if first in imported else ""
+        given = {keyword.arg: ast.unparse(keyword.value) for keyword in call.keywords}
+        is_client = name == "ssl.SSLContext" and "PROTOCOL_TLS_SERVER" not in ast.unparse(call)
+        lacks_context = name in TLS_ARGUMENTS and TLS_ARGUMENTS[name] not in given
+        if is_client or lacks_context or DEFAULT_TLS.fullmatch(name) or given.get("ssl") == "True":
+            yield call.lineno, name or first + dot + rest
+
+
+def test_tls_client_contexts_are_built_in_one_place() -> None:
+    """Only the cluster's mutual TLS has its own."""
+    sources = {path: path.read_text() for path in modules()
+               if path.relative_to(ROOT).parts[0] not in {"outbound_tls.py", "outbound_https.py", "cluster"}}
+    # Walking every module would take seconds.
+    suspect = re.compile(r"ssl|HTTPS|urllib(?!\.parse)|requests|httpx|aio(http|rmq|kafka)|smtplib|ftplib|ldap3|otlp")
+    assert_no_violations((path, line, f"{name} builds a TLS client context; use outbound_tls or outbound_https")
+                         for path, source in sources.items() if suspect.search(source)
+                         for line, name in own_client_contexts(source))
 
 
 def test_a_file_has_one_idea() -> None:

@@ -32,8 +32,8 @@ def set_receiver(client: Client, output: str, address: str, ca: str, identity: s
                  after: int | None) -> None:
     """Send each record to ADDRESS (HOST:PORT) over TLS, at least once. It replaces the receiver before."""
     try:
-        body = {"address": address, "ca": read_text(ca), "identity": identity and read_text(identity), "format": form,
-                "after": after}
+        body = {"address": address, "ca": read_text(ca, other="cp1252"),
+                "identity": identity and read_text(identity), "format": form, "after": after}
     except ConfigError as error:
         raise click.UsageError(str(error)) from None
     _tell(output, client.call("PUT", ROUTE, {name: value for name, value in body.items() if value is not None}))

@@ -16,6 +16,7 @@ from urllib.parse import SplitResult, urlencode, urlsplit
 import click
 from click.core import ParameterSource
 
+from raftmft import outbound_tls
 from raftmft.cli.people import read_text
 from raftmft.core.errors import ConfigError, NodeUnreachable, NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.core.texts import unquoted
@@ -146,20 +147,19 @@ def _is_loopback(host: str) -> bool:
 
 
 def _tls(ca_file: str | None) -> ssl.SSLContext:
-    """Believes these authorities, or the system's. The cluster's own signs for members alone, and any member may
-    answer: only then is the host's name not checked.
+    """Trusts the CAs in this file, or the system's. The host name is checked unless the file has only a cluster's own
+    CA, which signs only for members, any of which may answer.
     """
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.minimum_version = ssl.TLSVersion.TLSv1_3
     if not ca_file:
-        context.load_default_certs()
-        return context
+        return outbound_tls.client_context(minimum_version=ssl.TLSVersion.TLSv1_3)
     try:
-        context.load_verify_locations(cadata=read_text(ca_file))
-    except (ssl.SSLError, ValueError):
+        context = outbound_tls.client_context(read_text(ca_file, other="cp1252"),
+                                              minimum_version=ssl.TLSVersion.TLSv1_3)
+    except ValueError:
         raise ConfigError(f"{ca_file} is no certificate (PEM); give a copy of a member's keys/ca.crt") from None
     subjects: list[Any] = [authority["subject"] for authority in context.get_ca_certs()]
-    context.check_hostname = not all(subject and subject[0][0][1].startswith("raftmft CA ") for subject in subjects)
+    is_cluster_ca = [bool(subject) and subject[0][0][1].startswith("raftmft CA ") for subject in subjects]
+    context.check_hostname = not (is_cluster_ca and all(is_cluster_ca))
     return context
 
 

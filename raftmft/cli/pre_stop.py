@@ -8,8 +8,8 @@ from collections.abc import Callable
 from pathlib import Path
 
 import click
-import requests
 
+from raftmft import outbound_https
 from raftmft.cli.client import Client, NotFound, output_option
 from raftmft.cli.leaving import POLL_S, wait_until_copied
 from raftmft.cli.output import say
@@ -95,7 +95,7 @@ def _replicas(account: Path, stateful_set: str) -> int:
     server = address_text(host, int(os.environ.get("KUBERNETES_SERVICE_PORT", "443")))
     namespace, token = ((account / name).read_text().strip() for name in ("namespace", "token"))
     try:
-        with requests.Session() as session:
+        with outbound_https.new_session() as session:
             session.trust_env = False  # the token is for no proxy
             answer = session.get(
                 f"https://{server}/apis/apps/v1/namespaces/{namespace}/statefulsets/{stateful_set}/scale",

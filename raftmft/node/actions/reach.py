@@ -16,6 +16,7 @@ from contextlib import suppress
 import ifaddr
 import trio
 
+from raftmft import outbound_tls
 from raftmft.core.addresses import address_of, address_text, host_of
 from raftmft.core.errors import ConfigError
 from raftmft.core.machine import Machine
@@ -92,10 +93,10 @@ async def connect(machine: Machine, settings: Settings, host: str, port: int) ->
 
 @functools.lru_cache(MAX_CONTEXTS)
 def tls_context(ca: str = "") -> ssl.SSLContext:
-    """Believes the authorities in this PEM text, or without it the system's, which take long to read. ValueError."""
+    """Trusts the CAs in this PEM text or, if it is empty, the system's, which are slow to load. Raises ValueError."""
     try:
-        return ssl.create_default_context(cadata=ca or None)
-    except (ssl.SSLError, TypeError, ValueError):
+        return outbound_tls.client_context(ca or None)
+    except ValueError:
         raise ValueError("ca holds no certificate; give ca=@FILE, in PEM") from None
 
 

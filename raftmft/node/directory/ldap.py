@@ -15,6 +15,7 @@ from dataclasses import replace
 from typing import Any
 from urllib.parse import urlsplit
 
+from raftmft import outbound_tls
 from raftmft.core.errors import NotApplied
 from raftmft.core.names import clipped
 from raftmft.node.directory.entries import NOBODY, SEVERAL, STANDING, Attributes, Entry, entry_of
@@ -186,7 +187,7 @@ class _Wire(ldap3.Tls):
 
 @functools.lru_cache(MAX_CONTEXTS)
 def _context(authority: str) -> ssl.SSLContext:
-    return ssl.create_default_context(cadata=authority or None)
+    return outbound_tls.client_context(authority or None)
 
 
 def _filled(template: str, name: str, dn: str = "") -> str:

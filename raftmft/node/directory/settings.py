@@ -12,6 +12,7 @@ from urllib.parse import urlsplit
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
+from raftmft import outbound_tls
 from raftmft.core.amounts import duration_of
 from raftmft.core.names import clipped
 
@@ -166,7 +167,7 @@ def _certificates(pem: str) -> str:
     if len(pem) > MAX_PEM_CHARS:
         raise ValueError(f"this has over {MAX_PEM_CHARS} characters; give only the authority of the servers")
     try:
-        found = x509.load_pem_x509_certificates(pem.encode())
+        found = x509.load_pem_x509_certificates(outbound_tls.certificates_in(pem).encode())
     except (ValueError, x509.InvalidVersion):
         raise ValueError("give the text of a certificate in PEM, from -----BEGIN CERTIFICATE----- on") from None
     return "".join(certificate.public_bytes(Encoding.PEM).decode() for certificate in found)

@@ -21,7 +21,7 @@ from functools import partial
 
 import trio
 
-from raftmft import __version__
+from raftmft import __version__, outbound_tls
 from raftmft.cluster.certificates import SealBroken
 from raftmft.core.addresses import address_of
 from raftmft.core.audit import AuditLog
@@ -54,11 +54,9 @@ Stream = trio.SSLStream[trio.SocketStream]
 
 def tls_context(ca: str, identity: bytes) -> ssl.SSLContext:
     """Trusts only `ca`; shows `identity`, a certificate and its key, if there is one. Both are PEM. ConfigError."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.options &= ~getattr(ssl, "OP_IGNORE_UNEXPECTED_EOF", 0)
     try:
-        context.load_verify_locations(cadata=ca.encode("ascii", "ignore").decode())
-    except (ssl.SSLError, ValueError):
+        context = outbound_tls.client_context(ca, require_close_notify=True)
+    except ValueError:
         raise ConfigError("ca holds no certificate; give that of the receiver's authority, as PEM") from None
     if identity:
         with open(os.memfd_create(IDENTITY), "wb", buffering=0) as memory:  # ssl reads keys only from files

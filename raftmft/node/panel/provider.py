@@ -12,6 +12,7 @@ from authlib.integrations.base_client import BaseApp, FrameworkIntegration, OAut
 from authlib.integrations.requests_client import OAuth2Session
 from joserfc.errors import JoseError
 
+from raftmft import outbound_https
 from raftmft.core.admins import Provider
 from raftmft.core.names import clipped
 from raftmft.core.outcome import Code
@@ -22,8 +23,14 @@ from raftmft.wire.frames import NONSENSE
 ANSWER_LIMIT_S = 10
 
 
+class _Session(OAuth2Session):
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
+        outbound_https.configure(self)
+
+
 class _App(OAuth2Mixin, OpenIDMixin, BaseApp):
-    client_cls = OAuth2Session
+    client_cls = _Session
 
 
 def begin(provider: Provider, secret: str, redirect_uri: str) -> dict[str, Any]:

@@ -1,0 +1,78 @@
+"""Makes `requests` use the TLS settings of outbound_tls.py instead of those of urllib3.
+
+`requests` still decides which CAs are trusted: those of `verify`, of REQUESTS_CA_BUNDLE, or its own bundle.
+"""
+
+from __future__ import annotations
+
+import functools
+import os
+import ssl
+from pathlib import Path
+from typing import Any
+
+import requests
+from requests.adapters import HTTPAdapter
+from requests.utils import DEFAULT_CA_BUNDLE_PATH
+
+from raftmft import outbound_tls
+from raftmft.core.texts import text_of_bytes
+
+MAX_CONTEXTS = 4
+
+
+def new_session() -> requests.Session:
+    """Returns a session with our TLS settings. A request raises OSError if the CA file is unusable."""
+    session = requests.Session()
+    configure(session)
+    return session
+
+
+def configure(session: requests.Session) -> None:
+    """Applies our TLS settings to a session that a library has made."""
+    session.mount("https://", _Adapter())
+
+
+class _Adapter(HTTPAdapter):
+    def __init__(self) -> None:
+        super().__init__()
+        # Not shared between sessions: urllib3 loads a session's client certificate into the context.
+        self._context = functools.lru_cache(MAX_CONTEXTS)(_context)
+        self._ca_modified_ns = 0
+
+    def send(self, request: requests.PreparedRequest, *args: Any, **kwargs: Any) -> requests.Response:
+        """Drops contexts and pooled connections if the CA file has changed, since both would keep the old CAs."""
+        location = kwargs.get("verify")
+        if isinstance(location, str) and (modified_ns := os.stat(location).st_mtime_ns) != self._ca_modified_ns:
+            self._ca_modified_ns = modified_ns
+            self._context.cache_clear()
+            self.close()
+        return super().send(request, *args, **kwargs)
+
+    def cert_verify(self, conn: Any, url: str, verify: Any, cert: Any) -> None:
+        """Replaces the CA location that `requests` chose for the connection pool by a context that trusts it."""
+        super().cert_verify(conn, url, verify, cert)
+        context = self._context(conn.ca_cert_dir or conn.ca_certs or DEFAULT_CA_BUNDLE_PATH)
+        conn.ca_certs = conn.ca_cert_dir = None
+        conn.conn_kw["ssl_context"] = context
+        if conn.proxy and conn.proxy_config:
+            conn.conn_kw["proxy_config"] = conn.proxy_config._replace(ssl_context=context)
+
+
+def _context(location: str) -> ssl.SSLContext:
+    context = outbound_tls.untrusting_context()
+    # As in urllib3's own contexts.
+    context.hostname_checks_common_name = False
+    context.post_handshake_auth = True
+    if os.path.isdir(location):
+        context.load_verify_locations(capath=location)
+        return context
+    data = Path(location).read_bytes()
+    if b"-----BEGIN TRUSTED CERTIFICATE-----" in data:  # OpenSSL reads this format only from files
+        context.load_verify_locations(cafile=location)
+        return context
+    try:
+        outbound_tls.trust(context, text_of_bytes(data, other="cp1252"))
+    except ValueError as error:
+        raise OSError(f"the CA file {location} is unusable: {error}") from None
+    return context
