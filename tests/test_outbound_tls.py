@@ -203,6 +203,17 @@ def test_a_session_follows_a_replaced_ca_file(cases: dict[str, Case], tmp_path: 
             session.get(f"https://{HOST}:{port}", verify=str(file))
 
 
+def test_a_client_certificate_is_loaded_by_a_python_without_memfd_create(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delattr(os, "memfd_create", raising=False)
+    clients, root = trustme.CA(), trustme.CA()
+    ca, server = issued(root, root)
+    server.verify_mode = ssl.CERT_REQUIRED
+    clients.configure_trust(server)
+    identity = clients.issue_cert("node.example").private_key_and_cert_chain_pem.bytes()
+    with serving(server) as port:
+        assert fetch(syslog.tls_context(ca, identity), port).startswith(b"HTTP/1.0 200")
+
+
 def test_only_syslog_requires_close_notify(cases: dict[str, Case]) -> None:
     def read_all(context: ssl.SSLContext) -> bytes:
         with serving(server) as port, context.wrap_socket(socket.create_connection((HOST, port)), server_hostname=HOST,

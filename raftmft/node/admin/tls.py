@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import ipaddress
 import logging
-import os
 import socket
 import ssl
 from collections.abc import Callable
@@ -29,6 +28,7 @@ from raftmft.core.addresses import address_text
 from raftmft.core.errors import ConfigError, RaftmftError
 from raftmft.core.texts import text_of_bytes
 from raftmft.node.host.datadir import DataDir
+from raftmft.node.host.memory_file import memory_file
 from raftmft.node.host.settings import Settings
 
 log = logging.getLogger(__name__)
@@ -118,9 +118,8 @@ class AdminTls:
         context.minimum_version = ssl.TLSVersion.TLSv1_3
         context.set_alpn_protocols(["http/1.1"])
         try:
-            with open(os.memfd_create("tls"), "wb", buffering=0) as memory:  # ssl reads nothing but files
-                memory.write(both)
-                context.load_cert_chain(f"/proc/self/fd/{memory.fileno()}")
+            with memory_file(both) as path:
+                context.load_cert_chain(path)
         except OSError as error:
             raise ConfigError(f"OpenSSL does not take them ({error.strerror})") from None
         self.context, self._shown, self.end_s = context, files, expires_at(both).timestamp()

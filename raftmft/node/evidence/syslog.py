@@ -34,6 +34,7 @@ from raftmft.core.names import clipped
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected
 from raftmft.node.evidence.reading import AuditReader
+from raftmft.node.host.memory_file import memory_file
 from raftmft.node.keys.vault import Vault
 from raftmft.node.state import ReplicatedState
 from raftmft.wire.loglines import fields
@@ -59,10 +60,9 @@ def tls_context(ca: str, identity: bytes) -> ssl.SSLContext:
     except ValueError:
         raise ConfigError("ca holds no certificate; give that of the receiver's authority, as PEM") from None
     if identity:
-        with open(os.memfd_create(IDENTITY), "wb", buffering=0) as memory:  # ssl reads keys only from files
-            memory.write(identity)
+        with memory_file(identity) as path:
             try:
-                context.load_cert_chain(f"/proc/self/fd/{memory.fileno()}", password="")
+                context.load_cert_chain(path, password="")
             except ssl.SSLError:
                 raise ConfigError("identity must hold a certificate and its key, as PEM without a passphrase") from None
     return context
