@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Any
 
 import click
 
 from raftmft.cli import check
-from raftmft.cli.client import Client, node_options
+from raftmft.cli.client import Client, NotFound, node_options
 from raftmft.cli.output import print_json, print_table, say, size_text
 from raftmft.core.names import counted
 
@@ -40,15 +41,31 @@ def show(client: Client, output: str, path: str, first: int, limit: int) -> None
 @click.argument("folder", required=False)
 @click.option("--damaged", is_flag=True, help="Those that lack copies, as status counts them. Exit code 1: some do.")
 @click.option("--uploading", is_flag=True, help="Those that are being uploaded now.")
+@click.option("--partials", is_flag=True, help="Only the partial uploads in and below FOLDER.")
 @node_options
-def list_files(client: Client, output: str, folder: str | None, damaged: bool, uploading: bool) -> int:
-    """Name the files in a FOLDER, which is /USER or /USER/path, or those of all users that an option asks for."""
+def list_files(client: Client, output: str, folder: str | None, damaged: bool, uploading: bool, partials: bool) -> int:
+    """List the files in a FOLDER, which is /USER/path or /:FOLDER/path, or those of all users that an option asks for.
+
+    A second table lists the partial uploads in and below FOLDER. They count in its quota, but are not files yet, so the
+    JSON output has them only with --partials.
+    """
+    if partials and not folder:
+        raise click.UsageError("--partials needs a folder, like /acme or /:inbox.")
     if bool(folder) + damaged + uploading != 1:
         raise click.UsageError("which files? Give one of a folder like /acme, --damaged and --uploading.")
+    if folder and partials:
+        rows = _all(client, "partials", "id", path=as_text(folder))
+        print_json(rows) if output == "json" else _print_partials(rows)
+        return 0
     if not damaged:
         rows = _all(client, "files", "name", path=as_text(folder)) if folder else _all(client, "uploads", "id")
         keys = ("kind", "size", "mtime", "name") if folder else ("session", "user", "saved_bytes", "path")
         print_json(rows) if output == "json" else print_table(keys, [[row[key] for key in keys] for row in rows])
+        if folder and output != "json":
+            with suppress(NotFound):  # an older node does not have this route
+                if rows := _all(client, "partials", "id", path=as_text(folder)):
+                    click.echo("\npartial uploads, which count in the quota:")
+                    _print_partials(rows)
         return 0
     found = check.survey(client, known=True)
     if output == "json":
@@ -97,6 +114,11 @@ def restore(client: Client, output: str, path: str, version: int | None, to: str
         raise click.UsageError("--version, --to and --overwrite are for one file; leave them out, or --all.")
     free = {row["path"] for row in _all(client, "trash", "version", path=as_text(path)) if not row["replaced"]}
     say(output, [bring(where) for where in sorted(free)], f"{counted(len(free), 'file')} restored")
+
+
+def _print_partials(rows: list[dict[str, Any]]) -> None:
+    print_table(("kind", "size", "uploader", "expires", "path"), [
+        ("partial", row["partial_bytes"], row["user"], row["expires"] or "(uploading)", row["path"]) for row in rows])
 
 
 def _tell_kept(output: str, rows: list[dict[str, Any]]) -> None:

@@ -8,7 +8,7 @@ from urllib.parse import urlencode
 import click
 
 from raftmft.cli.client import Client, node_options
-from raftmft.cli.output import print_json, print_table, say, size_text
+from raftmft.cli.output import print_json, print_table, say, usage_text
 from raftmft.cli.terms import given, print_terms, route, term_options
 from raftmft.core.tenants.rights import SETS, WORDS
 from raftmft.core.tenants.terms import FOLDER, Fields, grant_text
@@ -41,7 +41,7 @@ def list_folders(client: Client, output: str) -> None:
         print_json(folders)
         return
     print_table(("name", "files", "used", "grants", "note"), [
-        (one["name"], one["files"], _used(one), len(one["grants"]), one["note"]) for one in folders])
+        (one["name"], one["files"], usage_text(one), len(one["grants"]), one["note"]) for one in folders])
 
 
 @folder.command(epilog="Example: raftmft folder show inbox")
@@ -53,7 +53,7 @@ def show(client: Client, output: str, name: str) -> None:
     if output == "json":
         print_json(value)
         return
-    print_terms({**value, "used": _used(value)}, ("grants", "used_bytes", "quota_bytes"))
+    print_terms({**value, "used": usage_text(value)}, ("grants", "used_bytes", "partial_bytes", "quota_bytes"))
     print_table(("who", "at", "path", "rights"), [
         (f"{one['kind']} {one['name']}", one["at"], one["path"], one["rights"]) for one in value["grants"]])
 
@@ -113,7 +113,3 @@ def _who(which: Fields) -> str:
     if "" in which.values():
         raise click.UsageError("an option is empty; give it a value, or leave it out.")
     return f"user {which['user']}" if which["user"] else f"group {which['group']}"
-
-
-def _used(one: Fields) -> str:
-    return f"{size_text(one['used_bytes'])} of {size_text(one['quota_bytes']) if one['quota_bytes'] else 'unlimited'}"

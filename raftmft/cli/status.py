@@ -97,6 +97,8 @@ def _space(document: dict[str, Any]) -> str:
     """What is stored, what can still be, and what is on its way."""
     line = (f"stored {size_text(document['live_bytes'])}, reclaimable {size_text(document['reclaimable_bytes'])}, "
             f"room for {size_text(document['room_bytes'])} of files")
+    if document.get("partial_bytes"):
+        line += f"; {size_text(document['partial_bytes'])} in partial uploads"
     lacks = document["to_copy"]
     if lacks["chunks"]:
         line += f"; {counted(lacks['chunks'], 'chunk')} ({size_text(lacks['bytes'])}) to copy"

@@ -9,7 +9,7 @@ import click
 
 from raftmft.cli.client import Client, node_options
 from raftmft.cli.importing.command import import_users
-from raftmft.cli.output import print_json, print_table, size_text
+from raftmft.cli.output import print_json, print_table, usage_text
 from raftmft.cli.people import LAST_SECOND, Moment, Networks, new_password, public_keys
 from raftmft.cli.terms import given, label, print_terms, route, term_options, value_text
 from raftmft.cli.totp import totp
@@ -84,7 +84,7 @@ def _row(u: dict[str, Any]) -> tuple[Any, ...]:
         len(u["keys"]),
         "yes" if u["has_password"] else "no",
         u["files"],
-        f"{size_text(u['used_bytes'])} of {size_text(u['quota_bytes']) if u['quota_bytes'] else 'unlimited'}",
+        usage_text(u),
         f"{u['sessions']} of {u['max_sessions'] or 'unlimited'}",
         "read only" if u["read_only"] else "read and write",
     )

@@ -13,8 +13,9 @@ from raftmft.core.command_base import Path
 from raftmft.core.evidence import packs
 from raftmft.core.manifest import Manifest
 from raftmft.core.names import bytes_of, path_text
-from raftmft.core.namespace import Entries, Namespace
+from raftmft.core.namespace import DIRECTORY, Entries, Namespace
 from raftmft.core.outcome import Code, Rejection
+from raftmft.core.partials import EXPIRE_AFTER_MS
 from raftmft.core.state import Refuse, State
 from raftmft.core.tenants.catalog import missing
 from raftmft.core.tenants.terms import FOLDER
@@ -36,6 +37,20 @@ class FileRow:
     digest: str
     manifest: Manifest
     partial: bool
+
+
+@dataclass(frozen=True, slots=True)
+class PartialRow:
+    """A partial in a listing. `id` is that of the last upload that wrote to it, and `path` begins with the tree.
+    `expires_ms` is None while that upload is in progress.
+    """
+
+    id: int
+    uploader: str
+    path: str
+    size: int
+    touched_ms: int
+    expires_ms: int | None
 
 
 class Inspection:
@@ -83,6 +98,28 @@ class Inspection:
             return _STRAY_BACKSLASH
         view = self._view(user)
         return view if isinstance(view, Rejection) else self._namespace.list(view, names, last, limit)
+
+    def partials(self, where: str, after: int, limit: int) -> list[PartialRow] | Rejection:
+        """Returns all users' partials in and below the directory `where`, ordered by id, starting after `after`."""
+        try:
+            tree, view, names = self.locate(where)
+            spot = self._namespace.find(view, names)
+        except Refuse as refusal:
+            return refusal.rejection
+        if spot.kind != DIRECTORY:
+            code = Code.NOT_FOUND if spot.kind is None else Code.NOT_A_DIRECTORY
+            return Rejection(code, f"{tree} has no directory {path_text(names)}")
+        # Walks up from the few directories that have partials, not down through a tree of any size.
+        rows = self._state.db.execute(
+            "WITH RECURSIVE above (origin, directory) AS (SELECT DISTINCT parent, parent FROM partials UNION ALL "
+            "SELECT origin, d.parent FROM above JOIN dentries d ON d.inode = directory WHERE directory != :top) "
+            "SELECT p.begun, u.name, p.parent, p.name, p.size, p.touched_ms, p.upload "
+            "FROM partials p JOIN users u USING (uid) "
+            "WHERE p.begun > :after AND p.parent IN (SELECT origin FROM above WHERE directory = :top) "
+            "ORDER BY p.begun LIMIT :limit", {"top": spot.inode, "after": after, "limit": limit}).fetchall()
+        return [PartialRow(begun, uploader, "/" + "".join(self._named(parent, name)), size, touched_ms,
+                           None if upload else touched_ms + EXPIRE_AFTER_MS)
+                for begun, uploader, parent, name, size, touched_ms, upload in rows]
 
     def locate(self, where: str) -> tuple[str, View, Path]:
         """The tree of a path as it is called ("/:inbox") and seen, and the names in it. Raises Refuse."""

@@ -136,6 +136,9 @@ export const T = {
   findUser: "Part of the name", findSession: "User, address or member", findRecord: "Path, address or digest",
   homes: "All users", copies: "Where its chunks are", lacking: "Files that lack copies", scrubs: "Checks of the disks",
   partial: "This upload is not finished. Only its user sees it.",
+  partials: "Partial uploads", stillUploading: "Still uploading",
+  aboutPartials: "These unfinished uploads in and below this directory count in the quota until they finish or expire.",
+  withPartial: (used, partial) => `${used} (${partial} partial)`,
   exactly: (rounded, bytes) => `${rounded} (${counted(bytes, "byte")})`,
   firstOf: (shown, all) => `These are the first ${number(shown)} of ${number(all)}.`,
   checking: (done, all) => `${number(done)} of ${counted(all, "file")}…`,
@@ -199,6 +202,7 @@ export const T = {
     version: "Version", weight: "Weight", what: "What", zone: "Zone",
 
     after_index: "Begin after index", format: "Format", identity: "Client certificate and key (PEM)",
+    kept_until: "Kept until", uploader: "Uploader",
     receiver_ca: "The receiver's authority (PEM)",
 
     at: "Seen at", changes: "Changes", count: "Attempts", directory: "Directory", document: "Document",

@@ -22,6 +22,44 @@ def apply(ann, **document):
     assert answer.status == 200, answer.body
 
 
+def interrupt_uploads(cluster, sizes):
+    """Writes so many bytes to each path as the user demo, and drops the connection."""
+    key = paramiko.PKey.from_path(cluster.about["users"][0]["key"])
+    with paramiko.Transport(cluster.node("n1")["sftp"]) as ssh:
+        ssh.connect(username="demo", pkey=key)
+        sftp = ssh.open_sftp_client()
+        files = {path: sftp.open(path, "w", bufsize=0) for path in sizes}  # kept, since collecting one closes it
+        for path, size in sizes.items():
+            files[path].write(bytes(size))
+
+
+def check_that_partials_are_shown(page, cluster, ann):
+    """The folder inbox has only may.csv, and demo sees it at /in."""
+    def text(*words):
+        return " ".join(cluster.run(*words).stdout.decode().split())
+
+    interrupt_uploads(cluster, {"/in/big.iso": 2048, "/own.iso": 1024})
+    wait_for("both partials", lambda: ann.ask("GET", "/api/v1/status").json["partial_bytes"] == 3072
+             and not ann.ask("GET", "/api/v1/uploads").json["uploads"])
+    cluster.settle()
+    folder = ann.ask("GET", "/api/v1/folders/inbox").json
+    assert (folder["partial_bytes"], folder["used_bytes"]) == (2048, 2048 + Path(__file__).stat().st_size)
+    assert b"\nraftmft_partial_bytes 3072.0\n" in ann.ask("GET", "/metrics").body
+    assert "3.0 KiB in partial uploads" in text("status")
+    assert "(2.0 KiB partial)" in text("folder", "show", "inbox")
+    assert "(1.0 KiB partial)" in text("user", "list")
+    assert re.search(r"may\.csv .* partial 2048 demo \S+ /:inbox/big\.iso$", text("file", "list", "/:inbox"))
+    assert [one["name"] for one in json.loads(text("file", "list", "/:inbox", "-o", "json"))] == ["may.csv"]
+    (own,) = json.loads(text("file", "list", "/demo", "--partials", "-o", "json"))
+    assert (own["user"], own["path"], own["partial_bytes"], own["uploading"]) == ("demo", "/demo/own.iso", 1024, False)
+
+    for place, kib in (("folders", 2), ("folder?name=inbox", 2), ("users", 1), ("user?name=demo", 1), ("files", 1)):
+        visit(page, place)
+        expect(page.get_by_role("main")).to_contain_text(f"({kib} KiB partial)")
+    visit(page, "files?path=/:inbox")
+    expect(row(page, "/:inbox/big.iso")).to_contain_text(re.compile(r"demo2\sKiB"))
+
+
 def test_a_folder_is_shared_with_a_group_and_taken_back(page, cluster, ann):
     team = "<img src=x> & #1"
     visit(page, "groups")
@@ -39,6 +77,7 @@ def test_a_folder_is_shared_with_a_group_and_taken_back(page, cluster, ann):
     for name in ("Files", "may.csv", "Audit log"):
         page.get_by_role("main").get_by_role("link", name=name).click()
     expect(row(page, "upload").first).to_contain_text("may.csv")
+    check_that_partials_are_shown(page, cluster, ann)
 
     visit(page, "user?name=demo")
     page.get_by_label("Only at this path").fill("/in/x")

@@ -91,6 +91,16 @@ class Catalog:
             (name,)).fetchone()
         return files, size
 
+    def partial_bytes(self, kind: str, name: str) -> int:
+        """Returns how many of the bytes that `stored` counts are in partials."""
+        table = "users" if kind == USER else "folders"
+        return int(self._state.db.execute(f"SELECT partial_bytes FROM {table} WHERE name = ?", (name,)).fetchone()[0])
+
+    def total_partial_bytes(self) -> int:
+        """Returns the size of all partials in all homes and folders."""
+        query = "SELECT coalesce(sum(partial_bytes), 0) FROM "
+        return sum(size for size, in [*self._state.db.execute(query + "users"), *self.rows(query + "folders")])
+
     def totals(self) -> tuple[int, int]:
         """(files, bytes) that are published in all homes and folders."""
         query = "SELECT coalesce(sum(files), 0), coalesce(sum(file_bytes), 0) FROM "

@@ -49,7 +49,8 @@ from raftmft.node.members.status import describe
 def admin_api(node: Parts) -> tuple[list[Operation], list[Route]]:
     """The operations of a node, and the routes that need no caller."""
     state, machine, epoch = node.state, node.state.machine, node.epoch
-    about = NodeApi(lambda: describe(node.view.facts()) | {"outdated_workers": node.briefing.outdated()},
+    about = NodeApi(lambda: describe(node.view.facts()) | {"outdated_workers": node.briefing.outdated(),
+                                                           "partial_bytes": machine.catalog.total_partial_bytes()},
                     node.not_ready, node.view.members, node.not_wanted, epoch.barrier)
     members = MembersApi(state, epoch, node.handover, node.sparing)
     operations = [

@@ -24,7 +24,7 @@ MEMBER = {"name": str, "id": str, "mode": str, "weight": int, "zone": str, "host
 STATUS = {
     "cluster": str, "verdict": str, "reasons": [str], "leader": (str, None), "term": int, "commit_index": int,
     "can_lose": {"members": int, "disks": int}, "under_replicated": int, "feature_level": int,
-    "live_bytes": int, "reclaimable_bytes": int, "room_bytes": int, "outdated_workers": int,
+    "live_bytes": int, "reclaimable_bytes": int, "room_bytes": int, "partial_bytes": int, "outdated_workers": int,
     "to_copy": {"chunks": int, "bytes": int, "seconds": (int, None)},
     "zones": [{"name": str, "members": [str], "can_lose": bool, "reason": str}],
     "members": [{"name": str, "zone": str, "mode": str, "role": str, "state": str, "applied_index": int,

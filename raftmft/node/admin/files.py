@@ -24,6 +24,8 @@ DEFAULT_CHUNKS = 100
 CHUNK = {"number": (int, None), "kind": str, "id": str, "size": (int, None), "owners": [str], "holders": [str]}
 NAME = {"name": str, "kind": str, "size": int, "mtime": str, "target": (str, None)}
 UPLOAD = {"id": int, "user": str, "path": str, "session": int, "saved_bytes": (int, None)}
+PARTIAL = {"id": int, "user": str, "path": str, "partial_bytes": int, "mtime": str, "uploading": bool,
+           "expires": (str, None)}
 FILE = {"user": str, "path": str, "file": int, "version": int, "partial": bool, "size": int, "mtime": str, "mode": str,
         "digest": str, "depth": int, "chunk_count": int, "replicas": int, "health": str, "lacking": int,
         "silent": [str], "chunks": [CHUNK]}
@@ -55,6 +57,9 @@ class FilesApi:
                 Field("limit", "whole", f"how many chunks to show; {DEFAULT_CHUNKS} unless given", high=MAX_CHUNKS))),
             Operation("GET", f"{V1}/files", "List a folder of a user's, by name", self._list, {"files": [NAME]},
                       query=(path, Field("after", "text", "only names after this one"), limit)),
+            Operation("GET", f"{V1}/partials", "List all users' partial uploads in and below a directory",
+                      self._partials, {"partials": [PARTIAL]},
+                      query=(path, Field("after", "whole", "only those after this id"), limit)),
             Operation("GET", f"{V1}/uploads", "List the uploads under way", self._uploads, {"uploads": [UPLOAD]},
                       query=(Field("after", "whole", "only those after this id"), limit))]
 
@@ -67,6 +72,17 @@ class FilesApi:
         return {"files": [{"name": text_of(entry["name"]), "kind": entry["kind"], "size": entry["size"],
                            "mtime": iso(max(0, entry["mtime"]) * 1000),
                            "target": text_of(entry["target"]) if "target" in entry else None} for entry in found]}
+
+    async def _partials(self, call: Call) -> Any:
+        await self._epoch.barrier()
+        found = self._state.machine.inspection.partials(
+            call.query["path"], call.query.get("after", 0), call.query.get("limit", MAX_NAMES))
+        if isinstance(found, Rejection):
+            raise Rejected(found.code, found.text)
+        return {"partials": [
+            {"id": row.id, "user": row.uploader, "path": row.path, "partial_bytes": row.size,
+             "mtime": iso(row.touched_ms), "uploading": row.expires_ms is None,
+             "expires": None if row.expires_ms is None else iso(row.expires_ms)} for row in found]}
 
     async def _uploads(self, call: Call) -> Any:
         await self._epoch.barrier()

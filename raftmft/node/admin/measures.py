@@ -19,7 +19,8 @@ def _of_cluster(node: Parts) -> dict[str, float]:
         "members": len(facts.members), "members_alive": list(facts.states.values()).count("alive"),
         "can_lose_members": status["can_lose"]["members"], "can_lose_disks": status["can_lose"]["disks"],
         "copies_to_make": status["to_copy"]["chunks"], "feature_level": facts.level,
-        "files": files, "file_bytes": size, "audit_records": machine.audit.count,
+        "files": files, "file_bytes": size, "partial_bytes": machine.catalog.total_partial_bytes(),
+        "audit_records": machine.audit.count,
         **{f"events_{name}": count for name, count in machine.rules.counts().items()}}
 
 

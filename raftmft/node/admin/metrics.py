@@ -39,6 +39,7 @@ GAUGES = {
     "reclaimable_bytes": "Bytes on the disk that belong to no chunk any more and can be given back",
     "files": "Published files in the whole cluster",
     "file_bytes": "Bytes of published files in the whole cluster",
+    "partial_bytes": "Bytes of partial uploads in the whole cluster; they count in quotas, but not in file_bytes",
     "audit_records": "Records in the audit log",
     "events_waiting": "Events of rules that are being tried, in the whole cluster",
     "events_failed": "Events that were given up; see raftmft event list --failed",

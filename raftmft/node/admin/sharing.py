@@ -21,7 +21,7 @@ from raftmft.node.tenants.proposing import arrange
 
 _MORE: dict[str, Fields] = {
     GROUP: {"members": [str]},
-    FOLDER: {"files": int, "used_bytes": int,
+    FOLDER: {"files": int, "used_bytes": int, "partial_bytes": int,
              "grants": [dict.fromkeys(("kind", "name", "at", "path", "rights"), str)]}}
 _WHICH = (Field(USER, "text", "for this user"), Field(GROUP, "text", "or for this group"),
           Field("at", "text", "where they see the folder"), Field("path", "text", "a path inside the folder"))
@@ -133,7 +133,8 @@ class SharingApi:
         if kind == GROUP:
             return {**fields, "members": [one for one in self._catalog.members(name) if self._managers.has(part, one)]}
         files, size = self._catalog.stored(kind, name)
-        return {**fields, "files": files, "used_bytes": size, "grants": self._catalog.grants_of(name)}
+        return {**fields, "files": files, "used_bytes": size, "partial_bytes": self._catalog.partial_bytes(kind, name),
+                "grants": self._catalog.grants_of(name)}
 
 
 def _name(call: Call) -> str:

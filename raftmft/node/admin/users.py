@@ -33,7 +33,8 @@ HASHING, USERS_A_TURN = 2, 100
 KEY = {"fingerprint": str, "key": str, "from": [str], "expires": (str, None), "type": str, "bits": int,
        "comment": str}
 USER = {"name": str, "uid": int, **shape_of(terms.USER),
-        "has_password": bool, "has_totp": bool, "files": int, "used_bytes": int, "sessions": int, "keys": [KEY]}
+        "has_password": bool, "has_totp": bool, "files": int, "used_bytes": int, "partial_bytes": int,
+        "sessions": int, "keys": [KEY]}
 _NAME = Field("name", "text", "the user's name")
 _NEWER = body_of(terms.USER, (*COLUMNS, "keys", "directory"))
 """Without any of these a request is a command that every feature level has."""
@@ -172,7 +173,8 @@ class UsersApi:
         return {
             "name": row.name, "uid": row.uid, **fields, "has_password": bool(row.password_hash),
             "has_totp": machine.totp.get(row.name) is not None, "files": row.files, "used_bytes": row.used_bytes,
-            "sessions": machine.sessions.count_of(row.uid), "keys": [_key(key) for key in machine.users.keys(row.name)],
+            "partial_bytes": row.partial_bytes, "sessions": machine.sessions.count_of(row.uid),
+            "keys": [_key(key) for key in machine.users.keys(row.name)],
         }
 
     async def _hash(self, name: str, body: dict[str, Any]) -> str | None:

@@ -8,6 +8,7 @@ import { T } from "../texts.js";
 import {
   badge, buttons, code, facts, Filter, Input, link, List, Loaded, PAGE_ROWS, pager, Table, text, when, word,
 } from "../widgets.js";
+import { used } from "./terms.js";
 
 const names = (all) => all.join(", ");
 /** Where a user's name would stand, a shared folder's has a colon before it. */
@@ -24,7 +25,7 @@ function trail(path) {
 const Homes = ({ query: { text: contains, after } }) => html`
   <${Filter}><${Input} name="text" label=${T.findUser} value=${contains} /><//>
   <${List} path="/users" of="users" query=${{ contains, after }} pagedBy="name" label=${T.homes} words="user list"
-    columns=${{ name: (name) => link(name, "files", { path: `/${name}` }), files: null, used_bytes: size }} />`;
+    columns=${{ name: (name) => link(name, "files", { path: `/${name}` }), files: null, used_bytes: used }} />`;
 
 export function Files({ query }) {
   const { path, after } = query;
@@ -38,7 +39,28 @@ export function Files({ query }) {
         kind: word,
         size: (bytes, { kind }) => (kind === "file" ? size(bytes) : ""),
         mtime: (mtime) => when(mtime),
-      }} />`;
+      }} />
+    <${Partials} path=${path} after=${query.partial} />`;
+}
+
+/** Shown only if there are any. */
+function Partials({ path, after }) {
+  const state = useAnswer("/partials", { path, after, limit: PAGE_ROWS + 1 });
+  const rows = state.value?.partials ?? [];
+  if (!rows.length && !after) return null;
+  const show = () => html`
+    <${Table} label=${T.partials} rows=${rows.slice(0, PAGE_ROWS)} columns=${{
+      path: null,
+      uploader: (_, { user }) => link(user, "user", { name: user }),
+      size: (_, { partial_bytes }) => size(partial_bytes),
+      mtime: (mtime) => when(mtime),
+      kept_until: (_, { expires }) => when(expires, T.stillUploading),
+    }} />
+    ${pager("partial", rows.length > PAGE_ROWS && rows[PAGE_ROWS - 1].id)}`;
+  return html`
+    <h2>${T.partials}</h2>
+    <p>${T.aboutPartials}</p>
+    <${Loaded} state=${state} show=${show} words="file list --partials ${quoted(path)}" />`;
 }
 
 export function File({ query: { path = "", first } }) {

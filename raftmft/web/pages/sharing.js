@@ -1,11 +1,11 @@
 // Groups, and the folders that people share.
 
 import { useAnswer } from "../api.js";
-import { quoted, size } from "../format.js";
+import { quoted } from "../format.js";
 import { html } from "../preact.js";
 import { T } from "../texts.js";
 import { buttons, facts, Filter, Input, link, Loaded, PagedTable, text, word } from "../widgets.js";
-import { Grants, grantsTable, quota, termsOf } from "./terms.js";
+import { Grants, grantsTable, quota, termsOf, used } from "./terms.js";
 
 const names = (all) => all.join(", ") || T.none;
 const count = (all) => all.length;
@@ -29,7 +29,7 @@ export const Groups = ({ query }) => html`
 
 export const Folders = ({ query }) => html`
   <${All} kind="folder" of="folders" query=${query}
-    columns=${{ files: null, used_bytes: size, quota_bytes: quota }} />`;
+    columns=${{ files: null, used_bytes: used, quota_bytes: quota }} />`;
 
 export function Group({ query: { name = "?" } }) {
   const show = (group) => html`
@@ -49,8 +49,8 @@ export function Group({ query: { name = "?" } }) {
 export function Folder({ query: { name = "?" } }) {
   const show = (folder) => html`
     <h2>${text(name)}</h2>
-    ${facts({ files: folder.files, used_bytes: size(folder.used_bytes), quota_bytes: quota(folder.quota_bytes),
-      ...termsOf(folder) })}
+    ${facts({ files: folder.files, used_bytes: used(folder.used_bytes, folder),
+      quota_bytes: quota(folder.quota_bytes), ...termsOf(folder) })}
     <p class="links">${link(T.pages.files, "files", { path: `/:${folder.name}` })}</p>
     ${buttons(["folderSet", "folderRemove"], folder, name)}
     <h2>${T.labels.grants}</h2>

@@ -11,6 +11,10 @@ const TERMS = ["directory", "must_change_password", "expires", "max_files", "max
 
 export const quota = (bytes) => (bytes ? size(bytes) : T.none);
 
+/** The usage of a user or folder as the quota counts it, and how much of that is in partial uploads. */
+export const used = (bytes, { partial_bytes }) =>
+  (partial_bytes ? T.withPartial(size(bytes), size(partial_bytes)) : size(bytes));
+
 export function limit(key, value) {
   if (key.endsWith("_bytes")) return size(value);
   if (key.endsWith("_rate")) return T.aSecond(size(value));

@@ -2,13 +2,13 @@
 
 import { MANAGER } from "../actions.js";
 import { useAnswer } from "../api.js";
-import { quoted, size } from "../format.js";
+import { quoted } from "../format.js";
 import { html, Panel, useContext } from "../preact.js";
 import { T } from "../texts.js";
 import {
   badge, buttons, code, facts, Filter, Input, link, List, Loaded, PagedTable, Table, text, when,
 } from "../widgets.js";
-import { folderLink, Grants, groupLinks, limit, quota, termsOf } from "./terms.js";
+import { folderLink, Grants, groupLinks, limit, quota, termsOf, used } from "./terms.js";
 
 const stateOf = ({ enabled, expires }) =>
   badge(!enabled ? "disabled" : Date.parse(expires) <= Date.now() ? "expired" : "enabled");
@@ -28,7 +28,7 @@ export const Users = ({ query: { text: contains, after } }) => html`
       has_totp: null,
       sessions: null,
       files: null,
-      used_bytes: size,
+      used_bytes: used,
       quota_bytes: quota,
     }} />`;
 
@@ -39,7 +39,7 @@ export function User({ query: { name = "?", at } }) {
     return html`
       <h2>${text(name)}</h2>
       ${facts({ state: stateOf(user), has_password, has_totp, read_only, sessions,
-        groups: groupLinks(user.groups), files, used_bytes: size(user.used_bytes),
+        groups: groupLinks(user.groups), files, used_bytes: used(user.used_bytes, user),
         quota_bytes: quota(user.quota_bytes), ...termsOf(user) })}
       <p class="links">
         ${seesAll && link(T.pages.files, "files", { path: `/${name}` })}
