@@ -54,6 +54,8 @@ KINDS: dict[str, tuple[str, Callable[[], Rounds]]] = {
     "mutants": ("each rule of the consensus broken: some seed must fail", lambda: repeat(["tests.sim.mutate"])),
     "clients": ("every client through every scenario; the second round is the long form",
                 lambda: chain([["tests.e2e.clients.table"]], repeat(["tests.e2e.clients.table", "--long"]))),
+    "workflows": ("every client uploads into a drop box with a move rule, a write-once folder and inspected folders",
+                  lambda: repeat(["tests.e2e.clients.workflow_table"])),
 }
 
 

@@ -78,6 +78,8 @@ class Client:
     keeps_times: ClassVar[bool] = False
     keeps_modes: ClassVar[bool] = False
     environment: dict[str, str] = field(default_factory=dict)
+    is_strict: bool = False
+    """Output on standard error is a failure. Some programs report a refused request there, and still exit with 0."""
 
     @property
     def name(self) -> str:
@@ -151,15 +153,16 @@ class Client:
 
     def run(self, words: list[str], text: str = "", **environment: str) -> str:
         """Runs a program; its output. AssertionError with what it said if it fails."""
-        return run(*words, text=text, **self.environment, **environment)
+        return run(*words, text=text, is_strict=self.is_strict, **self.environment, **environment)
 
 
-def run(*words: object, text: str = "", **environment: str) -> str:
-    """A program's output; AssertionError with all that it said if it fails."""
+def run(*words: object, text: str = "", is_strict: bool = False, **environment: str) -> str:
+    """A program's output. Raises AssertionError if it fails or, with `is_strict`, writes to standard error."""
     done = subprocess.run([str(word) for word in words], input=text.encode(), capture_output=True, timeout=LIMIT_S,
                           env={**os.environ, **environment}, check=False)
     said = done.stdout.decode(errors="replace")
-    assert done.returncode == 0, f"{words[0]}: {done.returncode} {said}\n{done.stderr.decode(errors='replace')}"
+    has_failed = done.returncode != 0 or (is_strict and done.stderr)
+    assert not has_failed, f"{words[0]}: {done.returncode} {said}\n{done.stderr.decode(errors='replace')}"
     return said
 
 
