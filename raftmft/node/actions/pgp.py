@@ -1,41 +1,46 @@
-"""The actions `decrypt` and `encrypt`, by the host's gpg.
+"""The actions `decrypt` and `encrypt`, which use the host's gpg.
 
-gpg gives out plain text before it knows whether the message is whole. So its output is stored as it comes, and gets its
-end, and with that a name, only after gpg has ended well. Each run has a home of its own, in memory where the host has
-that; gpg's agent ends when the home is removed.
+gpg writes output before it knows whether a message is intact. The output is therefore stored as it arrives, but the
+stream ends, and the file is published, only after every check has passed.
+
+`decrypt` is a pipeline; pgp_packets.py explains why a plain `gpg --decrypt` is not enough:
+
+    file -> [gpg --dearmor] -> EncryptedMessage -> gpg --unwrap -> read_content -> result
+                                                                                -> [gpg --verify]
 """
 
 from __future__ import annotations
 
-import os
-from collections.abc import Iterator
-from contextlib import aclosing, contextmanager
+import codecs
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
+from contextlib import aclosing, asynccontextmanager, suppress
 from functools import partial
-from pathlib import Path
-from tempfile import TemporaryDirectory
 
 import trio
 
 from raftmft.core.amounts import size_of
-from raftmft.node.actions import running
+from raftmft.core.names import bytes_of
+from raftmft.node.actions import gpg_status, pgp_packets
 from raftmft.node.actions.base import Facts, Failed, Job, Kind, Options, is_yes
 from raftmft.node.actions.files import TARGET_OPTIONS, check_target, target_of
+from raftmft.node.actions.gpg import Gpg, temporary_gpg
+from raftmft.node.actions.gpg_status import HIDDEN_RECIPIENT, Key, Report, listed
+from raftmft.node.actions.pgp_packets import EncryptedMessage, MalformedMessage, Reader
+from raftmft.node.actions.running import Sink
 
-MEMORY = "/dev/shm"
-MAX_STATUS_BYTES = 1 << 20
 TIMEOUT_S = 600
-_LACKS = {b"DECRYPTION_OKAY": "the file is not encrypted", b"GOODSIG": "the file has no valid signature by the signer",
-          b"END_ENCRYPTION": "gpg did not finish"}
+MAX_EMBEDDED_NAME_BYTES = 255
+TEXT_SAMPLE_BYTES = 64
 
 
-def _check(key: str, signer: str, options: Options) -> None:
+def _check(key_kind: str, signer_kind: str, switch: str, options: Options) -> None:
     check_target(options)
-    is_yes({"armor": "no", **options}, "armor")
+    is_yes(options, switch)
     if not size_of(options["limit"]):
-        raise ValueError("limit is the largest result, like 10GiB")
-    for option, kind in (("key", key), ("signer", signer)):
+        raise ValueError("limit is the maximum size of the result, like 10GiB")
+    for option, kind in (("key", key_kind), ("signer", signer_kind)):
         if options[option] and f"-----BEGIN PGP {kind} KEY BLOCK-----" not in options[option]:
-            raise ValueError(f"{option} is a {kind.lower()} key: give {option}=@FILE, made by gpg --armor "
+            raise ValueError(f"{option} must be a {kind.lower()} key: give {option}=@FILE, made by gpg --armor "
                              f"--export{'-secret-keys' * (kind == 'PRIVATE')}")
 
 
@@ -44,69 +49,174 @@ def _describe(verb: str, options: Options, facts: Facts) -> str:
 
 
 async def _decrypt(options: Options, job: Job) -> None:
-    with _home(options) as home:
-        await _import(home, "key")
-        if options["signer"]:
-            await _import(home, "signer")
-            await _convert(home, ["--decrypt"], [b"DECRYPTION_OKAY", b"GOODSIG"], options, job)
-        else:  # a signature by an unknown key would be an error
-            await _convert(home, ["--skip-verify", "--decrypt"], [b"DECRYPTION_OKAY"], options, job)
+    with temporary_gpg(options["passphrase"]) as gpg:
+        fingerprints = await gpg.import_keys("key", options["key"])
+        signers = await gpg.import_keys("signer", options["signer"]) if options["signer"] else []
+        async with aclosing(job.content()) as content, _publishing(options, job) as result, _tasks() as tasks:
+            message = Reader.of(content)
+            if await message.peek(len(codecs.BOM_UTF8)) == codecs.BOM_UTF8:
+                await message.read(len(codecs.BOM_UTF8))
+            if not _is_binary(await message.peek(TEXT_SAMPLE_BYTES)):
+                message = _start_stage(tasks, partial(_dearmor, gpg, message))
+            packets = _start_stage(tasks, partial(_unwrap, gpg, message, fingerprints, is_yes(options, "mdc")))
+            if signers:
+                await _read_signed(gpg, packets, result, signers)
+            else:
+                await _read(packets, result, None)
+
+
+def _is_binary(start: bytes) -> bool:
+    """Text before the armor may begin with a letter that looks like a packet header, but it has no control bytes."""
+    is_text = len(start) == TEXT_SAMPLE_BYTES and all(byte >= 0x20 or byte in b"\t\r\n" for byte in start)
+    return pgp_packets.starts_with_packet(start) and not is_text
+
+
+async def _dearmor(gpg: Gpg, text: Reader, sink: Sink) -> None:
+    has_output = False
+
+    async def forward(piece: bytes) -> None:
+        nonlocal has_output
+        has_output = True
+        await sink(piece)
+
+    async def blocks() -> AsyncGenerator[bytes, None]:
+        yield b"\n"  # otherwise gpg may mistake the text for binary data
+        while block := await text.read():
+            yield block
+
+    async with aclosing(blocks()) as stdin:
+        report = await gpg.run_on_message("--dearmor", stdin=stdin, sink=forward)
+    if not has_output and (report.has("NODATA") or not report.exit_code):
+        raise MalformedMessage(pgp_packets.NOT_PGP)
+    if report.exit_code:  # a wrong armor checksum has no status line
+        raise MalformedMessage
+
+
+async def _unwrap(gpg: Gpg, source: Reader, fingerprints: list[str], needs_mdc: bool, sink: Sink) -> None:
+    message = EncryptedMessage(source)
+    async with aclosing(message.packets()) as packets:
+        report = await gpg.run_on_message(*([] if needs_mdc else ["--ignore-mdc-error"]), "--unwrap", "--decrypt",
+                                          stdin=packets, sink=sink)
+    if not gpg_status.has_session_key(report):
+        raise await _explain_missing_session_key(gpg, report, fingerprints)
+    gpg_status.check_decryption(report, is_protected=message.is_protected, needs_mdc=needs_mdc)
+
+
+async def _explain_missing_session_key(gpg: Gpg, report: Report, fingerprints: list[str]) -> Failed:
+    keys = await gpg.list_keys(fingerprints, private=True)  # raises if the agent has died
+    recipients = [words[0] for words in report.all("ENC_TO")]
+    addressed = [key for key in keys if any(part.has_secret and part.key_id in recipients for part in key.parts)]
+    # gpg 2.2 does not report a wrong passphrase while it tries keys for a hidden recipient.
+    candidates = keys if HIDDEN_RECIPIENT in recipients else addressed
+    if locked := [key for key in candidates if not await gpg.can_unlock(key)]:
+        return gpg_status.wrong_passphrase(locked)
+    if not recipients and report.has("NEED_PASSPHRASE_SYM"):
+        return Failed("the message is encrypted with a passphrase instead of a key, and passphrase= does not match; "
+                      "ask the sender to encrypt to your public key", final=True)
+    if addressed or not recipients:
+        return MalformedMessage()
+    wanted = listed("a hidden recipient" if key_id == HIDDEN_RECIPIENT else key_id for key_id in recipients)
+    parts = [part for key in keys for part in key.parts if part.has_secret]
+    available = listed(part.key_id for part in parts if "e" in part.capabilities)
+    return Failed(f"no matching secret key: the message is encrypted to {wanted}, but key= has "
+                  f"{available or 'no decryption key'}; send the sender your current public key", final=True)
+
+
+async def _read(packets: Reader, result: Sink, verifier: Sink | None) -> bool:
+    """Returns whether the message is signed."""
+    try:
+        return await pgp_packets.read_content(packets, result, verifier)
+    except MalformedMessage:
+        await packets.skip_rest()  # if gpg failed, its error is the real cause
+        raise
+
+
+async def _read_signed(gpg: Gpg, packets: Reader, result: Sink, signers: list[str]) -> None:
+    send, receive = trio.open_memory_channel[bytes](0)
+    is_signed = False
+
+    async def to_verifier(piece: bytes) -> None:
+        with suppress(trio.BrokenResourceError):  # gpg may exit before it has read everything
+            await send.send(piece)
+
+    async def read() -> None:
+        nonlocal is_signed
+        is_signed = await _read(packets, result, to_verifier)
+        send.close()
+
+    async with _tasks() as tasks:
+        tasks.start_soon(read)
+        with receive:
+            report = await gpg.verify(receive)
+    if not is_signed:
+        raise Failed("the file is not signed, but signer= requires a signature; ask the sender to sign it", final=True)
+    keys = await gpg.list_keys(signers) if report.has("EXPKEYSIG", "EXPSIG") else []
+    gpg_status.check_signatures(report, keys)
 
 
 async def _encrypt(options: Options, job: Job) -> None:
-    with _home(options) as home:
-        words = ["--recipient-file", f"{home}/key", "--encrypt", *["--armor"] * is_yes(options, "armor")]
-        if options["signer"]:
-            await _import(home, "signer")
-            words.append("--sign")
-        await _convert(home, words, [b"END_ENCRYPTION"], options, job)
+    with temporary_gpg(options["passphrase"]) as gpg:
+        name = bytes_of(job.facts["name"])[:MAX_EMBEDDED_NAME_BYTES].decode(errors="surrogateescape")
+        arguments = ["--utf8-strings", "--set-filename", name, "--encrypt", *["--armor"] * is_yes(options, "armor")]
+        recipients = await gpg.list_keys(await gpg.import_keys("key", options["key"]))
+        if unusable := [f"{key.name} {problem}" for key in recipients if (problem := key.problem("e"))]:
+            raise Failed(f"recipient key {listed(unusable)}; renew it, or remove it from key=", final=True)
+        for key in recipients:
+            arguments += ["--recipient", key.fingerprint]
+        signer = await _import_signer(gpg, options["signer"]) if options["signer"] else None
+        if signer:
+            arguments += ["--sign", "--local-user", signer.fingerprint]
+        async with aclosing(job.content()) as content, _publishing(options, job) as result:
+            gpg_status.check_encryption(await gpg.run(*arguments, stdin=content, sink=result), signer=signer)
 
 
-@contextmanager
-def _home(options: Options) -> Iterator[Path]:
-    with TemporaryDirectory(prefix="raftmft-gpg-", dir=MEMORY if os.access(MEMORY, os.W_OK) else None,
-                            ignore_cleanup_errors=True) as folder:
-        home = Path(folder)
-        for option in ("key", "signer", "passphrase"):
-            (home / option).write_bytes(options[option].encode())
-        # Otherwise each new agent spends a second on measuring the processor.
-        (home / "gpg-agent.conf").write_text("s2k-count 65536\ndisable-scdaemon\n")
-        yield home
+async def _import_signer(gpg: Gpg, text: str) -> Key:
+    """Returns the first private key that can sign."""
+    keys = await gpg.list_keys(await gpg.import_keys("signer", text), private=True)
+    for key in keys:
+        if not key.problem("s"):
+            return key
+    raise Failed(f"signing key {keys[0].name} {keys[0].problem('s')}; renew or replace it in signer=", final=True)
 
 
-def _gpg(home: Path, *words: str) -> list[str]:
-    return ["gpg", "--homedir", str(home), "--batch", "--quiet", "--no-options", "--disable-dirmngr", "--trust-model",
-            "always", "--pinentry-mode", "loopback", "--passphrase-file", f"{home}/passphrase", *words]
-
-
-async def _import(home: Path, option: str) -> None:
-    if (await running.run(_gpg(home, "--import", f"{home}/{option}"))).status:  # what it says may quote the key
-        raise Failed(f"gpg cannot import {option}=; export it anew, and see that gpg-agent is installed")
-
-
-async def _convert(home: Path, words: list[str], wanted: list[bytes], options: Options, job: Job) -> None:
-    """`wanted`: the words that gpg must report, in a file of their own, where no message can forge them."""
-    target, left = target_of(options["to"], job.facts), size_of(options["limit"])
+@asynccontextmanager
+async def _publishing(options: Options, job: Job) -> AsyncIterator[Sink]:
+    """Yields a sink for the result, which is published only if the block ends without an exception."""
+    target = target_of(options["to"], job.facts)
+    remaining_bytes = size_of(options["limit"])
     send, receive = trio.open_memory_channel[bytes](0)
 
-    async def take(piece: bytes) -> None:
-        nonlocal left
-        if (left := left - len(piece)) < 0:
-            raise Failed(f"the result is larger than {options['limit']}; if that is meant, raise limit=", final=True)
+    async def sink(piece: bytes) -> None:
+        nonlocal remaining_bytes
+        remaining_bytes -= len(piece)
+        if remaining_bytes < 0:
+            raise Failed(f"the result is larger than {options['limit']}; if that is expected, raise limit=", final=True)
         await send.send(piece)
 
+    async with _tasks() as tasks:
+        tasks.start_soon(job.write, target, receive)
+        yield sink
+        send.close()
+
+
+def _start_stage(tasks: trio.Nursery, stage: Callable[[Sink], Awaitable[None]]) -> Reader:
+    """Starts a stage of the pipeline and returns its output, which ends only if the stage succeeds."""
+    send, receive = trio.open_memory_channel[bytes](0)
+
+    async def run() -> None:
+        await stage(send.send)
+        send.close()
+
+    tasks.start_soon(run)
+    return Reader.of(receive)
+
+
+@asynccontextmanager
+async def _tasks() -> AsyncIterator[trio.Nursery]:
+    """A nursery that raises its first exception instead of a group."""
     try:
-        async with trio.open_nursery() as nursery, aclosing(job.content()) as content:
-            nursery.start_soon(job.write, target, receive)
-            ran = await running.run(_gpg(home, "--status-file", f"{home}/status", *words), content, sink=take)
-            if ran.status:
-                raise Failed(ran.last_line or f"gpg ended with {ran.status}", final=ran.status > 0)
-            with (home / "status").open("rb") as status:
-                said = b"\n" + status.read(MAX_STATUS_BYTES)
-            for word in wanted:
-                if b"\n[GNUPG:] " + word not in said:
-                    raise Failed(_LACKS[word], final=True)
-            send.close()
+        async with trio.open_nursery() as nursery:
+            yield nursery
     except ExceptionGroup as group:
         raise group.exceptions[0] from None
 
@@ -114,8 +224,8 @@ async def _convert(home: Path, words: list[str], wanted: list[bytes], options: O
 _OPTIONS = {"key": None, "signer": "", "passphrase": "", **TARGET_OPTIONS, "limit": "10GiB"}
 _kind = partial(Kind, secrets=("key", "signer", "passphrase"), timeout_s=TIMEOUT_S, needs_file=True)
 KINDS = {
-    "decrypt": _kind({**_OPTIONS, "to": "{{stem}}"}, partial(_check, "PRIVATE", "PUBLIC"),
+    "decrypt": _kind({**_OPTIONS, "to": "{{stem}}", "mdc": "yes"}, partial(_check, "PRIVATE", "PUBLIC", "mdc"),
                      partial(_describe, "decrypt"), _decrypt),
-    "encrypt": _kind({**_OPTIONS, "to": "{{name}}.pgp", "armor": "no"}, partial(_check, "PUBLIC", "PRIVATE"),
+    "encrypt": _kind({**_OPTIONS, "to": "{{name}}.pgp", "armor": "no"}, partial(_check, "PUBLIC", "PRIVATE", "armor"),
                      partial(_describe, "encrypt"), _encrypt),
 }
