@@ -8,12 +8,19 @@ import os
 import re
 import sys
 from collections.abc import AsyncGenerator
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 
+import trio
+
+from raftmft.core.amounts import duration_of
+from raftmft.core.errors import RaftmftError
 from raftmft.core.names import bytes_of, text_of
 from raftmft.node.actions import reach, running
 from raftmft.node.actions.base import Facts, Failed, Job, Kind, Options, check_template, fill, is_yes
 
+TIMEOUT_S = 600
+MAX_LAST_SAVE_S = 5
+_FINAL_STATUS = os.EX_DATAERR
 _PUSHER = (sys.executable, "-P", "-W", "ignore", "-m", "raftmft.sftp.ssh.pusher")
 _PIN = re.compile(r"SHA256:[A-Za-z0-9+/]{43}|(?:ssh-ed25519|ssh-rsa|ecdsa-sha2-nistp\d+)[ \t]+AAAA[A-Za-z0-9+/]{64,}=*")
 
@@ -33,7 +40,8 @@ def _target(template: str, facts: Facts) -> bytes:
 
 def _check(options: Options) -> None:
     reach.server_of(options["server"], 22)
-    is_yes(options, "overwrite")
+    for name in ("overwrite", "temporary", "ssh_rsa"):
+        is_yes(options, name)
     check_template(to := options["to"])
     if not to or "\\" in to or {".", ".."} & set(to.split("/")):
         raise ValueError("to is a path on the server like in/ or /in/{{date}}/{{name}}, without . or .. or backslashes")
@@ -49,29 +57,104 @@ def _describe(options: Options, facts: Facts) -> str:
     return f"push {facts['file']} to {text_of(_target(options['to'], facts))} at {options['user']}@{options['server']}"
 
 
-async def _perform(options: Options, job: Job) -> None:
+class _Link:
+    """Serves the requests of the push process, which sftp/ssh/push_link.py describes."""
+
+    def __init__(self, job: Job) -> None:
+        self.is_delivered = False
+        self._job = job
+        self._latest = job.progress
+        self._saved: str | None = job.progress
+        self._partial_line = b""
+        # The process waits for each reply, so at most a rewind and one other request are queued.
+        self._enqueue, self._requests = trio.open_memory_channel[str](2)
+
+    async def receive(self, output: bytes) -> None:
+        """Handles the process's standard output. Raises RaftmftError if progress that must be saved was not."""
+        *lines, self._partial_line = (self._partial_line + output).split(b"\n")
+        for line in lines:
+            request, _, progress = line.decode().partition(" ")
+            if request == "save":
+                await self.save(progress)
+            if progress:
+                self._latest = progress
+            if request == "checkpoint":
+                with suppress(RaftmftError):
+                    await self.save(progress)
+            elif request == "done":
+                self.is_delivered = True
+            elif request != "note":
+                await self._enqueue.send(request)
+
+    async def replies(self, order: bytes) -> AsyncGenerator[bytes, None]:
+        """Yields the process's standard input."""
+        yield order + b"\n"
+        while True:
+            async with aclosing(self._job.content()) as content:
+                while (request := await self._requests.receive()) != "rewind":
+                    piece = await _next_piece(content) if request == "read" else b""
+                    yield len(piece).to_bytes(4) + piece
+
+    async def save(self, progress: str) -> None:
+        """Commits the progress unless it is unchanged. Raises RaftmftError."""
+        if progress != self._saved:
+            self._saved = None  # if the commit fails, its outcome is unknown
+            await self._job.save_progress(progress)
+            self._saved = progress
+
+    async def save_for_next_attempt(self) -> None:
+        """Tries to commit the latest progress, even if the action has timed out."""
+        with trio.move_on_after(MAX_LAST_SAVE_S, shield=True), suppress(RaftmftError):
+            await self.save(self._latest)
+
+
+async def _next_piece(content: AsyncGenerator[bytes, None]) -> bytes:
+    async for piece in content:
+        if piece:
+            return piece
+    return b""
+
+
+def _hashed(text: str) -> str:
+    return hashlib.sha256(text.encode()).hexdigest()[:24]
+
+
+async def _order(options: Options, job: Job) -> bytes:
+    """Returns the Order of sftp/ssh/push_link.py as JSON."""
     host, port = reach.server_of(options["server"], 22)
-    # A member takes up its own leftover, and never writes into the file of one that was wrongly held for dead.
-    mark = hashlib.sha256(f"{job.key} {job.settings.name}".encode()).hexdigest()[:24]
-    order = {"addresses": await reach.resolve(job.machine, job.settings, host, port), "port": port,
-             "pins": _PIN.findall(options["host_key"]), "overwrite": is_yes(options, "overwrite"),
-             "target": _target(options["to"], job.facts).hex(), "temporary": f".raftmft-{mark}.part",
-             **{name: options[name].rstrip("\r\n") for name in ("user", "password", "key", "passphrase")}}
+    target = _target(options["to"], job.facts).hex()
+    is_temporary = is_yes(options, "temporary")
+    scope = _hashed(json.dumps([job.key, host, port, options["user"], target, is_temporary]))
+    return json.dumps({
+        "addresses": await reach.resolve(job.machine, job.settings, host, port), "port": port,
+        "pins": _PIN.findall(options["host_key"]), "ssh_rsa": is_yes(options, "ssh_rsa"),
+        "target": target, "overwrite": is_yes(options, "overwrite"),
+        "temporary": f".raftmft-{_hashed(f'{job.key} {job.settings.name}')}.part" if is_temporary else "",
+        "backup": f".raftmft-{scope}.old.part", "scope": scope, "progress": job.progress,
+        "timeout_s": duration_of(options.get("timeout", f"{TIMEOUT_S}s")),
+        **{name: options[name].rstrip("\r\n") for name in ("user", "password", "key", "passphrase")}}).encode()
 
-    async def pieces() -> AsyncGenerator[bytes, None]:
-        yield json.dumps(order).encode() + b"\n"
-        async with aclosing(job.content()) as content:
-            async for piece in content:
-                yield piece
 
-    # asyncssh wants to know the local user's name, and in a container there may be none.
+async def _perform(options: Options, job: Job) -> None:
+    link = _Link(job)
+    # asyncssh needs the local user's name, and a container may have none.
     env = {"PYTHONPATH": os.pathsep.join(map(os.path.abspath, sys.path)), "USER": "raftmft"}
-    async with aclosing(pieces()) as stdin:
-        ran = await running.run(_PUSHER, stdin, env=env)
-    if ran.status:
-        raise Failed(f"{options['server']}: {ran.last_line or f'the push ended with status {ran.status}'}")
+    try:
+        async with aclosing(link.replies(await _order(options, job))) as stdin:
+            ran = await running.run(_PUSHER, stdin, env=env, sink=link.receive)
+    except BaseException:
+        await link.save_for_next_attempt()
+        raise
+    if link.is_delivered:
+        return
+    is_final = ran.status == _FINAL_STATUS
+    if is_final:
+        await link.save("")  # so that `event retry` sends the file again
+    else:
+        await link.save_for_next_attempt()
+    raise Failed(f"{options['server']}: {ran.last_line or f'the push ended with status {ran.status}'}", final=is_final)
 
 
 KIND = Kind({"server": None, "user": None, "host_key": None, "key": "", "passphrase": "", "password": "",
-             "to": "{{name}}", "overwrite": "no"}, _check, _describe, _perform,
-            secrets=("key", "passphrase", "password"), timeout_s=600, needs_file=True)
+             "to": "{{name}}", "overwrite": "no", "temporary": "yes", "ssh_rsa": "no"}, _check, _describe, _perform,
+            secrets=("key", "passphrase", "password"), timeout_s=TIMEOUT_S, needs_file=True)

@@ -1,0 +1,111 @@
+"""Logs in at the server that a file is pushed to.
+
+Nothing of this host's own SSH setup is used: no configuration, known hosts, keys or agent.
+"""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Sequence
+from contextlib import suppress
+
+import asyncssh
+from asyncssh.packet import PacketDecodeError, SSHPacket
+
+from raftmft.sftp.ssh.push_link import Order, PushError
+
+MAX_CONNECT_S = 10
+MAX_SILENCE_S = 30
+_ALGORITHMS = ("ssh-ed25519", "ecdsa-sha2-nistp256", "ecdsa-sha2-nistp384", "ecdsa-sha2-nistp521", "rsa-sha2-512",
+               "rsa-sha2-256")
+_SHA1_RSA = "ssh-rsa"
+_KEXINIT_HEADER_BYTES = 17  # the message number and the cookie (RFC 4253, section 7.1)
+
+
+class _Client(asyncssh.SSHClient):
+    """Checks fingerprints, and records the host keys that were not pinned as public keys."""
+
+    def __init__(self, pins: list[str]) -> None:
+        self.shown: list[asyncssh.SSHKey] = []
+        self._pins = pins
+        self._connection: asyncssh.SSHClientConnection | None = None
+
+    def connection_made(self, conn: asyncssh.SSHClientConnection) -> None:
+        self._connection = conn
+
+    def validate_host_public_key(self, host: str, addr: str, port: int, key: asyncssh.SSHKey) -> bool:
+        self.shown.append(key)
+        return key.get_fingerprint() in self._pins
+
+    def signs_rsa_only_with_sha1(self) -> bool:
+        """Whether the server offered its RSA host key as ssh-rsa only.
+
+        Most servers just disconnect if no algorithm matches, and asyncssh has no public way to get their offer.
+        """
+        packet = SSHPacket(self._connection._server_kexinit if self._connection else b"")
+        try:
+            packet.get_bytes(_KEXINIT_HEADER_BYTES)
+            packet.get_namelist()  # the key exchange methods
+            offered = packet.get_namelist()
+        except PacketDecodeError:
+            return False
+        return _SHA1_RSA.encode() in offered and {b"rsa-sha2-256", b"rsa-sha2-512"}.isdisjoint(offered)
+
+
+def _dial(order: Order) -> socket.socket:
+    for address in order.addresses[:-1]:
+        with suppress(OSError):
+            return socket.create_connection((address, order.port), MAX_CONNECT_S)
+    return socket.create_connection((order.addresses[-1], order.port), MAX_CONNECT_S)
+
+
+def _key_pairs(key: asyncssh.SSHKey | None, ssh_rsa: bool) -> Sequence[asyncssh.SSHKeyPair] | None:
+    """Some servers announce SHA-2 signatures and accept only SHA-1, so `ssh_rsa` offers an RSA key a second time."""
+    if key is None:
+        return None
+    if not ssh_rsa or key.get_algorithm() != _SHA1_RSA:
+        return asyncssh.load_keypairs([key])
+    pairs = asyncssh.load_keypairs([key, key])
+    pairs[1].sig_algorithms = (_SHA1_RSA.encode(),)
+    return pairs
+
+
+async def log_in(order: Order) -> asyncssh.SSHClientConnection:
+    """Connects to a server that has a pinned host key. Raises PushError, asyncssh.Error or OSError.
+
+    A fingerprint does not say which of a server's keys it belongs to, so one key type after another is requested.
+    """
+    try:
+        known = [asyncssh.import_public_key(pin) for pin in order.pins if not pin.startswith("SHA256:")]
+        key = asyncssh.import_private_key(order.key + "\n", order.passphrase or None) if order.key else None
+    except ValueError as error:
+        raise PushError(f"{error}; check key=, passphrase= and host_key=") from None
+    client = _Client(order.pins)
+    shown = client.shown
+    allowed = (*_ALGORITHMS, _SHA1_RSA) if order.ssh_rsa else _ALGORITHMS
+    wanted = sorted(allowed, key=lambda name: not any(name.encode() in pin.sig_algorithms for pin in known))
+    for _ in allowed:
+        try:
+            return await asyncssh.connect(
+                sock=_dial(order), client_factory=lambda: client, known_hosts=(known, [], []),
+                server_host_key_algs=wanted, username=order.user, password=order.password or None,
+                client_keys=_key_pairs(key, order.ssh_rsa), config=None, agent_path=None, gss_host=None,
+                x509_trusted_certs=None, login_timeout=MAX_SILENCE_S, keepalive_interval=MAX_SILENCE_S)
+        except asyncssh.PermissionDenied:
+            may_need_sha1 = key is not None and key.get_algorithm() == _SHA1_RSA and not order.ssh_rsa
+            hint = ", or set ssh_rsa=yes if it accepts only SHA-1 signatures" if may_need_sha1 else ""
+            raise PushError(f"the server refused the login of {order.user}; check user, key and password{hint}"
+                            ) from None
+        except (asyncssh.HostKeyNotVerifiable, asyncssh.KeyExchangeFailed, asyncssh.ConnectionLost, ConnectionError):
+            needs_sha1 = not order.ssh_rsa and client.signs_rsa_only_with_sha1()
+            if needs_sha1 and not shown:
+                raise PushError("the server signs only with ssh-rsa (SHA-1); set ssh_rsa=yes to accept that") from None
+            if not shown or shown[-1].get_fingerprint() in order.pins:
+                raise
+        others = [name for name in wanted if name.encode() not in shown[-1].sig_algorithms]
+        if others in ([], wanted):
+            break
+        wanted = others
+    advice = ("if you pinned its RSA key, which signs only with SHA-1, set ssh_rsa=yes" if needs_sha1
+              else "ask its operator before you change host_key")
+    raise PushError(f"its host key is {shown[0].get_fingerprint()}, not the pinned one; {advice}")
