@@ -1,16 +1,18 @@
 """Runs the host's gpg in a temporary home directory, which is in memory where the host allows that.
 
-gpg-agent is started by the import of a private key, and exits when the directory is removed.
+gpg-agent is started by the import of a private key, and stopped before the directory is removed.
 """
 
 from __future__ import annotations
 
 import os
 import re
-from collections.abc import AsyncIterable, Iterator
-from contextlib import ExitStack, contextmanager
+from collections.abc import AsyncIterable, AsyncIterator
+from contextlib import ExitStack, asynccontextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
+
+import trio
 
 from raftmft.core.texts import unquoted
 from raftmft.node.actions import running
@@ -25,6 +27,7 @@ from raftmft.node.actions.gpg_status import (
 )
 
 MEMORY = "/dev/shm"
+MAX_AGENT_STOP_S = 2.0
 _BOM = "\ufeff"
 _KEY_BLOCK = re.compile(r"-----BEGIN PGP (PUBLIC|PRIVATE) KEY BLOCK-----(.*?)(?:-----END PGP|(?=-----BEGIN PGP)|\Z)",
                         re.DOTALL)
@@ -88,8 +91,8 @@ class Gpg:
         return not report.has_wrong_passphrase
 
 
-@contextmanager
-def temporary_gpg(passphrase: str) -> Iterator[Gpg]:
+@asynccontextmanager
+async def temporary_gpg(passphrase: str) -> AsyncIterator[Gpg]:
     """Only the first line of `passphrase` counts."""
     with ExitStack() as stack:
         try:
@@ -99,7 +102,19 @@ def temporary_gpg(passphrase: str) -> Iterator[Gpg]:
             raise _not_writable(error) from None
         _write(home / "passphrase", passphrase.removeprefix(_BOM).partition("\n")[0].removesuffix("\r"))
         _write(home / "gpg-agent.conf", _AGENT_CONFIGURATION)
-        yield Gpg(home)
+        try:
+            yield Gpg(home)
+        finally:
+            await _stop_agent(home)
+
+
+async def _stop_agent(home: Path) -> None:
+    """An agent normally exits when its directory is removed, but that of gpg 2.5 sometimes stays, with the keys."""
+    with trio.move_on_after(MAX_AGENT_STOP_S, shield=True), suppress(OSError, trio.BrokenResourceError):
+        async with await trio.open_unix_socket(home / "S.gpg-agent") as agent:
+            await agent.send_all(b"KILLAGENT\n")
+            async for _reply in agent:
+                pass
 
 
 def _write(path: Path, text: str) -> None:

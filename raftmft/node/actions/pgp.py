@@ -49,7 +49,7 @@ def _describe(verb: str, options: Options, facts: Facts) -> str:
 
 
 async def _decrypt(options: Options, job: Job) -> None:
-    with temporary_gpg(options["passphrase"]) as gpg:
+    async with temporary_gpg(options["passphrase"]) as gpg:
         fingerprints = await gpg.import_keys("key", options["key"])
         signers = await gpg.import_keys("signer", options["signer"]) if options["signer"] else []
         async with aclosing(job.content()) as content, _publishing(options, job) as result, _tasks() as tasks:
@@ -155,7 +155,7 @@ async def _read_signed(gpg: Gpg, packets: Reader, result: Sink, signers: list[st
 
 
 async def _encrypt(options: Options, job: Job) -> None:
-    with temporary_gpg(options["passphrase"]) as gpg:
+    async with temporary_gpg(options["passphrase"]) as gpg:
         name = bytes_of(job.facts["name"])[:MAX_EMBEDDED_NAME_BYTES].decode(errors="surrogateescape")
         arguments = ["--utf8-strings", "--set-filename", name, "--encrypt", *["--armor"] * is_yes(options, "armor")]
         recipients = await gpg.list_keys(await gpg.import_keys("key", options["key"]))
