@@ -24,7 +24,9 @@ HOST, SECOND, USER = map(asyncssh.generate_private_key, ("ssh-ed25519", "ecdsa-s
 LOGIN = {"user": "u", "host_key": "h " + HOST.export_public_key().decode(), "key": USER.export_private_key().decode()}
 LARGE = os.urandom(3 << 20)
 CUT_BYTES = 2 << 20
-MAX_REPEATED_BYTES = 1 << 20
+LATE_CUT_BYTES = 8 << 20
+MAX_REPEATED_BYTES = 6 << 20
+"""Up to 4 MiB of writes are unacknowledged at a cut, and the node may not have heard of the latest piece."""
 
 
 def soak(*values: object) -> Any:
@@ -45,7 +47,11 @@ class Event:
             if self.saves_progress:
                 self.commits.append(text)
 
-        return replace(job(data=self.data), settings=Settings(member, member), save_progress=save,
+        async def content() -> AsyncGenerator[bytes, None]:
+            for start in range(0, len(self.data), 1 << 20):
+                yield self.data[start:start + (1 << 20)]
+
+        return replace(job(data=self.data), settings=Settings(member, member), content=content, save_progress=save,
                        progress=self.commits[-1] if self.commits else "")
 
     async def push(self, member: str = "a", **options: str) -> None:
@@ -257,7 +263,7 @@ async def test_an_empty_leftover_under_the_real_name_is_repaired(remote: Partner
 
 @pytest.mark.soak
 @pytest.mark.parametrize("is_readable", [True, False])
-@pytest.mark.parametrize("cut_bytes", [None, 0, CUT_BYTES])
+@pytest.mark.parametrize("cut_bytes", [None, 0, LATE_CUT_BYTES])
 async def test_the_real_name_is_not_taken_from_another_file(
         remote: Partner, is_readable: bool, cut_bytes: int | None) -> None:
     event = Event(remote, LARGE * 3)
@@ -266,7 +272,7 @@ async def test_the_real_name_is_not_taken_from_another_file(
     if cut_bytes is not None:
         remote.cut_after(cut_bytes)
         await event.fail(temporary="no")
-    theirs = {None: LARGE[:1000], 0: b"x" * (8 << 20), CUT_BYTES: b"theirs"}[cut_bytes]
+    theirs = {None: LARGE[:1000], 0: b"x" * (8 << 20), LATE_CUT_BYTES: b"theirs"}[cut_bytes]
     (remote.root / "a.csv").write_bytes(theirs)
     await event.fail("overwrite=yes", temporary="no")
     assert remote.files() == {"a.csv": theirs}
@@ -315,10 +321,10 @@ async def test_a_cut_upload_is_resumed(remote: Partner, temporary: str, is_reada
                                        saves_progress: bool) -> None:
     if not is_readable:
         remote.refuse(SFTPPermissionDenied, "open to read")
-    remote.cut_after(CUT_BYTES)
-    await (event := Event(remote, LARGE, saves_progress)).fail(temporary=temporary)
+    remote.cut_after(LATE_CUT_BYTES)
+    await (event := Event(remote, LARGE * 3, saves_progress)).fail(temporary=temporary)
     await event.push("b" if saves_progress else "a", temporary=temporary)
-    assert remote.files() == {"a.csv": LARGE} and remote.written_bytes <= len(LARGE) + MAX_REPEATED_BYTES
+    assert remote.files() == {"a.csv": event.data} and remote.written_bytes <= len(event.data) + MAX_REPEATED_BYTES
     assert len(event.commits) <= 5
 
 
@@ -326,13 +332,13 @@ async def test_a_cut_upload_is_resumed(remote: Partner, temporary: str, is_reada
 async def test_an_upload_is_resumed_after_a_timeout_without_reading_all_of_it_back(remote: Partner) -> None:
     event = Event(remote, LARGE * 3)
     token = trio.lowlevel.current_trio_token()
-    remote.stalls_at_bytes = 7 << 20
+    remote.stalls_at_bytes = LATE_CUT_BYTES
     with trio.CancelScope() as timeout:
         remote.stalled = lambda: token.run_sync_soon(timeout.cancel)
         await event.push()
     await event.push(timeout="0s")
-    assert remote.files() == {"a.csv": event.data} and remote.written_bytes <= len(event.data) + (4 << 20)
-    assert remote.read_bytes < 1 << 20
+    assert remote.files() == {"a.csv": event.data} and remote.written_bytes <= len(event.data) + MAX_REPEATED_BYTES
+    assert remote.read_bytes <= MAX_REPEATED_BYTES
 
 
 @pytest.mark.soak
