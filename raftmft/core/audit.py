@@ -14,7 +14,7 @@ import json
 import sqlite3
 from bisect import bisect_left
 from collections.abc import Callable, Container, Iterator, Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
 from raftmft.core.errors import RaftmftError
 from raftmft.core.evidence.merkle import root_of
@@ -205,16 +205,26 @@ class AuditLog:
         return first, first
 
 
+class Subject(NamedTuple):
+    """What the listener is told beyond a record's fields. `file` is the inode, if it still has the recorded content.
+    `sequence` is the Raft index at which the client acted, if that was earlier.
+    """
+
+    file: int = 0
+    sequence: int = 0
+
+
 class AuditWriter:
     """Appends records to the chain while an entry is applied."""
 
     def __init__(self, state: State) -> None:
         self._state = state
-        self.listener: Callable[[tuple[Any, ...]], None] = lambda fields: None
+        self.listener: Callable[[tuple[Any, ...], Subject | None], None] = lambda fields, subject: None
 
     def record(self, kind: str, *, user: str | None = None, path: str | None = None, target: str | None = None,
                member: str | None = None, address: str | None = None, session: int | None = None,
-               size: int | None = None, digest: str | None = None, outcome: str = "ok") -> None:
+               size: int | None = None, digest: str | None = None, outcome: str = "ok",
+               subject: Subject | None = None) -> None:
         """One record of the entry being applied. It stands only if the entry does."""
         state = self._state
         rows = state.audit_rows
@@ -224,7 +234,7 @@ class AuditWriter:
         digest_now = state.audit_head = chain(state.audit_head, fields)
         state.audit_count += 1
         rows.append((state.index, n, *fields[1:], digest_now))
-        self.listener(fields)
+        self.listener(fields, subject)
 
     def admin(self, what: str, *, actor: str = "", member: str | None = None) -> None:
         """An administrator's change (or the cluster's own, without an actor)."""

@@ -11,6 +11,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from raftmft.core.admin_commands import ADMIN_COMMANDS
+from raftmft.core.arrival_commands import ARRIVAL_COMMANDS
 from raftmft.core.cluster_commands import (
     AdminTokenAdd,
     AdminTokenRemove,
@@ -376,5 +377,6 @@ COMMANDS: dict[int, type[Command]] = {
     **EVIDENCE_COMMANDS,
     **RULE_COMMANDS,
     **SCREENING_COMMANDS,
+    **ARRIVAL_COMMANDS,
 }
 """Numbers on the wire and on disk: never reused, never changed. A command with other fields is another command."""

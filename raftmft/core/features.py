@@ -19,13 +19,14 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
-from raftmft.core import evidence_commands, retention_commands, rule_commands, screening_commands
+from raftmft.core import arrival_commands, evidence_commands, retention_commands, rule_commands, screening_commands
 from raftmft.core.admin_commands import ADMIN_COMMANDS
 from raftmft.core.cluster_commands import MemberReturn, MemberZone
 from raftmft.core.command_base import FIFTH as FIFTH
 from raftmft.core.command_base import FIRST as FIRST
 from raftmft.core.command_base import FOURTH as FOURTH
 from raftmft.core.command_base import SECOND as SECOND
+from raftmft.core.command_base import SIXTH as SIXTH
 from raftmft.core.command_base import THIRD as THIRD
 from raftmft.core.command_base import Command
 from raftmft.core.tenant_commands import LAYOUT, TABLES, TENANT_COMMANDS
@@ -115,6 +116,8 @@ LEVELS: tuple[Level, ...] = (
         **rule_commands.TABLES,
         **screening_commands.TABLES,
     }),
+    Level(SIXTH, "temporary names, complete downloads, events in order, results of actions",
+          tuple(arrival_commands.ARRIVAL_COMMANDS.values()), arrival_commands.LAYOUT, arrival_commands.TABLES),
 )
 CURRENT = Features(LEVELS)
 """What this program knows."""

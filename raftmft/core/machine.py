@@ -15,6 +15,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from raftmft.core import arrival_commands as a
 from raftmft.core import commands as c
 from raftmft.core import features, schema
 from raftmft.core import rule_commands as r
@@ -22,12 +23,17 @@ from raftmft.core.admin_tokens import AdminTokens
 from raftmft.core.admins import Admins
 from raftmft.core.admission import Admission
 from raftmft.core.arranging import Arranging
+from raftmft.core.arrivals import FreshUploads
 from raftmft.core.audit import AuditLog, AuditWriter
 from raftmft.core.bans import Bans
 from raftmft.core.certificates import Certificates
 from raftmft.core.copies import Copies
 from raftmft.core.custody import Custody
 from raftmft.core.dedup import Dedup
+from raftmft.core.delivery.files import FileActions
+from raftmft.core.delivery.receipts import Receipts
+from raftmft.core.delivery.senders import Senders
+from raftmft.core.delivery.targets import Targets
 from raftmft.core.divergence import POINT_EVERY
 from raftmft.core.errors import ProgramTooOld, RaftmftError
 from raftmft.core.evidence_commands import AuditPack
@@ -49,7 +55,6 @@ from raftmft.core.retention.orders import Retention
 from raftmft.core.returning import Returning
 from raftmft.core.rules.book import Book
 from raftmft.core.rules.events import Events
-from raftmft.core.rules.files import FileActions
 from raftmft.core.rules.triggers import Triggers
 from raftmft.core.schema import discard, open_reader
 from raftmft.core.screening.guards import Guards
@@ -119,7 +124,9 @@ class Machine:
         self.catalog = Catalog(state, self.settings)
         self.profiles = Profiles(state, self.catalog, self.options)
         self.managers = Managers(state, self.catalog)
-        self.namespace = Namespace(state, self.profiles, Keeping(state, Policies(state, self.settings), audit))
+        self.namespace = Namespace(state, self.profiles, Keeping(state, Policies(state, self.settings), audit),
+                                   FreshUploads(state, self.settings, self.options))
+        self.receipts = Receipts(state, self.namespace)
         self.inspection = Inspection(state, self.namespace)
         self.references = References(self._db)
         self.partials = Partials(state, self.namespace, audit)
@@ -187,7 +194,9 @@ class Machine:
             c.OpenRead: self.opens.open,
             c.ReadEnd: self.opens.read_end,
             c.RecordOpens: self.opens.record,
-            c.BeginUpload: self.uploads.begin,
+            a.ReadReport: self.opens.report,
+            a.ReceiptsExpire: self.receipts.expire,
+            c.BeginUpload: self.triggers.beginning(self.uploads.begin),
             c.Checkpoint: self.uploads.checkpoint,
             c.Publish: self.triggers.publishing(publisher.publish),
             c.EndUpload: self.triggers.ending(self.uploads.end),
@@ -212,8 +221,7 @@ class Machine:
             r.EventStep: self.events.step,
             r.EventsTake: self.events.take,
             r.EventRetry: self.events.retry,
-            r.EventFile: FileActions(state, self.namespace, self.partials, self.uploads, self.rules, self.events,
-                                     self.triggers, audit).apply,
+            a.EventProgress: self.events.save_progress,
             Arrange: arranging.arrange,
             Stage: self._staging.stage,
             PasswordChange: arranging.change_password,
@@ -225,6 +233,14 @@ class Machine:
                                    self._handlers[c.Publish], self.rules, audit)
         self.guards = Guards(state, self.namespace, self.uploads, self.screening, self._handlers)
         self._handlers |= self.screening.handlers | self.guards.handlers
+        self.screening.held.on_drop = self.events.held_file_left
+        self.senders = Senders(state, self.namespace, self.receipts, self.uploads, self.opens, self.screening, audit,
+                               self._handlers)
+        targets = Targets(state, self.namespace, self.partials, self.uploads, audit)
+        self.file_actions = FileActions(state, self.namespace, targets, self.uploads, self.receipts, self.rules,
+                                        self.events, self.triggers, self.screening, audit)
+        self._handlers |= self.senders.handlers
+        self._handlers |= {r.EventFile: self.file_actions.apply_level_5, a.EventAction: self.file_actions.apply}
 
     # --- read side -----------------------------------------------------------------------------------------------
     @property
@@ -383,6 +399,8 @@ class Machine:
             self._undo(mark)
             if isinstance(refusal, Protected):
                 self.namespace.keeping.record_refusal(command, refusal)
+            if refusal.cleanup is not None:
+                self._contain("the clean-up", refusal.cleanup)
             encoded = self._encode(outcome)
         except Exception as error:
             if _is_of_this_host(error):
@@ -406,24 +424,33 @@ class Machine:
 
     def _sweep(self) -> None:
         """Removes what is due, a bounded number at once; goes on with the next entry if that was not all."""
-        state = self._state
-        mark = state.mark()
-        self._db.execute("SAVEPOINT entry")
-        try:
+        def sweep() -> bool:
             more = [self.partials.expire(), self.opens.sweep(), self.admission.sweep(), self.bans.sweep()]
             if self.settings.level >= features.FOURTH:
                 more += [self.guessing.sweep(), self._staging.sweep(), self.events.sweep()]
+            if self.settings.level >= features.SIXTH:
+                more += [self.namespace.fresh.sweep(), self.opens.downloads.sweep()]
+            return any(more)
+
+        if not self._contain("the sweep", sweep):
+            self._state.next_sweep_ms = self._state.now_ms + SWEEP_EVERY_MS
+
+    def _contain(self, what: str, work: Callable[[], bool | None]) -> bool | None:
+        """Runs work that has no outcome in a savepoint of its own. If it fails, it is undone and None is returned."""
+        mark, index = self._state.mark(), self._state.index
+        self._db.execute("SAVEPOINT entry")
+        try:
+            result = work()
         except Exception as error:
             if _is_of_this_host(error):
                 raise
-            log.critical("the sweep at entry %d failed; this is a bug, please report it", state.index, exc_info=error,
-                         extra={"fields": {"index": state.index}})
+            if not isinstance(error, Refuse):
+                log.critical("%s at entry %d failed; this is a bug, please report it", what, index, exc_info=error,
+                             extra={"fields": {"index": index}})
             self._undo(mark)
-            more = []
-        else:
-            self._db.execute("RELEASE entry")
-        if not any(more):
-            state.next_sweep_ms = state.now_ms + SWEEP_EVERY_MS
+            return None
+        self._db.execute("RELEASE entry")
+        return result
 
     def _undo(self, mark: Mark) -> None:
         self._db.execute("ROLLBACK TO entry")

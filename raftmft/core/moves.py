@@ -13,17 +13,10 @@ from raftmft.core.state import Refuse, State
 from raftmft.core.tenants.rights import DELETE, LIST, MKDIR, OVERWRITE, READ, RENAME, WRITE, need
 
 MAX_MOVED = 10_000
-UNFINISHED = (b".filepart", b".partial", b".part", b".tmp")
-"""Clients upload under such a name and then rename. That is a part of writing a new file."""
 _TO_MAKE = {FILE: WRITE, DIRECTORY: MKDIR, LINK: WRITE | READ}
 _BELOW = """WITH RECURSIVE below(id, name) AS (SELECT ?, ? UNION ALL SELECT d.inode, d.name FROM below
     JOIN dentries d ON d.parent = below.id LIMIT ?)
     SELECT id, name, kind, size, nlink FROM below JOIN inodes USING (id) ORDER BY id, name"""
-
-
-def finishes(source: Spot, target: Spot) -> bool:
-    """Whether a rename is one by which clients end an upload."""
-    return source.kind == FILE and source.parent == target.parent and source.name.endswith(UNFINISHED)
 
 
 class Moves:
@@ -31,6 +24,23 @@ class Moves:
 
     def __init__(self, state: State, namespace: Namespace) -> None:
         self._state, self._namespace = state, namespace
+
+    def finishes(self, source: Spot, target: Spot) -> bool:
+        """Whether a rename gives a file under a temporary or provisional name another name in its directory."""
+        fresh = self._namespace.fresh
+        return source.kind == FILE and source.parent == target.parent and (fresh.is_temporary(source.name) or (
+            fresh.get(source.inode) is not None and fresh.names.is_provisional(source.name)
+            and not fresh.is_temporary(target.name)))
+
+    def _is_part_of_upload(self, who: Who, source: Spot, target: Spot) -> bool:
+        """Whether the right to write is enough for the rename."""
+        namespace = self._namespace
+        if not source.rights & WRITE:
+            return False
+        if source.kind is None:  # the session's own open upload, or nothing
+            return namespace.fresh.is_on
+        return ((self.finishes(source, target) and namespace.maker(source.inode) == who.uid)
+                or namespace.fresh.may_rename(who.uid, source.inode, target.name, source.rights))
 
     def check(self, who: Who, source: Spot, target: Spot, *, replace: bool) -> None:
         """Raises Refuse unless the user may ask for it. Nothing at the source stands for an upload of its own."""
@@ -41,8 +51,7 @@ class Moves:
         if source.rule != target.rule:
             need(source.rights, RENAME | READ | DELETE | (LIST if source.kind == DIRECTORY else 0))
             need(target.rights, MKDIR if source.kind == DIRECTORY else WRITE)
-        elif not (source.rights & WRITE and finishes(source, target)
-                  and self._namespace.maker(source.inode) == who.uid):
+        elif not self._is_part_of_upload(who, source, target):
             need(source.rights & target.rights, RENAME)
         if replace and target.kind is not None:
             need(target.rights, DELETE if target.kind == DIRECTORY else OVERWRITE)

@@ -16,6 +16,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
+from raftmft.core.arrivals import FreshUploads
 from raftmft.core.commands import Path
 from raftmft.core.keeping.gate import Keeping
 from raftmft.core.manifest import Manifest
@@ -108,8 +109,8 @@ def entry_of(row: tuple[Any, ...], uid: int) -> Entry:
 class Namespace:
     """Lookup for the handlers, and the read side."""
 
-    def __init__(self, state: State, profiles: Profiles, keeping: Keeping) -> None:
-        self._state, self.profiles, self.keeping = state, profiles, keeping
+    def __init__(self, state: State, profiles: Profiles, keeping: Keeping, fresh: FreshUploads) -> None:
+        self._state, self.profiles, self.keeping, self.fresh = state, profiles, keeping, fresh
 
     # --- read side -----------------------------------------------------------------------------------------------
     def stat(self, user: str, path: Path, *, follow: bool = True) -> Entry | Rejection:
@@ -403,13 +404,16 @@ class Namespace:
         (nlink,) = self._state.db.execute("SELECT nlink FROM inodes WHERE id = ?", (inode,)).fetchone()
         return int(nlink)
 
-    def unlink(self, parent: int, name: bytes, inode: int) -> int:
+    def unlink(self, parent: int, name: bytes, inode: int, *, finisher: int = 0) -> int:
         """Takes a name of a file or link away; without its last one a file stays only while it is open. Gives its size.
+        Raises Protected before anything changes; `finisher` is as for Keeping.check.
         """
         db = self._state.db
         kind, size, nlink, tree = db.execute("SELECT kind, size, nlink, uid FROM inodes WHERE id = ?",
                                              (inode,)).fetchone()
-        self.drop_name(parent, name)
+        if finisher:
+            self.keeping.check(inode, finisher=finisher, discards=True)
+        self.drop_name(parent, name, finisher)
         if nlink > 1:
             db.execute("UPDATE inodes SET nlink = nlink - 1, ctime = ? WHERE id = ?", (self._state.now_s, inode))
             return int(size)

@@ -19,13 +19,16 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftmft.core.audit import AuditWriter
+from raftmft.core import downloads
+from raftmft.core.arrival_commands import ReadReport
+from raftmft.core.audit import AuditWriter, Subject
 from raftmft.core.commands import OpenRead, Path, ReadEnd, RecordOpens
 from raftmft.core.names import bytes_of, clipped, path_text, text_of
 from raftmft.core.namespace import FILE, Namespace, entry_of, not_found
 from raftmft.core.options import Options
 from raftmft.core.outcome import Code, Rejection
 from raftmft.core.permissions import Who, reader
+from raftmft.core.ranges import Range
 from raftmft.core.state import Refuse, State
 from raftmft.core.tenants.rights import READ, need
 
@@ -36,7 +39,10 @@ MAX_UNKNOWN_ENDS = 10_000
 REPORT_LIMIT_MS = 60_000
 SWEEP_AT_ONCE = 256
 UNKNOWN = "finish unknown"
-_COLUMNS = "id, session, member, user, address, inode, path, digest"
+_COLUMNS = "id, session, member, user, address, inode, path, digest, version, at"
+_OUTCOMES = {downloads.CLOSED: "incomplete", downloads.LOST: "connection lost", downloads.STALLED: "connection lost",
+             downloads.CHECKSUM: "checksum", downloads.UNKNOWN: UNKNOWN}
+"""Of a read that does not complete a download; any other ending is "failed"."""
 
 
 class Opens:
@@ -44,6 +50,7 @@ class Opens:
 
     def __init__(self, state: State, options: Options, namespace: Namespace, audit: AuditWriter) -> None:
         self._state, self._options, self._namespace, self._audit = state, options, namespace, audit
+        self.downloads = downloads.Downloads(state)
 
     def count(self) -> int:
         """How many reads have begun whose end is not recorded."""
@@ -77,8 +84,12 @@ class Opens:
     # --- apply ---------------------------------------------------------------------------------------------------
     def open(self, command: OpenRead) -> dict[str, Any]:
         """Resolves a path to the published version, pins it, and audits the open."""
-        state = self._state
         value, who, path = self._resolve(command.session, command.path)
+        return self.pin(who, path, value)
+
+    def pin(self, who: Who, path: str, value: dict[str, Any], outcome: str = "ok") -> dict[str, Any]:
+        """Records an open of the version in `value`, which is as `describe` gives it. Raises Refuse(LIMIT)."""
+        state = self._state
         (count,) = state.db.execute("SELECT count(*) FROM opens WHERE session = ?", (who.session,)).fetchone()
         if count >= MAX_OPENS_PER_SESSION:
             raise Refuse(Code.LIMIT, f"a session has at most {MAX_OPENS_PER_SESSION} files open to read")
@@ -87,7 +98,8 @@ class Opens:
                          (who.session, state.index, who.member, who.user, who.address, value["file"], value["version"],
                           path, digest, state.index))
         self._audit.record("open", user=who.user, path=path, member=who.member, address=who.address,
-                           session=who.session, size=value["size"], digest=digest, target=self._label(who.user, path))
+                           session=who.session, size=value["size"], digest=digest, target=self._label(who.user, path),
+                           outcome=outcome)
         return {"open": state.index, **value}
 
     def record(self, command: RecordOpens) -> dict[str, Any]:
@@ -128,6 +140,17 @@ class Opens:
                 self._end(row, size=max(0, size), outcome="ok" if is_ok else "failed")
         return {}
 
+    def report(self, command: ReadReport) -> dict[str, Any]:
+        """As `read_end`; only a read that completes a download is "ok"."""
+        if len(command.ends) > MAX_READ_ENDS:
+            raise Refuse(Code.INVALID, f"at most {MAX_READ_ENDS} ends of reads at once")
+        for session, number, sent, size, ending, ranges in command.ends:
+            row = self._state.db.execute(
+                f"SELECT {_COLUMNS} FROM opens WHERE session = ? AND id = ?", (session, number)).fetchone()
+            if row is not None:
+                self._judge(row, max(0, sent), size, ending, ranges)
+        return {}
+
     # --- for other handlers --------------------------------------------------------------------------------------
     def leave(self, session: int) -> None:
         """The session ended while its member lives: the reports are still to come."""
@@ -145,7 +168,7 @@ class Opens:
         rows = self._state.db.execute(
             f"SELECT {_COLUMNS} FROM opens WHERE member = ? ORDER BY at, session, id DESC", (member,)).fetchall()
         for row in rows[:MAX_UNKNOWN_ENDS]:
-            self._end(row, size=None, outcome=UNKNOWN)
+            self._end_unknown(row)
         more = rows[MAX_UNKNOWN_ENDS:]
         if more:
             self._audit.record("read_end", member=member, outcome=f"{UNKNOWN}, {len(more)} more reads")
@@ -158,7 +181,7 @@ class Opens:
             f"SELECT {_COLUMNS} FROM opens WHERE left_ms > 0 AND left_ms <= ? ORDER BY left_ms, session, id LIMIT ?",
             (self._state.now_ms - REPORT_LIMIT_MS, SWEEP_AT_ONCE)).fetchall()
         for row in rows:
-            self._end(row, size=None, outcome=UNKNOWN)
+            self._end_unknown(row)
         return len(rows) == SWEEP_AT_ONCE
 
     # --- leaves --------------------------------------------------------------------------------------------------
@@ -172,13 +195,17 @@ class Opens:
             raise not_found(path)
         if spot.kind != FILE:
             raise Refuse(Code.IS_A_DIRECTORY, f"{text_of(spot.name)} is a directory")
+        return self.describe(who, spot.inode), who, path_text(spot.path)
+
+    def describe(self, who: Who, file: int) -> dict[str, Any]:
+        """The file's present version, as OpenRead's value has it."""
         row = self._state.db.execute(
             "SELECT id, kind, mode, uid, gid, atime, mtime, size, nlink, version, depth, ids, digest "
-            "FROM inodes WHERE id = ?", (spot.inode,)).fetchone()
+            "FROM inodes WHERE id = ?", (file,)).fetchone()
         depth, ids, digest = row[10:]
         attrs = entry_of(row, who.uid)
-        return {"file": spot.inode, "version": attrs["version"], "size": attrs["size"], "depth": depth, "ids": ids,
-                "digest": digest, "attrs": attrs}, who, path_text(spot.path)
+        return {"file": file, "version": attrs["version"], "size": attrs["size"], "depth": depth, "ids": ids,
+                "digest": digest, "attrs": attrs}
 
     def _label(self, user: str, path: str) -> str | None:
         profile = self._namespace.profiles.get(user)
@@ -187,10 +214,30 @@ class Opens:
         return profile.view.label(tuple(bytes_of(path).split(b"/")[1:]))
 
     def _end(self, row: tuple[Any, ...], *, size: int | None, outcome: str) -> None:
-        number, session, member, user, address, inode, path, digest = row
+        self._forget(row[0], row[1], row[5])
+        self._record_end(row, size, outcome)
+
+    def _end_unknown(self, row: tuple[Any, ...]) -> None:
+        if self._namespace.fresh.is_on:
+            self._judge(row, None, 0, downloads.UNKNOWN, ())
+        else:
+            self._end(row, size=None, outcome=UNKNOWN)
+
+    def _judge(self, row: tuple[Any, ...], sent: int | None, size: int, ending: str, ranges: tuple[Range, ...]) -> None:
+        """An interrupted read that is reported after its resume has two records: its own end, and the download's."""
+        number, session, _, user, _, inode, _, _, version, at = row
         self._forget(number, session, inode)
+        is_complete = self.downloads.completes(downloads.Read(user, session, at, inode, version, size, ending, ranges))
+        if not is_complete or ending != downloads.CLOSED:
+            self._record_end(row, sent, _OUTCOMES.get(ending, "failed"))
+        if is_complete:
+            self._record_end(row, sent if ending == downloads.CLOSED else None, "ok",
+                             Subject(inode if self._namespace.is_current(inode, version) else 0))
+
+    def _record_end(self, row: tuple[Any, ...], size: int | None, outcome: str, subject: Subject | None = None) -> None:
+        _, session, member, user, address, _, path, digest, _, _ = row
         self._audit.record("read_end", user=user, path=path, member=member, address=address, session=session,
-                           size=size, digest=digest, outcome=outcome)
+                           size=size, digest=digest, outcome=outcome, subject=subject)
 
     def _forget(self, number: int, session: int, inode: int) -> None:
         self._state.db.execute("DELETE FROM opens WHERE session = ? AND id = ?", (session, number))

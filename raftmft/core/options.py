@@ -12,11 +12,12 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
+from raftmft.core import temporary_names
 from raftmft.core.addresses import hosts_of
 from raftmft.core.amounts import size_of
 from raftmft.core.audit import AuditWriter
 from raftmft.core.commands import ConfigSet
-from raftmft.core.features import FIFTH, FIRST, FOURTH, SECOND, THIRD
+from raftmft.core.features import FIFTH, FIRST, FOURTH, SECOND, SIXTH, THIRD
 from raftmft.core.hostkeys import ALGORITHMS_KEY, MODERN, SERVED, check_algorithms, check_users, listed
 from raftmft.core.names import clipped
 from raftmft.core.outcome import Code
@@ -110,6 +111,7 @@ def _one_of(*words: str) -> Callable[[str], str]:
 KEEPALIVE_KEY, SCRUB_KEY, REPAIR_KEY = "session.keepalive_s", "scrub.days", "repair.after_s"
 LENGTH_KEY, KINDS_KEY = "password.min_length", "password.kinds"
 QUEUE_KEY = "rules.max_queue"
+TEMPORARY_KEY = "upload.temporary_names"
 IDLE_KEY = "panel.idle_s"
 KEEP_RECORDS_KEY = "audit.keep_records"
 HOSTS_KEY = "rules.allowed_hosts"
@@ -187,6 +189,10 @@ OPTIONS: dict[str, Option] = {option.key: option for option in (
     Option(QUEUE_KEY, "int", "100000", "a whole number, 1 to 1000000",
            "events of one rule that may wait or have failed; further ones are missed, and that is told",
            _whole(1, 1_000_000), level=FIFTH),
+    Option(TEMPORARY_KEY, "patterns", temporary_names.DEFAULT,
+           f"patterns like *.part,!keep.part (at most {temporary_names.MAX_PATTERNS}, without a slash), or none",
+           "names under which clients upload a file before they rename it; such a file has not arrived yet",
+           temporary_names.TemporaryNames.parse, level=SIXTH),
 )}
 
 

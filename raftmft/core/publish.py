@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from raftmft.core.attributes import check_attrs, columns_of
-from raftmft.core.audit import AuditWriter
+from raftmft.core.audit import AuditWriter, Subject
 from raftmft.core.commands import Publish
 from raftmft.core.names import text_of
 from raftmft.core.namespace import DIRECTORY, FILE, Namespace, Place
@@ -50,17 +50,18 @@ class Publisher:
         if file is None:
             file, mtime = self._write_new(command, who, upload, place)
         else:
-            mtime = self._write_over(command, who, upload, file, place)
+            mtime = self._write_over(command, who, upload, file, name, place)
+        self._namespace.fresh.published(who, file, name, place.rights)
         return file, mtime, place
 
-    def finish(self, command: Publish, who: Who, upload: Upload) -> dict[str, Any]:
-        """Writes and records what has passed `check`: now, or before it was held back."""
+    def finish(self, command: Publish, who: Who, upload: Upload, closed_at: int = 0) -> dict[str, Any]:
+        """Writes and records what has passed `check`: now, or at the Raft index `closed_at`, when it was held."""
         file, mtime, place = self.write(command, who, upload)
         self._uploads.forget(upload.id)
         self._audit.record(
             "publish", user=who.user, path=place.text, target=place.label,
             member=who.member, address=who.address, session=who.session, size=command.manifest.size,
-            digest=command.digest)
+            digest=command.digest, subject=Subject(file, closed_at))
         value = {"file": file, "version": self._state.index, "mtime": mtime}
         if command.goes_on:
             self._uploads.go_on(upload, file, self._state.index)
@@ -119,17 +120,21 @@ class Publisher:
         charge(state, place.tree, files=1, file_bytes=manifest.size)
         return file, mtime
 
-    def _write_over(self, command: Publish, who: Who, upload: Upload, file: int, place: Place) -> int:
+    def _write_over(self, command: Publish, who: Who, upload: Upload, file: int, name: bytes, place: Place) -> int:
         manifest, state = command.manifest, self._state
         old_size, old_version, mode, atime, maker = state.db.execute(
             "SELECT size, version, mode, atime, gid FROM inodes WHERE id = ?", (file,)).fetchone()
         # After an fsync, an upload goes on with the new file that it has made.
         is_new = upload.file > upload.id and old_version == upload.base and maker == who.uid
-        need(place.rights, WRITE if is_new else OVERWRITE)
+        fresh, is_synced = self._namespace.fresh, upload.id < upload.base == old_version
+        is_own = fresh.may_rewrite(who.uid, file, name, place.rights, is_being_written=True)
+        is_new = is_new or (is_synced and fresh.may_continue(who.uid, file, place.rights))
+        need(place.rights, WRITE if is_new or is_own else OVERWRITE)
         if upload.file and not upload.truncate and old_version != (command.base or upload.base):
             raise Refuse(Code.CONFLICT, f"{text_of(upload.name)} was changed by another session meanwhile")
         self._namespace.room(who, place.tree).check(manifest.size - old_size)
-        self._namespace.keeping.replacing(file, goes_on=upload.id < upload.base == old_version)
+        self._namespace.keeping.replacing(file, goes_on=is_synced or (is_own and not old_size),
+                                          finisher=who.uid if is_own else 0)
         columns = columns_of(command.attrs)
         if not is_new and not place.rights & ATTRIBUTES:
             columns.pop("mode", None)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import hashlib
 import sqlite3
 import struct
+from collections.abc import Callable
 from typing import Any
 
 from raftmft.core.outcome import Code, Rejection
@@ -19,11 +20,15 @@ Mark = tuple[int, int, int, bytes, int]
 
 
 class Refuse(Exception):
-    """Raised by a handler: the entry becomes a Rejection, and whatever the handler wrote is rolled back."""
+    """Raised by a handler: the entry becomes a Rejection, and whatever the handler wrote is rolled back.
+
+    `cleanup` is called after the rollback, and its changes are kept unless it raises Refuse itself.
+    """
 
     def __init__(self, code: Code, text: str) -> None:
         super().__init__(text)
         self.rejection = Rejection(code, text)
+        self.cleanup: Callable[[], None] | None = None
 
 
 class State:

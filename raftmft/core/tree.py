@@ -14,7 +14,7 @@ from typing import Any
 from raftmft.core.attributes import check_attrs, columns_of
 from raftmft.core.audit import AuditWriter
 from raftmft.core.commands import Link, Mkdir, Path, Remove, Rename, Rmdir, SetStat, Symlink
-from raftmft.core.moves import Moves, finishes
+from raftmft.core.moves import Moves
 from raftmft.core.names import MAX_PATH_BYTES, path_text, text_of
 from raftmft.core.namespace import (
     DIRECTORY,
@@ -125,7 +125,8 @@ class Tree:
             raise Refuse(Code.IS_A_DIRECTORY, "the home is a directory")
         spot = self._namespace.find(who.user, command.path, follow=False)
         parent, name = spot.parent, spot.name
-        need(spot.rights, WRITE if spot.kind is None and spot.rights & WRITE else DELETE)
+        is_unfinished = self._namespace.fresh.may_remove(who.uid, spot.inode, name, spot.rights)
+        need(spot.rights, WRITE if (spot.kind is None or is_unfinished) and spot.rights & WRITE else DELETE)
         if spot.kind == DIRECTORY:
             raise Refuse(Code.IS_A_DIRECTORY, f"{text_of(name)} is a directory")
         # A file that keeps another name goes on being written.
@@ -141,7 +142,7 @@ class Tree:
             self._uploads.revoke(upload)
         size = partial.size if partial is not None else None
         if spot.kind is not None:
-            size = self._namespace.unlink(parent, name, spot.inode)
+            size = self._namespace.unlink(parent, name, spot.inode, finisher=who.uid if is_unfinished else 0)
             self._namespace.changed(parent)
         self._record("remove", who, spot.path, size=size)
         return {"uploads": uploads}
@@ -164,13 +165,14 @@ class Tree:
                 raise Refuse(Code.INVALID, "a directory cannot be moved into itself")
             if target.kind is not None:
                 self._clear_target(source.kind, target)
-            namespace.drop_name(source.parent, source.name, who.uid if finishes(source, target) else 0)
+            namespace.drop_name(source.parent, source.name, who.uid if self._moves.finishes(source, target) else 0)
             if source.rule != target.rule:
                 self._moves.carry(who, source, target)
             self._put_name(target.parent, target.name, source.inode, source.kind)
             if target.parent != source.parent:
                 namespace.changed(source.parent)
             self._state.db.execute("UPDATE inodes SET ctime=? WHERE id=?", (self._state.now_s, source.inode))
+            namespace.fresh.renamed(who, source.inode, source.name, target.name)
         self._record("rename", who, source.path, target=path_text(target.path))
         return {}
 
@@ -187,8 +189,7 @@ class Tree:
                 raise not_found(command.path)
             inode, text, rights = spot.inode, path_text(spot.path), spot.rights
             label = self._namespace.view(who.user).label(spot.path)
-        # Clients give a file its times after CLOSE. That is a part of writing it; a mode beside them is passed over.
-        if not (rights & WRITE and command.attrs.mtime is not None and self._namespace.maker(inode) == who.uid):
+        if not rights & ATTRIBUTES and not self._is_part_of_upload(who, inode, rights, command):
             need(rights, ATTRIBUTES)
         kind, size = state.db.execute("SELECT kind, size FROM inodes WHERE id=?", (inode,)).fetchone()
         if kind != DIRECTORY:
@@ -206,6 +207,16 @@ class Tree:
         return {}
 
     # --- leaves --------------------------------------------------------------------------------------------------
+    def _is_part_of_upload(self, who: Who, inode: int, rights: int, command: SetStat) -> bool:
+        """Clients set times and modes after CLOSE, and on the directories that they make. The mode is then ignored."""
+        namespace = self._namespace
+        if not rights & WRITE:
+            return False
+        if namespace.maker(inode) == who.uid and (command.attrs.mtime is not None or (
+                namespace.fresh.is_on and namespace.content(inode) is None)):
+            return True
+        return namespace.fresh.is_sender(who.uid, inode, rights)
+
     def _rename_partial(self, command: Rename, who: Who, source: tuple[int, bytes], target: tuple[int, bytes],
                         is_target_published: bool) -> None:
         # Only what this session is writing: others, of the same user too, rename published names alone.

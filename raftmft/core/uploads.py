@@ -68,6 +68,11 @@ class Uploads:
         """Whether the upload can still be published."""
         return self._state.db.execute("SELECT 1 FROM uploads WHERE id = ?", (upload,)).fetchone() is not None
 
+    def is_written(self, file: int) -> bool:
+        """Whether a live upload is bound to the file."""
+        return self._state.db.execute(
+            "SELECT 1 FROM uploads WHERE file = ? AND file > 0 LIMIT 1", (file,)).fetchone() is not None
+
     def count(self) -> int:
         """How many uploads are live."""
         return int(self._state.db.execute("SELECT count(*) FROM uploads").fetchone()[0])
@@ -100,7 +105,8 @@ class Uploads:
         spot = self._namespace.find(who.user, path, follow=not (command.create and command.exclusive))
         profile = self._namespace.profiles.of(who.user)
         # An upload that continues a file is given its content.
-        need(spot.rights, WRITE if spot.kind != FILE or (command.create and command.exclusive)
+        is_own = self._namespace.fresh.may_rewrite(who.uid, spot.inode, spot.name, spot.rights)
+        need(spot.rights, WRITE if spot.kind != FILE or (command.create and command.exclusive) or is_own
              else OVERWRITE if command.truncate else OVERWRITE | READ)
         profile.check_name(spot.name)
         self.check_settled(spot.parent, spot.name)
@@ -115,16 +121,17 @@ class Uploads:
         if count >= MAX_UPLOADS_PER_SESSION:
             raise Refuse(Code.LIMIT, f"a session has at most {MAX_UPLOADS_PER_SESSION} files open to write")
         value = (self._begin_new(command, who, spot.parent, spot.name) if spot.kind is None
-                 else self._begin_overwrite(command, who, spot.parent, spot.name, spot.inode))
+                 else self._begin_overwrite(command, who, spot.parent, spot.name, spot.inode, is_own))
         self._audit.record("open", user=who.user, path=path_text(spot.path), member=who.member, address=who.address,
                            session=who.session, size=value["size"], outcome="ok, to write",
                            target=profile.view.label(spot.path))
         return {**value, "most": profile.max_upload_bytes} if profile.max_upload_bytes else value
 
-    def _begin_overwrite(self, command: BeginUpload, who: Who, parent: int, name: bytes, file: int) -> dict[str, Any]:
+    def _begin_overwrite(self, command: BeginUpload, who: Who, parent: int, name: bytes, file: int,
+                         is_own: bool) -> dict[str, Any]:
         if command.create and command.exclusive:
             raise Refuse(Code.EXISTS, f"{text_of(name)} exists")
-        self._namespace.keeping.check(file)
+        self._namespace.keeping.check(file, finisher=who.uid if is_own else 0, discards=True)
         mode, size, depth, ids, digest, version, mtime = self._state.db.execute(
             "SELECT mode, size, depth, ids, digest, version, mtime FROM inodes WHERE id = ?", (file,)).fetchone()
         if command.truncate:
@@ -216,6 +223,18 @@ class Uploads:
             f"SELECT {_COLUMNS} FROM uploads WHERE session = ? ORDER BY id", (who.session,)).fetchall()
         for row in rows:
             self._end(Upload._make(row), who, keep=True)
+
+    def discard(self, session: int, upload: int) -> None:
+        """Ends an upload that can never be published, and drops its partial. Does nothing if it has none."""
+        row = self.live(upload, session)
+        partial = self._partials.get(row.uid, row.parent, row.name)
+        if partial is not None and partial.upload == upload:
+            self._end(row, session_of(self._state, session), keep=False)
+
+    def detach(self, file: int, parent: int, name: bytes) -> None:
+        """A rule takes the file from this name. Uploads that were to overwrite it create a new file there instead."""
+        self._state.db.execute("UPDATE uploads SET file = 0, parent = ?, name = ? WHERE file = ? AND file > 0",
+                               (parent, name, file))
 
     def revoke(self, upload: int) -> None:
         """Ends an upload whose content is not wanted any more; its partial is the caller's business."""

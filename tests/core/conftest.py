@@ -6,7 +6,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from machine_world import World
+from machine_world import World, open_machine
+from rules_world import Ruled
 from tenant_world import Tenants
 
 
@@ -24,3 +25,13 @@ def w(tmp_path: Path) -> Iterator[Tenants]:
     world = Tenants(tmp_path / "state.db")
     yield world
     world.machine.close()
+
+
+@pytest.fixture
+def r() -> Iterator[Ruled]:
+    """The same with rules. Afterwards, a member that replays the log must reach the same state."""
+    world = Ruled(":memory:")
+    yield world
+    other = open_machine(":memory:")
+    other.apply_batch(world.entries)
+    assert other.digest() == world.machine.digest()

@@ -5,6 +5,7 @@ from machine_world import content, path
 from tenant_world import change
 
 from raftmft.core import commands as c
+from raftmft.core.arrivals import FRESH_MS
 from raftmft.core.outcome import Code
 
 DENIED = Code.PERMISSION
@@ -54,6 +55,8 @@ def test_a_drop_box_shows_nothing_of_others_and_lets_clients_finish_their_own(w)
     times = c.Attrs(atime=1, mtime=1, mode=0)
     w.ok(c.SetStat(w.ann, path("f/y"), times))
     assert [w.stat("f/y")[key] for key in ("size", "mtime", "mode")] == [5, 1, 0o100644]
+    w.now_ms += FRESH_MS + 1
+    w.ok(c.NoOp())
     for command in (rename(w.ann, "f/y", "f/z"), rename(w.ann, "f/bobs.tmp", "f/z"), rename(w.ann, "f/y", "y"),
                     c.SetStat(w.ann, path("f/d/x"), times), c.Symlink(w.ann, path("f/l"), b"d/x"),
                     c.Link(w.ann, path("f/d/x"), path("x")), c.OpenRead(w.ann, path("f/y"))):

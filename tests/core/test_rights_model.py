@@ -9,6 +9,7 @@ from machine_world import content, open_machine, path
 from tenant_world import Tenants, change
 
 from raftmft.core import commands as c
+from raftmft.core.arrivals import FRESH_MS
 from raftmft.core.outcome import Code
 from raftmft.core.tenants.rights import WORDS, words_of
 from tests.tiers import scaled
@@ -57,6 +58,7 @@ def rearrange(rng, w, model):
 
 def operate(rng, w, model):
     user = rng.choice(("ann", "bob"))
+    w.now_ms += FRESH_MS + 1  # what a sender may do to its fresh upload is the subject of test_arrivals.py
     session, files = getattr(w, user), model.files
     one, two = (path(f"{rng.choice(DIRECTORIES)}/{rng.choice('xy')}") for _ in range(2))
     (file, rights, rule), (other, there, other_rule) = model.at(user, one), model.at(user, two)

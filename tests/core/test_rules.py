@@ -106,7 +106,6 @@ def test_an_event_keeps_its_content_and_leaves_a_newer_file_alone(w):
     w.put(w.ann, "x", 5)
     w.put(w.ann, "x", 6)
     assert content(5) in [one for page in all_contents(w.machine._db) for _, one in page]
-    assert w.refused(EventFile(1, 0, "move", "/:g/x")) == Code.INVALID
     act(w, 1, "copy", "/:g/a/b/x")
     act(w, 1, "delete")
     assert (w.machine.inspection.file("/:g/a/b/x").manifest, w.stat("x")["size"]) == (content(5), 6)

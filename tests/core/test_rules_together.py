@@ -10,14 +10,16 @@ from retention_world import HOUR, Keeps
 
 from raftmft.core import commands as c
 from raftmft.core import retention_commands as r
+from raftmft.core.arrival_commands import EventAction
+from raftmft.core.delivery.targets import EXISTS
 from raftmft.core.outcome import Code
-from raftmft.core.rule_commands import EventFile, EventRetry, EventStep, RuleSet
+from raftmft.core.rule_commands import EventRetry, EventStep, RuleSet
 from raftmft.core.rules.book import READ_HERE
 from raftmft.core.screening_commands import HeldDecide, HeldVerdict, ScreenedPublish, ScreenedRename, Verdict
 from tests.tiers import scaled
 
 TREES = {"f/": "/:f/", "g/": "/:g/", "": "/ann/"}
-NAMES = ("a.csv", "b", "d/a.csv", "d/b")
+NAMES = ("a.csv", "b", "d/a.csv", "d/b", "a.part")
 STEPS = 300
 
 
@@ -55,7 +57,8 @@ class Play:
 
     def close(self, goes_on=False):
         upload, verdict = self.dice.choice(self.uploads), self._verdict() if self._flag() else Verdict()
-        self._do(ScreenedPublish(self.w.ann, upload, content(self.w.index), self.w.placement, "d", c.Attrs(), 0,
+        size = self.w.index if self.dice.random() < 0.8 else 0
+        self._do(ScreenedPublish(self.w.ann, upload, content(size), self.w.placement, "d", c.Attrs(), 0,
                                  goes_on, verdict))
         if not goes_on:
             self._do(c.EndUpload(self.w.ann, upload, False))
@@ -88,7 +91,8 @@ class Play:
     def act(self):
         event = self.dice.choice(self.w.machine.events.page(state="waiting", limit=4))
         verb = self.dice.choice(("copy", "move", "delete"))
-        self._do(EventFile(event.id, event.turn, verb, self._name()[1], self._flag()))
+        self._do(EventAction(event.id, event.turn, verb, self._name()[1], self.dice.choice(EXISTS),
+                             verdict=self._verdict()))
 
     def give_up(self):
         event = self.dice.choice(self.w.machine.events.page())
@@ -139,6 +143,8 @@ def check_counts(w):
     assert not rows(w, "SELECT * FROM policies p WHERE (kept_files, kept_bytes) != "
                        "(SELECT count(*), coalesce(sum(size), 0) FROM kept WHERE tree = p.tree)")
     assert not rows(w, "SELECT * FROM ages LEFT JOIN inodes ON id = file WHERE uid IS NOT tree OR nlink = 0")
+    assert not rows(w, "SELECT rule FROM events WHERE state = 'waiting' GROUP BY session, rule HAVING sum(1 - blocked) "
+                       "NOT BETWEEN NOT EXISTS (SELECT 1 FROM held) AND 1"), "one event of a session runs at a time"
     for state in ("waiting", "failed"):
         assert w.machine.rules.counts()[state] == len(w.machine.events.page(state=state, limit=10_000))
 

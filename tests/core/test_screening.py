@@ -134,7 +134,7 @@ def test_what_cannot_go_where_its_verdict_says_stays_held(w):
         assert why in held.get(first).error
     w.ok(HeldDecide(second, False, "root"))
     w.ok(HeldDecide(first, True, "root"))
-    assert w.names() == [b"a", b"f"] and w.refused(close(w, "d")) == Code.QUOTA
+    assert w.names() == [b"a", b"f"] and w.apply(close(w, "d")).rejection.code == Code.QUOTA
     w.ok(c.UserRemove("ann"))
     w.ok(HeldVerdict(third, NONE))
     assert held.is_empty()

@@ -26,11 +26,16 @@ def is_in_history(commit: str = RELEASED) -> bool:
         return False
 
 
+def unpack(commit: str, program: Path) -> None:
+    """Puts the package of a commit into the directory `program`."""
+    archive = subprocess.check_output([*_GIT, "archive", commit, "raftmft"])
+    subprocess.run(["tar", "-xC", program], input=archive, check=True)
+
+
 def start_released(cluster: Cluster, commit: str = RELEASED) -> None:
     """The program is unpacked beside the cluster's folder."""
     (program := cluster.folder.with_name("released")).mkdir()
-    archive = subprocess.check_output([*_GIT, "archive", commit, "raftmft"])
-    subprocess.run(["tar", "-xC", program], input=archive, check=True)
+    unpack(commit, program)
     compileall.compile_dir(program, quiet=1)
     with chdir(program), patch.dict(os.environ, PYTHONPATH=str(program)):
         cluster.start()

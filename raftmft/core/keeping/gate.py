@@ -40,18 +40,19 @@ class Keeping:
         self._state, self.policies, self._audit, self._rows = state, policies, audit, policies.rows
 
     # --- protection ----------------------------------------------------------------------------------------------
-    def check(self, inode: int, *, finisher: int = 0, goes_on: bool = False) -> None:
+    def check(self, inode: int, *, finisher: int = 0, goes_on: bool = False, discards: bool = False) -> None:
         """Raises Protected unless a file or link may change. The upload that published it `goes_on`; and `finisher` is
         the uid of a user who does what clients do after CLOSE. Neither changes what was there when a hold came.
+        Under a hold, not even a finisher `discards` content.
         """
         policy = self.policies.over(inode)
         if policy is None or not (policy.holds or policy.write_once_s):
             return
-        ((version, maker, names, since),) = self._rows(
-            "SELECT version, gid, nlink, since_ms FROM inodes LEFT JOIN ages ON file = id WHERE id = ?", inode)
+        ((version, maker, names, size, since),) = self._rows(
+            "SELECT version, gid, nlink, size, since_ms FROM inodes LEFT JOIN ages ON file = id WHERE id = ?", inode)
         age = None if since is None else self.policies.clock_ms() - since
         is_own = goes_on or (0 < finisher == maker and age is not None and age < GRACE_MS)
-        if policy.holds and self.latest_hold(inode) > (version if is_own else 0):
+        if policy.holds and self.latest_hold(inode) > (version if is_own and not (discards and size) else 0):
             raise self._refusal(policy, inode, HELD)
         if policy.write_once_s and names and not is_own and (age is None or age < 1000 * policy.write_once_s):
             raise self._refusal(policy, inode, WRITTEN)
@@ -83,11 +84,13 @@ class Keeping:
                                outcome=outcome)
 
     # --- files that come and go ----------------------------------------------------------------------------------
-    def replacing(self, file: int, *, goes_on: bool = False) -> None:
-        """A file is about to get other content. What an upload's own fsync published is no version."""
+    def replacing(self, file: int, *, goes_on: bool = False, finisher: int = 0) -> None:
+        """A file is about to get other content. What an upload's own fsync published is no version. `finisher` is a
+        sender who was allowed to reopen the file: the time that the upload took does not count against it.
+        """
         if (policy := self.policies.over(file)) is None:
             return
-        self.check(file, goes_on=goes_on)
+        self.check(file, goes_on=goes_on or bool(finisher), discards=not goes_on)
         if policy.trash_ms and not goes_on:
             self._keep(policy, file, path_text(self.path_of(file)))
             self.trim(policy, file)

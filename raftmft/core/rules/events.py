@@ -2,6 +2,9 @@
 
 An event has one owner, which does its actions in order and commits how each ended. Each such commit ends a *turn*, and
 a report of an earlier turn is refused: an action may be performed twice, and never counts twice.
+
+From feature level 6 on, the events of a session are ordered (order.py), and a step that writes a file has a *result*,
+which later steps can work on instead of the event's own file.
 """
 
 from __future__ import annotations
@@ -9,7 +12,9 @@ from __future__ import annotations
 import json
 from typing import Any, NamedTuple
 
+from raftmft.core.arrival_commands import EventProgress
 from raftmft.core.audit import AuditWriter
+from raftmft.core.command_base import SIXTH
 from raftmft.core.manifest import Manifest
 from raftmft.core.members import Members
 from raftmft.core.names import clipped, counted
@@ -17,11 +22,15 @@ from raftmft.core.options import QUEUE_KEY, Options
 from raftmft.core.outcome import Code
 from raftmft.core.rule_commands import EventRetry, EventsTake, EventStep
 from raftmft.core.rules.book import Book, Facts, Rule
+from raftmft.core.rules.order import SessionOrder
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
 
 WAITING, FAILED, DONE = STATES = ("waiting", "failed", "done")
 MAX_DELAY_MS = 900_000
+MAX_REQUESTED_DELAY_MS = 86_400_000
+"""The longest delay that a receiver can ask for."""
+MAX_PROGRESS_CHARS = 16_384
 MAX_DONE, AT_ONCE = 10_000, 2000
 TOLD_EVERY_MS = 60_000
 
@@ -46,6 +55,11 @@ class Event(NamedTuple):
     attempts: int
     due_ms: int
     error: str
+    session: int = 0
+    sequence: int = 0
+    blocked: int = 0
+    delay_ms: int = 0
+    progress: str = ""
 
     @property
     def content(self) -> Manifest:
@@ -61,6 +75,11 @@ class Events:
         self._state, self._settings, self._options = state, settings, options
         self._members, self._book, self._audit = members, book, audit
         self.stirred: set[tuple[str, str]] = set()
+        self._order = SessionOrder(state, self.stirred)
+
+    @property
+    def _is_ordered(self) -> bool:
+        return self._settings.level >= SIXTH
 
     def get(self, number: int) -> Event | None:
         """None once it is forgotten."""
@@ -74,9 +93,28 @@ class Events:
 
     def due(self, member: str, rule: str, now_ms: int, limit: int) -> list[int]:
         """What is due later than any delay allows was put off before the clock was set back, and is due too."""
-        select = "SELECT id FROM events WHERE state = 'waiting' AND member = ?1 AND rule = ?2 AND due_ms"
+        ready, late = "events WHERE", f"due_ms > ?3 + {2 * MAX_DELAY_MS}"
+        if self._is_ordered:
+            ready, late = "events INDEXED BY events_ready WHERE blocked = 0 AND", f"{late} AND {late} + delay_ms"
+        select = f"SELECT id FROM {ready} state = 'waiting' AND member = ?1 AND rule = ?2 AND"
         return [number for number, in self._state.db.execute(
-            f"{select} <= ?3 UNION ALL {select} > ?3 + {2 * MAX_DELAY_MS} LIMIT ?4", (member, rule, now_ms, limit))]
+            f"{select} due_ms <= ?3 UNION ALL {select} {late} LIMIT ?4", (member, rule, now_ms, limit))]
+
+    def blocker(self, event: Event) -> str:
+        """What the event waits for before its turn comes, in words; "" if nothing."""
+        return self._order.blocker(event.session, event.rule) if event.blocked and event.state == WAITING else ""
+
+    def failed_before(self, event: Event) -> int:
+        """If the event is a marker (order.py): the id of an earlier event of its session that was given up, or 0."""
+        is_marker = event.session and event.file and not event.size and event.facts["event"] == "upload"
+        return self._order.failed_before(event.session, event.rule, event.sequence, event.id) if is_marker else 0
+
+    def with_result(self, event: Event, step: int) -> Event | None:
+        """The event with the result of a step (counted from 1) as its file; None if that has none."""
+        row = self._state.db.execute("SELECT facts, file, file_version, size, depth, ids FROM event_results "
+                                     "WHERE event = ? AND step = ?", (event.id, step)).fetchone()
+        return None if row is None else event._replace(
+            facts=json.loads(row[0]), file=row[1], file_version=row[2], size=row[3], depth=row[4], ids=row[5])
 
     def owners(self) -> list[str]:
         """The members that have events waiting."""
@@ -99,8 +137,8 @@ class Events:
             self._state.db.execute("INSERT OR REPLACE INTO rule_marks VALUES (?,?,?)", (rule, subject, mark))
         return is_new
 
-    def add(self, rule: Rule, trigger: str, facts: Facts, file: int = 0) -> None:
-        """Refuses nothing: what it tells of has happened."""
+    def add(self, rule: Rule, trigger: str, facts: Facts, file: int = 0, delay_ms: int = 0) -> None:
+        """Refuses nothing: what it tells of has happened. With a delay, the event can still be withdrawn."""
         state, db = self._state, self._state.db
         if rule.name in facts.get("chain", ()):
             self._count(rule.name, loops=1)
@@ -125,6 +163,40 @@ class Events:
                    (number, rule.name, rule.version, json.dumps(told, sort_keys=True), member, *content))
         self._count(rule.name, waiting=1)
         self.stirred.add((member, rule.name))
+        if session := facts.get("session"):
+            db.execute("UPDATE events SET session = ?, sequence = ?, due_ms = ? WHERE id = ?",
+                       (session, facts["sequence"], delay_ms and state.stamp_ms + delay_ms, number))
+            self._order.update(session, rule.name)
+
+    def withdraw(self, file: int) -> list[Event]:
+        """Deletes and returns the delayed events of a file that have not begun: its upload was not finished."""
+        events = self._select("file = ? AND turn = 0 AND due_ms > 0 ORDER BY id", file)
+        for event in events:
+            self._drop(event)
+        return events
+
+    def held_file_left(self, session: int) -> None:
+        """A file of the session is not held for inspection any more."""
+        for rule in self._book.all if self._is_ordered else ():
+            self._order.update(session, rule)
+
+    def set_file(self, event: Event, step: int) -> None:
+        """Stores the file and facts of `event` as the result of a step, or with 0 as the event's own."""
+        values = (json.dumps(event.facts, sort_keys=True), event.file, event.file_version)
+        if step:
+            self._state.db.execute("INSERT OR REPLACE INTO event_results VALUES (?,?,?,?,?,?,?,?,?)",
+                                   (event.id, step, *values, event.tree, event.size, event.depth, event.ids))
+        else:
+            self._state.db.execute("UPDATE events SET facts = ?, file = ?, file_version = ? WHERE id = ?",
+                                   (*values, event.id))
+
+    def save_progress(self, command: EventProgress) -> dict[str, Any]:
+        """Applies EventProgress."""
+        if len(command.progress) > MAX_PROGRESS_CHARS:
+            raise Refuse(Code.INVALID, f"an action can save at most {MAX_PROGRESS_CHARS} characters")
+        event = self.in_turn(command.event, command.turn)
+        self._state.db.execute("UPDATE events SET progress = ? WHERE id = ?", (command.progress, event.id))
+        return {}
 
     def in_turn(self, number: int, turn: int) -> Event:
         """Raises Refuse(STALE_COMMAND) if that is over."""
@@ -137,9 +209,10 @@ class Events:
         """Applies EventStep."""
         event = self.in_turn(command.event, command.turn)
         if command.error:
+            delay_ms = min(command.delay_ms, MAX_REQUESTED_DELAY_MS if self._is_ordered else MAX_DELAY_MS)
             self._turn(event, WAITING if command.delay_ms else FAILED, attempts=event.attempts + 1,
-                       error=clipped(command.error, 500),
-                       due_ms=self._state.stamp_ms + min(command.delay_ms, MAX_DELAY_MS))
+                       error=clipped(command.error, 500), due_ms=self._state.stamp_ms + delay_ms,
+                       **({"delay_ms": delay_ms} if self._is_ordered else {}))
             if not command.delay_ms:
                 self._audit.admin(clipped(f"event {event.id} of rule {event.rule} is given up: {command.error}"))
         elif event.step + 1 < len(self._book.spec_of(event.version)["actions"]):
@@ -163,8 +236,7 @@ class Events:
         events = [event for event in map(self.get, sorted(set(command.events))) if event and event.state != DONE]
         for event in events:
             if command.drop:
-                self._state.db.execute("DELETE FROM events WHERE id = ?", (event.id,))
-                self._count(event.rule, **{event.state: -1})
+                self._drop(event)
                 continue
             rule, step = self._book.all[event.rule], event.step
             old, new = ([action["line"] for action in spec["actions"]]
@@ -187,11 +259,27 @@ class Events:
             "DELETE FROM events WHERE id IN (SELECT id FROM events WHERE state = 'done' ORDER BY id DESC LIMIT ? "
             "OFFSET ?)", (AT_ONCE, MAX_DONE)).rowcount
 
+    def _drop(self, event: Event) -> None:
+        self._state.db.execute("DELETE FROM events WHERE id = ?", (event.id,))
+        self._count(event.rule, **{event.state: -1})
+        self._forget_results(event, 0)
+        self._order.update(event.session, event.rule)
+
+    def _forget_results(self, event: Event, after_step: int) -> None:
+        if self._is_ordered:
+            self._state.db.execute("DELETE FROM event_results WHERE event = ? AND step > ?", (event.id, after_step))
+
     def _turn(self, event: Event, state: str, **columns: Any) -> None:
+        step = columns.get("step", event.step)
+        if step != event.step and event.progress:
+            columns["progress"] = ""
+        if state == DONE or step < event.step:
+            self._forget_results(event, 0 if state == DONE else step)
         self._state.db.execute(f"UPDATE events SET turn = turn + 1, state = ?, {'=?, '.join(columns)}=? WHERE id = ?",
                                (state, *columns.values(), event.id))
         if state != event.state:
             self._count(event.rule, **{state: 1, event.state: -1})
+            self._order.update(event.session, event.rule)
         self.stirred.add((event.member, event.rule))
 
     def _count(self, rule: str, **more: int) -> None:
@@ -200,4 +288,4 @@ class Events:
 
     def _select(self, where: str, *values: Any) -> list[Event]:
         rows = self._state.db.execute(f"SELECT * FROM events WHERE {where}", values) if self._book.all else ()
-        return [Event._make((*row[:3], json.loads(row[3]), *row[4:])) for row in rows]
+        return [Event(*(*row[:3], json.loads(row[3]), *row[4:])) for row in rows]

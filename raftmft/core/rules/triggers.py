@@ -1,8 +1,8 @@
 """What becomes an event. Nearly all is read off the audit records as they are written, so that there is an event
 exactly when there is a record, and `raftmft rule test` can ask the same of an old one.
 
-An upload is one event, when it is complete: not at an fsync but at the CLOSE after it, and not under the name that
-WinSCP or rclone write to but when they rename that.
+An upload is one event, when it is complete: not at an fsync but at the CLOSE after it. From feature level 6 on,
+uploads.py decides which closes and renames complete one.
 """
 
 from __future__ import annotations
@@ -11,24 +11,26 @@ import json
 from collections.abc import Callable
 from typing import Any
 
-from raftmft.core.audit import FIELDS
-from raftmft.core.commands import EndUpload, Publish
+from raftmft.core.audit import FIELDS, Subject
+from raftmft.core.commands import BeginUpload, EndUpload, Publish
 from raftmft.core.names import bytes_of, clipped
 from raftmft.core.namespace import Namespace
+from raftmft.core.permissions import session_of
 from raftmft.core.rule_commands import Happened
-from raftmft.core.rules.book import Book, Facts
+from raftmft.core.rules.book import Book, Facts, Rule
 from raftmft.core.rules.events import Events
+from raftmft.core.rules.uploads import LEVEL_5_SUFFIXES, RENAME, UploadEvents, is_level_5_finish
+from raftmft.core.rules.uploads import UPLOAD as UPLOAD
 from raftmft.core.state import Refuse, State
 from raftmft.core.tenants.terms import FOLDER, USER
 
-UPLOAD, QUOTA, EXPIRY, MEMBER_DOWN, SCHEDULE = "upload", "quota", "expiry", "member-down", "schedule"
-_OF_RECORD = {"publish": UPLOAD, "read_end": "download", "remove": "delete", "rename": "rename", "mkdir": "mkdir",
+DOWNLOAD, QUOTA, EXPIRY, MEMBER_DOWN, SCHEDULE = "download", "quota", "expiry", "member-down", "schedule"
+_OF_RECORD = {"publish": UPLOAD, "read_end": DOWNLOAD, "remove": "delete", "rename": RENAME, "mkdir": "mkdir",
               "login": "login", "login_refused": "login-refused"}
 INSPECT = "inspect"
 """Makes no events: see core/screening."""
 TRIGGERS = (*_OF_RECORD.values(), INSPECT, QUOTA, EXPIRY, MEMBER_DOWN, SCHEDULE)
-WITH_FILE = (UPLOAD, "download", "rename")
-ON_THE_WAY = (".filepart", ".partial")
+WITH_FILE = (UPLOAD, DOWNLOAD, RENAME)
 NEARLY_FULL_PERCENT = 90
 Handler = Callable[[Any], dict[str, Any]]
 
@@ -38,6 +40,7 @@ class Triggers:
 
     def __init__(self, state: State, namespace: Namespace, book: Book, events: Events) -> None:
         self._state, self._namespace, self._book, self._events = state, namespace, book, events
+        self._fresh, self._arrivals = namespace.fresh, UploadEvents(state, namespace, book, events)
         self._synced = 0  # the upload that is being published without being closed
 
     def read(self, record: dict[str, Any]) -> tuple[str, Facts]:
@@ -48,32 +51,54 @@ class Triggers:
             return "", {}
         if kind == "rename":
             path, before = record["target"], path
-            trigger = UPLOAD if before.endswith(ON_THE_WAY) and not path.endswith(ON_THE_WAY) else trigger
-        elif kind == "publish" and path.endswith(ON_THE_WAY):
+        if not self._fresh.is_on and trigger == RENAME and is_level_5_finish(before, path):
+            trigger = UPLOAD
+        elif not self._fresh.is_on and trigger == UPLOAD and path.endswith(LEVEL_5_SUFFIXES):
             return "", {}
         facts = self._book.facts(user=record["user"] or "", address=record["address"], path=path,
                                  size=record["size"] or 0, file="" if before or not path else record["target"] or "")
         return trigger, {**facts, "before": before, "digest": record["digest"] or "", "member": record["member"] or "",
                          "detail": "" if path else record["target"] or record["outcome"]}
 
-    def recorded(self, fields: tuple[Any, ...]) -> None:
+    def recorded(self, fields: tuple[Any, ...], subject: Subject | None) -> None:
         """A record was written, after the change that it tells of."""
         if fields[2] not in _OF_RECORD or not self._book.all:
             return
-        trigger, facts = self.read(dict(zip(FIELDS, fields, strict=True)))
+        record = dict(zip(FIELDS, fields, strict=True))
+        trigger, facts = self.read(record)
+        if trigger and self._fresh.is_on:
+            facts |= {"session": record["session"] or 0, "sequence": (subject and subject.sequence) or record["index"]}
         if trigger == UPLOAD and self._synced:
-            self._state.db.execute("INSERT OR REPLACE INTO unclosed VALUES (?,?)",
-                                   (self._synced, json.dumps(facts, sort_keys=True)))
+            self._await_close(self._synced, facts)
+        elif self._fresh.is_on and trigger == RENAME:
+            self._arrivals.renamed(facts)
+            self._check_quota(facts)
+        elif self._fresh.is_on and trigger == UPLOAD and subject is not None:
+            self._closed(facts, subject.file)
+        elif trigger == DOWNLOAD and subject is not None:
+            if (content := self._namespace.content(subject.file)) is not None:
+                facts["size"] = content[1].size  # a resume has read only a part
+            self.fire(trigger, facts, subject.file)
         elif trigger:
             file = self._file(facts, fields[2]) if trigger in WITH_FILE and self._book.on(trigger) else 0
-            self.fire(trigger if file or not facts["before"] else "rename", facts, file)
+            self.fire(trigger if file or not facts["before"] else RENAME, facts, file)
+
+    def heard_as(self, rule: Rule, trigger: str, facts: Facts) -> tuple[str, str]:
+        """For `rule test`: the trigger that an audit record is for a rule, and the first condition that is not met."""
+        if INSPECT in rule.spec["on"]:
+            return trigger, self._book.unmet(rule, facts) if trigger == UPLOAD else "on"
+        if self._fresh.is_on and trigger == RENAME and self._arrivals.is_arrival(rule, facts):
+            trigger = UPLOAD
+        if trigger not in rule.spec["on"]:
+            return trigger, "on"
+        unmet = self._arrivals.unmet if self._fresh.is_on and trigger == UPLOAD else self._book.unmet
+        return trigger, unmet(rule, facts)
 
     def fire(self, trigger: str, facts: Facts, file: int = 0) -> None:
         """One event for each rule that fits."""
         for rule in self._book.matching(trigger, facts):
             self._events.add(rule, trigger, facts, file)
-        if facts["file"] and self._book.on(QUOTA):
-            self._look_at_quota(facts)
+        self._check_quota(facts)
 
     def happened(self, command: Happened) -> dict[str, Any]:
         """Applies Happened. A run of a schedule never comes after a later one. The mark 0 says that it is over."""
@@ -84,6 +109,21 @@ class Triggers:
                     rule.name, command.subject, command.mark) and command.mark:
                 self._events.add(rule, command.trigger, facts)
         return {}
+
+    def beginning(self, handler: Handler) -> Handler:
+        """BeginUpload's handler. A sender that reopens its provisional upload had not finished: its events are
+        withdrawn. They are made again if it closes the file unchanged, and the value then says "told_at_close".
+        """
+        def begin(command: BeginUpload) -> dict[str, Any]:
+            value = handler(command)
+            fresh = self._fresh.get(value["file"]) if value["file"] and self._book.all else None
+            if fresh is None or fresh.size or fresh.uid != session_of(self._state, command.session).uid:
+                return value
+            if not (withdrawn := self._events.withdraw(value["file"])):
+                return value
+            self._await_close(value["upload"], {**withdrawn[0].facts, "rules": [event.rule for event in withdrawn]})
+            return value | {"told_at_close": True}
+        return begin
 
     def publishing(self, handler: Handler) -> Handler:
         """Publish's handler. Its value says "told_at_close" if the CLOSE after it must be committed."""
@@ -101,9 +141,20 @@ class Triggers:
             if self._book.all and not command.keep and (row := self._state.db.execute(
                     "SELECT facts, (SELECT id FROM inodes WHERE id = u.file AND version = u.base) FROM unclosed "
                     "JOIN uploads u ON u.id = upload WHERE upload = ?", (command.upload,)).fetchone()):
-                self.fire(UPLOAD, json.loads(row[0]), row[1] or 0)
+                if self._fresh.is_on:
+                    self._closed(json.loads(row[0]), row[1] or 0)
+                else:
+                    self.fire(UPLOAD, json.loads(row[0]), row[1] or 0)
             return handler(command)
         return end
+
+    def _await_close(self, upload: int, facts: Facts) -> None:
+        self._state.db.execute("INSERT OR REPLACE INTO unclosed VALUES (?,?)",
+                               (upload, json.dumps(facts, sort_keys=True)))
+
+    def _closed(self, facts: Facts, file: int) -> None:
+        self._arrivals.closed(facts, file)
+        self._check_quota(facts)
 
     def _file(self, facts: Facts, kind: str) -> int:
         """The inode that the record tells of, if it is a file and still that one. A rename learns its size here."""
@@ -119,8 +170,10 @@ class Triggers:
         # A download that broke off must not have its file deleted or moved away.
         return row[0] if row is not None and row[2] == facts["digest"] and row[1] <= facts["size"] else 0
 
-    def _look_at_quota(self, facts: Facts) -> None:
+    def _check_quota(self, facts: Facts) -> None:
         """Once each time that it gets nearly full."""
+        if not facts["file"] or not self._book.on(QUOTA):
+            return
         catalog, tree = self._namespace.profiles.catalog, facts["file"].split("/")[1]
         kind, name = (FOLDER, tree[1:]) if facts["folder"] else (USER, tree)
         if (terms := catalog.show(kind, name)) is None:

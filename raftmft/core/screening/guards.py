@@ -85,6 +85,7 @@ class Guards:
         self._screening.record(who, self._screening.case_of_held(row), "renamed while held", path_text(target.path))
         self._state.db.execute("UPDATE held SET parent = ?, name = ? WHERE id = ?",
                                (target.parent, target.name, row.id))
+        self._namespace.fresh.renamed(who, row.id, row.name, target.name)
         self._screening.check_release(row.id)
         return {}
 
@@ -107,7 +108,7 @@ class Guards:
             return self._inner[SetStat](command)
         (who, row, spot), columns = own, columns_of(command.attrs)
         if not spot.rights & ATTRIBUTES:  # as in tree.py
-            need(spot.rights, ATTRIBUTES if command.attrs.mtime is None else WRITE)
+            need(spot.rights, ATTRIBUTES if command.attrs.mtime is None and not self._namespace.fresh.is_on else WRITE)
             columns.pop("mode", None)
         check_attrs(command.attrs, uid=who.uid, gid=who.uid)
         if command.attrs.size not in (None, row.size):
@@ -118,8 +119,9 @@ class Guards:
 
     def _remove(self, command: Remove) -> Value:
         if (own := self._own(command, follow=False)) is not None:
-            _, row, spot = own
-            need(spot.rights, DELETE)
+            who, row, spot = own
+            if not self._namespace.fresh.may_remove(who.uid, row.id, row.name, spot.rights):
+                need(spot.rights, DELETE)
             self._screening.drop(row, "removed while held")
             if spot.kind is None:
                 return {"uploads": []}

@@ -7,6 +7,7 @@ which name it is to have, and keeps all others from that name.
 from __future__ import annotations
 
 import json
+from collections.abc import Callable
 from typing import Any, NamedTuple
 
 from raftmft.core.attributes import columns_of
@@ -71,11 +72,14 @@ class HeldFile(NamedTuple):
 
 
 class Held:
-    """`is_stirred`: one was added since a node last cleared that."""
+    """`is_stirred`: one was added since a node last cleared that. `on_drop` is called with the session of each that
+    stops being held.
+    """
 
     def __init__(self, state: State, settings: Settings, namespace: Namespace) -> None:
         self._state, self._settings, self._namespace = state, settings, namespace
         self.is_stirred = False
+        self.on_drop: Callable[[int], None] = lambda session: None
 
     def count(self) -> int:
         """How many there are."""
@@ -143,6 +147,7 @@ class Held:
         for table in ("held", "inodes"):
             self._state.db.execute(f"DELETE FROM {table} WHERE id = ?", (row.id,))
         charge(self._state, row.tree, files=-1, file_bytes=-row.size)
+        self.on_drop(row.session)
 
     def _one(self, where: str, *values: Any) -> HeldFile | None:
         return next((HeldFile(*row) for row in self._rows(f"{_SELECT} WHERE {where} LIMIT 1", *values)), None)

@@ -70,6 +70,14 @@ class Scope:
                     break
         return Case(rules, {**after, "before": before["path"], "digest": digest}, content, version)
 
+    def of_delivery(self, facts: Facts, content: Manifest, source: Facts | None = None, version: int = 0) -> Case:
+        """Of what a rule delivers. Content that is copied or moved from `source` is not shown again to an inspection
+        rule that applied there when this `version` of it was published.
+        """
+        rules = [rule for rule in self._fitting(facts)
+                 if source is None or rule.version > version or self._book.unmet(rule, source)]
+        return Case(rules, facts, content)
+
     def of_symlink(self, who: Who, spot: Spot) -> list[Rule]:
         """A link may come to lead to any content, of any size."""
         return self._gained(LINK, {}, self._facts(who, path_text(spot.path), 0))

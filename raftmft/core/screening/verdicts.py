@@ -25,6 +25,7 @@ from raftmft.core.screening.scope import Case, Scope
 from raftmft.core.screening_commands import HeldDecide, HeldVerdict, ScreenedPublish, Verdict
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
+from raftmft.core.tenants.rights import WRITE
 from raftmft.core.tenants.terms import FOLDER
 from raftmft.core.uploads import Upload, Uploads
 
@@ -105,6 +106,7 @@ class Screening:
         self._end(upload)
         self._namespace.room(who, self._namespace.tree_of(parent)).check(command.manifest.size)
         self.held.add(who, (parent, name), upload.mode, command, verdict.passed)
+        self._namespace.fresh.published(who, self._state.index, name, WRITE)
         self.record(who, case, f"held as {self._state.index} for {', '.join(rule.name for rule in left.rules)}")
         return {}
 
@@ -165,7 +167,7 @@ class Screening:
 
     def _release(self, row: HeldFile) -> None:
         self.held.drop(row)
-        self._publisher.finish(row.publish, row.who, row.upload)
+        self._publisher.finish(row.publish, row.who, row.upload, row.id)
 
     def _known(self, number: int) -> HeldFile:
         if (row := self.held.get(number)) is None:

@@ -1,0 +1,1 @@
+"""What rules do to files, and how the senders of those files are answered meanwhile."""

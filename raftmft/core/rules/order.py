@@ -1,0 +1,59 @@
+"""The events of one client session reach each rule in order, so that a marker file never overtakes its data.
+
+Of a session's waiting events for a rule, only the first may run; the others are *blocked*. Events are ordered by their
+`sequence`, the Raft index of what the client did. A file that is held for inspection has its events later, but keeps
+its place: it blocks the session's later events in the same home or folder.
+
+An event that was given up blocks nothing, since one bad file must not stop a session that lasts for days. Only empty
+uploads behind it fail too (`failed_before`): they are markers, and would announce data that was not delivered.
+"""
+
+from __future__ import annotations
+
+from raftmft.core.names import text_of
+from raftmft.core.state import State
+
+_WAITING = "state = 'waiting' AND session > 0 AND session = ? AND rule = ?"
+
+
+class SessionOrder:
+    """Maintains the column `blocked`. Adds the (member, rule) of each event that it unblocks to `stirred`."""
+
+    def __init__(self, state: State, stirred: set[tuple[str, str]]) -> None:
+        self._state, self._stirred = state, stirred
+
+    def update(self, session: int, rule: str) -> None:
+        """To be called whenever an event of the session begins or stops waiting."""
+        if not session:
+            return
+        db = self._state.db
+        db.execute(f"UPDATE events INDEXED BY events_in_order SET blocked = 1 WHERE {_WAITING} AND blocked = 0",
+                   (session, rule))
+        first = db.execute(f"SELECT id, member, sequence, tree FROM events INDEXED BY events_in_order WHERE {_WAITING} "
+                           "AND blocked = 1 ORDER BY sequence, id LIMIT 1", (session, rule)).fetchone()
+        if first is not None and self._held_before(session, *first[2:]) is None:
+            db.execute("UPDATE events SET blocked = 0 WHERE id = ?", first[:1])
+            self._stirred.add((first[1], rule))
+
+    def blocker(self, session: int, rule: str) -> str:
+        """What the blocked events of a session wait for, in words."""
+        db = self._state.db
+        for blocked in (0, 1):
+            first = db.execute(f"SELECT id, sequence, tree FROM events INDEXED BY events_in_order WHERE {_WAITING} "
+                               "AND blocked = ? ORDER BY sequence, id LIMIT 1", (session, rule, blocked)).fetchone()
+            if first is not None:
+                name = self._held_before(session, *first[1:]) if blocked else None
+                return f"event {first[0]}" if name is None else f"the inspection of {text_of(name)}"
+        return ""
+
+    def failed_before(self, session: int, rule: str, sequence: int, number: int) -> int:
+        """The id of an earlier event of the session that has content and was given up; 0 if there is none."""
+        row = self._state.db.execute(
+            "SELECT min(id) FROM events WHERE state = 'failed' AND session = ? AND rule = ? AND size > 0 AND "
+            "(sequence, id) < (?, ?)", (session, rule, sequence, number)).fetchone()
+        return int(row[0] or 0)
+
+    def _held_before(self, session: int, sequence: int, tree: int) -> bytes | None:
+        row = self._state.db.execute("SELECT name FROM held JOIN inodes USING (id) WHERE session = ? AND id < ? AND "
+                                     "uid = ? ORDER BY id LIMIT 1", (session, sequence, tree)).fetchone()
+        return None if row is None else bytes(row[0])

@@ -1,0 +1,142 @@
+"""Which closes and renames complete an upload, for each rule. Feature level 6; the terms are those of arrivals.py.
+
+A rule gets one upload event for a file, at the first moment at which the file meets its conditions under a real name:
+at CLOSE, when the sender renames its upload, or when a user renames the file into a folder that the rule watches. A
+rule that listens for both uploads and renames gets one event for such a rename, not two.
+"""
+
+from __future__ import annotations
+
+import json
+
+from raftmft.core.moves import MAX_MOVED
+from raftmft.core.names import bytes_of, text_of
+from raftmft.core.namespace import DIRECTORY, FILE, Namespace
+from raftmft.core.rules.book import Book, Facts, Rule
+from raftmft.core.rules.events import Events
+from raftmft.core.state import Refuse, State
+
+UPLOAD, RENAME = "upload", "rename"
+PROVISIONAL_MS = 5000
+"""How long the events of a provisional upload wait for the sender to continue."""
+LEVEL_5_SUFFIXES = (".filepart", ".partial")
+
+
+def is_level_5_finish(before: str, path: str) -> bool:
+    """Whether feature level 5 takes a rename for the end of an upload. No level reports that to rules on rename."""
+    return before.endswith(LEVEL_5_SUFFIXES) and not path.endswith(LEVEL_5_SUFFIXES)
+
+
+class UploadEvents:
+    """Makes the events of uploads and renames."""
+
+    def __init__(self, state: State, namespace: Namespace, book: Book, events: Events) -> None:
+        self._state, self._namespace, self._fresh = state, namespace, namespace.fresh
+        self._book, self._events = book, events
+
+    def unmet(self, rule: Rule, facts: Facts) -> str:
+        """As Book.unmet. A temporary name meets only a rule that asks for such names, like `--names '*.tmp'`."""
+        if (unmet := self._book.unmet(rule, facts)) or not self._is_temporary(facts):
+            return unmet
+        asked = ",".join(pattern for pattern in rule.spec["names"].split(",")
+                         if not pattern.startswith("!") and self._fresh.is_temporary(pattern.encode()))
+        is_asked = asked and not self._book.unmet(rule._replace(spec={**rule.spec, "names": asked}), facts)
+        return "" if is_asked else "upload.temporary_names"
+
+    def is_arrival(self, rule: Rule, facts: Facts, *, is_fresh: bool = False) -> bool:
+        """Whether the rename of a file is an upload for a rule. `is_fresh`: its sender renames a fresh upload."""
+        if UPLOAD not in rule.spec["on"] or self.unmet(rule, facts):
+            return False
+        before = self._before(facts)
+        changes_tree = before["folder"] != facts["folder"]
+        if changes_tree and rule.spec["folders"]:
+            return True
+        return (changes_tree or is_fresh or self._is_temporary(before)) and bool(self.unmet(rule, before))
+
+    # --- apply ---------------------------------------------------------------------------------------------------
+    def closed(self, facts: Facts, file: int) -> None:
+        """A client has closed a file. If the facts have "rules", only those get an event."""
+        only = facts.pop("rules", None)
+        is_provisional = not facts["size"] or self._fresh.names.is_provisional(bytes_of(facts["name"]))
+        for rule in self._book.on(UPLOAD):
+            if (only is None or rule.name in only) and not self.unmet(rule, facts):
+                self._events.add(rule, UPLOAD, facts, file, PROVISIONAL_MS if is_provisional else 0)
+
+    def renamed(self, facts: Facts) -> None:
+        """A client has renamed a file, a directory or a link."""
+        if not self._book.on(UPLOAD) and not self._book.on(RENAME):
+            return
+        try:
+            spot = self._namespace.find(facts["user"], tuple(bytes_of(facts["path"]).split(b"/")[1:]), follow=False)
+        except Refuse:
+            return
+        before, file, told = self._before(facts), 0, set[str]()
+        if spot.kind == FILE and (content := self._namespace.content(spot.inode)) is not None:
+            file, facts = spot.inode, {**facts, "size": content[1].size, "digest": content[2]}
+            told = self._file_renamed(facts, before, file)
+        elif spot.kind == DIRECTORY and before["folder"] != facts["folder"]:
+            told = self._directory_moved(facts, spot.inode)
+        is_unfinished = spot.kind in (FILE, None) and self._is_temporary(before) and self._is_temporary(facts)
+        if not is_unfinished and not (file and is_level_5_finish(before["path"], facts["path"])):
+            for rule in self._book.matching(RENAME, facts):
+                if rule.name not in told:
+                    self._events.add(rule, RENAME, facts, file)
+
+    def _file_renamed(self, facts: Facts, before: Facts, file: int) -> set[str]:
+        """Returns the rules for which the rename is part of an upload."""
+        if self._follow_unclosed(facts, file):
+            return {rule.name for rule in self._book.on(UPLOAD)}
+        fresh = self._fresh.get(file)
+        is_fresh = fresh is not None and fresh.uid == self._namespace.view(facts["user"]).uid
+        withdrawn = set[str]()
+        if is_fresh and before["folder"] == facts["folder"] and self._fresh.names.is_provisional(
+                bytes_of(before["name"])):
+            withdrawn = {event.rule for event in self._events.withdraw(file)}
+        rules = [rule for rule in self._book.on(UPLOAD) if self.is_arrival(rule, facts, is_fresh=is_fresh)
+                 or (rule.name in withdrawn and not self.unmet(rule, facts))]
+        for rule in rules:
+            self._events.add(rule, UPLOAD, facts, file)
+        return {rule.name for rule in rules}
+
+    def _follow_unclosed(self, facts: Facts, file: int) -> bool:
+        """A file that was synced and is still open has its event at CLOSE, under the name that it has by then."""
+        db = self._state.db
+        rows = db.execute("SELECT upload, facts FROM uploads JOIN unclosed ON upload = id WHERE file = ? AND file > 0",
+                          (file,)).fetchall()
+        for upload, text in rows:
+            moved = {**json.loads(text), **{key: facts[key] for key in ("path", "file", "name", "folder")}}
+            db.execute("UPDATE unclosed SET facts = ? WHERE upload = ?", (json.dumps(moved, sort_keys=True), upload))
+        return bool(rows)
+
+    def _directory_moved(self, facts: Facts, directory: int) -> set[str]:
+        """Each file below arrives, in the order in which the files were written. Returns the rules that got events."""
+        told, rules = set[str](), self._book.on(UPLOAD)
+        for _, file, below, size, digest in sorted(self._files_below(directory)) if rules else ():
+            own = {**facts, **{key: facts[key] + below for key in ("path", "file", "before")},
+                   "name": below.rpartition("/")[2], "size": size, "digest": digest}
+            for rule in rules:
+                if self.is_arrival(rule, own):
+                    self._events.add(rule, UPLOAD, own, file)
+                    told.add(rule.name)
+        return told
+
+    def _files_below(self, directory: int) -> list[tuple[int, int, str, int, str]]:
+        """(version, inode, "/path/below", size, digest). A rename into another tree moves at most MAX_MOVED names."""
+        files: list[tuple[int, int, str, int, str]] = []
+        directories = [(directory, "")]
+        while directories and len(files) < MAX_MOVED:
+            parent, path = directories.pop()
+            for name, inode, kind, version, size, digest in self._state.db.execute(
+                    "SELECT name, id, i.kind, version, size, digest FROM dentries JOIN inodes i ON id = inode "
+                    "WHERE parent = ? ORDER BY name", (parent,)):
+                if kind == DIRECTORY:
+                    directories.append((inode, f"{path}/{text_of(name)}"))
+                elif kind == FILE:
+                    files.append((version, inode, f"{path}/{text_of(name)}", size, digest))
+        return files
+
+    def _before(self, facts: Facts) -> Facts:
+        return self._book.facts(user=facts["user"], address=facts["address"], path=facts["before"], size=facts["size"])
+
+    def _is_temporary(self, facts: Facts) -> bool:
+        return self._fresh.is_temporary(bytes_of(facts["name"]))
