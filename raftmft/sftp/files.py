@@ -15,8 +15,10 @@ import time
 from collections.abc import Iterator
 from typing import Any
 
+from raftmft.core import downloads
 from raftmft.core.errors import RaftmftError
 from raftmft.core.manifest import CHUNK_SIZE, Manifest
+from raftmft.core.ranges import Ranges
 from raftmft.sftp import status
 from raftmft.sftp.attrs import FileAttrs, attrs_of
 from raftmft.sftp.buffers import Budget
@@ -95,13 +97,17 @@ class ReadFile:
         self._link, self._session = link, session
         self.content = Content(reader, Manifest(self.size, int(opened["depth"]), bytes(opened["ids"])),
                                 places_of(opened.get("locations") or []))
-        self._bytes = 0
+        self.is_checksum_only = bool(opened.get("checksum_only"))
+        """It is a sender's upload that a rule has taken, or that the sender may not download."""
+        self._bytes, self._ranges, self._has_met_end = 0, Ranges(), False
         self.is_ok, self.began_s = True, time.monotonic()
         self._next = self._users = 0
-        self._is_closed = False
+        self._read_s, self._ending = self.began_s, ""
 
     def try_read(self, offset: int, length: int) -> list[memoryview] | None:
         """The bytes as views, fewer only at the end of the file; None if a chunk is not at hand. [] at the end."""
+        if self.is_checksum_only:
+            raise Answer(status.NO_SUCH_FILE)
         end = min(self.size, offset + length)
         pieces: list[memoryview] = []
         at = offset
@@ -114,9 +120,13 @@ class ReadFile:
             at += len(pieces[-1])
         if pieces:
             self._bytes += end - offset
+            self._ranges.add(offset, end)
+            self._read_s = time.monotonic()
             if offset == self._next:  # a reader that goes on will want the next chunk
                 self.content.ahead((end - 1) // CHUNK_SIZE + 1)
             self._next = end
+        elif offset == self.size:
+            self._has_met_end = True
         return pieces
 
     async def read(self, offset: int, length: int) -> list[memoryview]:
@@ -141,19 +151,28 @@ class ReadFile:
     def release(self) -> None:
         """Undoes one `hold`."""
         self._users -= 1
-        if self._is_closed and not self._users:
+        if self._ending and not self._users:
             self._tell_end()
 
-    def close(self) -> None:
-        """Tells the node how the read ended, as soon as nobody uses the file any more."""
+    def close(self, ending: str) -> None:
+        """Reports the end of the read (core/downloads.py) to the node, as soon as nobody uses the file any more."""
         self.content.close()
-        self._is_closed = True
+        if not self.is_ok:
+            ending = downloads.FAILED
+        elif self.is_checksum_only:
+            ending = downloads.CHECKSUM
+        elif ending == downloads.LOST and time.monotonic() - self._read_s >= downloads.STALL_S:
+            ending = downloads.STALLED
+        self._ending = ending
         if not self._users:
             self._tell_end()
 
     def _tell_end(self) -> None:
-        self._link.notify("read.end", {
-            "session": self._session, "open": self.open, "bytes": self._bytes, "ok": self.is_ok})
+        ranges = self._ranges.largest(downloads.MAX_REPORTED_RANGES)
+        if not ranges and self._has_met_end:  # a resume that had nothing left to fetch
+            ranges = ((self.size, self.size),)
+        self._link.notify("read.end", {"session": self._session, "open": self.open, "bytes": self._bytes,
+                                       "size": self.size, "ending": self._ending, "ranges": list(map(list, ranges))})
 
 
 class WriteHandle:

@@ -12,6 +12,7 @@ from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from typing import Any
 
+from raftmft.core import downloads
 from raftmft.core.errors import RaftmftError
 from raftmft.core.manifest import MAX_FILE_SIZE
 from raftmft.core.outcome import Code
@@ -89,7 +90,7 @@ class Operations:
             source = WriteHandle(own, readable=True, writable=False, is_owner=False) if own is not None else None
             if source is None:
                 source = opened = ReadFile(self._link, self._reader, self._session.id,
-                                           await self._ask("fs.open", path=list(path)))
+                                           await self._ask("fs.open", path=list(path), checksum=True))
         elif source is None:
             raise Answer(status.FAILURE)
         source = readable(source)
@@ -97,7 +98,7 @@ class Operations:
             found = await self._checker.check(self._session.id, source, request)
         finally:
             if opened is not None:
-                opened.close()
+                opened.close(downloads.CHECKSUM)
         return [x.check_reply(request, *found)]
 
     # --- with waiting ----------------------------------------------------------------------------
@@ -157,12 +158,17 @@ class Operations:
         return name, self._known(name)
 
     async def drop(self, name: bytes) -> None:
-        """Ends an open upload whose bytes are known to be wrong: nothing of it stays."""
+        """Ends a transfer that the client reports as failed: nothing of an upload stays."""
         self._ids.begin()
         handle = self._handles.take(name)
         if isinstance(handle, WriteHandle) and handle.is_owner:
             self._count(handle, INTERRUPTED)
             await closing.drop(self._session, handle.upload)
+        elif isinstance(handle, WriteHandle):
+            handle.upload.reader_left()
+        elif isinstance(handle, ReadFile):
+            self._count(handle, INTERRUPTED)
+            handle.close(downloads.FAILED)
 
     def over(self) -> None:
         """The session is over: no write waits any longer."""
@@ -176,7 +182,7 @@ class Operations:
         for handle in self._handles.take_all():
             self._count(handle, INTERRUPTED)
             if isinstance(handle, ReadFile):
-                handle.close()
+                handle.close(downloads.LOST)
         await asyncio.gather(*(closing.let_go(self._session, upload) for upload in uploads))
 
     # --- files -----------------------------------------------------------------------------------
@@ -247,7 +253,7 @@ class Operations:
 
     async def _close_handle(self, handle: Handle) -> None:
         if isinstance(handle, ReadFile):
-            handle.close()
+            handle.close(downloads.CLOSED)
         elif isinstance(handle, WriteHandle) and handle.is_owner:
             if others := self._handles.writers_of(handle.upload):
                 await sharing.publish(handle, others)
@@ -341,6 +347,8 @@ class Operations:
                                 target=list(await self._lead(request.target, Slash.ITSELF)))
             case x.CopyData():
                 source, target = readable(self._known(request.source)), self._writable(request.target)
+                if isinstance(source, ReadFile) and source.is_checksum_only:
+                    raise Answer(status.NO_SUCH_FILE)
                 await copy(lookup, source, target, request)
             case x.StatVfs():
                 path = self._path_of(request.where) if request.is_handle else await self._lead(request.where)

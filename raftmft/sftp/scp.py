@@ -150,6 +150,7 @@ class Scp:
         except TROUBLE as trouble:
             await self._complain(path, trouble)
             return
+        is_received = is_gone = False
         try:
             attrs = opened.upload.present_attrs(0) if isinstance(opened, WriteHandle) else opened.attrs
             is_directory = isinstance(opened, Directory)
@@ -169,10 +170,17 @@ class Scp:
                 folders.append((path, names_in(self._lookup, opened)))
                 return
             await self._send_bytes(path, handle, size)
+            await self.stream.write(b"\0")
+            is_received = await self._answer()
+        except Gone:
+            is_gone = True  # `_run` ends the read as a lost connection
+            raise
         finally:
-            await self._operations.serve(p.ByHandle(0, p.CLOSE, handle))
-        await self.stream.write(b"\0")
-        await self._answer()
+            # Only the client's last answer says that it has the file, as a CLOSE does in SFTP.
+            if is_received:
+                await self._operations.serve(p.ByHandle(0, p.CLOSE, handle))
+            elif not is_gone:
+                await self._operations.drop(handle)
 
     async def _send_bytes(self, path: bytes, handle: bytes, size: int) -> None:
         offset = turns = 0

@@ -55,8 +55,12 @@ class Upload:
         # A new name is published by any CLOSE, an existing file only if something changed.
         self.is_changed = is_truncated or not self.file
         self.is_removed = self._is_over = False
-        self.is_told_at_close = False
-        """An fsync has published it, and rules wait for its CLOSE."""
+        self.is_told_at_close = bool(begun.get("told_at_close"))
+        """Rules wait for its CLOSE: an fsync has published it, or it reopens an empty placeholder."""
+        self.is_too_large = False
+        """It is a new file that exceeds the user's limit, so that no resume could finish its partial."""
+        self._taken_size = int(begun.get("taken_size", 0))
+        """The size that STAT reported for a file that a rule has taken from this name; 0 after the first write."""
         self.is_ended = False
         """The writing handle is closed."""
         self._readers = self.joins = 0
@@ -82,11 +86,14 @@ class Upload:
         """Takes the bytes at once; False, with nothing taken, if that needs waiting. Raises the upload's failure."""
         self.saves.check()
         size = len(data)
+        if self._taken_size:
+            self._refuse_resume(offset)
         if self.appends:
             offset = self.size
         end = offset + size
         check_size(end)
         if 0 < self._most < end:  # poisoned, or a CLOSE would publish the part that fitted
+            self.is_too_large = not self.file
             self.saves.poison(RaftmftError(f"File too large: at most {self._most} bytes"))
             self.saves.check()
         if not size:
@@ -116,6 +123,13 @@ class Upload:
         self.prefix.add(offset, end)
         self.checkpoints.written()
         return True
+
+    def _refuse_resume(self, offset: int) -> None:
+        """The beginning that a resume relies on is gone, so the file would be published without it."""
+        is_resume, self._taken_size = offset == self._taken_size, 0
+        if is_resume:
+            self.saves.poison(RaftmftError("the file to resume was delivered already; upload it from its beginning"))
+            self.saves.check()
 
     async def write(self, offset: int, data: memoryview) -> None:
         """Takes the bytes, waiting for room, loaded slots and acknowledgements as need be. Raises the failure."""
@@ -313,7 +327,7 @@ class Upload:
     async def end(self, *, keep: bool) -> None:
         """The upload ends unpublished; nothing is raised. The state machine ends it anyway with its session."""
         try:
-            await self.link.request("fs.end", {**self.told, "keep": keep})
+            await self.link.request("fs.end", {**self.told, "keep": keep and not self.is_too_large})
         except RaftmftError as trouble:
             log.debug("upload %d is ended with its session: %s", self.id, trouble,
                       extra=fields(upload=self.id, session=self.session, op=opids.present()))

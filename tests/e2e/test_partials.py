@@ -125,8 +125,8 @@ async def goes_on(sftp: RawSftp, name: str) -> bytes:
                 assert "no quorum" in refusal.text, refusal
 
 
-def test_a_poisoned_upload_leaves_a_partial_that_counts(cluster: Cluster) -> None:
-    """Over the quota a checkpoint fails: so do later WRITEs and the CLOSE, and what was checkpointed before is kept."""
+def test_an_upload_over_the_quota_leaves_no_partial(cluster: Cluster) -> None:
+    """Over the quota a checkpoint fails, as do later WRITEs and the CLOSE. Its space is free before that CLOSE."""
     one, two, _ = cluster.names
     key = cluster.about["users"][0]["key"]
     cluster.run("user", "add", "tight", "--quota", "10MiB", "--key", f"{key}.pub")
@@ -145,17 +145,16 @@ def test_a_poisoned_upload_leaves_a_partial_that_counts(cluster: Cluster) -> Non
         with pytest.raises(Status, match="quota"):
             await sftp.write(handle, 9 * MIB, data[9 * MIB :])
             await sftp.checkpoint("poisoned")
+        assert used() == 0
         for work in (sftp.write(handle, 0, b"x"), sftp.fsync(handle), sftp.close_handle(handle)):
             with pytest.raises(Status, match="quota"):
                 await work
         other = await connect(cluster, two, "tight")
-        assert (await other.stat("poisoned")).size == 9 * MIB and await other.names("/") == {}
-        assert used() == 9 * MIB
+        with pytest.raises(Status, match="No such file"):
+            await other.stat("poisoned")
         cluster.run("user", "set", "tight", "--quota", "20MiB")
         cluster.settle()
-        handle = await other.open_file("poisoned", RESUME)
-        await other.write(handle, 9 * MIB, data[9 * MIB :])
-        await other.close_handle(handle)
+        await other.put("poisoned", data, RESUME)
         assert await other.read_all("poisoned") == data and used() == len(data)
         for each in (sftp, other):
             await each.close()

@@ -460,7 +460,8 @@ class Client:
         opened = await self.ask("fs.open", path=[name])
         await self.cluster.pause(4.0)
         await self.read_all(opened["ids"])
-        await self.ask("read.end", open=opened["open"], bytes=opened["size"], ok=True)
+        await self.ask("read.end", open=opened["open"], bytes=opened["size"], size=opened["size"], ending="closed",
+                       ranges=[[0, opened["size"]]])
 
     async def remove(self, name: bytes) -> None:
         await self.ask("fs.remove", path=[name])
@@ -476,7 +477,7 @@ class Client:
             await self.cluster.pause(0.5)
             await self.ask("fs.copy", upload=upload, open=opened["open"], size=opened["size"], depth=opened["depth"],
                            ids=opened["ids"], bytes=opened["size"])
-            await self.ask("read.end", open=opened["open"], bytes=0, ok=True)
+            await self.ask("read.end", open=opened["open"], bytes=0, size=opened["size"], ending="closed", ranges=[])
             await self.cluster.pause(0.5)
             await self.publish(upload, opened["ids"])
         except RaftmftError:

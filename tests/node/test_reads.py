@@ -15,7 +15,7 @@ from raftmft.core.errors import NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.core.outcome import Code, Outcome
 from raftmft.node.errors import Rejected, value_of
 from raftmft.node.services import reads as module
-from raftmft.node.services.reads import Reads
+from raftmft.node.services.reads import End, Reads
 from tests.core.machine_world import World, path
 
 ME = "id-n1"
@@ -120,7 +120,7 @@ async def test_the_end_of_a_read_is_recorded_within_a_second_and_after_its_open(
     async with trio.open_nursery() as nursery:
         nursery.start_soon(reads.run)
         value = await reads.open(session, path("f"))
-        reads.ended(session, value["open"], 10, True)
+        reads.ended(End(session, value["open"], 10, 10, "closed", ((0, 10),)))
         await until(lambda: log.records("read_end"), 1.0)
         nursery.cancel_scope.cancel()
     (end,) = log.records("read_end")
@@ -138,7 +138,7 @@ async def test_what_cannot_be_recorded_waits_and_is_recorded_once(
         nursery.start_soon(reads.run)
         for _ in range(3):
             value = await reads.open(session, path("f"))
-            reads.ended(session, value["open"], 1, True)
+            reads.ended(End(session, value["open"], 1, 10, "closed", ((0, 1),)))
         await trio.sleep(5)  # of the clock that jumps: many attempts
         assert len(log.records()) == (3 if applies else 0) and not log.records("read_end")
         log.trouble, log.applies = None, True

@@ -53,7 +53,7 @@ def test_a_damaged_chunk_is_never_served(own_node: FakeNode) -> None:
         bad = [args for op, args in own_node.notes if op == "chunk.bad"]
         assert bad[0]["segment"] == place.segment and bad[0]["offset"] == place.offset
         (end,) = wait_for("the end of the read", lambda: [a for op, a in own_node.notes if op == "read.end"])
-        assert end["ok"] is False and end["bytes"] == 1000
+        assert end["ending"] == "failed" and end["bytes"] == 1000
     run(own_node, test)
 
 
@@ -118,7 +118,7 @@ def test_a_read_that_was_not_closed_is_told_too(own_node: FakeNode) -> None:
     run(own_node, test)
     wait_for("the end", lambda: own_node.ended)
     (end,) = [args for op, args in own_node.notes if op == "read.end"]
-    assert end["bytes"] == 4 and end["ok"] is True
+    assert end["bytes"] == 4 and end["ending"] == "lost"
 
 
 def test_the_cache_is_bounded_over_all_files() -> None:

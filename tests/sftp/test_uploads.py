@@ -323,7 +323,8 @@ def test_readers_keep_the_version_they_opened(node: FakeNode) -> None:
     run(node, test)
     wait_for("both ends", lambda: len(told()) == 2)
     ends = told()
-    assert ends[-2]["bytes"] == 3000 and ends[-1]["bytes"] == 6000 and all(end["ok"] for end in ends)
+    assert ends[-2]["bytes"] == 3000 and ends[-1]["bytes"] == 6000
+    assert {end["ending"] for end in ends} == {"closed"}
 
 
 def test_an_open_that_writes_nothing(node: FakeNode) -> None:

@@ -242,7 +242,7 @@ class _Link:
 
     def notify(self, op: str, args: dict[str, Any]) -> None:
         if op == "read.end":
-            self._node.cluster.apply(c.ReadEnd(((args["session"], args["open"], args["bytes"], args["ok"]),)))
+            self._node.cluster.apply(c.ReadEnd(((args["session"], args["open"], args["bytes"], True),)))
         # fs.release is passed over: no client may notice how late such an upload ends.
         assert op != "chunk.bad", "a chunk is damaged"
 

@@ -14,6 +14,8 @@ from typing import Any
 import trio
 
 from raftmft.core import commands as c
+from raftmft.core import downloads
+from raftmft.core.arrival_commands import OpenChecksum
 from raftmft.core.errors import RaftmftError
 from raftmft.core.manifest import Manifest, split_ids
 from raftmft.core.namespace import ROW
@@ -23,10 +25,11 @@ from raftmft.core.tenants.rights import READ
 from raftmft.node.chunks.chunks import Chunks
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected
+from raftmft.node.host.clock import now_ms
 from raftmft.node.rules.screener import Screener
 from raftmft.node.services.batches import Batcher
 from raftmft.node.services.digests import Digests
-from raftmft.node.services.reads import Reads
+from raftmft.node.services.reads import End, Reads
 from raftmft.node.services.takeovers import Takeovers
 from raftmft.node.state import ReplicatedState
 from raftmft.node.workers.workers import Worker
@@ -89,6 +92,8 @@ class Files:
         looked = _answer(machine.namespace.look(user, path, follow=follow))
         if (held := machine.screening.held.own(user, path, follow=follow)) is not None:
             looked["entry"] = held.entry
+        elif looked["entry"] is None and (found := machine.receipts.at(user, path, now_ms())) is not None:
+            looked["entry"] = found[0].entry
         return {**looked, "upload": own}
 
     async def _list(self, worker: Worker, args: dict[str, Any]) -> Any:
@@ -108,10 +113,22 @@ class Files:
         session, in_use = _session(worker, args), self._chunks.in_use
         await self._settled(worker, args)
         with in_use.asking():
-            value = await self._reads.open(session, _path(args["path"]))
+            value = await self._open_version(worker, args)
             in_use.opened(session, int(value["open"]), int(value["file"]), int(value["version"]), _content(value))
         return {**value, "locations": self._chunks.locate(split_ids(value["ids"])),
                 "digests": self._digests.known(value["file"], value["version"])}
+
+    async def _open_version(self, worker: Worker, args: dict[str, Any]) -> Any:
+        """A sender may ask for the checksum of its fresh upload: by name, or through a handle if it may read there."""
+        session, path = _session(worker, args), _path(args["path"])
+        try:
+            return await self._reads.open(session, path)
+        except Rejected as refusal:
+            allowed = (Code.NOT_FOUND, Code.PERMISSION) if args.get("checksum") else (Code.NOT_FOUND,)
+            if refusal.code not in allowed or not self._state.machine.senders.may_checksum(
+                    _user(worker, args), path, now_ms()):
+                raise
+        return await self._epoch.value(OpenChecksum(session, path))
 
     async def _begin(self, worker: Worker, args: dict[str, Any]) -> Any:
         await self._settled(worker, args)
@@ -284,7 +301,10 @@ class Files:
     async def _read_end(self, worker: Worker, args: dict[str, Any]) -> None:
         session, number = _session(worker, args), int(args["open"])
         self._chunks.in_use.closed(session, number)
-        self._reads.ended(session, number, int(args["bytes"]), bool(args["ok"]))
+        ranges = tuple((_count(start), _count(end)) for start, end in args["ranges"][:downloads.MAX_REPORTED_RANGES])
+        if args["ending"] not in downloads.ENDINGS:
+            raise ValueError("no read ends like this")
+        self._reads.ended(End(session, number, _count(args["bytes"]), _count(args["size"]), args["ending"], ranges))
 
     async def _digest_told(self, worker: Worker, args: dict[str, Any]) -> None:
         row = self._state.machine.users.get(_user(worker, args))
@@ -315,6 +335,12 @@ def _bytes(value: Any) -> bytes:
     if not isinstance(value, bytes):  # bytes(n) would be n zeros, however many
         raise ValueError("a target, ids and a name must be byte strings")
     return value
+
+
+def _count(value: Any) -> int:
+    if not 0 <= int(value) < 1 << 63:
+        raise ValueError("a number of bytes is out of range")
+    return int(value)
 
 
 def _optional_int(value: Any) -> int | None:

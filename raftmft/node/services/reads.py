@@ -15,14 +15,18 @@ from __future__ import annotations
 
 import logging
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
 
 import trio
 
 from raftmft.beat import beat
+from raftmft.core import downloads
+from raftmft.core.arrival_commands import ReadReport
 from raftmft.core.commands import OpenRead, Path, ReadEnd, RecordOpens
 from raftmft.core.errors import RaftmftError
+from raftmft.core.features import SIXTH
 from raftmft.core.outcome import Rejection
+from raftmft.core.ranges import Range
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected
 from raftmft.node.services.batches import Batcher
@@ -74,6 +78,23 @@ class Open:
         return _FIXED_BYTES + 4 * (len(self.path) + len(self.user) + len(self.address)) + len(self.digest)
 
 
+class End(NamedTuple):
+    """How a read ended; see ReadReport."""
+
+    session: int
+    open: int
+    sent: int
+    size: int
+    ending: str
+    ranges: tuple[Range, ...]
+
+    @property
+    def for_level_5(self) -> tuple[int, int, int, bool]:
+        """As ReadEnd has it. That takes the byte count for completeness, so no byte is counted twice."""
+        distinct = sum(end - start for start, end in self.ranges)
+        return self.session, self.open, distinct, self.ending in (downloads.CLOSED, downloads.CHECKSUM)
+
+
 class Reads:
     """The open reads of this node. `run` must be running."""
 
@@ -83,7 +104,7 @@ class Reads:
         self._last_number = 0
         self._recording = trio.Lock()
         self._wake = trio.Event()
-        self._ends: Batcher[tuple[int, int, int, bool]] = Batcher(
+        self._ends: Batcher[End] = Batcher(
             self._commit_ends, delay_s=READ_END_DELAY_S, most_at_once=READ_ENDS_AT_ONCE,
             most_waiting=READ_ENDS_WAITING)
 
@@ -105,9 +126,9 @@ class Reads:
                 return self._answer(session, path)
         return await self._epoch.value(OpenRead(session, path))
 
-    def ended(self, session: int, number: int, size: int, is_ok: bool) -> None:
-        """A read ended; `number` is the open's id."""
-        self._ends.add((session, number, size, is_ok))
+    def ended(self, end: End) -> None:
+        """A read ended."""
+        self._ends.add(end)
 
     async def settle(self, session: int) -> None:
         """Every open of the session that was answered is recorded. Raises what `record` does."""
@@ -195,6 +216,9 @@ class Reads:
             except RaftmftError as trouble:
                 log.debug("how far reads have got is said later: %s", trouble)
 
-    async def _commit_ends(self, ends: list[tuple[int, int, int, bool]]) -> None:
+    async def _commit_ends(self, ends: list[End]) -> None:
         await self.record()  # an end that comes before its open is nobody's
-        await self._epoch.execute(ReadEnd(tuple(ends)))
+        if self._state.machine.settings.level >= SIXTH:
+            await self._epoch.execute(ReadReport(tuple(end[:] for end in ends)))
+        else:
+            await self._epoch.execute(ReadEnd(tuple(end.for_level_5 for end in ends)))
