@@ -41,8 +41,8 @@ def list_events(client: Client, output: str, **query: Any) -> None:
         print_json(value["events"])
     else:
         print_table(("id", "time", "rule", "state", "of", "error"), [
-            (one["id"], one["facts"]["time"][:19] + "Z", one["rule"], one["state"], subject(one["facts"]), one["error"])
-            for one in value["events"]])
+            (one["id"], one["facts"]["time"][:19] + "Z", one["rule"], one["state"], subject(one["facts"]),
+             f"waits for {one['waits_for']}" if one.get("waits_for") else one["error"]) for one in value["events"]])
     if value["more"]:
         click.echo(f"there are more: add --before {value['events'][-1]['id']}", err=True)
     if value["missed"]:

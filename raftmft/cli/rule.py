@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+from itertools import zip_longest
 from typing import Any
 from urllib.parse import quote
 
@@ -31,7 +32,7 @@ _OPTIONS = (
     click.option("--attempts", type=click.IntRange(1, 10_000), metavar="N",
                  help="How often an action is tried. Default: 100, about 17 hours."),
     click.option("--parallel", type=click.IntRange(1, 64), metavar="N",
-                 help="Events that each member works on at once. Default: 8."),
+                 help="Events that each member works on at once; those of one session run in order. Default: 8."),
     click.option("--hold/--wait", default=None,
                  help="On inspect (by command, http or icap): is the file held back, or does the client wait?"),
     click.option("--quarantine", metavar="FOLDER", help="On inspect: where refused files go; none to delete them."),
@@ -57,7 +58,7 @@ def rule() -> None:
 @node_options
 def add(client: Client, output: str, name: str, **fields: Any) -> None:
     """Add a rule."""
-    say(output, client.call("POST", "/api/v1/rules", {"name": name, **_body(fields)}), f"rule {name} added")
+    _report(output, client.call("POST", "/api/v1/rules", {"name": name, **_body(fields)}), f"rule {name} added")
 
 
 @rule.command("list", epilog="Example: raftmft rule list")
@@ -83,8 +84,9 @@ def show(client: Client, output: str, name: str) -> None:
     if output == "json":
         print_json(value)
         return
-    print_terms({**value, "disabled": not value["enabled"]}, ("actions", "enabled"))
-    _print_steps(value["actions"])
+    print_terms({**value, "disabled": not value["enabled"]}, ("actions", "inputs", "warnings", "enabled"))
+    _print_steps(value)
+    _warn(value)
 
 
 @rule.command("set", epilog="Example: raftmft rule set orders --names '*.csv,*.xml'")
@@ -93,7 +95,7 @@ def show(client: Client, output: str, name: str) -> None:
 @node_options
 def set_rule(client: Client, output: str, name: str, **fields: Any) -> None:
     """Change a rule; what you do not give stays. Events that wait keep their actions until raftmft event retry."""
-    say(output, client.call("PATCH", _route(name), _body(fields)), f"rule {name} changed")
+    _report(output, client.call("PATCH", _route(name), _body(fields)), f"rule {name} changed")
 
 
 @rule.command(epilog="Example: raftmft rule remove orders")
@@ -120,7 +122,15 @@ def test(client: Client, output: str, name: str, index: int | None, event: int |
     for one in tests:
         verdict = f"nothing, since it does not meet '{one['unmet']}'" if one["unmet"] else "the rule would"
         click.echo(one_line(f"{subject(one['facts'])}: {verdict}"))
-        _print_steps(one["actions"])
+        _print_steps(one)
+
+
+@rule.command(epilog="Example: raftmft rule secret > hook.secret")
+def secret() -> None:
+    """Print a new secret for signing webhooks, in the whsec_ format of Standard Webhooks."""
+    from raftmft.node.actions.webhook import new_secret
+
+    click.echo(new_secret())
 
 
 def subject(facts: dict[str, Any]) -> str:
@@ -128,9 +138,19 @@ def subject(facts: dict[str, Any]) -> str:
     return f"{facts['event']} {facts['file'] or facts['user'] or facts['detail']}"
 
 
-def _print_steps(lines: list[str]) -> None:
-    for number, line in enumerate(lines, 1):
-        click.echo(f"{number}. {one_line(line)}")
+def _report(output: str, value: dict[str, Any], text: str) -> None:
+    say(output, value, text)
+    _warn(value)
+
+
+def _warn(value: dict[str, Any]) -> None:
+    for line in value.get("warnings", ()):  # a member of an earlier version has none
+        click.echo(f"warning: {one_line(line)}", err=True)
+
+
+def _print_steps(value: dict[str, Any]) -> None:
+    for number, (line, file) in enumerate(zip_longest(value["actions"], value.get("inputs", ())), 1):
+        click.echo(f"{number}. {one_line(line)}" + (f"\n   gets {file}" if file else ""))
 
 
 def _route(name: str) -> str:
@@ -149,4 +169,9 @@ def _with_files(line: str) -> str:
     except ValueError:
         raise click.UsageError("a quote in --do is not closed.") from None
     return " ".join(shlex.quote(name) + (sign and "=" + shlex.quote(
-        read_text(value[1:]).strip("\n") if value.startswith("@") else value)) for name, sign, value in pairs)
+        _file_text(name, value[1:]) if value.startswith("@") else value)) for name, sign, value in pairs)
+
+
+def _file_text(option: str, file: str) -> str:
+    """Comments around certificates may be in a Windows encoding. Guessing one would corrupt a password."""
+    return read_text(file, other="cp1252" if option == "ca" else None).strip("\n")

@@ -102,6 +102,7 @@ from raftmft.node.members.view import ClusterView
 from raftmft.node.offline.genesis import bootstrap_command
 from raftmft.node.panel.port import AdminPort
 from raftmft.node.retention import RetentionDuty
+from raftmft.node.rules.attempt import Services as ActionServices
 from raftmft.node.rules.delivery import Delivery
 from raftmft.node.rules.screener import Screener
 from raftmft.node.rules.watch import Watch
@@ -313,7 +314,8 @@ class Node:
         self.faults = Faults(self.me, self.links, self.view.facts, harms(self), self.not_ready)
         self.doctor = Doctor(self.me, self.settings, self.data_dir, self.view, self.links, self.gossip, self._dial,
                              self.had_crashed, lambda: self.admin_tls.end_s)
-        self.delivery = Delivery(self.me, self.state, self.epoch, self.vault, self.contents, self.settings)
+        self.delivery = Delivery(self.me, self.state, ActionServices(
+            self.state.machine, self.epoch, self.vault, self.contents, self.screener, self.settings))
         self.rule_watch = Watch(self.state.machine, self.epoch, self.driver, self.view.dead, lambda: {
             f"the certificate of {self.settings.name}'s admin port": self.admin_tls.end_s,
             "the certificate of the cluster's authority": self.admin_tls.authority_end_s})

@@ -43,6 +43,8 @@ export const T = {
   tryFirst: "Show the changes", tried: "Nothing is changed yet. This would be done:",
   noJson: (why) => `This is not JSON (${why}). For YAML, use raftmft apply.`,
   confirm: (name) => `Type ${name} to confirm`,
+  gets: (file) => `    gets ${file}`,
+  waitsFor: (what) => `Waits for ${what}`,
   done: (what) => `Done. ${what}`,
   percent: (part) => `${Math.round(100 * part)}\u00a0%`,
   aSecond: (amount) => `${amount}/s`,

@@ -15,6 +15,7 @@ from tests.e2e.injection import FAST_SWEEP
 from tests.e2e.released import RELEASED, RELEASED_0_2, is_in_history, start_released
 from tests.e2e.templates import ForkedCluster
 from tests.e2e.test_space import MIB, PROMISED_S, on_disk
+from tests.e2e.test_workflows import contents, events, gpg, push_to_itself  # noqa: F401
 
 pytestmark = pytest.mark.skipif(not (is_in_history(RELEASED) and is_in_history(RELEASED_0_2)),
                                 reason="the git history of the releases is missing")
@@ -76,18 +77,27 @@ def upgrade(cluster, name, end, wanted, tmp_path):
         cluster.pin(name)
 
 
-def test_a_cluster_of_0_2_0_is_upgraded_and_shows_each_members_version(old, tmp_path):
+def test_a_cluster_of_0_2_0_is_upgraded_with_its_rules_and_shows_each_members_version(old, gpg, tmp_path):  # noqa: F811
     start_released(old, RELEASED_0_2)
     old.settle()
     for name, data in FILES.items():
         (tmp_path / name).write_bytes(data)
+    (tmp_path / "key").write_bytes(gpg("-a --export"))
+    push, server = push_to_itself(old, "partner/")
+    old.run("rule", "add", "send", "--on", "upload", "--names", "small", "--attempts", "1",
+            "--do", f"encrypt key=@{tmp_path}/key to=/demo/encrypted", "--do", push)
     old.sftp("n1", f"lcd {tmp_path}\nmkdir d\ncd d\nput empty\nput small\nput large\n")
+    assert events(old, "send", "failed")[0]["actions_done"] == 1, "the server is not allowed yet"
     records, wanted = old.run("audit", "export").stdout, dict(FILES)
     assert old.status()["feature_level"] == 5
     assert_versions(old, upgraded=[])
     for name, end in zip(old.names, ENDS, strict=True):
         upgrade(old, name, end, wanted, tmp_path)
     old.wait_upgraded()
+    old.run("config", "set", "rules.allowed_hosts", server)
+    old.run("event", "retry", "--rule", "send")
+    events(old, "send", "done")
+    assert gpg("--decrypt", contents(old, "partner")["encrypted"]) == FILES["small"]
     assert old.run("audit", "export").stdout.startswith(records) and b'"publish"' in records
     old.run("audit", "verify")
 

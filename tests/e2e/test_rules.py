@@ -55,7 +55,7 @@ def test_a_failed_event_stays_in_sight_and_goes_on_when_its_rule_is_mended(clust
     wait_for("its end", lambda: [one["state"] for one in events(cluster)] == ["done"])
     assert len(hook.heard) >= 2 and {(one["key"], one["size"]) for one in hook.heard} == {
         (failed["facts"]["key"] + "-2", 1_500_000)}
-    assert cluster.sftp("n3", f"get ruled/demo/a.order {tmp_path}/back\nls a.order\n", check=False).returncode
+    assert b"a.order" not in cluster.sftp("n3", f"get ruled/demo/a.order {tmp_path}/back\nls\n").stdout.split()
     assert (tmp_path / "back").read_bytes() == file.read_bytes()
     for words in ("rule set r --disabled", "event drop --rule r --waiting", "rule remove r"):
         cluster.run(*words.split())

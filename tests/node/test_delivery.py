@@ -17,6 +17,7 @@ from raftmft.node.admin.rules import RulesApi
 from raftmft.node.evidence.reading import AuditReader
 from raftmft.node.keys.vault import Vault
 from raftmft.node.rules import delivery, specs
+from raftmft.node.rules.attempt import Services
 from raftmft.node.rules.watch import Watch
 
 RULES, DAY_MS = "/api/v1/rules", 86_400_000
@@ -37,7 +38,7 @@ def w(tmp_path, monkeypatch):
     world.ok(c.UserAdd("ann"))
     vault, world.tried = Vault(world.state, world, lambda: bytes(32)), []
     world.api = Client(RulesApi(world.state, world, vault, AuditReader(world.machine.path, None)).operations())
-    world.deliver = delivery.Delivery("id-n1", world.state, world, vault, None, None).run
+    world.deliver = delivery.Delivery("id-n1", world.state, Services(world.machine, world, vault, None, None, None)).run
     return world
 
 

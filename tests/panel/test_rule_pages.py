@@ -14,7 +14,7 @@ def test_a_failed_event_is_seen_and_dropped(page, cluster):
     cluster.sftp("n1", f"put {__file__} '<b>ruled'\nrm '<b>ruled'\n")
     wait_for("it to fail", lambda: b"nowhere" in cluster.run("event", "list", "--failed").stdout)
     page.get_by_role("link", name="r", exact=True).click()
-    expect(page.get_by_role("main")).to_contain_text("copy to=/:nowhere/")
+    expect(page.get_by_role("main")).to_contain_text("copy to=/:nowhere/ gets the source file")
     assert not faults(page)
     visit(page, "events?state=failed")
     expect(row(page, "<b>ruled")).to_contain_text("no folder nowhere")

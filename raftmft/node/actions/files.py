@@ -5,9 +5,10 @@ from __future__ import annotations
 import posixpath
 from functools import partial
 
+from raftmft.core.delivery.targets import EXISTS, OVERWRITE, WAIT
 from raftmft.node.actions.base import Facts, Failed, Kind, Options, fill, is_yes
 
-TARGET_OPTIONS = {"overwrite": "no"}
+TARGET_OPTIONS = {"overwrite": "no", "exists": ""}
 """The options, besides `to`, of every action that writes a file in the cluster."""
 
 
@@ -24,9 +25,19 @@ def target_of(template: str, facts: Facts) -> str:
     return posixpath.join("/" if template.startswith("/") else posixpath.dirname(facts["file"]), *steps)
 
 
+def exists_of(options: Options) -> str:
+    """What to do if the target's name is taken; overwrite=yes is the same as exists=overwrite. Raises ValueError."""
+    overwrites, exists = is_yes(options, "overwrite"), options["exists"].lower()
+    if exists and exists not in EXISTS:
+        raise ValueError(f"exists is one of {', '.join(EXISTS)}")
+    if overwrites and exists not in ("", OVERWRITE):
+        raise ValueError(f"overwrite=yes contradicts exists={exists}; give only one of them")
+    return OVERWRITE if overwrites else exists or WAIT
+
+
 def check_target(options: Options) -> None:
-    """Of `to` and `overwrite`. ValueError."""
-    is_yes(options, "overwrite")
+    """Checks `to` and TARGET_OPTIONS. Raises ValueError."""
+    exists_of(options)
     to = options["to"]
     if {".", ".."} & set(to.split("/")) or (to.startswith("/") and to.count("/") < 2 and "{{path}}" not in to):
         raise ValueError("to is /:FOLDER/path, /USER/path, or a path beside the file, without . and ..")

@@ -14,11 +14,11 @@ from raftmft.node.admin.audit import iso
 from raftmft.node.admin.fields import LIMIT, Field
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import BadRequest, Rejected
-from raftmft.node.rules.delivery import told
+from raftmft.node.rules.facts import told
 from raftmft.node.state import ReplicatedState
 
 EVENT = {"id": int, "rule": str, "state": str, "member": str, "actions_done": int, "attempts": int, "error": str,
-         "due": (str, None), "facts": None}
+         "due": (str, None), "waits_for": str, "facts": None}
 _ID, _RULE = Field("id", "whole", "the event's id", low=1), Field("rule", "text", "of this rule")
 _WHICH = (_ID, _RULE, Field("waiting", "flag", "with rule: not only those that failed"))
 
@@ -86,4 +86,5 @@ class EventsApi:
         return {"id": event.id, "rule": event.rule, "state": event.state, "member": member.name if member else "",
                 "actions_done": event.step, "attempts": event.attempts, "error": event.error,
                 "due": iso(event.due_ms) if event.due_ms and event.state == WAITING else None,
+                "waits_for": self._machine.events.blocker(event),
                 "facts": told(self._machine, event.rule, event.facts)}

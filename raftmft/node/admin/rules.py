@@ -10,7 +10,7 @@ from raftmft.core.outcome import Code
 from raftmft.core.prepared import composed
 from raftmft.core.rule_commands import RuleSet
 from raftmft.core.rules.book import COUNTS, Facts, Rule
-from raftmft.core.rules.triggers import INSPECT, TRIGGERS, UPLOAD
+from raftmft.core.rules.triggers import INSPECT, TRIGGERS, WITH_FILE
 from raftmft.core.tenants.catalog import missing
 from raftmft.core.tenants.terms import FOLDER, GROUP, SECTIONS
 from raftmft.node.actions.base import Failed
@@ -24,7 +24,8 @@ from raftmft.node.evidence.reading import AuditReader
 from raftmft.node.host.clock import now_ms
 from raftmft.node.keys.vault import Vault
 from raftmft.node.rules import specs
-from raftmft.node.rules.delivery import told
+from raftmft.node.rules.facts import told
+from raftmft.node.rules.inputs import CONVERSIONS, input_text
 from raftmft.node.state import ReplicatedState
 
 MAX_RULE_BYTES = 128 << 10
@@ -43,7 +44,8 @@ BODY = (
     Field("enabled", "flag", "whether it makes events"), Field("note", "text", "a line for people"),
 )
 RULE = {"name": str, **{name: [str] if value == [] else type(value) for name, value in specs.DEFAULTS.items()},
-        "next_run": (str, None), **dict.fromkeys(COUNTS, int)}
+        "inputs": [str], "warnings": [str], "next_run": (str, None), **dict.fromkeys(COUNTS, int)}
+_SET = {"warnings": [str]}
 
 
 class RulesApi:
@@ -57,14 +59,14 @@ class RulesApi:
         every, one = f"{V1}/rules", f"{V1}/rules/{{name}}"
         return [
             Operation("GET", every, "List the rules", self._list, {"rules": [RULE]}, OPERATOR),
-            Operation("POST", every, "Add a rule", self._set, {},
+            Operation("POST", every, "Add a rule", self._set, _SET,
                       body=(Field("name", "text", "its name", required=True), *BODY)),
             Operation("GET", one, "Show a rule", self._show, RULE, OPERATOR),
-            Operation("PATCH", one, "Change what is given; events that wait keep their actions", self._set, {},
+            Operation("PATCH", one, "Change what is given; events that wait keep their actions", self._set, _SET,
                       body=BODY),
             Operation("DELETE", one, "Remove a rule", self._remove, {}),
             Operation("GET", f"{one}/test", "What the rule would do about something that has happened", self._test,
-                      {"tests": [{"facts": None, "unmet": str, "actions": [str]}]}, OPERATOR, query=(
+                      {"tests": [{"facts": None, "unmet": str, "actions": [str], "inputs": [str]}]}, OPERATOR, query=(
                           Field("index", "whole", "of audit records", low=1),
                           Field("event", "whole", "or an event's id", low=1))),
         ]
@@ -87,12 +89,13 @@ class RulesApi:
         if quarantine != "none" and not self._machine.catalog.has(FOLDER, composed(quarantine)):
             raise BadRequest(missing(FOLDER, quarantine))
         try:
-            spec = json.dumps(await specs.changed(rule.spec, call.body, self._vault))
+            spec = await specs.changed(rule.spec, call.body, self._vault, self._machine.settings.level)
         except ValueError as error:
             raise BadRequest(str(error)) from None
-        if len(spec) > MAX_RULE_BYTES:
+        if len(text := json.dumps(spec)) > MAX_RULE_BYTES:
             raise BadRequest(f"a rule has at most {MAX_RULE_BYTES} bytes; make two")
-        return await self._epoch.value(RuleSet(rule.name, spec, rule.version, call.actor))
+        await self._epoch.value(RuleSet(rule.name, text, rule.version, call.actor))
+        return {"warnings": specs.warnings_of(spec, self._vault)}
 
     async def _remove(self, call: Call) -> Any:
         rule = await self._known(call)
@@ -111,23 +114,30 @@ class RulesApi:
         if not past:
             raise Rejected(Code.NOT_FOUND, "nothing recent has this number that a rule could act on; see raftmft audit "
                                            "query --kind publish, or raftmft event list")
-        return {"tests": [self._tried(rule, told(machine, rule.name, facts)) for facts in past]}
+        return {"tests": [self._tried(rule, facts) for facts in past]}
 
-    def _tried(self, rule: Rule, facts: Facts) -> dict[str, Any]:
-        on = [UPLOAD] if INSPECT in rule.spec["on"] else rule.spec["on"]
-        unmet = self._machine.rules.unmet(rule, facts) if facts["event"] in on else "on"
-        lines, now = [], facts
+    def _tried(self, rule: Rule, past: Facts) -> dict[str, Any]:
+        trigger, unmet = self._machine.triggers.heard_as(rule, past["event"], past)
+        facts = told(self._machine, rule.name, {**past, "event": trigger})
+        if unmet:
+            return {"facts": facts, "unmet": unmet, "actions": [], "inputs": []}
+        lines, files, steps = [], {0: facts}, specs.inputs_of(rule.spec)
         try:
-            for name, kind, options in map(specs.opened, () if unmet else rule.spec["actions"]):
+            for step, (name, kind, options) in enumerate(map(specs.opened, rule.spec["actions"]), 1):
+                now = files[steps[step - 1]]
                 lines.append(kind.describe(options, now))
-                if name in ("move", "rename"):
-                    file = target_of(options["to"], now)
-                    moved = self._machine.rules.facts(path="/" + file.split("/", 2)[-1], file=file)
-                    now = {**now, **{fact: moved[fact] for fact in ("path", "file", "name", "folder")},
-                           "before": now["file"], "stem": moved["name"].rpartition(".")[0] or moved["name"]}
+                if name in ("move", "rename", *CONVERSIONS):
+                    changed = step if name in CONVERSIONS else steps[step - 1]
+                    files[changed] = self._at(now, target_of(options["to"], now))
         except Failed as trouble:
             lines.append(f"fail: {trouble}")
-        return {"facts": facts, "unmet": unmet, "actions": lines}
+        return {"facts": facts, "unmet": "", "actions": lines, "inputs": _inputs(rule.spec)[:len(lines)]}
+
+    def _at(self, facts: Facts, file: str) -> Facts:
+        """The facts of a file that a step has put at this path."""
+        moved = self._machine.rules.facts(path="/" + file.split("/", 2)[-1], file=file)
+        return {**facts, **{fact: moved[fact] for fact in ("path", "file", "name", "folder")},
+                "before": facts["file"], "stem": moved["name"].rpartition(".")[0] or moved["name"]}
 
     async def _known(self, call: Call) -> Rule:
         await self._epoch.barrier()
@@ -138,4 +148,11 @@ class RulesApi:
     def _shown(self, rule: Rule) -> dict[str, Any]:
         due = rule.spec["schedule"] and rule.spec["enabled"] and specs.runs(rule.spec["schedule"], now_ms())
         return {"name": rule.name, **rule.spec, "actions": [action["line"] for action in rule.spec["actions"]],
+                "inputs": _inputs(rule.spec), "warnings": specs.warnings_of(rule.spec, self._vault),
                 "next_run": iso(due) if due else None, **self._machine.rules.counts(rule.name)}
+
+
+def _inputs(spec: specs.Spec) -> list[str]:
+    """Which file each action gets, in words; "" in a rule whose events have no file."""
+    has_file = not {INSPECT, *WITH_FILE}.isdisjoint(spec["on"])
+    return [input_text(step) if has_file else "" for step in specs.inputs_of(spec)]

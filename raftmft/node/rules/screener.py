@@ -32,7 +32,8 @@ from raftmft.node.epoch import Epoch
 from raftmft.node.host.clock import now_ms
 from raftmft.node.host.settings import Settings
 from raftmft.node.keys.vault import Vault
-from raftmft.node.rules.delivery import delay_ms, told
+from raftmft.node.rules.backoff import delay_ms
+from raftmft.node.rules.facts import told
 from raftmft.node.rules.specs import opened
 from raftmft.node.state import ReplicatedState
 
@@ -67,7 +68,7 @@ class Screener:
             raise RaftmftError("too many files wait for their inspection; try again later")
         self._waiting += 1
         try:
-            return await self._judge(case, is_awaited=True)
+            return await self.judge(case, is_awaited=True)
         finally:
             self._waiting -= 1
 
@@ -113,7 +114,7 @@ class Screener:
         with suppress(RaftmftError):
             await self._epoch.barrier()
             if (row := screening.held.get(number)) is not None:
-                verdict = await self._judge(screening.case_of_held(row), is_awaited=False)
+                verdict = await self.judge(screening.case_of_held(row))
                 if not verdict.is_doubt or verdict.text != row.error:
                     await self._epoch.execute(HeldVerdict(number, verdict))
         failures = self._put_off.get(number, (0, 0.0))[0] + 1  # forgotten if it is not held any more
@@ -122,7 +123,8 @@ class Screener:
         self._wake.set()
 
     # --- inspectors ------------------------------------------------------------------------------
-    async def _judge(self, case: Case, *, is_awaited: bool) -> Verdict:
+    async def judge(self, case: Case, *, is_awaited: bool = False) -> Verdict:
+        """Runs the case's inspectors. Unless a client waits, the time in their queue does not count."""
         for rule in case.rules:
             try:
                 for step in range(len(rule.spec["actions"])):

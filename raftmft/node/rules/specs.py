@@ -15,6 +15,8 @@ from zoneinfo import ZoneInfo
 from cronsim import CronSim, CronSimError
 
 from raftmft.core.amounts import duration_of
+from raftmft.core.errors import RaftmftError
+from raftmft.core.features import SIXTH, not_yet
 from raftmft.core.names import clipped
 from raftmft.core.prepared import composed
 from raftmft.core.rules.book import READ_HERE
@@ -24,6 +26,7 @@ from raftmft.node.actions.base import Kind, check_template
 from raftmft.node.actions.inspectors import INSPECTORS
 from raftmft.node.actions.kinds import KINDS as ACTIONS
 from raftmft.node.keys.vault import Vault
+from raftmft.node.rules import inputs
 from raftmft.node.tenants.forms import tidy
 
 Spec = dict[str, Any]
@@ -33,13 +36,15 @@ KINDS = {**INSPECTORS, **ACTIONS}
 HIDDEN = "HIDDEN"
 MAX_ACTIONS, MAX_TIMEOUT_S = 16, 86_400
 _SEALED_AS = "secrets of an action"
+_LEVEL_6_OPTIONS = {"file", "exists", "temporary", "ssh_rsa", "mdc", "proxy"}
+"""A member that knows only feature level 5 could not run an action that has one of these."""
 _CONDITIONS = ("users", "groups", "folders", "names", "min_bytes", "max_bytes", "networks")
 _KNOWN_TO = {SCHEDULE: (), "member-down": (), "expiry": ("users", "groups"),
              **dict.fromkeys(("login", "login-refused"), ("users", "groups", "networks"))}
 """The conditions that can hold, for triggers without a file."""
 
 
-async def changed(before: Spec, given: Spec, vault: Vault) -> Spec:
+async def changed(before: Spec, given: Spec, vault: Vault, level: int) -> Spec:
     """A line that is given as it is shown keeps its secrets. ValueError with one line."""
     spec = {**DEFAULTS, **before, **given}
     spec |= tidy(USER, {field: spec[field] for field in ("names", "networks")})
@@ -53,6 +58,9 @@ async def changed(before: Spec, given: Spec, vault: Vault) -> Spec:
     if "actions" in given:
         kept = {action["line"]: action for action in before.get("actions", ())}
         spec["actions"] = [kept.get(line) or await _action(line, vault) for line in given["actions"]]
+    for name, options in (_parts(action["line"]) for action in spec["actions"] if level < SIXTH):
+        if newer := sorted(_LEVEL_6_OPTIONS & options.keys()):
+            raise ValueError(f"{name} {newer[0]}=: {not_yet(SIXTH, level)}")
     _check(spec)
     return spec
 
@@ -63,6 +71,21 @@ def opened(action: Spec, vault: Vault | None = None) -> tuple[str, Kind, dict[st
     if vault is not None and action["sealed"]:
         given |= json.loads(vault.open(_SEALED_AS, bytes.fromhex(action["sealed"])))
     return name, KINDS[name], _filled(name, given)
+
+
+def inputs_of(spec: Spec) -> list[int]:
+    """For each action, the step whose result it works on, or 0 for the event's file. Raises ValueError."""
+    return inputs.input_steps([(name, options) for name, _, options in map(opened, spec["actions"])])
+
+
+def warnings_of(spec: Spec, vault: Vault) -> list[str]:
+    """Lines about what is valid but probably not meant. None while this member cannot open the rule's secrets."""
+    try:
+        actions = [opened(action, vault) for action in spec["actions"]]
+    except RaftmftError:
+        return []
+    return [*(f"{name}: {line}" for name, kind, options in actions for line in kind.warnings(options)),
+            *inputs.warnings([(name, options) for name, _, options in actions])]
 
 
 def runs(schedule: str, moment_ms: int, *, back: bool = False) -> int:
@@ -87,6 +110,7 @@ def _check(spec: Spec) -> None:
     if 0 < spec["max_bytes"] < spec["min_bytes"]:
         raise ValueError("the least size is above the largest")
     _check_inspection(spec)
+    inputs_of(spec)
     for trigger in spec["on"]:
         for condition in _CONDITIONS:
             if spec[condition] and condition not in _KNOWN_TO.get(trigger, _CONDITIONS):
@@ -140,7 +164,7 @@ def _parts(line: str) -> tuple[str, dict[str, str]]:
 
 
 def _filled(name: str, given: dict[str, str]) -> dict[str, str]:
-    known = {**KINDS[name].options, "timeout": f"{KINDS[name].timeout_s}s"}
+    known = {**KINDS[name].options, "file": "", "timeout": f"{KINDS[name].timeout_s}s"}
     if unknown := sorted(given.keys() - known.keys()):
         raise ValueError(f"{name} has no option '{clipped(unknown[0], 32)}'; known are {', '.join(known)}")
     if lacking := [option for option, default in known.items() if default is None and not given.get(option)]:

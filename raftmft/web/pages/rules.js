@@ -18,13 +18,14 @@ export const Rules = () => html`
 
 export function Rule({ query: { name = "?" } }) {
   const show = (rule) => {
-    const { name, actions, next_run, ...rest } = rule;
+    const { name, actions, inputs, warnings, next_run, ...rest } = rule;
     const said = Object.entries(rest).map(([key, value]) => [key, value?.join?.(", ") ?? value]);
     return html`
       <h2>${text(name)}</h2>
+      ${warnings.map((line) => html`<p class="notice">${text(line)}</p>`)}
       ${facts({ ...Object.fromEntries(said.filter(([, value]) => value)), enabled: rule.enabled,
         ...(next_run && { next_run: when(next_run) }) })}
-      ${lines(T.labels.actions, actions)}
+      ${lines(T.labels.actions, actions.flatMap((line, at) => [line, ...(inputs[at] ? [T.gets(inputs[at])] : [])]))}
       ${buttons(["ruleSet", "ruleRemove"], rule, name)}`;
   };
   return html`<${Loaded} state=${useAnswer(`/rules/${encodeURIComponent(name)}`)} show=${show}
@@ -35,7 +36,8 @@ export function Events({ query }) {
   const show = ({ events, more }) => html`
     <${Table} label=${T.pages.events} rows=${events} columns=${{
       id: String, time: (_, one) => when(one.facts.time), rule: null, state: null,
-      what: (_, { facts }) => `${facts.event} ${facts.file || facts.user || facts.detail}`, error: null,
+      what: (_, { facts }) => `${facts.event} ${facts.file || facts.user || facts.detail}`,
+      error: (error, one) => (one.waits_for ? T.waitsFor(one.waits_for) : error),
     }} />
     ${pager("before", more && events.at(-1).id)}`;
   return html`

@@ -1,0 +1,140 @@
+"""One attempt at one action of an event: finds its input file, performs it, and commits what it does to files."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import AsyncGenerator, AsyncIterator
+from contextlib import aclosing
+from dataclasses import dataclass, replace
+
+import trio
+
+from raftmft.core.amounts import duration_of
+from raftmft.core.arrival_commands import EventAction, EventProgress
+from raftmft.core.delivery.files import NO_FILE
+from raftmft.core.delivery.targets import OVERWRITE
+from raftmft.core.features import SIXTH, not_yet
+from raftmft.core.machine import Machine
+from raftmft.core.manifest import Manifest
+from raftmft.core.outcome import Code
+from raftmft.core.rule_commands import EventFile
+from raftmft.core.rules.events import Event
+from raftmft.core.state import Refuse
+from raftmft.node.actions.base import Failed, Job
+from raftmft.node.actions.files import exists_of, target_of
+from raftmft.node.chunks.contents import Contents
+from raftmft.node.epoch import Epoch
+from raftmft.node.errors import Rejected
+from raftmft.node.host.settings import Settings
+from raftmft.node.keys.vault import Vault
+from raftmft.node.rules import specs
+from raftmft.node.rules.facts import told
+from raftmft.node.rules.screener import Screener
+
+
+@dataclass(frozen=True, slots=True)
+class Services:
+    """The parts of the node that actions use."""
+
+    machine: Machine
+    epoch: Epoch
+    vault: Vault
+    contents: Contents
+    screener: Screener
+    settings: Settings
+
+
+class Attempt:
+    """Performs the event's next action, or with `redo` an earlier conversion (counted from 1) again."""
+
+    def __init__(self, services: Services, event: Event, redo: int = 0) -> None:
+        self._services, self._machine, self._event, self._redo = services, services.machine, event, redo
+        spec, self._step = self._machine.rules.spec_of(event.version), redo or event.step + 1
+        self._name, self._kind, self._options = specs.opened(spec["actions"][self._step - 1], services.vault)
+        self._input_step = specs.inputs_of(spec)[self._step - 1]
+        self._limit = trio.CancelScope()
+
+    async def run(self) -> None:
+        """Raises Failed or RaftmftError. An action on files ends the event's turn itself."""
+        if self._kind.needs_file and not self._event.file:
+            raise Failed(NO_FILE, final=True)
+        file = await self._input()
+        facts = told(self._machine, file.rule, file.facts)
+
+        async def content() -> AsyncGenerator[bytes, None]:
+            async with aclosing(self._services.contents.read(file.content)) as pieces:
+                async for piece in pieces:
+                    yield piece
+
+        self._limit.deadline = trio.current_time() + duration_of(self._options["timeout"])
+        with self._limit:
+            if self._kind.perform is not None:
+                owner, _, progress = self._event.progress.partition(" ")  # a changed rule may have another action here
+                await self._kind.perform(self._options, Job(
+                    f"{file.facts['key']}-{self._step}", facts, self._machine, self._services.settings, content,
+                    self._write, progress if owner == self._name else "", self._save_progress))
+            elif "to" in self._options:
+                await self._commit(self._action(self._name, target_of(self._options["to"], facts)))
+            else:
+                await self._commit(self._action(self._name))
+            return
+        raise Failed(f"{self._name} did not end within {self._options['timeout']}")
+
+    async def _input(self) -> Event:
+        """The event with this step's file. It never falls back to the source, which may be the clear text."""
+        if not self._input_step:
+            return self._event
+        if (level := self._machine.settings.level) < SIXTH:
+            raise Failed(f"{self._name} takes the result of step {self._input_step}; {not_yet(SIXTH, level)}")
+        if self._machine.events.with_result(self._event, self._input_step) is None:  # that step ran below level 6
+            await Attempt(self._services, self._event, self._input_step).run()
+        if (result := self._machine.events.with_result(self._event, self._input_step)) is None:
+            raise Failed(f"step {self._input_step} has no result")
+        return result
+
+    async def _save_progress(self, text: str) -> None:
+        if self._machine.settings.level >= SIXTH:
+            await self._services.epoch.value(EventProgress(self._event.id, self._event.turn, f"{self._name} {text}"))
+
+    async def _write(self, path: str, pieces: AsyncIterator[bytes]) -> None:
+        action = self._action("write", path)
+        if self._redo:
+            action = replace(action, verb="restore", result=self._redo)
+
+        async def commit(manifest: Manifest, digest: str, placement: int) -> None:
+            await self._commit(replace(action, content=manifest, digest=digest, placement=placement))
+
+        await self._services.contents.store(pieces, commit)
+
+    def _action(self, verb: str, target: str = "") -> EventAction:
+        action = EventAction(self._event.id, self._event.turn, verb, result=self._input_step)
+        return replace(action, target=target, exists=exists_of(self._options)) if target else action
+
+    async def _commit(self, action: EventAction) -> None:
+        try:
+            await self._propose(action)
+        except Rejected as refusal:
+            if refusal.code != Code.UNINSPECTED:
+                raise
+            await self._propose(await self._inspected(action))
+
+    async def _propose(self, action: EventAction) -> None:
+        command: EventAction | EventFile = action
+        if self._machine.settings.level < SIXTH:
+            command = EventFile(action.event, action.turn, action.verb, action.target, action.exists == OVERWRITE,
+                                action.content, action.digest, action.placement)
+        while (await self._services.epoch.value(command)).get("again"):  # once for each directory that is missing
+            pass
+
+    async def _inspected(self, action: EventAction) -> EventAction:
+        """The action with the verdict of its target's inspectors. They have time limits of their own."""
+        try:
+            case = self._machine.file_actions.case_of(action)
+        except Refuse as refusal:
+            raise Failed(str(refusal)) from None
+        left_s, self._limit.deadline = self._limit.deadline - trio.current_time(), math.inf
+        verdict = await self._services.screener.judge(case)
+        self._limit.deadline = trio.current_time() + left_s
+        if verdict.is_doubt:
+            raise Failed(f"{action.target} could not be inspected by {verdict.text}")
+        return replace(action, verdict=verdict)
