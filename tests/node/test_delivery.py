@@ -7,8 +7,11 @@ import trio
 from api_world import MEMBERS, NOW_MS, Client, World
 
 from raftmft.core import commands as c
+from raftmft.core.arrival_commands import EventAction
 from raftmft.core.errors import NoQuorum
-from raftmft.core.features import FIFTH
+from raftmft.core.features import FIFTH, SIXTH
+from raftmft.core.manifest import Manifest
+from raftmft.core.rule_commands import EventStep
 from raftmft.core.tenant_commands import Arrange
 from raftmft.core.tenants.terms import Change, encode
 from raftmft.node.actions.base import PLACEHOLDERS, Failed, Kind
@@ -18,23 +21,25 @@ from raftmft.node.evidence.reading import AuditReader
 from raftmft.node.keys.vault import Vault
 from raftmft.node.rules import delivery, specs
 from raftmft.node.rules.attempt import Services
+from raftmft.node.rules.inputs import input_steps
 from raftmft.node.rules.watch import Watch
 
 RULES, DAY_MS = "/api/v1/rules", 86_400_000
 
 
 @pytest.fixture
-def w(tmp_path, monkeypatch):
+def w(tmp_path, monkeypatch, request):
     async def perform(options, job):
+        world.job = job
         world.tried.append((job.key, options["secret"]))
         await world.behave()
 
     for kinds in (specs.ACTIONS, specs.KINDS):
         monkeypatch.setitem(kinds, "try", Kind({"secret": ""}, len, None, perform, ("secret",)))
-    world = World(tmp_path)
+    world, level = World(tmp_path), getattr(request, "param", SIXTH)
     for member in MEMBERS:
-        world.ok(c.MemberBoot(member.id, b"nonce", "1", FIFTH))
-    world.ok(c.FeatureRaise(FIFTH))
+        world.ok(c.MemberBoot(member.id, b"nonce", "1", level))
+    world.ok(c.FeatureRaise(level))
     world.ok(c.UserAdd("ann"))
     vault, world.tried = Vault(world.state, world, lambda: bytes(32)), []
     world.api = Client(RulesApi(world.state, world, vault, AuditReader(world.machine.path, None)).operations())
@@ -51,10 +56,83 @@ async def rule(w, **fields):
     ({"actions": ["move"]}, "needs to="), ({"actions": ["move to='a"]}, "quotes"), ({"folders": ["f"]}, "no folder"),
     ({"actions": ["move to={{nmae}}"]}, "no placeholder"), ({"actions": ["move to=../a"]}, "without . and .."),
     ({"on": ["login"]}, "needs a file"), ({"on": ["login"], "names": "*"}, "can meet"),
-    ({"on": ["schedule"], "schedule": "61 * * * *"}, "no schedule"), ({"actions": ["try secret=HIDDEN"]}, "again")])
+    ({"on": ["schedule"], "schedule": "61 * * * *"}, "no schedule"), ({"actions": ["try secret=HIDDEN"]}, "again"),
+    ({"actions": ["move to=a exists=skip"]}, "exists is one of"), ({"actions": ["delete file=copy"]}, "file is source"),
+    ({"actions": ["move to=a exists=number overwrite=yes"]}, "contradicts"),
+    ({"actions": ["copy to=a", "delete file=result"]}, "needs an earlier step")])
 async def test_a_rule_that_could_not_work_gets_one_line(w, fields, says):
     status, line = await w.api.refused("POST", RULES, {"name": "r", "on": ["upload"], "actions": ["delete"], **fields})
     assert status == 400 and says in line
+
+
+@pytest.mark.parametrize("w", [FIFTH], indirect=True)
+async def test_an_option_that_older_members_cannot_run_needs_the_new_level(w):
+    body = {"name": "r", "on": ["upload"], "actions": ["move to=a exists=number"]}
+    assert "needs feature level 6" in (await w.api.refused("POST", RULES, body))[1]
+
+
+@pytest.mark.parametrize(("actions", "inputs"), [
+    ("encrypt push move delete webhook", [0, 1, 0, 0, 0]), ("encrypt push encrypt command", [0, 1, 0, 3]),
+    ("decrypt encrypt encrypt push", [0, 1, 1, 3]), ("copy push", [0, 0]),
+    ("encrypt copy push:source move:result push:result", [0, 0, 0, 1, 1])])
+def test_which_file_each_step_gets(actions, inputs):
+    steps = [(name, {"file": file}) for name, _, file in (word.partition(":") for word in actions.split())]
+    assert input_steps(steps) == inputs
+
+
+async def test_warnings_come_when_a_rule_is_set_and_shown(w):
+    actions = ["encrypt key='-----BEGIN PGP PUBLIC KEY BLOCK-----'", "copy to=out/", "move to=done/ file=source",
+               "webhook url=https://example.com/ secret=hush"]
+    answer = await w.api.do("POST", RULES, {"name": "r", "on": ["upload"], "actions": actions})
+    secret, clear_text = answer["warnings"]
+    assert "whsec_" in secret and "hush" not in secret and clear_text.startswith("step 2 (copy) gets the source")
+    assert (await w.api.get(f"{RULES}/r"))["warnings"] == [secret, clear_text]
+
+
+def upload(w, session, name, size):
+    begun = w.ok(c.BeginUpload(session, (name,), truncate=True))
+    w.ok(c.Publish(session, begun["upload"], Manifest(size, 0, bytes(32) * bool(size)), begun["placement"]))
+
+
+@pytest.mark.parametrize("w", [FIFTH], indirect=True)
+async def test_without_results_the_source_is_not_sent_instead(w, nursery, autojump_clock):
+    await rule(w, on=["upload"], attempts=1,
+               actions=["encrypt key='-----BEGIN PGP PUBLIC KEY BLOCK-----'", "command run=/bin/true"])
+    upload(w, w.login("ann"), b"a", 1)
+    w.ok(EventStep(1, 0))
+    nursery.start_soon(w.deliver)
+    await trio.sleep(5)
+    assert "needs feature level 6" in w.machine.events.get(1).error
+
+
+async def test_the_next_attempt_gets_the_saved_progress_after_the_requested_delay(w, nursery, autojump_clock):
+    async def half():
+        if not w.job.progress:
+            await w.job.save_progress("half done")
+            raise Failed("429", retry_after_s=7200)
+
+    await rule(w)
+    w.behave = half
+    w.login("ann")
+    nursery.start_soon(w.deliver)
+    await trio.sleep(60)
+    assert [one.delay_ms for one in w.commands if isinstance(one, EventStep) and one.error] == [7_200_000]
+    assert w.job.progress == "half done"
+
+
+async def test_a_marker_is_not_delivered_after_its_data_was_given_up(w, nursery, autojump_clock):
+    async def refuse_data():
+        if w.job.facts["name"] == "a.csv":
+            raise Failed("410", final=True)
+
+    await rule(w, on=["upload"])
+    w.behave, session = refuse_data, w.login("ann")
+    for name, size in ((b"a.csv", 1), (b"a.fin", 0), (b"b.csv", 1)):
+        upload(w, session, name, size)
+    nursery.start_soon(w.deliver)
+    await trio.sleep(60)
+    assert [key for key, _ in w.tried] == ["c0ffee-1-1", "c0ffee-3-1"]
+    assert "marker of event 1" in w.machine.events.get(2).error
 
 
 def test_no_name_leads_a_target_elsewhere():
@@ -107,3 +185,13 @@ async def test_one_leader_after_another_tells_once(w):
         "2023-11-15T05:30:00Z", "the member n2 is down", "the account ann ends at 2023-12-01T00:00:00Z",
         "2023-11-18T05:30:00Z", "the member n2 is down"]
     assert "id-n2" not in w.machine.events.owners()
+
+
+async def test_the_leader_deletes_expired_receipts_on_an_idle_cluster(w):
+    await rule(w, on=["upload"])
+    upload(w, w.login("ann"), b"a", 1)
+    w.ok(EventAction(1, 0, "delete"))
+    watch = Watch(w.machine, w, SimpleNamespace(status=lambda: SimpleNamespace(role="leader", contacts={})), dict, dict)
+    for after_ms, is_gone in ((20_000, False), (40_000, True)):
+        await watch.look(w.machine.now_ms + after_ms)
+        assert w.machine.receipts.is_empty() == is_gone

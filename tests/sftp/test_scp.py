@@ -203,6 +203,16 @@ def test_a_large_file_passes_through(measured_node: FakeNode, tmp_path: Path) ->
     assert measured_node.rss_kib() - before < 40 << 10
 
 
+@pytest.mark.parametrize(("last_answer", "endings"), [
+    (b"\0", {"closed"}), (b"\1disk full\n", {"failed"}), (b"", {"lost", "stalled"})])
+def test_a_download_is_closed_by_the_clients_last_answer(node: FakeNode, home: Path, last_answer: bytes,
+                                                         endings: set[str]) -> None:
+    assert b"alpha" in send(node, "scp -f a", b"\0\0" + last_answer)[0]
+    (end,) = wait_for("the end of the read", lambda: [
+        args for op, args in node.notes if op == "read.end" and args["session"] == node.last_session])
+    assert end["ending"] in endings and end["ranges"] == [[0, 5]]
+
+
 def test_a_client_that_is_killed_leaves_a_partial(node: FakeNode) -> None:
     client = subprocess.Popen(ssh(node, "scp -t ."), stdin=subprocess.PIPE, stdout=subprocess.PIPE)
     assert client.stdin is not None and client.stdout is not None
