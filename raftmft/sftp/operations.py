@@ -368,10 +368,9 @@ class Operations:
         if own is not None:
             await self._set_own(own, attrs)
             return
-        if attrs.size is not None:
-            await self._truncate(path, attrs.size)
+        is_resized = attrs.size is not None and await self._resize(path, attrs.size)
         values = attrs.settable()
-        if values or attrs.size is None:
+        if values or not is_resized:
             await self._ask("fs.setstat", path=list(path), file=0, attrs=values)
 
     async def _lsetstat(self, path: Path, attrs: FileAttrs) -> None:
@@ -382,6 +381,19 @@ class Operations:
             await self._set_own(own, attrs)
         else:
             await self._ask("fs.setstat", path=list(path), file=0, attrs=attrs.settable(), follow=False)
+
+    async def _resize(self, path: Path, size: int) -> bool:
+        """False if the file may not be changed but has this size already: some clients send back all that STAT said."""
+        try:
+            await self._truncate(path, size)
+        except Refused as refusal:
+            if refusal.code not in (Code.PERMISSION, Code.NOT_FOUND):
+                raise
+            entry = (await self._lookup.look(path))["entry"]
+            if entry is None or entry["size"] != size:
+                raise
+            return False
+        return True
 
     async def _truncate(self, path: Path, size: int) -> None:
         """A new size for a file by its path: an upload that begins and is published here."""

@@ -78,7 +78,7 @@ def test_a_sender_finishes_its_uploads_although_a_rule_moves_them(shared_cluster
         await sftp.put("box/b.csv.TMP", b"renamed")
         await sftp.rename("box/b.csv.TMP", "box/b.csv")
         await asyncio.to_thread(events, cluster, "take", *["done"] * 6)
-        await other.setstat("box/b.csv", FileAttrs(mode=0o600, atime=10**9, mtime=10**9))
+        await other.setstat("box/b.csv", FileAttrs(size=7, mode=0o600, atime=10**9, mtime=10**9))
         assert [(attrs.size, attrs.mtime) for attrs in (await sftp.stat("box/b.csv"), await sftp.stat("work/b.csv"))
                 ] == [(7, 10**9)] * 2
         reply = await other.extended("check-file-name", s("box/b.csv"), s("sha256"), struct.pack(">QQI", 0, 0, 0))
