@@ -68,7 +68,7 @@ class FreshUploads:
 
     def get(self, file: int, *, is_being_written: bool = False) -> Fresh | None:
         """The file's fresh upload. The period does not end for a sender that reopened the file in time."""
-        if not self.is_on:
+        if not file or not self.is_on:
             return None
         row = self._state.db.execute(
             "SELECT f.uid, session, gid, size, until_ms - period_ms FROM fresh f JOIN inodes i ON id = file AND "
@@ -93,6 +93,10 @@ class FreshUploads:
         """Whether the user may write to the file without the right to overwrite: it is empty, or has not arrived."""
         fresh = self._own(uid, file, rights, is_being_written)
         return fresh is not None and (not fresh.size or self.is_temporary(name))
+
+    def may_replace(self, uid: int, file: int, rights: int) -> bool:
+        """Whether the user may rename another file over this one without the right to overwrite: it is empty."""
+        return (fresh := self._own(uid, file, rights)) is not None and not fresh.size
 
     def may_continue(self, uid: int, file: int, rights: int) -> bool:
         """Whether an upload that has synced the file may publish it again without the right to overwrite."""

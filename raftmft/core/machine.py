@@ -234,8 +234,8 @@ class Machine:
         self.guards = Guards(state, self.namespace, self.uploads, self.screening, self._handlers)
         self._handlers |= self.screening.handlers | self.guards.handlers
         self.screening.held.on_drop = self.events.held_file_left
-        self.senders = Senders(state, self.namespace, self.receipts, self.uploads, self.opens, self.screening, audit,
-                               self._handlers)
+        self.senders = Senders(state, self.namespace, self.receipts, self.uploads, self.opens, self.events,
+                               self.screening, audit, self._handlers)
         targets = Targets(state, self.namespace, self.partials, self.uploads, audit)
         self.file_actions = FileActions(state, self.namespace, targets, self.uploads, self.receipts, self.rules,
                                         self.events, self.triggers, self.screening, audit)

@@ -53,7 +53,8 @@ class Moves:
             need(target.rights, MKDIR if source.kind == DIRECTORY else WRITE)
         elif not self._is_part_of_upload(who, source, target):
             need(source.rights & target.rights, RENAME)
-        if replace and target.kind is not None:
+        is_placeholder = source.kind == FILE and self._namespace.fresh.may_replace(who.uid, target.inode, target.rights)
+        if replace and target.kind is not None and not is_placeholder:
             need(target.rights, DELETE if target.kind == DIRECTORY else OVERWRITE)
         if source.kind != DIRECTORY:
             profile.check_name(target.name)

@@ -164,7 +164,7 @@ class Tree:
             if source.inode in target.chain:
                 raise Refuse(Code.INVALID, "a directory cannot be moved into itself")
             if target.kind is not None:
-                self._clear_target(source.kind, target)
+                self._clear_target(who, source.kind, target)
             namespace.drop_name(source.parent, source.name, who.uid if self._moves.finishes(source, target) else 0)
             if source.rule != target.rule:
                 self._moves.carry(who, source, target)
@@ -234,11 +234,12 @@ class Tree:
             self._partials.move(who.uid, *source, *target)
         self._uploads.rebind(uploads, *target)
 
-    def _clear_target(self, kind: int, target: Spot) -> None:
+    def _clear_target(self, who: Who, kind: int, target: Spot) -> None:
         if kind != DIRECTORY:
             if target.kind == DIRECTORY:
                 raise Refuse(Code.IS_A_DIRECTORY, f"{text_of(target.name)} is a directory")
-            self._namespace.unlink(target.parent, target.name, target.inode)
+            is_placeholder = kind == FILE and self._namespace.fresh.may_replace(who.uid, target.inode, target.rights)
+            self._namespace.unlink(target.parent, target.name, target.inode, finisher=who.uid if is_placeholder else 0)
             return
         if target.kind != DIRECTORY:
             raise not_a_directory(target.name)

@@ -127,6 +127,16 @@ def test_an_empty_marker_is_an_upload_also_if_it_is_opened_again(r):
     assert r.events() == ["upload /ann/a.fin 0"] and r.due(PROVISIONAL_MS) == [2]
 
 
+def test_an_empty_file_that_is_replaced_by_a_rename_is_one_upload(r):
+    r.limit("drop-box")
+    r.policy(write_once_s=86_400)
+    r.rule()
+    r.put(r.ann, "f/a", 0)
+    r.put(r.ann, "f/a.part", 7)
+    r.ok(r.move("f/a.part", "f/a", replace=True))
+    assert r.events() == ["upload /:f/a 7"] and r.due() == [2]
+
+
 @pytest.mark.parametrize("verb", ["move", "copy"])
 def test_late_content_replaces_its_delivered_placeholder_and_nobody_elses(r, verb):
     r.rule(folders=["f"])
@@ -193,7 +203,8 @@ def test_a_write_once_file_with_a_real_name_keeps_it(r):
 
 # --- refusals --------------------------------------------------------------------------------------------------------
 @pytest.mark.parametrize(("rights", "write_once_s", "name", "stays"), [
-    ("drop-box", 0, "a.part", False), ("all", 86_400, "a.part", False), ("drop-box", 0, "b", True),
+    ("drop-box", 0, "a.part", False), ("all", 86_400, "a.part", False), ("drop-box", 0, "data", True),
+    ("drop-box", 0, "new_a", False), ("drop-box", 86_400, "new_a", True),
     ("all", 0, "a.part", True), ("drop-box,overwrite", 0, "a.part", True)])
 def test_a_refused_final_rename_leaves_only_what_has_arrived_or_can_be_renamed_again(r, rights, write_once_s, name,
                                                                                      stays):

@@ -6,6 +6,7 @@ final rename is refused, and a partial is dropped when its upload exceeds a quot
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from contextlib import suppress
 from functools import partial
@@ -22,6 +23,7 @@ from raftmft.core.namespace import FILE, Namespace, Spot, not_found
 from raftmft.core.opens import Opens
 from raftmft.core.outcome import Code
 from raftmft.core.permissions import Who, reader, writer
+from raftmft.core.rules.events import Events
 from raftmft.core.screening.verdicts import Handler, Screening, Value
 from raftmft.core.screening_commands import ScreenedPublish, ScreenedRename
 from raftmft.core.state import Refuse, State
@@ -36,10 +38,10 @@ class Senders:
     """`handlers` replace those of `inner`, and differ from them only from feature level 6 on."""
 
     def __init__(self, state: State, namespace: Namespace, receipts: Receipts, uploads: Uploads, opens: Opens,
-                 screening: Screening, audit: AuditWriter, inner: Mapping[Any, Handler]) -> None:
+                 events: Events, screening: Screening, audit: AuditWriter, inner: Mapping[Any, Handler]) -> None:
         self._state, self._namespace, self._fresh, self._receipts = state, namespace, namespace.fresh, receipts
         self._uploads, self._opens, self._screening, self._audit = uploads, opens, screening, audit
-        self._inner = dict(inner)
+        self._events, self._inner = events, dict(inner)
         self.handlers: dict[Any, Handler] = {
             OpenChecksum: self._open_checksum, BeginUpload: self._begin, SetStat: self._setstat, Remove: self._remove,
             Rename: self._rename, ScreenedRename: self._rename,
@@ -139,6 +141,7 @@ class Senders:
     def _rename(self, command: Rename | ScreenedRename) -> Value:
         if not self._fresh.is_on:
             return self._inner[type(command)](command)
+        placeholder = self._placeholder(command)
         try:
             value = self._inner[type(command)](command)
         except Refuse as refusal:
@@ -148,16 +151,28 @@ class Senders:
         who = writer(self._state, command.session)
         if "refused" in value:
             self._after_inspection(who, command, value["refused"])
-        elif (found := self._receipt(who, command.source)) is not None:
+            return value
+        if (found := self._receipt(who, command.source)) is not None:
             self._receipts.drop(found[0])
+        if placeholder and self._namespace.content(placeholder) is None:
+            self._events.withdraw(placeholder)
         return value
+
+    def _placeholder(self, command: Rename | ScreenedRename) -> int:
+        """The sender's fresh empty file that the rename is to replace, or 0: some clients reserve a name that way."""
+        with suppress(Refuse):
+            who = writer(self._state, command.session)
+            target = self._namespace.find(who.user, command.target, follow=False)
+            if command.replace and self._fresh.may_replace(who.uid, target.inode, target.rights):
+                return target.inode
+        return 0
 
     def _after_inspection(self, who: Who, command: Rename | ScreenedRename, why: str) -> None:
         """The rename was the end of an upload if the name is temporary, or if only its sender could ask for it."""
         source = self._namespace.find(who.user, command.source, follow=False)
         if self._fresh.is_sender(who.uid, source.inode, source.rights) and (
                 self._fresh.is_temporary(source.name) or not source.rights & RENAME):
-            with suppress(Protected):  # raised before anything changes
+            with suppress(Protected):
                 self._discard(who, source, why)
 
     def _after_refusal(self, command: Rename | ScreenedRename, code: Code, why: str) -> None:
@@ -168,7 +183,9 @@ class Senders:
         held = self._screening.held.own(who.user, command.source, follow=False)
         file = source.inode or (held.id if held is not None else 0)
         is_final = source.rule == target.rule and not self._fresh.is_temporary(target.name)
-        if not is_final or not self._fresh.may_remove(who.uid, file, source.name, source.rights):
+        is_unlisted = (not source.rights & RENAME and _is_derived(source.name, target.name)
+                       and self._fresh.may_rename(who.uid, file, target.name, source.rights))
+        if not is_final or not (is_unlisted or self._fresh.may_remove(who.uid, file, source.name, source.rights)):
             return
         can_replace = code == Code.EXISTS and target.rights & (DELETE | OVERWRITE)
         if (can_replace or source.rights & DELETE) and not self._is_protected(target):
@@ -186,7 +203,9 @@ class Senders:
         return False
 
     def _discard(self, who: Who, source: Spot, why: str) -> None:
-        size = self._namespace.unlink(source.parent, source.name, source.inode, finisher=who.uid)
+        """Raises Protected, before anything changes, if retention keeps the file: write-once does under a real name."""
+        finisher = who.uid if self._fresh.is_temporary(source.name) else 0
+        size = self._namespace.unlink(source.parent, source.name, source.inode, finisher=finisher)
         self._namespace.changed(source.parent)
         self._record("remove", who, source.parent, source.name, clipped(f"its final rename was refused: {why}"), size)
 
@@ -194,3 +213,8 @@ class Senders:
         place = self._namespace.place(who.user, parent, name)
         self._audit.record(kind, user=who.user, path=place.text, target=place.label, member=who.member,
                            address=who.address, session=who.session, size=size, outcome=outcome)
+
+
+def _is_derived(source: bytes, target: bytes) -> bool:
+    """Whether a name is another one with a prefix or suffix, like "tmp_a.csv": a temporary name that is not listed."""
+    return source != target and bool(re.search(rb"(?<![A-Za-z0-9])%b(?![A-Za-z0-9])" % re.escape(target), source))

@@ -177,8 +177,8 @@ class Events:
 
     def held_file_left(self, session: int) -> None:
         """A file of the session is not held for inspection any more."""
-        for rule in self._book.all if self._is_ordered else ():
-            self._order.update(session, rule)
+        if self._is_ordered:
+            self._order.update_all(session)
 
     def set_file(self, event: Event, step: int) -> None:
         """Stores the file and facts of `event` as the result of a step, or with 0 as the event's own."""

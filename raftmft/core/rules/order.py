@@ -35,6 +35,14 @@ class SessionOrder:
             db.execute("UPDATE events SET blocked = 0 WHERE id = ?", first[:1])
             self._stirred.add((first[1], rule))
 
+    def update_all(self, session: int) -> None:
+        """As `update`, for each rule that has waiting events of the session."""
+        rule = ""
+        while row := self._state.db.execute(
+                "SELECT rule FROM events INDEXED BY events_in_order WHERE state = 'waiting' AND session > 0 AND "
+                "session = ? AND rule > ? ORDER BY rule LIMIT 1", (session, rule)).fetchone():
+            self.update(session, rule := row[0])
+
     def blocker(self, session: int, rule: str) -> str:
         """What the blocked events of a session wait for, in words."""
         db = self._state.db
