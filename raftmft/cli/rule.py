@@ -126,11 +126,13 @@ def test(client: Client, output: str, name: str, index: int | None, event: int |
 
 
 @rule.command(epilog="Example: raftmft rule secret > hook.secret")
-def secret() -> None:
+@click.option("-o", "--output", type=click.Choice(["table", "json"]), default="table", show_default=True)
+def secret(output: str) -> None:
     """Print a new secret for signing webhooks, in the whsec_ format of Standard Webhooks."""
     from raftmft.node.actions.webhook import new_secret
 
-    click.echo(new_secret())
+    text = new_secret()
+    say(output, {"secret": text}, text)
 
 
 def subject(facts: dict[str, Any]) -> str:

@@ -8,7 +8,7 @@ from fnmatch import fnmatchcase
 MAX_PATTERNS = 100
 MAYBE, EXCEPT, NONE = "maybe:", "!", "none"
 _UUID = "????????-????-????-????-????????????"
-DEFAULT = ",".join((
+DEFAULT = ", ".join((
     "*.filepart",  # WinSCP
     "*.partial",  # rclone
     "*.part",  # the action push, and many scripts
@@ -35,7 +35,7 @@ class TemporaryNames:
         return cls(() if parts == [NONE] else tuple(dict.fromkeys(parts)))
 
     def __str__(self) -> str:
-        return ",".join(self.patterns) or NONE
+        return ", ".join(self.patterns) or NONE
 
     def is_temporary(self, name: bytes) -> bool:
         """Whether a file of this name has certainly not arrived yet."""

@@ -39,7 +39,7 @@ def test_a_file_under_a_temporary_name_arrives_once_with_its_real_name(r):
 
 def test_the_list_of_temporary_names_is_an_option(r):
     r.rule()
-    assert r.ok(c.ConfigSet("upload.temporary_names", " *.Busy; !keep.* "))["value"] == "*.busy,!keep.*"
+    assert r.ok(c.ConfigSet("upload.temporary_names", " *.Busy; !keep.* "))["value"] == "*.busy, !keep.*"
     for name in ("a.BUSY", "keep.busy", "b.part"):
         r.put(r.ann, name)
     assert r.events() == ["upload /ann/keep.busy 10", "upload /ann/b.part 10"]
