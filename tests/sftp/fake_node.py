@@ -423,7 +423,7 @@ class FakeNode:
         return {"size": manifest.size, "depth": manifest.depth, "ids": manifest.ids, "digest": "",
                 "locations": [self.places.get(i) for i in manifest.id_list()]}
 
-    def _fs_open(self, session: int, path: list[bytes]) -> Any:
+    def _fs_open(self, session: int, path: list[bytes], checksum: bool = False) -> Any:
         file = self._found(session, list(self._led(session, path)))
         if file.manifest is None:
             raise Refuse("is_a_directory")

@@ -12,6 +12,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftmft.core import admin_commands as a
+from raftmft.core import arrival_commands as ar
 from raftmft.core import commands as c
 from raftmft.core import evidence_commands as ev
 from raftmft.core import retention_commands as k
@@ -61,6 +62,9 @@ FULL: dict[type[c.Command], c.Command] = {type(x): x for x in (
     a.AdminStay("cd"),
     a.AdminSignOut("cd"),
     a.AdminDid("backup create", "root"),
+    ar.OpenChecksum(1, (b"a",)), ar.ReceiptsExpire(5), ar.ReadReport(((1, 2, 3, 4, "closed", ((0, 3),)),)),
+    ar.EventAction(1, 2, "write", "/ann/a", "number", 1, Manifest(0), "d", 3, sc.Verdict((1,))),
+    ar.EventProgress(1, 2, "half"),
     sc.MemberWrites("m"), sc.HeldVerdict(1, sc.Verdict((1,), "r", "no", True)), sc.HeldDecide(1, True, "root"),
     sc.ScreenedPublish(1, 2, Manifest(0), 3, "d", c.Attrs(), 4, True, sc.Verdict()),
     sc.ScreenedRename(1, (b"a",), (b"b",), True, 2, sc.Verdict()),
