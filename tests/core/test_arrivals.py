@@ -218,6 +218,12 @@ def test_a_refused_final_rename_leaves_only_what_has_arrived_or_can_be_renamed_a
     assert stays or r.last()["outcome"] == "its final rename was refused: a exists"
 
 
+def test_a_refused_rename_out_of_the_folder_is_not_the_end_of_an_upload(r):
+    r.limit("drop-box")
+    r.put(r.ann, "f/a.part")
+    assert r.refused(r.move("f/a.part", "a")) == DENIED
+
+
 def test_a_held_temporary_file_goes_with_its_refused_rename(r):
     r.limit("drop-box")
     r.put(r.bob, "f/a", 5)

@@ -73,6 +73,16 @@ def test_a_later_half_is_a_resume_only_if_the_first_read_had_stopped(r, file, en
     assert len(r.events()) == events
 
 
+def test_the_last_segment_of_a_parallel_download_is_no_resume(r, file):
+    lost = begin(r)
+    end(r, lost, LOST, (0, 50))
+    repeated, last = begin(r), begin(r)
+    end(r, last, CLOSED, (50, 100))
+    assert r.events() == []
+    end(r, repeated, CLOSED, (0, 50))
+    assert len(r.events()) == 1
+
+
 @pytest.mark.parametrize("is_expired_first", [True, False])
 def test_a_download_is_resumed_after_its_node_died(r, file, is_expired_first):
     begin(r, member="id-n3")
@@ -83,6 +93,7 @@ def test_a_download_is_resumed_after_its_node_died(r, file, is_expired_first):
     if not is_expired_first:
         r.ok(expire)
     r.act(1, "delete")
+    assert r.machine.receipts.is_empty(), "a file that was downloaded is gone for its sender too"
     assert r.sizes("f") == {} and "finish unknown" in outcomes(r) and outcomes(r)[-1] == "ok"
 
 
