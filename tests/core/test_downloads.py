@@ -16,8 +16,8 @@ SIZE = 100
 
 @pytest.fixture
 def file(r):
-    r.put(r.ann, "f/a", SIZE)
     r.rule(on=["download"], min_bytes=SIZE)
+    r.put(r.ann, "f/a", SIZE)
 
 
 def begin(r, user="ann", member="id-n1"):
