@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass
-from fnmatch import fnmatchcase
+from fnmatch import translate
+from functools import lru_cache
 
 MAX_PATTERNS = 100
 MAYBE, EXCEPT, NONE = "maybe:", "!", "none"
@@ -39,17 +41,22 @@ class TemporaryNames:
 
     def is_temporary(self, name: bytes) -> bool:
         """Whether a file of this name has certainly not arrived yet."""
-        text = _lowered(name)
-        return any(fnmatchcase(text, pattern) for pattern in self.patterns
-                   if not pattern.startswith((MAYBE, EXCEPT))) and not self._matches(EXCEPT, text)
+        return self._matches("", name) and not self._matches(EXCEPT, name)
 
     def is_provisional(self, name: bytes) -> bool:
         """Whether the name may be temporary or real."""
-        text = _lowered(name)
-        return self._matches(MAYBE, text) and not self._matches(EXCEPT, text)
+        return self._matches(MAYBE, name) and not self._matches(EXCEPT, name)
 
-    def _matches(self, prefix: str, text: str) -> bool:
-        return any(fnmatchcase(text, pattern[len(prefix):]) for pattern in self.patterns if pattern.startswith(prefix))
+    def _matches(self, prefix: str, name: bytes) -> bool:
+        return _compiled(self.patterns, prefix).match(_lowered(name)) is not None
+
+
+@lru_cache(maxsize=16)
+def _compiled(patterns: tuple[str, ...], prefix: str) -> re.Pattern[str]:
+    """One expression for the patterns with this prefix, or with "" for those without any."""
+    chosen = [pattern.removeprefix(prefix) for pattern in patterns
+              if pattern.startswith(prefix) and (prefix or not pattern.startswith((MAYBE, EXCEPT)))]
+    return re.compile("|".join(map(translate, chosen)) or "(?!)")
 
 
 def _lowered(name: bytes) -> str:

@@ -10,6 +10,7 @@ which later steps can work on instead of the event's own file.
 from __future__ import annotations
 
 import json
+from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 from raftmft.core.arrival_commands import EventProgress
@@ -33,6 +34,7 @@ MAX_REQUESTED_DELAY_MS = 86_400_000
 MAX_PROGRESS_CHARS = 16_384
 MAX_DONE, AT_ONCE = 10_000, 2000
 TOLD_EVERY_MS = 60_000
+_encode = json.JSONEncoder(sort_keys=True).encode
 
 
 class Event(NamedTuple):
@@ -139,34 +141,42 @@ class Events:
 
     def add(self, rule: Rule, trigger: str, facts: Facts, file: int = 0, delay_ms: int = 0) -> None:
         """Refuses nothing: what it tells of has happened. With a delay, the event can still be withdrawn."""
-        state, db = self._state, self._state.db
         if rule.name in facts.get("chain", ()):
             self._count(rule.name, loops=1)
-            return
+        else:
+            self.add_all(rule, trigger, [(facts, file)], delay_ms)
+
+    def add_all(self, rule: Rule, trigger: str, subjects: Sequence[tuple[Facts, int]], delay_ms: int = 0) -> None:
+        """As `add`, for the (facts, file) of one request. One rename can bring 10,000, so they share their queries."""
+        state, db = self._state, self._state.db
         (queued,) = db.execute("SELECT waiting + failed FROM rules WHERE name = ?", (rule.name,)).fetchone()
-        if queued >= self._options.get(QUEUE_KEY):
-            self._count(rule.name, missed=1)
+        taken = subjects[:max(0, self._options.get(QUEUE_KEY) - queued)]
+        if len(taken) < len(subjects):
+            self._count(rule.name, missed=len(subjects) - len(taken))
             if self.set_mark(rule.name, "full", state.now_ms // TOLD_EVERY_MS):
-                self._audit.admin(f"rule {rule.name} misses events: {queued} are not done")
+                self._audit.admin(f"rule {rule.name} misses events: {queued + len(taken)} are not done")
+        if not taken:
             return
-        number = self._settings.get("last_event", 0) + 1
-        self._settings.put("last_event", number)
-        if not (member := facts.get("member")):
+        first, common, cluster = self._settings.get("last_event", 0) + 1, taken[0][0], self._settings.cluster_id[:12]
+        self._settings.put("last_event", first + len(taken) - 1)
+        if not (member := common.get("member")):
             able = [row.id for row in self._members.list() if row.stores] or [self._members.list()[0].id]
-            member = able[number % len(able)]
-        content = db.execute("SELECT id, version, uid, size, depth, ids FROM inodes WHERE id = ? AND version > 0",
-                             (file,)).fetchone() or (0, 0, 0, 0, 0, b"")
-        told = {**facts, "event": trigger, "key": f"{self._settings.cluster_id[:12]}-{number}", "index": state.index,
-                "time": state.now_ms}
-        db.execute("INSERT INTO events (id, rule, version, facts, member, file, file_version, tree, size, depth, ids) "
-                   "VALUES (?,?,?,?,?,?,?,?,?,?,?)",
-                   (number, rule.name, rule.version, json.dumps(told, sort_keys=True), member, *content))
-        self._count(rule.name, waiting=1)
+            member = able[first % len(able)]
+        columns: dict[str, Any] = {"rule": rule.name, "version": rule.version, "member": member}
+        if session := common.get("session", 0):
+            columns |= {"session": session, "sequence": common["sequence"], "blocked": 1,
+                        "due_ms": delay_ms and state.stamp_ms + delay_ms}
+        rows = []
+        for number, (facts, file) in enumerate(taken, first):
+            content = db.execute("SELECT id, version, uid, size, depth, ids FROM inodes WHERE id = ? AND version > 0",
+                                 (file,)).fetchone() or (0, 0, 0, 0, 0, b"")
+            told = {**facts, "event": trigger, "key": f"{cluster}-{number}", "index": state.index, "time": state.now_ms}
+            rows.append((number, _encode(told), *content, *columns.values()))
+        db.executemany("INSERT INTO events (id, facts, file, file_version, tree, size, depth, ids, "
+                       f"{', '.join(columns)}) VALUES ({','.join('?' * len(rows[0]))})", rows)
+        self._count(rule.name, waiting=len(rows))
         self.stirred.add((member, rule.name))
-        if session := facts.get("session"):
-            db.execute("UPDATE events SET session = ?, sequence = ?, due_ms = ? WHERE id = ?",
-                       (session, facts["sequence"], delay_ms and state.stamp_ms + delay_ms, number))
-            self._order.update(session, rule.name)
+        self._order.update(session, rule.name)
 
     def withdraw(self, file: int) -> list[Event]:
         """Deletes and returns the delayed events of a file that have not begun: its upload was not finished."""
@@ -182,7 +192,7 @@ class Events:
 
     def set_file(self, event: Event, step: int) -> None:
         """Stores the file and facts of `event` as the result of a step, or with 0 as the event's own."""
-        values = (json.dumps(event.facts, sort_keys=True), event.file, event.file_version)
+        values = (_encode(event.facts), event.file, event.file_version)
         if step:
             self._state.db.execute("INSERT OR REPLACE INTO event_results VALUES (?,?,?,?,?,?,?,?,?)",
                                    (event.id, step, *values, event.tree, event.size, event.depth, event.ids))

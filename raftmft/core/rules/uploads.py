@@ -27,6 +27,10 @@ def is_level_5_finish(before: str, path: str) -> bool:
     return before.endswith(LEVEL_5_SUFFIXES) and not path.endswith(LEVEL_5_SUFFIXES)
 
 
+def _for_any_file(rule: Rule) -> Rule:
+    return rule._replace(spec=rule.spec | {"names": "", "min_bytes": 0, "max_bytes": 0})
+
+
 class UploadEvents:
     """Makes the events of uploads and renames."""
 
@@ -43,11 +47,13 @@ class UploadEvents:
         is_asked = asked and not self._book.unmet(rule._replace(spec={**rule.spec, "names": asked}), facts)
         return "" if is_asked else "upload.temporary_names"
 
-    def is_arrival(self, rule: Rule, facts: Facts, *, is_fresh: bool = False) -> bool:
-        """Whether the rename of a file is an upload for a rule. `is_fresh`: its sender renames a fresh upload."""
-        if UPLOAD not in rule.spec["on"] or self.unmet(rule, facts):
+    def is_arrival(self, rule: Rule, facts: Facts) -> bool:
+        """Whether the rename of a file that is not fresh is an upload for a rule."""
+        return UPLOAD in rule.spec["on"] and self._arrives(rule, self._before(facts), facts, False)
+
+    def _arrives(self, rule: Rule, before: Facts, facts: Facts, is_fresh: bool) -> bool:
+        if self.unmet(rule, facts):
             return False
-        before = self._before(facts)
         changes_tree = before["folder"] != facts["folder"]
         if changes_tree and rule.spec["folders"]:
             return True
@@ -92,7 +98,7 @@ class UploadEvents:
         if is_fresh and before["folder"] == facts["folder"] and self._fresh.names.is_provisional(
                 bytes_of(before["name"])):
             withdrawn = {event.rule for event in self._events.withdraw(file)}
-        rules = [rule for rule in self._book.on(UPLOAD) if self.is_arrival(rule, facts, is_fresh=is_fresh)
+        rules = [rule for rule in self._book.on(UPLOAD) if self._arrives(rule, before, facts, is_fresh)
                  or (rule.name in withdrawn and not self.unmet(rule, facts))]
         for rule in rules:
             self._events.add(rule, UPLOAD, facts, file)
@@ -110,14 +116,19 @@ class UploadEvents:
 
     def _directory_moved(self, facts: Facts, directory: int) -> set[str]:
         """Each file below arrives, in the order in which the files were written. Returns the rules that got events."""
-        told, rules = set[str](), self._book.on(UPLOAD)
-        for _, file, below, size, digest in sorted(self._files_below(directory)) if rules else ():
-            own = {**facts, **{key: facts[key] + below for key in ("path", "file", "before")},
-                   "name": below.rpartition("/")[2], "size": size, "digest": digest}
-            for rule in rules:
-                if self.is_arrival(rule, own):
-                    self._events.add(rule, UPLOAD, own, file)
-                    told.add(rule.name)
+        rules = [rule for rule in self._book.on(UPLOAD) if not self._book.unmet(_for_any_file(rule), facts)]
+        if not rules:
+            return set()
+        told, source, files = set[str](), self._before(facts), []
+        for _, file, below, size, digest in sorted(self._files_below(directory)):
+            own = {"name": below.rpartition("/")[2], "size": size, "digest": digest}
+            paths = {key: facts[key] + below for key in ("path", "file", "before")}
+            files.append((facts | own | paths, source | own, file))
+        for rule in rules:
+            arrivals = [(after, file) for after, before, file in files if self._arrives(rule, before, after, False)]
+            if arrivals:
+                self._events.add_all(rule, UPLOAD, arrivals)
+                told.add(rule.name)
         return told
 
     def _files_below(self, directory: int) -> list[tuple[int, int, str, int, str]]:
