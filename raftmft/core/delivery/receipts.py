@@ -21,9 +21,9 @@ from raftmft.core.tenants.rights import WRITE
 GRACE_MS, SHORT_GRACE_MS = 30_000, 10_000
 EXPIRE_AT_ONCE = 10_000
 _COLUMNS = "uid, parent, name, file, version, mode, atime, mtime, size, depth, ids, digest"
-_VALID = (f"abs(:now - since_ms) < CASE WHEN EXISTS (SELECT 1 FROM sessions WHERE id = session) THEN {GRACE_MS} "
-          f"ELSE {SHORT_GRACE_MS} END")
-_EXPIRED = f"since_ms <= ?1 - {GRACE_MS} OR since_ms >= ?1 + {2 * GRACE_MS}"
+_VALID = ("abs(:now - since_ms) < CASE WHEN EXISTS (SELECT 1 FROM sessions WHERE id = session) THEN :grace "
+          "ELSE :short_grace END")
+_EXPIRED = "since_ms <= ?1 - ?2 OR since_ms >= ?1 + 2 * ?2"
 
 
 class Receipt(NamedTuple):
@@ -78,7 +78,7 @@ class Receipts:
     def has_expired(self, now_ms: int) -> bool:
         """Whether ReceiptsExpire would delete any."""
         return self._fresh.is_on and self._state.db.execute(
-            f"SELECT 1 FROM receipts WHERE {_EXPIRED} LIMIT 1", (now_ms,)).fetchone() is not None
+            f"SELECT 1 FROM receipts WHERE {_EXPIRED} LIMIT 1", (now_ms, GRACE_MS)).fetchone() is not None
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def issue(self, file: int, parent: int, name: bytes) -> None:
@@ -104,11 +104,12 @@ class Receipts:
         """Applies ReceiptsExpire."""
         self._state.db.execute(
             "DELETE FROM receipts WHERE (uid, parent, name) IN (SELECT uid, parent, name FROM receipts "
-            f"WHERE {_EXPIRED} ORDER BY since_ms, uid, parent, name LIMIT ?2)", (command.now_ms, EXPIRE_AT_ONCE))
+            f"WHERE {_EXPIRED} ORDER BY since_ms, uid, parent, name LIMIT ?3)",
+            (command.now_ms, GRACE_MS, EXPIRE_AT_ONCE))
         return {}
 
     def _one(self, where: str, **values: int | bytes) -> Receipt | None:
         row = self._state.db.execute(
             f"SELECT {_COLUMNS} FROM receipts WHERE uid = :uid AND {where} AND {_VALID} ORDER BY parent, name LIMIT 1",
-            values).fetchone()
+            {**values, "grace": GRACE_MS, "short_grace": SHORT_GRACE_MS}).fetchone()
         return None if row is None else Receipt._make(row)
