@@ -11,15 +11,15 @@ from raftmft.core.screening_commands import Verdict
 
 @dataclass(frozen=True, slots=True)
 class OpenChecksum(Command):
-    """Opens a sender's fresh upload or receipt without the right to read. Value: as OpenRead, with "checksum_only"."""
+    """Opens a sender's fresh upload or tombstone without the right to read. Value: OpenRead's, "checksum_only"."""
 
     session: int
     path: Path
 
 
 @dataclass(frozen=True, slots=True)
-class ReceiptsExpire(Command):
-    """Deletes the receipts that have expired at `now_ms`, so that their content can be deleted. Value: {}."""
+class TombstonesExpire(Command):
+    """Deletes the tombstones that have expired at `now_ms`, so that their content can be deleted. Value: {}."""
 
     now_ms: int
 
@@ -65,19 +65,19 @@ class EventProgress(Command):
 
 
 ARRIVAL_COMMANDS: dict[int, type[Command]] = {
-    170: OpenChecksum, 171: ReceiptsExpire, 172: ReadReport, 173: EventAction, 174: EventProgress}
+    170: OpenChecksum, 171: TombstonesExpire, 172: ReadReport, 173: EventAction, 174: EventProgress}
 
 LAYOUT = (
     """CREATE TABLE fresh (
         file INTEGER PRIMARY KEY, version INTEGER NOT NULL, uid INTEGER NOT NULL, session INTEGER NOT NULL,
         period_ms INTEGER NOT NULL, until_ms INTEGER NOT NULL)""",
     "CREATE INDEX fresh_by_end ON fresh (until_ms)",
-    """CREATE TABLE receipts (
+    """CREATE TABLE tombstones (
         uid INTEGER NOT NULL, parent INTEGER NOT NULL, name BLOB NOT NULL, file INTEGER NOT NULL,
         version INTEGER NOT NULL, mode INTEGER NOT NULL, atime INTEGER NOT NULL, mtime INTEGER NOT NULL,
         size INTEGER NOT NULL, depth INTEGER NOT NULL, ids BLOB NOT NULL, digest TEXT NOT NULL, tree INTEGER NOT NULL,
         session INTEGER NOT NULL, since_ms INTEGER NOT NULL, PRIMARY KEY (uid, parent, name)) WITHOUT ROWID""",
-    "CREATE INDEX receipts_by_age ON receipts (since_ms)",
+    "CREATE INDEX tombstones_by_age ON tombstones (since_ms)",
     """CREATE TABLE downloads (
         version INTEGER NOT NULL, user TEXT NOT NULL, touched_ms INTEGER NOT NULL, progress TEXT NOT NULL,
         PRIMARY KEY (version, user)) WITHOUT ROWID""",
@@ -98,5 +98,5 @@ LAYOUT = (
         file_version INTEGER NOT NULL, tree INTEGER NOT NULL, size INTEGER NOT NULL, depth INTEGER NOT NULL,
         ids BLOB NOT NULL, PRIMARY KEY (event, step)) WITHOUT ROWID""",
 )
-TABLES = {"fresh": "file", "receipts": "uid, parent, name", "downloads": "version, user",
+TABLES = {"fresh": "file", "tombstones": "uid, parent, name", "downloads": "version, user",
           "event_results": "event, step"}

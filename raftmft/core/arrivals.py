@@ -8,7 +8,7 @@ empty and fill it afterwards. Four terms describe that:
   right to write it includes the sender's last steps (this module).
 - An upload is *provisional* if it is empty or its name may be temporary. Its events wait a few seconds, and are
   withdrawn if the sender continues (rules/uploads.py).
-- A *receipt* stands in for a fresh upload that a rule has moved or deleted, for its sender only (delivery/receipts.py).
+- A *tombstone* answers the sender of a fresh upload that a rule has moved or deleted (delivery/tombstones.py).
 
 An upload stops being fresh early if anyone else overwrites, renames or links it. A file with a real name cannot get a
 temporary one again without the right to rename: what has arrived cannot be taken back. Periods are measured between the

@@ -17,7 +17,7 @@ _LATER = {"kept": "SELECT tree, size, depth, ids FROM kept WHERE size > 0",
           "audit_packs": "SELECT 0, size, 0, ids FROM audit_packs",
           "events": "SELECT tree, size, depth, ids FROM events WHERE size > 0",
           "event_results": "SELECT tree, size, depth, ids FROM event_results WHERE size > 0",
-          "receipts": "SELECT tree, size, depth, ids FROM receipts WHERE size > 0"}
+          "tombstones": "SELECT tree, size, depth, ids FROM tombstones WHERE size > 0"}
 """Tables that later feature levels bring."""
 
 

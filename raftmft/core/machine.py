@@ -31,9 +31,9 @@ from raftmft.core.copies import Copies
 from raftmft.core.custody import Custody
 from raftmft.core.dedup import Dedup
 from raftmft.core.delivery.files import FileActions
-from raftmft.core.delivery.receipts import Receipts
 from raftmft.core.delivery.senders import Senders
 from raftmft.core.delivery.targets import Targets
+from raftmft.core.delivery.tombstones import Tombstones
 from raftmft.core.divergence import POINT_EVERY
 from raftmft.core.errors import ProgramTooOld, RaftmftError
 from raftmft.core.evidence_commands import AuditPack
@@ -126,7 +126,7 @@ class Machine:
         self.managers = Managers(state, self.catalog)
         self.namespace = Namespace(state, self.profiles, Keeping(state, Policies(state, self.settings), audit),
                                    FreshUploads(state, self.settings, self.options))
-        self.receipts = Receipts(state, self.namespace)
+        self.tombstones = Tombstones(state, self.namespace)
         self.inspection = Inspection(state, self.namespace)
         self.references = References(self._db)
         self.partials = Partials(state, self.namespace, audit)
@@ -195,7 +195,7 @@ class Machine:
             c.ReadEnd: self.opens.read_end,
             c.RecordOpens: self.opens.record,
             a.ReadReport: self.opens.report,
-            a.ReceiptsExpire: self.receipts.expire,
+            a.TombstonesExpire: self.tombstones.expire,
             c.BeginUpload: self.triggers.beginning(self.uploads.begin),
             c.Checkpoint: self.uploads.checkpoint,
             c.Publish: self.triggers.publishing(publisher.publish),
@@ -234,10 +234,10 @@ class Machine:
         self.guards = Guards(state, self.namespace, self.uploads, self.screening, self._handlers)
         self._handlers |= self.screening.handlers | self.guards.handlers
         self.screening.held.on_drop = self.events.held_file_left
-        self.senders = Senders(state, self.namespace, self.receipts, self.uploads, self.opens, self.events,
+        self.senders = Senders(state, self.namespace, self.tombstones, self.uploads, self.opens, self.events,
                                self.screening, audit, self._handlers)
         targets = Targets(state, self.namespace, self.partials, self.uploads, audit)
-        self.file_actions = FileActions(state, self.namespace, targets, self.uploads, self.receipts, self.rules,
+        self.file_actions = FileActions(state, self.namespace, targets, self.uploads, self.tombstones, self.rules,
                                         self.events, self.triggers, self.screening, audit)
         self._handlers |= self.senders.handlers
         self._handlers |= {r.EventFile: self.file_actions.apply_level_5, a.EventAction: self.file_actions.apply}

@@ -1,13 +1,13 @@
-"""When a sender has finished: temporary names, fresh uploads, placeholders and receipts."""
+"""When a sender has finished: temporary names, fresh uploads, placeholders and tombstones."""
 
 import pytest
 from machine_world import content, path
 
 from raftmft.core import commands as c
-from raftmft.core.arrival_commands import OpenChecksum, ReceiptsExpire
+from raftmft.core.arrival_commands import OpenChecksum, TombstonesExpire
 from raftmft.core.arrivals import FRESH_MS
 from raftmft.core.contents import all_contents
-from raftmft.core.delivery.receipts import GRACE_MS, SHORT_GRACE_MS
+from raftmft.core.delivery.tombstones import GRACE_MS, SHORT_GRACE_MS
 from raftmft.core.outcome import Code
 from raftmft.core.retention_commands import HoldAdd
 from raftmft.core.rules.uploads import PROVISIONAL_MS
@@ -20,8 +20,8 @@ DENIED = Code.PERMISSION
 CHMOD = c.Attrs(mode=0o666)
 
 
-def receipt(r, name, user="ann", after_ms=0):
-    found = r.machine.receipts.at(user, path(name), r.now_ms + after_ms)
+def tombstone(r, name, user="ann", after_ms=0):
+    found = r.machine.tombstones.at(user, path(name), r.now_ms + after_ms)
     return found and found[0].entry
 
 
@@ -269,7 +269,7 @@ def test_an_upload_that_is_too_large_leaves_no_partial(r, limit, command):
     r.put(r.bob, "f/fits", 100)
 
 
-# --- receipts --------------------------------------------------------------------------------------------------------
+# --- tombstones ------------------------------------------------------------------------------------------------------
 @pytest.mark.parametrize("action", [("move", "/:g/a"), ("delete",)])
 def test_the_sender_can_check_its_upload_after_a_rule_took_it(r, action):
     r.limit("drop-box")
@@ -277,27 +277,27 @@ def test_the_sender_can_check_its_upload_after_a_rule_took_it(r, action):
     r.put(r.ann, "f/a", 5)
     r.act(1, *action)
     r.ok(c.SetStat(r.ann, path("f/a"), c.Attrs(atime=7, mtime=7, mode=0o600)))
-    assert [receipt(r, "f/a")[key] for key in ("size", "mtime", "mode")] == [5, 7, 0o100600]
+    assert [tombstone(r, "f/a")[key] for key in ("size", "mtime", "mode")] == [5, 7, 0o100600]
     assert r.ok(OpenChecksum(r.ann, path("f/a")))["ids"] == content(5).ids
-    assert receipt(r, "f/a", "bob") is None and r.sizes("f") == {} and r.stored("folder f") == (0, 0)
+    assert tombstone(r, "f/a", "bob") is None and r.sizes("f") == {} and r.stored("folder f") == (0, 0)
     assert r.refused(OpenChecksum(r.bob, path("f/a"))) == Code.NOT_FOUND
     if action[0] == "move":
         assert [r.stat("g/a")[key] for key in ("mtime", "mode")] == [7, 0o100644]
 
 
-def test_a_receipt_expires_and_frees_its_content(r):
+def test_a_tombstone_expires_and_frees_its_content(r):
     r.rule()
     r.put(r.ann, "a", 5)
     r.act(1, "delete")
-    assert receipt(r, "a", after_ms=GRACE_MS - 1) and not receipt(r, "a", after_ms=GRACE_MS)
+    assert tombstone(r, "a", after_ms=GRACE_MS - 1) and not tombstone(r, "a", after_ms=GRACE_MS)
     r.ok(c.Logout(r.ann))
-    assert receipt(r, "a", after_ms=SHORT_GRACE_MS - 1) and not receipt(r, "a", after_ms=SHORT_GRACE_MS)
+    assert tombstone(r, "a", after_ms=SHORT_GRACE_MS - 1) and not tombstone(r, "a", after_ms=SHORT_GRACE_MS)
     for after_ms, kept in ((GRACE_MS - 1, [content(5)]), (GRACE_MS, [])):
-        r.ok(ReceiptsExpire(r.now_ms + after_ms))
+        r.ok(TombstonesExpire(r.now_ms + after_ms))
         assert [one for page in all_contents(r.machine._db) for _, one in page] == kept
 
 
-def test_a_receipt_is_not_in_the_way_of_the_next_upload(r):
+def test_a_tombstone_is_not_in_the_way_of_the_next_upload(r):
     r.limit("drop-box")
     r.rule(folders=["f"])
     r.put(r.ann, "f/a", 5)
@@ -306,4 +306,4 @@ def test_a_receipt_is_not_in_the_way_of_the_next_upload(r):
     r.put(r.ann, "f/a.filepart", 6)
     r.ok(c.Remove(r.ann, path("f/a")))
     r.ok(r.move("f/a.filepart", "f/a"))
-    assert (r.sizes("f"), r.sizes("g"), receipt(r, "f/a")) == ({"a": 6}, {"a": 5}, None)
+    assert (r.sizes("f"), r.sizes("g"), tombstone(r, "f/a")) == ({"a": 6}, {"a": 5}, None)

@@ -93,7 +93,7 @@ def test_a_download_is_resumed_after_its_node_died(r, file, is_expired_first):
     if not is_expired_first:
         r.ok(expire)
     r.act(1, "delete")
-    assert r.machine.receipts.is_empty(), "a file that was downloaded is gone for its sender too"
+    assert r.machine.tombstones.is_empty(), "a file that was downloaded is gone for its sender too"
     assert r.sizes("f") == {} and "finish unknown" in outcomes(r) and outcomes(r)[-1] == "ok"
 
 

@@ -187,11 +187,11 @@ async def test_one_leader_after_another_tells_once(w):
     assert "id-n2" not in w.machine.events.owners()
 
 
-async def test_the_leader_deletes_expired_receipts_on_an_idle_cluster(w):
+async def test_the_leader_deletes_expired_tombstones_on_an_idle_cluster(w):
     await rule(w, on=["upload"])
     upload(w, w.login("ann"), b"a", 1)
     w.ok(EventAction(1, 0, "delete"))
     watch = Watch(w.machine, w, SimpleNamespace(status=lambda: SimpleNamespace(role="leader", contacts={})), dict, dict)
     for after_ms, is_gone in ((20_000, False), (40_000, True)):
         await watch.look(w.machine.now_ms + after_ms)
-        assert w.machine.receipts.is_empty() == is_gone
+        assert w.machine.tombstones.is_empty() == is_gone

@@ -62,7 +62,7 @@ FULL: dict[type[c.Command], c.Command] = {type(x): x for x in (
     a.AdminStay("cd"),
     a.AdminSignOut("cd"),
     a.AdminDid("backup create", "root"),
-    ar.OpenChecksum(1, (b"a",)), ar.ReceiptsExpire(5), ar.ReadReport(((1, 2, 3, 4, "closed", ((0, 3),)),)),
+    ar.OpenChecksum(1, (b"a",)), ar.TombstonesExpire(5), ar.ReadReport(((1, 2, 3, 4, "closed", ((0, 3),)),)),
     ar.EventAction(1, 2, "write", "/ann/a", "number", 1, Manifest(0), "d", 3, sc.Verdict((1,))),
     ar.EventProgress(1, 2, "half"),
     sc.MemberWrites("m"), sc.HeldVerdict(1, sc.Verdict((1,), "r", "no", True)), sc.HeldDecide(1, True, "root"),

@@ -14,8 +14,8 @@ from typing import Any
 
 from raftmft.core.arrival_commands import EventAction
 from raftmft.core.audit import AuditWriter
-from raftmft.core.delivery.receipts import Receipts
 from raftmft.core.delivery.targets import OVERWRITE, WAIT, Targets
+from raftmft.core.delivery.tombstones import Tombstones
 from raftmft.core.namespace import FILE, FILE_MODE, Namespace
 from raftmft.core.outcome import Code
 from raftmft.core.permissions import Who, charge
@@ -36,10 +36,10 @@ MAX_CHAIN = 4
 class FileActions:
     """Applies EventAction and EventFile. Rejected(INVALID) is final; other refusals may be temporary."""
 
-    def __init__(self, state: State, namespace: Namespace, targets: Targets, uploads: Uploads, receipts: Receipts,
+    def __init__(self, state: State, namespace: Namespace, targets: Targets, uploads: Uploads, tombstones: Tombstones,
                  book: Book, events: Events, triggers: Triggers, screening: Screening, audit: AuditWriter) -> None:
         self._state, self._namespace, self._fresh, self._targets = state, namespace, namespace.fresh, targets
-        self._uploads, self._receipts, self._screening = uploads, receipts, screening
+        self._uploads, self._tombstones, self._screening = uploads, tombstones, screening
         self._book, self._events, self._triggers, self._audit = book, events, triggers, audit
 
     def case_of(self, command: EventAction) -> Case:
@@ -144,10 +144,10 @@ class FileActions:
         return min(names.fetchall(), key=lambda one: self._targets.text(*one) != event.facts["file"], default=None)
 
     def _detach(self, event: Event, parent: int, name: bytes) -> None:
-        """Before the file leaves its name: its sender keeps a receipt, and the next upload does not follow it."""
+        """Before the file leaves its name: its sender gets a tombstone, and the next upload does not follow it."""
         if self._fresh.is_on:
             if event.facts["event"] != DOWNLOAD:
-                self._receipts.issue(event.file, parent, name)
+                self._tombstones.add(event.file, parent, name)
             self._fresh.forget(event.file)
             if self._namespace.count_names(event.file) == 1:
                 self._uploads.detach(event.file, parent, name)

@@ -1,4 +1,4 @@
-"""Wraps the handlers of a sender's last steps: answers them from receipts, and cleans up after a refusal.
+"""Wraps the handlers of a sender's last steps: answers them from tombstones, and cleans up after a refusal.
 
 A refused upload must not leave anything that its sender cannot see or remove. So a temporary file is removed when its
 final rename is refused, and a partial is dropped when its upload exceeds a quota or the size limit.
@@ -16,7 +16,7 @@ from raftmft.core.arrival_commands import OpenChecksum
 from raftmft.core.attributes import check_attrs, columns_of
 from raftmft.core.audit import AuditWriter
 from raftmft.core.commands import BeginUpload, Checkpoint, Path, Publish, Remove, Rename, SetStat
-from raftmft.core.delivery.receipts import Receipt, Receipts
+from raftmft.core.delivery.tombstones import Tombstone, Tombstones
 from raftmft.core.keeping.gate import Protected
 from raftmft.core.names import clipped, path_text
 from raftmft.core.namespace import FILE, Namespace, Spot, not_found
@@ -37,9 +37,9 @@ _FINAL = (Code.EXISTS, Code.PERMISSION, Code.IS_A_DIRECTORY)
 class Senders:
     """`handlers` replace those of `inner`, and differ from them only from feature level 6 on."""
 
-    def __init__(self, state: State, namespace: Namespace, receipts: Receipts, uploads: Uploads, opens: Opens,
+    def __init__(self, state: State, namespace: Namespace, tombstones: Tombstones, uploads: Uploads, opens: Opens,
                  events: Events, screening: Screening, audit: AuditWriter, inner: Mapping[Any, Handler]) -> None:
-        self._state, self._namespace, self._fresh, self._receipts = state, namespace, namespace.fresh, receipts
+        self._state, self._namespace, self._fresh, self._tombstones = state, namespace, namespace.fresh, tombstones
         self._uploads, self._opens, self._screening, self._audit = uploads, opens, screening, audit
         self._events, self._inner = events, dict(inner)
         self.handlers: dict[Any, Handler] = {
@@ -53,78 +53,79 @@ class Senders:
             spot = self._namespace.find(user, path)
             if self._fresh.is_sender(self._namespace.view(user).uid, spot.inode, spot.rights):
                 return True
-        return self._receipts.at(user, path, now_ms) is not None
+        return self._tombstones.at(user, path, now_ms) is not None
 
-    # --- receipts ------------------------------------------------------------------------------------------------
+    # --- tombstones ------------------------------------------------------------------------------------------------
     def _open_checksum(self, command: OpenChecksum) -> Value:
         who = reader(self._state, command.session)
         spot = self._namespace.find(who.user, command.path)
         if self._fresh.is_sender(who.uid, spot.inode, spot.rights):
             value = self._opens.describe(who, spot.inode)
-        elif (found := self._receipt(who, command.path)) is not None:
-            receipt = found[0]
-            value = {"file": receipt.file, "version": receipt.version, "size": receipt.size, "depth": receipt.depth,
-                     "ids": receipt.ids, "digest": receipt.digest, "attrs": receipt.entry}
+        elif (found := self._tombstone(who, command.path)) is not None:
+            tombstone = found[0]
+            value = {"file": tombstone.file, "version": tombstone.version, "size": tombstone.size,
+                     "depth": tombstone.depth, "ids": tombstone.ids, "digest": tombstone.digest,
+                     "attrs": tombstone.entry}
         else:
             raise not_found(command.path)
         return self._opens.pin(who, path_text(spot.path), value, "ok, for a checksum") | {"checksum_only": True}
 
     def _begin(self, command: BeginUpload) -> Value:
-        """A client that saw a receipt may try to resume it, and the file would lack its beginning."""
+        """A client that saw a tombstone may try to resume it, and the file would lack its beginning."""
         value = self._inner[BeginUpload](command)
-        if not (command.truncate or value["file"] or value["partial"] or self._receipts.is_empty()):
-            found = self._receipt(writer(self._state, command.session), command.path)
+        if not (command.truncate or value["file"] or value["partial"] or self._tombstones.is_empty()):
+            found = self._tombstone(writer(self._state, command.session), command.path)
             if found is not None and found[0].size:
                 return value | {"taken_size": found[0].size}
         return value
 
     def _setstat(self, command: SetStat) -> Value:
-        if self._receipts.is_empty():
+        if self._tombstones.is_empty():
             return self._inner[SetStat](command)
         who = writer(self._state, command.session)
         if command.file:
-            receipt = self._receipts.of_file(who.uid, command.file)
+            tombstone = self._tombstones.of_file(who.uid, command.file)
         else:
-            found = self._receipt(who, command.path)
-            receipt = found[0] if found is not None and self._is_vacant(found[1]) else None
-        if receipt is None:
+            found = self._tombstone(who, command.path)
+            tombstone = found[0] if found is not None and self._is_vacant(found[1]) else None
+        if tombstone is None:
             return self._inner[SetStat](command)
         check_attrs(command.attrs, uid=who.uid, gid=who.uid)
-        if command.attrs.size not in (None, receipt.size):
+        if command.attrs.size not in (None, tombstone.size):
             raise Refuse(Code.INVALID, "a size is changed by opening the file to write")
         columns = columns_of(command.attrs)
-        self._receipts.set(receipt, columns)
-        self._set_times(who, receipt, columns)
-        self._record("setstat", who, receipt.parent, receipt.name, "ok, after a rule took the file")
+        self._tombstones.set(tombstone, columns)
+        self._set_times(who, tombstone, columns)
+        self._record("setstat", who, tombstone.parent, tombstone.name, "ok, after a rule took the file")
         return {}
 
-    def _set_times(self, who: Who, receipt: Receipt, columns: dict[str, Any]) -> None:
+    def _set_times(self, who: Who, tombstone: Tombstone, columns: dict[str, Any]) -> None:
         """The moved file gets the times that it would have had if the sender had been faster than the rule."""
         with suppress(Protected):
-            self._namespace.keeping.check(receipt.file, finisher=who.uid)
+            self._namespace.keeping.check(tombstone.file, finisher=who.uid)
             self._state.db.execute(
                 "UPDATE inodes SET atime = coalesce(?, atime), mtime = coalesce(?, mtime) WHERE id = ? AND version = ?",
-                (columns.get("atime"), columns.get("mtime"), receipt.file, receipt.version))
+                (columns.get("atime"), columns.get("mtime"), tombstone.file, tombstone.version))
 
     def _remove(self, command: Remove) -> Value:
-        """A client that sends a name again sees the receipt, and removes it before its final rename."""
-        if self._receipts.is_empty():
+        """A client that sends a name again sees the tombstone, and removes it before its final rename."""
+        if self._tombstones.is_empty():
             return self._inner[Remove](command)
         who = writer(self._state, command.session)
-        if (found := self._receipt(who, command.path)) is None:
+        if (found := self._tombstone(who, command.path)) is None:
             return self._inner[Remove](command)
-        receipt = found[0]
-        self._receipts.drop(receipt)
+        tombstone = found[0]
+        self._tombstones.drop(tombstone)
         try:
             return self._inner[Remove](command)
         except Refuse as refusal:
             if refusal.rejection.code != Code.NOT_FOUND:
                 raise
-        self._record("remove", who, receipt.parent, receipt.name, "no effect: a rule had taken the file")
+        self._record("remove", who, tombstone.parent, tombstone.name, "no effect: a rule had taken the file")
         return {"uploads": []}
 
-    def _receipt(self, who: Who, path: Path) -> tuple[Receipt, Spot] | None:
-        return self._receipts.at(who.user, path, self._state.stamp_ms)
+    def _tombstone(self, who: Who, path: Path) -> tuple[Tombstone, Spot] | None:
+        return self._tombstones.at(who.user, path, self._state.stamp_ms)
 
     def _is_vacant(self, spot: Spot) -> bool:
         return spot.kind is None and self._screening.held.at(spot.parent, spot.name) is None
@@ -152,8 +153,8 @@ class Senders:
         if "refused" in value:
             self._after_inspection(who, command, value["refused"])
             return value
-        if (found := self._receipt(who, command.source)) is not None:
-            self._receipts.drop(found[0])
+        if (found := self._tombstone(who, command.source)) is not None:
+            self._tombstones.drop(found[0])
         if placeholder and self._namespace.content(placeholder) is None:
             self._events.withdraw(placeholder)
         return value

@@ -12,7 +12,7 @@ from datetime import UTC, datetime
 import trio
 
 from raftmft.beat import beat
-from raftmft.core.arrival_commands import ReceiptsExpire
+from raftmft.core.arrival_commands import TombstonesExpire
 from raftmft.core.certificates import LISTED
 from raftmft.core.errors import RaftmftError
 from raftmft.core.machine import Machine
@@ -25,8 +25,8 @@ from raftmft.node.rules.specs import runs
 from raftmft.raft.driver import RaftDriver
 
 LOOK_EVERY_S, ENDS_EVERY_S = 1.0, 30.0
-RECEIPTS_LATE_MS = 5000
-"""Expired receipts are deleted in batches, about this far apart."""
+TOMBSTONES_LATE_MS = 5000
+"""Expired tombstones are deleted in batches, about this far apart."""
 SOON_MS = 14 * 86_400_000
 DEAD_AFTER_S, CUT_OFF_AFTER_S = 3.0, 15.0
 """Without a Raft acknowledgement: with gossip's word, and without."""
@@ -44,7 +44,7 @@ class Watch:
         """Until cancelled."""
         while True:
             await beat(LOOK_EVERY_S)
-            if self._machine.rules.all or not self._machine.receipts.is_empty():
+            if self._machine.rules.all or not self._machine.tombstones.is_empty():
                 with suppress(RaftmftError):  # all is looked at anew
                     await self.look(now_ms())
 
@@ -56,8 +56,8 @@ class Watch:
             self._ends_at = trio.current_time() + ENDS_EVERY_S
             news += self._ends(now, leads)
         if leads:
-            if machine.receipts.has_expired(now - RECEIPTS_LATE_MS):
-                await self._epoch.execute(ReceiptsExpire(now))
+            if machine.tombstones.has_expired(now - TOMBSTONES_LATE_MS):
+                await self._epoch.execute(TombstonesExpire(now))
             gone = {member for member, silent_s in self._dead().items() if silent_s >= DEAD_AFTER_S}
             news += [*self._runs(now), *self._deaths(gone)]
             await self._share_out(gone | {member for member, silent_s in status.contacts.items()

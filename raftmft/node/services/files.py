@@ -92,7 +92,7 @@ class Files:
         looked = _answer(machine.namespace.look(user, path, follow=follow))
         if (held := machine.screening.held.own(user, path, follow=follow)) is not None:
             looked["entry"] = held.entry
-        elif looked["entry"] is None and (found := machine.receipts.at(user, path, now_ms())) is not None:
+        elif looked["entry"] is None and (found := machine.tombstones.at(user, path, now_ms())) is not None:
             looked["entry"] = found[0].entry
         return {**looked, "upload": own}
 
