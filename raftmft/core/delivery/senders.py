@@ -161,10 +161,12 @@ class Senders:
 
     def _placeholder(self, command: Rename | ScreenedRename) -> int:
         """The sender's fresh empty file that the rename is to replace, or 0: some clients reserve a name that way."""
+        if not command.replace:
+            return 0
         with suppress(Refuse):
             who = writer(self._state, command.session)
             target = self._namespace.find(who.user, command.target, follow=False)
-            if command.replace and self._fresh.may_replace(who.uid, target.inode, target.rights):
+            if self._fresh.may_replace(who.uid, target.inode, target.rights):
                 return target.inode
         return 0
 
