@@ -15,7 +15,7 @@ from tests.e2e.injection import FAST_SWEEP
 from tests.e2e.released import RELEASED, RELEASED_0_2, is_in_history, start_released
 from tests.e2e.templates import ForkedCluster
 from tests.e2e.test_space import MIB, PROMISED_S, on_disk
-from tests.e2e.test_workflows import contents, events, gpg, push_to_itself  # noqa: F401
+from tests.e2e.test_workflows import contents, events, push_to_itself
 
 pytestmark = pytest.mark.skipif(not (is_in_history(RELEASED) and is_in_history(RELEASED_0_2)),
                                 reason="the git history of the releases is missing")
@@ -77,7 +77,7 @@ def upgrade(cluster, name, end, wanted, tmp_path):
         cluster.pin(name)
 
 
-def test_a_cluster_of_0_2_0_is_upgraded_with_its_rules_and_shows_each_members_version(old, gpg, tmp_path):  # noqa: F811
+def test_a_cluster_of_0_2_0_is_upgraded_with_its_rules_and_shows_each_members_version(old, gpg, tmp_path):
     start_released(old, RELEASED_0_2)
     old.settle()
     for name, data in FILES.items():

@@ -5,10 +5,8 @@ import hashlib
 import json
 import os
 import struct
-import subprocess
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from tempfile import TemporaryDirectory
 
 import pytest
 
@@ -51,18 +49,6 @@ def push_to_itself(cluster, to):
     server = cluster.node("n2")["sftp"]
     return (f"push server={server} user=demo key=@{cluster.about['users'][0]['key']} "
             f"host_key=@{cluster.about['known_hosts']} to={to}"), server
-
-
-@pytest.fixture
-def gpg():
-    """Runs gpg in a keyring with one key."""
-    with TemporaryDirectory(ignore_cleanup_errors=True) as home:
-        def run(words, data=b""):
-            return subprocess.run(["gpg", "--homedir", home, "--batch", "--pinentry-mode", "loopback", "--passphrase",
-                                   "", *words.split()], input=data, capture_output=True, check=True).stdout
-        run("--quick-generate-key partner future-default default never")
-        yield run
-        subprocess.run(["gpgconf", "--homedir", home, "--kill", "gpg-agent"], check=True)
 
 
 def test_a_sender_finishes_its_uploads_although_a_rule_moves_them(shared_cluster):

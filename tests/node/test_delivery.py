@@ -89,6 +89,13 @@ async def test_warnings_come_when_a_rule_is_set_and_shown(w):
     assert (await w.api.get(f"{RULES}/r"))["warnings"] == [secret, clear_text]
 
 
+async def until(condition):
+    """In virtual time."""
+    with trio.fail_after(600):
+        while not condition():
+            await trio.sleep(0.1)
+
+
 def upload(w, session, name, size):
     begun = w.ok(c.BeginUpload(session, (name,), truncate=True))
     w.ok(c.Publish(session, begun["upload"], Manifest(size, 0, bytes(32) * bool(size)), begun["placement"]))
@@ -101,7 +108,7 @@ async def test_without_results_the_source_is_not_sent_instead(w, nursery, autoju
     upload(w, w.login("ann"), b"a", 1)
     w.ok(EventStep(1, 0))
     nursery.start_soon(w.deliver)
-    await trio.sleep(5)
+    await until(lambda: w.machine.events.get(1).error)
     assert "needs feature level 6" in w.machine.events.get(1).error
 
 
@@ -115,7 +122,7 @@ async def test_the_next_attempt_gets_the_saved_progress_after_the_requested_dela
     w.behave = half
     w.login("ann")
     nursery.start_soon(w.deliver)
-    await trio.sleep(60)
+    await until(lambda: w.machine.rules.counts()["done"])
     assert [one.delay_ms for one in w.commands if isinstance(one, EventStep) and one.error] == [7_200_000]
     assert w.job.progress == "half done"
 
@@ -130,7 +137,7 @@ async def test_a_marker_is_not_delivered_after_its_data_was_given_up(w, nursery,
     for name, size in ((b"a.csv", 1), (b"a.fin", 0), (b"b.csv", 1)):
         upload(w, session, name, size)
     nursery.start_soon(w.deliver)
-    await trio.sleep(60)
+    await until(lambda: not w.machine.rules.counts()["waiting"])
     assert [key for key, _ in w.tried] == ["c0ffee-1-1", "c0ffee-3-1"]
     assert "marker of event 1" in w.machine.events.get(2).error
 
