@@ -1,6 +1,6 @@
 """The events of one client session reach each rule in order, so that a marker file never overtakes its data.
 
-Of a session's waiting events for a rule, only the first may run; the others are *blocked*. Events are ordered by their
+Only a session's first waiting event for a rule may run; the others are *blocked*. Events are ordered by their
 `sequence`, the Raft index of what the client did. A file that is held for inspection has its events later, but keeps
 its place: it blocks the session's later events in the same home or folder.
 

@@ -142,6 +142,7 @@ def check_environment(report: Report) -> None:
 
 
 def environment_error(detail: str) -> Failed:
+    """The error for a failure of the host, which is retried."""
     return Failed(f"gpg cannot work on this member ({detail}); check that gpg-agent is installed and that /dev/shm has "
                   "free space")
 
@@ -222,11 +223,13 @@ def check_encryption(report: Report, *, signer: Key | None) -> None:
 
 
 def wrong_passphrase(keys: Iterable[Key]) -> Failed:
+    """The final error for keys that cannot be unlocked."""
     return Failed(f"the passphrase of key {listed(key.key_id for key in keys)} is wrong or missing; give it as "
                   "passphrase=@FILE", final=True)
 
 
 def listed(names: Iterable[str]) -> str:
+    """Joins distinct names for an error message, at most MAX_NAMED_KEYS of them."""
     unique = list(dict.fromkeys(names))
     omitted = len(unique) - MAX_NAMED_KEYS
     return ", ".join(unique[:MAX_NAMED_KEYS]) + (f" and {omitted} more" if omitted > 0 else "")
