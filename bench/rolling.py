@@ -1,7 +1,7 @@
 """How many uploads fail in a rolling upgrade from a released commit, and in rolling restarts after it.
 
 Three nodes are stopped by SIGTERM and started again, one after another, under the clients of raftmft drill, which never
-try twice. With --drain the upgrade is done as docs/upgrade.md asks for 0.1.0: a host is first taken from the clients'
+try twice. With --drain the upgrade is done as required for 0.1.0: a host is first taken from the clients'
 addresses, and drained.
 """
 

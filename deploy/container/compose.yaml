@@ -1,10 +1,10 @@
-# Three members on one host, to try it out. docs/containers.md has the commands.
+# Three members on one host, to try it out. docs/getting-started/containers.md has the commands.
 name: raftmft
 
 x-environment: &environment
   RAFTMFT_PEERS: members
   RAFTMFT_CLUSTER_NAME: files
-  RAFTMFT_JOIN_SECRET: ${RAFTMFT_JOIN_SECRET:?put it into the file .env, see docs/containers.md}
+  RAFTMFT_JOIN_SECRET: ${RAFTMFT_JOIN_SECRET:?put it into the file .env, see docs/getting-started/containers.md}
 
 x-member: &member
   build: {context: ../.., dockerfile: deploy/container/Containerfile}

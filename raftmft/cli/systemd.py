@@ -58,7 +58,7 @@ def install(data_dir: Path, only_print: bool, output: str) -> None:
     for path in (data_dir, Path(sys.executable), Path(sys.executable).resolve(), Path(__file__)):
         if any(map(path.is_relative_to, HIDDEN)):
             raise ConfigError(f"the service may not see {path}: keep program, Python and data out of "
-                              f"{', '.join(HIDDEN)} (docs/install.md)")
+                              f"{', '.join(HIDDEN)} (docs/getting-started/install.md)")
     _make_home(data_dir)
     _make_user(COMMAND_USER, DATA_DIR.with_name(COMMAND_USER))
     keeper = _line(*python_command("-I", "-m", "raftmft.node.actions.keeper"))

@@ -1,6 +1,6 @@
 """Every command of the pages for users and operators, run as it stands.
 
-docs/install.md has a test on machines of its own: tests/e2e/test_three_hosts.py.
+docs/getting-started/install.md has a test on machines of its own: tests/e2e/test_three_hosts.py.
 
 Each page has a cluster of its own, with the members that its commands need. The first nodes and the short commands are
 forks (tests/forked.py), except in soaks. The README's commands, and nodes that a page starts, are new interpreters.
@@ -31,14 +31,28 @@ from tests.e2e import settling
 from tests.e2e.harness import kill_node, wait_for
 
 HOSTS = {"a": "127.0.0.1", "b": "127.0.0.2", "c": "127.0.0.3", "d": "127.0.0.4"}
-HERE = ("README.md", "docs/users.md", "docs/clients.md", "docs/panel.md", "docs/upgrade.md", "docs/availability.md",
-        "docs/evidence.md",
-        "docs/sharing.md", "docs/limits.md", "docs/rules.md", "docs/import.md", "docs/operate.md", "docs/recovery.md",
-        "docs/retention.md", "docs/configuration.md")
+HERE = (
+    "README.md",
+    "docs/guides/clients.md",
+    "docs/guides/configuration.md",
+    "docs/guides/evidence.md",
+    "docs/guides/import.md",
+    "docs/guides/limits.md",
+    "docs/guides/panel.md",
+    "docs/guides/retention.md",
+    "docs/guides/rules.md",
+    "docs/guides/sharing.md",
+    "docs/guides/users.md",
+    "docs/operations/availability.md",
+    "docs/operations/operate.md",
+    "docs/operations/recovery.md",
+    "docs/operations/upgrade.md",
+)
 ELSEWHERE = {
-    "docs/directories.md": "its servers are examples; tests/e2e/test_directories.py gives such commands a real one",
-    "docs/install.md": "tests/e2e/test_three_hosts.py runs it",
-    "docs/containers.md": "there is no container engine; see tests/test_deploy.py and tests/e2e/test_stateful_set.py",
+    "docs/guides/directories.md": "its servers are examples; tests/e2e/test_directories.py uses a real one",
+    "docs/getting-started/install.md": "tests/e2e/test_three_hosts.py runs it",
+    "docs/getting-started/containers.md":
+        "there is no container engine; see tests/test_deploy.py and tests/e2e/test_stateful_set.py",
     "docs/develop.md": "it names scripts, of which .ci/run runs some; tests/test_docs.py looks whether they exist",
 }
 """Pages whose commands are not run here, and why."""
@@ -92,7 +106,7 @@ class Hosts:
         return self.folder / name
 
     def environment(self, name: str) -> dict[str, str]:
-        """Of a shell at that host that was set up as docs/install.md says."""
+        """Of a shell at that host that was set up as docs/getting-started/install.md says."""
         return {"RAFTMFT_DATA_DIR": str(self.data_dir(name)), "PATH": f"{self.folder}/bin:{os.environ['PATH']}",
                 "INTERPRETER": sys.executable, "LISTEN": HOSTS[name],
                 "FORK_SOCKET": self._fork_socket, "FORK_CLIENT": str(CHECKOUT / "tests/docs/fork_client.py"),
@@ -195,18 +209,18 @@ def test_readme(tmp_path: Path) -> None:
 
 def test_users(hosts: Hosts) -> None:
     key = hosts.run("a", "ssh-keygen -lf laptop.key.pub").split()[1]
-    run_all(hosts.terminal("a", **{"SHA256:uNiVztksCsDhcc0u9e8BrSl1wnxDp8a9hxBBnMeF9nM": key}), "docs/users.md")
+    run_all(hosts.terminal("a", **{"SHA256:uNiVztksCsDhcc0u9e8BrSl1wnxDp8a9hxBBnMeF9nM": key}), "docs/guides/users.md")
 
 
-@pytest.mark.parametrize("page", ["docs/sharing.md", "docs/retention.md", "docs/limits.md", "docs/rules.md",
-                                  "docs/configuration.md"])
+@pytest.mark.parametrize("page", [f"docs/guides/{name}.md"
+                                  for name in ("sharing", "retention", "limits", "rules", "configuration")])
 def test_partners(hosts: Hosts, page: str) -> None:
     run_all(hosts.terminal("a"), page)
 
 
 def test_evidence(hosts: Hosts) -> None:
     with_a_file_of_acme(hosts)
-    run_all(hosts.terminal("a"), "docs/evidence.md")
+    run_all(hosts.terminal("a"), "docs/guides/evidence.md")
 
 
 def with_acme(hosts: Hosts) -> None:
@@ -224,7 +238,7 @@ def test_clients(members: Members) -> None:
     hosts = members("abc")
     with_acme(hosts)
     interrupt_an_upload(hosts)
-    run_all(hosts.terminal("b"), "docs/clients.md")
+    run_all(hosts.terminal("b"), "docs/guides/clients.md")
     assert (hosts.home / "copy.csv").read_bytes() == (hosts.home / "report.csv").read_bytes()
     hosts.run("b", f"echo 'get big.iso back.iso' | {SFTP}; cmp big.iso back.iso")
 
@@ -243,22 +257,22 @@ def interrupt_an_upload(hosts: Hosts) -> None:
 
 def test_import(hosts: Hosts) -> None:
     hosts.run("a", "raftmft group add carriers")
-    run_all(hosts.terminal("a"), "docs/import.md")
+    run_all(hosts.terminal("a"), "docs/guides/import.md")
 
 
 def test_panel(hosts: Hosts) -> None:
     hosts.run("a", "echo secret > secret.txt")
-    run_all(hosts.terminal("a"), "docs/panel.md")
+    run_all(hosts.terminal("a"), "docs/guides/panel.md")
 
 
 def test_upgrade(members: Members) -> None:
-    run_all(members("abc").terminal("b"), "docs/upgrade.md")
+    run_all(members("abc").terminal("b"), "docs/operations/upgrade.md")
 
 
 def test_availability(members: Members) -> None:
     hosts = members("abc")
     wait_for("all to serve", lambda: "go to a, b, c" in hosts.run("a", "raftmft status || true"))
-    run_all(hosts.terminal("a"), "docs/availability.md")
+    run_all(hosts.terminal("a"), "docs/operations/availability.md")
 
 
 def test_operate(members: Members) -> None:
@@ -270,7 +284,7 @@ def test_operate(members: Members) -> None:
         try:
             (session,) = wait_for("the session", lambda: sessions(hosts))
             run_all(hosts.terminal("a", **{"4711": session, "/etc/ssh/ssh_host_rsa_key": "old_host_key"}),
-                    "docs/operate.md")
+                    "docs/operations/operate.md")
             assert not sessions(hosts)
         finally:
             client.kill()
@@ -284,7 +298,7 @@ def sessions(hosts: Hosts) -> list[str]:
 def test_recovery(members: Members) -> None:
     hosts = members("abc")
     with_a_file_of_acme(hosts)
-    told = labelled_blocks("docs/recovery.md")
+    told = labelled_blocks("docs/operations/recovery.md")
     assert list(told) == ["any host", "any member", "a member that serves", "the damaged host", "the empty host",
                           "each survivor", "the best survivor", "a new host"], "each is run below"
     a = hosts.terminal("a")

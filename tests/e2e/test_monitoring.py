@@ -138,7 +138,7 @@ def test_every_alert_is_tested_and_has_its_page():
     subprocess.run([program("promtool"), "test", "rules", "alerts_test.yml"], cwd=RULES, check=True)
     names = [rule["alert"] for rule in ALERTS]
     assert names == [test["name"] for test in yaml.safe_load((RULES / "alerts_test.yml").read_text())["tests"]]
-    assert names == re.findall(r"(?m)^## (.*)", (ROOT / "docs/runbook.md").read_text())
+    assert names == re.findall(r"(?m)^## (.*)", (ROOT / "docs/operations/runbook.md").read_text())
 
 
 def test_prometheus_checks_the_certificate_and_has_an_answer_for_every_chart(node, tmp_path):

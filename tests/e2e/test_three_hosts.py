@@ -1,4 +1,4 @@
-"""docs/install.md, run as it stands on three machines; one is cut off, one thrown out, one serves port 22."""
+"""Runs the commands of docs/getting-started/install.md on three hosts."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ for name, address in zip(sys.argv[2::2], sys.argv[3::2]):
 
 def page_blocks() -> dict[str, str]:
     """The page's blocks, by what stands beside `sh`."""
-    return {label: block.text for label, block in labelled_blocks("docs/install.md").items()}
+    return {label: block.text for label, block in labelled_blocks("docs/getting-started/install.md").items()}
 
 
 @pytest.fixture

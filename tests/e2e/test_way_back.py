@@ -1,6 +1,6 @@
 """The other two troubles that `raftmft recover` ends: every certificate has expired, every address is another one.
 
-Both as docs/recovery.md tells it, on real processes and through the command line alone.
+Both as docs/operations/recovery.md tells it, on real processes and through the command line alone.
 """
 
 from __future__ import annotations
@@ -59,7 +59,9 @@ def replaced(hosts: Hosts, by: Host, host: Host) -> None:
 
 
 def come_back(hosts: Hosts, survivor: Host, *others: Host) -> None:
-    """What docs/recovery.md says: one goes on alone, the others join it again. No node runs before; all do after."""
+    """Follows docs/operations/recovery.md: recovers one member and joins the others to it. All nodes are stopped before
+    the call, and running after it.
+    """
     recover(hosts, survivor)
     hosts.start(survivor)
     hosts.settle(survivor)

@@ -48,6 +48,6 @@ autoscaling:
   enabled: false
   maxReplicas: 7
   sessionsPerMember: 200
-  # Omits spec.replicas, for tools that render the chart without access to the cluster. Read docs/containers.md first:
+  # Omits spec.replicas, for tools that render the chart without access to the cluster. Read docs/getting-started/containers.md first:
   # removing the field from a running StatefulSet can scale it to 1.
   omitReplicas: false

@@ -1,1 +1,1 @@
-"""Policies, holds, expiry and restores (docs/retention.md). What enforces them is core/keeping."""
+"""Policies, holds, expiry and restores (docs/guides/retention.md). What enforces them is core/keeping."""

@@ -81,7 +81,7 @@ class Doctor:
             judged("last stop", "killed, crashed or without power" if self._had_crashed else "clean",
                    "find the reason in the log from before this start", warning=self._had_crashed),
             judged("versions", "; ".join(f"{what} on {', '.join(sorted(who))}" for what, who in runs.items()),
-                   "finish the upgrade (docs/upgrade.md)", warning=len(runs) > 1),
+                   "finish the upgrade (docs/operations/upgrade.md)", warning=len(runs) > 1),
             self._copies(),
             *([host.ending("admin port", datetime.fromtimestamp(end_s, UTC), "renew the file admin_certificate")]
               if end_s else [])]

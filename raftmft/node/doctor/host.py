@@ -33,7 +33,8 @@ def examine(settings: Settings, data_dir: DataDir) -> list[Finding]:
         ("open files", _limit),
         ("certificate", lambda: ending("certificate", expires_at(files.certificate.read_bytes()),
                                        "check the clock, then run raftmft cert renew")),
-        ("authority", lambda: ending("authority", expires_at(files.authority.read_bytes()), "see docs/runbook.md")),
+        ("authority", lambda: ending("authority", expires_at(files.authority.read_bytes()),
+                                     "see docs/operations/runbook.md")),
     ):
         try:
             findings.append(look())

@@ -1,4 +1,4 @@
-"""An LDAP directory. docs/directories.md explains each field. The state keeps them as JSON, beside SEALED."""
+"""An LDAP directory. docs/guides/directories.md explains each field. The state keeps them as JSON, beside SEALED."""
 
 from __future__ import annotations
 

@@ -35,7 +35,7 @@ Pending, and the rollout would stop with one member down. Setting minHosts skips
 {{- end }}
 {{- $count := len (uniq $hosts) }}
 {{- if and (lt $count 3) (lt $count (len $hosts)) }}
-{{- fail (printf "the pods share %d machine(s) and may not be schedulable on 3; set minHosts=%d to accept that, or minHosts=3 if they can move (docs/containers.md)" $count $count) }}
+{{- fail (printf "the pods share %d machine(s) and may not be schedulable on 3; set minHosts=%d to accept that, or minHosts=3 if they can move (docs/getting-started/containers.md)" $count $count) }}
 {{- end }}
 {{- end }}
 {{- end }}

@@ -49,7 +49,7 @@ spec:
       tolerations: {{ toJson .Values.tolerations }}
       containers:
         - name: raftmft
-          image: {{ required "give --set image=...: see docs/containers.md" .Values.image | quote }}
+          image: {{ required "give --set image=...: see docs/getting-started/containers.md" .Values.image | quote }}
           args: [node, --auto]
           env:
             - {name: RAFTMFT_PEERS, value: "{{ .Release.Name }}-members.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}"}
@@ -98,7 +98,7 @@ spec:
         - {name: tmp, emptyDir: {}}
         - name: secret
           secret:
-            secretName: {{ required "give --set joinSecret=...: see docs/containers.md" .Values.joinSecret | quote }}
+            secretName: {{ required "give --set joinSecret=...: see docs/getting-started/containers.md" .Values.joinSecret | quote }}
             defaultMode: 288  # 0440
   volumeClaimTemplates:
     - metadata: {name: data}
