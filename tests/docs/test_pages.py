@@ -31,6 +31,9 @@ from tests.e2e import settling
 from tests.e2e.harness import kill_node, wait_for
 
 HOSTS = {"a": "127.0.0.1", "b": "127.0.0.2", "c": "127.0.0.3", "d": "127.0.0.4"}
+ROUTINE_OPERATIONS = tuple(f"docs/operations/{name}.md"
+                           for name in ("status", "logs", "storage", "members", "keys", "options", "api", "cli"))
+"""Pages that run in this order on one shared cluster, which is faster than starting a cluster for each."""
 HERE = (
     "README.md",
     "docs/guides/clients.md",
@@ -44,9 +47,9 @@ HERE = (
     "docs/guides/sharing.md",
     "docs/guides/users.md",
     "docs/operations/availability.md",
-    "docs/operations/operate.md",
     "docs/operations/recovery.md",
     "docs/operations/upgrade.md",
+    *ROUTINE_OPERATIONS,
 )
 ELSEWHERE = {
     "docs/guides/directories.md": "its servers are examples; tests/e2e/test_directories.py uses a real one",
@@ -283,8 +286,9 @@ def test_operate(members: Members) -> None:
                           stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as client:
         try:
             (session,) = wait_for("the session", lambda: sessions(hosts))
-            run_all(hosts.terminal("a", **{"4711": session, "/etc/ssh/ssh_host_rsa_key": "old_host_key"}),
-                    "docs/operations/operate.md")
+            terminal = hosts.terminal("a", **{"4711": session, "/etc/ssh/ssh_host_rsa_key": "old_host_key"})
+            for page in ROUTINE_OPERATIONS:
+                run_all(terminal, page)
             assert not sessions(hosts)
         finally:
             client.kill()
