@@ -12,6 +12,7 @@ from raftmft.cli.client import Client, node_options
 from raftmft.cli.impact import Preview, previewed
 from raftmft.cli.output import print_json, print_table, say
 from raftmft.cli.people import Duration, read_text
+from raftmft.cli.suggestions import CommandGroup
 from raftmft.core.admin_tokens import ADMIN_ROLES
 from raftmft.core.admins import MAX_INVITATION_MS
 
@@ -20,7 +21,7 @@ _ttl = click.option("--ttl", type=Duration(MAX_INVITATION_MS // 86_400_000), def
                     help="How long the link is valid, like 30m or 2d.")
 
 
-@click.group(epilog="Example: raftmft admin invite ann --role admin")
+@click.group(cls=CommandGroup, epilog="Example: raftmft admin invite ann --role admin")
 def admin() -> None:
     """Manage who may sign in to the control panel."""
 

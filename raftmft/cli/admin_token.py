@@ -9,10 +9,11 @@ import click
 from raftmft.cli.client import Client, node_options
 from raftmft.cli.impact import Preview, previewed
 from raftmft.cli.output import print_json, print_table
+from raftmft.cli.suggestions import CommandGroup
 from raftmft.core.admin_tokens import ADMIN_ROLES
 
 
-@click.group(epilog="Example: raftmft admin-token create grafana --role viewer")
+@click.group(cls=CommandGroup, epilog="Example: raftmft admin-token create grafana --role viewer")
 def admin_token() -> None:
     """Manage tokens for the admin API over TCP; the Unix socket needs none."""
 

@@ -14,6 +14,7 @@ from raftmft.cli.audit_syslog import syslog
 from raftmft.cli.client import Client, node_options
 from raftmft.cli.output import print_json, print_table, progress
 from raftmft.cli.people import WHOLE_DAY, Moment
+from raftmft.cli.suggestions import CommandGroup
 from raftmft.core.audit import KINDS, MAX_QUERY_RECORDS
 from raftmft.core.errors import NoQuorum
 from raftmft.core.names import counted
@@ -22,7 +23,7 @@ POLL_S = 0.5
 COLUMNS = ("index", "time", "kind", "user", "path", "target", "member", "address", "size", "outcome")
 
 
-@click.group(epilog="Example: raftmft audit query --user acme --kind publish")
+@click.group(cls=CommandGroup, epilog="Example: raftmft audit query --user acme --kind publish")
 def audit() -> None:
     """Ask who transferred what."""
 

@@ -9,12 +9,13 @@ import click
 from raftmft.cli.client import Client, node_options
 from raftmft.cli.output import say
 from raftmft.cli.people import read_text
+from raftmft.cli.suggestions import CommandGroup
 from raftmft.core.errors import ConfigError
 
 ROUTE = "/api/v1/audit/syslog"
 
 
-@click.group(epilog="Example: raftmft audit syslog show")
+@click.group(cls=CommandGroup, epilog="Example: raftmft audit syslog show")
 def syslog() -> None:
     """Send the audit log to a syslog receiver as it grows."""
 

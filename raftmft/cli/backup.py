@@ -14,6 +14,7 @@ import click
 
 from raftmft.cli.client import Client, node_options, output_option
 from raftmft.cli.output import print_json, progress, size_text
+from raftmft.cli.suggestions import CommandGroup
 from raftmft.core.errors import ConfigError, RaftmftError
 from raftmft.core.names import counted
 from raftmft.node.admin.audit import iso
@@ -25,7 +26,7 @@ CREATE_LIMIT_S = 6 * 3600.0
 """The node reads the whole audit log once before it answers, with a time limit of its own for each pack."""
 
 
-@click.group(epilog="Example: raftmft backup create --out files.backup")
+@click.group(cls=CommandGroup, epilog="Example: raftmft backup create --out files.backup")
 def backup() -> None:
     """Back up the replicated state: users, names, settings, the audit log. Not the files' content.
 

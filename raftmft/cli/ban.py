@@ -11,10 +11,11 @@ from raftmft.cli.client import Client, node_options
 from raftmft.cli.impact import Preview, previewed
 from raftmft.cli.output import print_json, print_table
 from raftmft.cli.people import NETWORK, Duration
+from raftmft.cli.suggestions import CommandGroup
 from raftmft.core.names import counted
 
 
-@click.group(epilog="Example: raftmft ban add 192.0.2.7 --ttl 12h")
+@click.group(cls=CommandGroup, epilog="Example: raftmft ban add 192.0.2.7 --ttl 12h")
 def ban() -> None:
     """Ban addresses, in the whole cluster at once."""
 

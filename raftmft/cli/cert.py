@@ -9,9 +9,10 @@ import click
 from raftmft.cli.client import Client, node_options
 from raftmft.cli.impact import Preview, previewed
 from raftmft.cli.output import print_json, print_table
+from raftmft.cli.suggestions import CommandGroup
 
 
-@click.group(epilog="Example: raftmft cert list")
+@click.group(cls=CommandGroup, epilog="Example: raftmft cert list")
 def cert() -> None:
     """Look at the members' certificates, renew them, cut one off."""
 

@@ -8,6 +8,7 @@ import click
 
 from raftmft.cli.client import Client, node_options
 from raftmft.cli.output import print_json, print_table, progress, size_text
+from raftmft.cli.suggestions import CommandGroup
 from raftmft.core.names import counted
 
 FAILED = 1
@@ -18,7 +19,7 @@ Key = tuple[int, str, int]
 """Version, kind and id. Older nodes send only the version."""
 
 
-@click.group(epilog="Example: raftmft check sync")
+@click.group(cls=CommandGroup, epilog="Example: raftmft check sync")
 def check() -> None:
     """Compare what members hold with what they should."""
 

@@ -9,9 +9,10 @@ import click
 from raftmft.cli.client import Client, node_options
 from raftmft.cli.impact import Preview, previewed
 from raftmft.cli.output import print_json, print_table
+from raftmft.cli.suggestions import CommandGroup
 
 
-@click.group(epilog="Example: raftmft config list")
+@click.group(cls=CommandGroup, epilog="Example: raftmft config list")
 def config() -> None:
     """Show and set cluster-wide options. A change holds on every node at once."""
 

@@ -12,6 +12,7 @@ from raftmft.cli.client import Client, node_options
 from raftmft.cli.impact import Preview, previewed
 from raftmft.cli.output import print_json, print_table, say
 from raftmft.cli.people import Duration, new_password, read_text
+from raftmft.cli.suggestions import CommandGroup
 from raftmft.core.names import counted
 
 PATH = "/api/v1/directories"
@@ -50,7 +51,7 @@ def _with_fields(command: Any) -> Any:
     return command
 
 
-@click.group(epilog=_EXAMPLE)
+@click.group(cls=CommandGroup, epilog=_EXAMPLE)
 def directory() -> None:
     """Let users in by LDAP or Active Directory. Their accounts are made at the first login."""
 

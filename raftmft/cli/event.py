@@ -10,6 +10,7 @@ from raftmft.cli.client import Client, node_options
 from raftmft.cli.impact import Preview, previewed
 from raftmft.cli.output import print_json, print_table, say
 from raftmft.cli.rule import subject
+from raftmft.cli.suggestions import CommandGroup
 from raftmft.cli.terms import given, print_terms
 from raftmft.core.names import counted
 
@@ -23,7 +24,7 @@ def _which(command: Any) -> Any:
     return click.argument("id", type=_ID, required=False)(command)
 
 
-@click.group(epilog="Example: raftmft event list --failed")
+@click.group(cls=CommandGroup, epilog="Example: raftmft event list --failed")
 def event() -> None:
     """Look after the events of rules."""
 

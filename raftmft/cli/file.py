@@ -11,10 +11,11 @@ from raftmft.cli import check
 from raftmft.cli.client import Client, Conflict, NotFound, node_options
 from raftmft.cli.impact import Preview, previewed
 from raftmft.cli.output import print_json, print_table, say, size_text
+from raftmft.cli.suggestions import CommandGroup
 from raftmft.core.names import counted
 
 
-@click.group(epilog="Example: raftmft file show /acme/reports/may.csv")
+@click.group(cls=CommandGroup, epilog="Example: raftmft file show /acme/reports/may.csv")
 def file() -> None:
     """Look at files and their copies; restore versions and trash."""
 

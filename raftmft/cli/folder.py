@@ -10,6 +10,7 @@ import click
 from raftmft.cli.client import REMOVAL_TIMEOUT_S, Client, node_options
 from raftmft.cli.impact import Preview, previewed
 from raftmft.cli.output import print_json, print_table, progress, say, usage_text
+from raftmft.cli.suggestions import CommandGroup
 from raftmft.cli.terms import given, print_terms, route, term_options
 from raftmft.core.tenants.rights import SETS, WORDS
 from raftmft.core.tenants.terms import FOLDER, Fields, grant_text
@@ -18,7 +19,7 @@ _user = click.option("--user", metavar="NAME", help="For this user.")
 _group = click.option("--group", metavar="NAME", help="For all members of this group.")
 
 
-@click.group(epilog="Example: raftmft folder grant inbox --group partners --rights drop-box")
+@click.group(cls=CommandGroup, epilog="Example: raftmft folder grant inbox --group partners --rights drop-box")
 def folder() -> None:
     """Manage shared folders. The longest path wins, a user's own rule before its groups'; nothing else is allowed."""
 

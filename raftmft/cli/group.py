@@ -10,11 +10,12 @@ import click
 from raftmft.cli.client import Client, node_options
 from raftmft.cli.impact import Preview, previewed
 from raftmft.cli.output import print_json, print_table, say
+from raftmft.cli.suggestions import CommandGroup
 from raftmft.cli.terms import given, print_terms, route, term_options
 from raftmft.core.tenants.terms import GROUP
 
 
-@click.group(epilog="Example: raftmft group add partners --max-sessions 50")
+@click.group(cls=CommandGroup, epilog="Example: raftmft group add partners --max-sessions 50")
 def group() -> None:
     """Manage groups of users. Sessions and rates are limited for all members together, the rest for each."""
 

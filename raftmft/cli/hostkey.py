@@ -11,6 +11,7 @@ from raftmft.cli.client import Client, node_options
 from raftmft.cli.impact import Preview, previewed
 from raftmft.cli.output import print_json, print_table
 from raftmft.cli.people import Duration, passphrase, read_text
+from raftmft.cli.suggestions import CommandGroup
 from raftmft.core.errors import ConfigError
 
 DEFAULT_OVERLAP = "30d"
@@ -22,7 +23,7 @@ OpenSSH's clients learn the new keys when they connect before these are used. Wi
 only if -o UpdateHostKeys=yes is given, too. All other clients need the lines of: raftmft hostkey known-hosts"""
 
 
-@click.group(epilog="Example: raftmft hostkey import /etc/ssh/ssh_host_rsa_key")
+@click.group(cls=CommandGroup, epilog="Example: raftmft hostkey import /etc/ssh/ssh_host_rsa_key")
 def hostkey() -> None:
     """Manage the SSH host keys, by which clients know the servers. All nodes have the same ones."""
 

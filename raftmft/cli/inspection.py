@@ -7,11 +7,12 @@ import click
 from raftmft.cli.client import Client, node_options
 from raftmft.cli.impact import Preview, previewed
 from raftmft.cli.output import print_json, print_table
+from raftmft.cli.suggestions import CommandGroup
 
 _ID = click.argument("number", metavar="ID", type=click.IntRange(1, 1 << 53))
 
 
-@click.group(epilog="Example: raftmft inspection list")
+@click.group(cls=CommandGroup, epilog="Example: raftmft inspection list")
 def inspection() -> None:
     """See and decide on files that are held back."""
 

@@ -10,6 +10,7 @@ import click
 
 from raftmft.cli.output import print_json
 from raftmft.cli.people import passphrase
+from raftmft.cli.suggestions import CommandGroup
 from raftmft.cluster.keyexport import KeyExport, read_export, write_export
 from raftmft.cluster.keyring import KeyRing, RingKey
 from raftmft.core.errors import ConfigError, RaftmftError
@@ -22,7 +23,8 @@ passphrase_option = click.option(
 output_option = click.option("-o", "--output", type=click.Choice(["table", "json"]), default="table", show_default=True)
 
 
-@click.group(epilog="Example: raftmft key export --data-dir /var/lib/raftmft --passphrase-file pass --out cluster.key")
+@click.group(cls=CommandGroup,
+             epilog="Example: raftmft key export --data-dir /var/lib/raftmft --passphrase-file pass --out cluster.key")
 def key() -> None:
     """Export the cluster key, which opens the secrets in the cluster's state, and check an export."""
 

@@ -1,6 +1,6 @@
-"""The command `raftmft`. Subcommands are imported when they are called, so that --help stays quick.
+"""The `raftmft` command. Subcommands are imported when they are called, so that --help stays quick.
 
-Exit codes (docs/surface.md): 0 ok, 1 failed, 2 wrong usage, 3 degraded, 4 no quorum, 5 node unreachable;
+Exit codes (docs/surface.md): 0 ok, 1 failed, 2 usage error, 3 degraded, 4 no quorum, 5 node unreachable;
 `raftmft node` only: 6 this member was removed from its cluster.
 """
 
@@ -13,60 +13,80 @@ import sys
 import click
 
 from raftmft import __version__
+from raftmft.cli.suggestions import CommandGroup
 from raftmft.core.errors import MemberRemoved, NodeUnreachable, NoQuorum, RaftmftError
 
-COMMANDS = {
-    "dev": ("raftmft.cli.dev", "dev", "Run a local cluster of real node processes on loopback."),
-    "init": ("raftmft.cli.init", "init", "Make a new cluster of one on this host."),
-    "token": ("raftmft.cli.token", "token", "Make tokens by which hosts join."),
-    "join": ("raftmft.cli.join", "join", "Have this host admitted to a cluster."),
-    "node": ("raftmft.cli.node", "node", "Run a member in the foreground."),
-    "systemd": ("raftmft.cli.systemd", "systemd", "Install the service that runs this host's member."),
-    "pre-stop": ("raftmft.cli.pre_stop", "pre_stop", "Have a Kubernetes pod leave if it was scaled in."),
-    "status": ("raftmft.cli.status", "status", "Show the cluster and what it can lose now."),
-    "doctor": ("raftmft.cli.doctor", "doctor", "Check this host and its ways to the other members."),
-    "member": ("raftmft.cli.member", "member", "Look at members and steer them."),
-    "cert": ("raftmft.cli.cert", "cert", "Look at the members' certificates, renew them, cut one off."),
-    "user": ("raftmft.cli.user", "user", "Manage users and their keys."),
-    "group": ("raftmft.cli.group", "group", "Manage groups of users, and their limits."),
-    "folder": ("raftmft.cli.folder", "folder", "Manage shared folders, and the rights in them."),
-    "apply": ("raftmft.cli.apply", "apply", "Configure the cluster as a file says."),
-    "export": ("raftmft.cli.apply", "export", "Print the configuration as such a file."),
-    "rule": ("raftmft.cli.rule", "rule", "Say what happens after an upload, a login, at a time."),
-    "event": ("raftmft.cli.event", "event", "Look after the events of rules."),
-    "user-ca": ("raftmft.cli.user_ca", "user_ca", "Let users in by OpenSSH certificates."),
-    "directory": ("raftmft.cli.directory", "directory", "Let users in by LDAP or Active Directory."),
-    "sessions": ("raftmft.cli.sessions", "sessions", "List and end sessions."),
-    "inspection": ("raftmft.cli.inspection", "inspection", "See and decide on files that are held back."),
-    "ban": ("raftmft.cli.ban", "ban", "Ban addresses, in the whole cluster."),
-    "hostkey": ("raftmft.cli.hostkey", "hostkey", "Manage the SSH host keys: import, rotate."),
-    "file": ("raftmft.cli.file", "file", "Look at files and their copies; restore versions and trash."),
-    "retention": ("raftmft.cli.retention", "retention", "Say how long files stay: expiry, versions, write-once."),
-    "hold": ("raftmft.cli.retention", "hold", "Place and release legal holds."),
-    "check": ("raftmft.cli.check", "check", "Compare what members hold with what they should."),
-    "scrub": ("raftmft.cli.scrub", "scrub", "Check the content on the members' disks."),
-    "bench": ("raftmft.cli.bench", "bench", "Measure a cluster with real SFTP sessions."),
-    "drill": ("raftmft.cli.drill", "drill", "Rehearse a failure under load, and report on it."),
-    "config": ("raftmft.cli.config", "config", "Show and set cluster-wide options."),
-    "audit": ("raftmft.cli.audit", "audit", "Ask who transferred what."),
-    "backup": ("raftmft.cli.backup", "backup", "Back up the replicated state, and check a backup."),
-    "restore": ("raftmft.cli.restore", "restore", "Make a new cluster of one out of a backup."),
-    "recover": ("raftmft.cli.recover", "recover", "Go on with one member when a majority is lost for good."),
-    "key": ("raftmft.cli.key", "key", "Export the cluster key, for disaster recovery."),
-    "admin": ("raftmft.cli.admin", "admin", "Manage who may sign in to the control panel."),
-    "admin-token": ("raftmft.cli.admin_token", "admin_token", "Manage tokens for the admin API."),
-    "completion": ("raftmft.cli.completion", "completion", "Print a shell's completion script."),
-    "version": ("raftmft.cli.version", "version", "Show the version."),
+HEADINGS: dict[str, dict[str, tuple[str, str, str]]] = {
+    "Getting started": {
+        "dev": ("raftmft.cli.dev", "dev", "Run a local test cluster in the foreground."),
+        "init": ("raftmft.cli.init", "init", "Create a new cluster with this host as its first member."),
+        "token": ("raftmft.cli.token", "token", "Create tokens that let hosts join the cluster."),
+        "join": ("raftmft.cli.join", "join", "Join this host to an existing cluster."),
+        "node": ("raftmft.cli.node", "node", "Run this host's node in the foreground."),
+        "systemd": ("raftmft.cli.systemd", "systemd", "Set up this host's node as a systemd service."),
+    },
+    "Cluster": {
+        "status": ("raftmft.cli.status", "status", "Show the cluster's health and failure tolerance."),
+        "member": ("raftmft.cli.member", "member", "List, drain and remove members."),
+        "config": ("raftmft.cli.config", "config", "Show and set cluster-wide options."),
+        "apply": ("raftmft.cli.apply", "apply", "Configure the cluster from a YAML or JSON file."),
+        "export": ("raftmft.cli.apply", "export", "Print the cluster's configuration as YAML or JSON."),
+        "cert": ("raftmft.cli.cert", "cert", "Manage the TLS certificates of members."),
+        "hostkey": ("raftmft.cli.hostkey", "hostkey", "Manage the SSH host keys."),
+        "pre-stop": ("raftmft.cli.pre_stop", "pre_stop", "Prepare a Kubernetes pod to stop (preStop hook)."),
+    },
+    "Users and access": {
+        "user": ("raftmft.cli.user", "user", "Manage SFTP users and their keys."),
+        "group": ("raftmft.cli.group", "group", "Manage groups of users and their limits."),
+        "folder": ("raftmft.cli.folder", "folder", "Manage shared folders and the rights in them."),
+        "directory": ("raftmft.cli.directory", "directory", "Authenticate users with LDAP or Active Directory."),
+        "user-ca": ("raftmft.cli.user_ca", "user_ca", "Authenticate users with OpenSSH certificates."),
+        "sessions": ("raftmft.cli.sessions", "sessions", "List and end client sessions."),
+        "ban": ("raftmft.cli.ban", "ban", "Block client addresses and networks."),
+        "admin": ("raftmft.cli.admin", "admin", "Manage administrator accounts for the control panel."),
+        "admin-token": ("raftmft.cli.admin_token", "admin_token", "Manage tokens for the admin API."),
+    },
+    "Files and retention": {
+        "file": ("raftmft.cli.file", "file", "List files, and restore versions and deleted files."),
+        "retention": ("raftmft.cli.retention", "retention", "Manage expiry, versions, trash and write-once."),
+        "hold": ("raftmft.cli.retention", "hold", "Place and release legal holds."),
+    },
+    "Automation and audit": {
+        "rule": ("raftmft.cli.rule", "rule", "Manage rules that run actions on events or on a schedule."),
+        "event": ("raftmft.cli.event", "event", "List, retry and drop the events of rules."),
+        "inspection": ("raftmft.cli.inspection", "inspection", "Manage uploads that are pending inspection."),
+        "audit": ("raftmft.cli.audit", "audit", "Search, export and verify the audit log."),
+    },
+    "Backup and recovery": {
+        "backup": ("raftmft.cli.backup", "backup", "Create and verify backups of the cluster's metadata."),
+        "key": ("raftmft.cli.key", "key", "Export the cluster key for disaster recovery."),
+        "restore": ("raftmft.cli.restore", "restore", "Create a new single-member cluster from a backup."),
+        "recover": ("raftmft.cli.recover", "recover", "Recover from one member after a permanent loss of quorum."),
+    },
+    "Diagnostics": {
+        "doctor": ("raftmft.cli.doctor", "doctor", "Check this host and its connections to other members."),
+        "check": ("raftmft.cli.check", "check", "Check that stored content has enough copies."),
+        "scrub": ("raftmft.cli.scrub", "scrub", "Show or start the checking of content on disk."),
+        "bench": ("raftmft.cli.bench", "bench", "Benchmark a cluster with real SFTP sessions."),
+        "drill": ("raftmft.cli.drill", "drill", "Test failover under SFTP load and write a report."),
+    },
+    "Help": {
+        "help": ("raftmft.cli.help", "show_help", "Show the help for a command."),
+        "completion": ("raftmft.cli.completion", "completion", "Print a shell completion script."),
+        "version": ("raftmft.cli.version", "version", "Show the version and the supported feature level."),
+    },
 }
+"""Heading of --help -> command name -> (module, attribute, summary). The summary is the first line of its help."""
+COMMANDS = {name: entry for commands in HEADINGS.values() for name, entry in commands.items()}
 FAILED, USAGE, NO_QUORUM, UNREACHABLE, REMOVED = 1, 2, 4, 5, 6
 _CODES = {NodeUnreachable: UNREACHABLE, NoQuorum: NO_QUORUM, MemberRemoved: REMOVED}
 
 
-class LazyGroup(click.Group):
-    """A group whose commands live in modules of their own."""
+class LazyGroup(CommandGroup):
+    """A group that imports the module of a command only when the command is needed."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        """Names in the order of COMMANDS."""
+        """Returns the names in the order of COMMANDS."""
         return list(COMMANDS)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
@@ -78,9 +98,11 @@ class LazyGroup(click.Group):
         return command
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """The list for --help, without importing anything."""
-        with formatter.section("Commands"):
-            formatter.write_dl([(name, text) for name, (_, _, text) in COMMANDS.items()])
+        """Writes the commands under their headings, without importing them."""
+        width = max(map(len, COMMANDS))
+        for heading, commands in HEADINGS.items():
+            with formatter.section(heading):
+                formatter.write_dl([(name.ljust(width), summary) for name, (_, _, summary) in commands.items()])
 
 
 @click.group(
@@ -88,11 +110,17 @@ class LazyGroup(click.Group):
 )
 @click.version_option(__version__, prog_name="raftmft")
 def cli() -> None:
-    """An active-active SFTP cluster in one program, run once per host."""
+    """An active-active SFTP cluster in one program. Each host runs one node.
+
+    Most commands talk to a running node. Name it with --data-dir on the node's own host, or with --admin and
+    --admin-token-file from any host. A change takes effect on all nodes before the command returns.
+
+    Run 'raftmft help COMMAND' for the options of a command and an example.
+    """
 
 
 def main() -> None:
-    """The console script. Errors are one line on standard error."""
+    """Runs the console script. An error is printed as one line on standard error."""
     try:
         code = cli.main(prog_name="raftmft", complete_var="_RAFTMFT_COMPLETE", standalone_mode=False)
         sys.stdout.flush()
@@ -111,10 +139,10 @@ def main() -> None:
         click.echo(f"raftmft: {error}", err=True)
         sys.exit(next((code for kind, code in _CODES.items() if isinstance(error, kind)), FAILED))
     except UnicodeEncodeError:
-        click.echo("raftmft: an argument is not UTF-8 text; write it as UTF-8", err=True)
+        click.echo("raftmft: an argument is not valid UTF-8; check the encoding of your terminal or script", err=True)
         sys.exit(USAGE)
     except BrokenPipeError:
-        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())  # the reader went away: nothing to say
+        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())  # the reader closed the pipe
         sys.exit(FAILED)
     except OSError as error:
         where = f"{error.filename}: " if error.filename else ""

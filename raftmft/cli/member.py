@@ -11,12 +11,13 @@ from raftmft.cli.client import Client, node_options
 from raftmft.cli.impact import Preview, previewed
 from raftmft.cli.leaving import wait_until_copied, wait_until_spared
 from raftmft.cli.output import print_json, print_table, say
+from raftmft.cli.suggestions import CommandGroup
 from raftmft.core.errors import RaftmftError
 
 JOIN_MODES = ("active", "standby", "witness")
 
 
-@click.group(epilog="Example: raftmft member list --data-dir /var/lib/raftmft")
+@click.group(cls=CommandGroup, epilog="Example: raftmft member list --data-dir /var/lib/raftmft")
 def member() -> None:
     """Look at members and steer them. A change holds on every node at once."""
 

@@ -12,6 +12,7 @@ from raftmft.cli.file import as_text
 from raftmft.cli.impact import Preview, previewed
 from raftmft.cli.output import print_json, print_table, say, size_text
 from raftmft.cli.people import Duration, Size
+from raftmft.cli.suggestions import CommandGroup
 from raftmft.core.keeping.policies import FOREVER_S, MAX_VERSIONS, period_text
 
 ROUTE = "/api/v1/retention"
@@ -29,7 +30,7 @@ class Period(click.ParamType):
         return words[value] if value in words else Duration(FOREVER_S // 86_400, 0).convert(value, param, ctx)
 
 
-@click.group(epilog="Example: raftmft retention set /:inbox --delete-after 90d --trash 14d")
+@click.group(cls=CommandGroup, epilog="Example: raftmft retention set /:inbox --delete-after 90d --trash 14d")
 def retention() -> None:
     """Say how long the files of a folder or home stay, and what is kept of them."""
 
@@ -117,7 +118,7 @@ def cancel(client: Client, output: str, request: int) -> None:
     say(output, client.call("DELETE", f"{ROUTE}/requests/{request}"), f"request {request} is cancelled")
 
 
-@click.group(epilog="Example: raftmft hold add case-17 /:inbox/acme")
+@click.group(cls=CommandGroup, epilog="Example: raftmft hold add case-17 /:inbox/acme")
 def hold() -> None:
     """Manage legal holds: what is held neither changes nor goes until two keepers release it."""
 

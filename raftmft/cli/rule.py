@@ -14,6 +14,7 @@ from raftmft.cli.impact import Preview, previewed
 from raftmft.cli.output import print_json, print_table, say
 from raftmft.cli.people import Size
 from raftmft.cli.references import option_text
+from raftmft.cli.suggestions import CommandGroup
 from raftmft.cli.terms import given, print_terms
 from raftmft.core.names import one_line
 from raftmft.core.rules.triggers import TRIGGERS
@@ -51,7 +52,8 @@ def _rule_options(command: Any) -> Any:
     return command
 
 
-@click.group(epilog="Example: raftmft rule add orders --on upload --do 'webhook url=https://example.com/in'")
+@click.group(cls=CommandGroup,
+             epilog="Example: raftmft rule add orders --on upload --do 'webhook url=https://example.com/in'")
 def rule() -> None:
     """Say what happens after uploads, logins and more: once in the cluster."""
 

@@ -6,9 +6,10 @@ import click
 
 from raftmft.cli.client import Client, node_options
 from raftmft.cli.output import print_json, print_table
+from raftmft.cli.suggestions import CommandGroup
 
 
-@click.group(epilog="Example: raftmft sessions list")
+@click.group(cls=CommandGroup, epilog="Example: raftmft sessions list")
 def sessions() -> None:
     """List and end sessions, on whatever member they are."""
 

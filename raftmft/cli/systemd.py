@@ -16,6 +16,7 @@ import click
 
 from raftmft.cli.client import output_option
 from raftmft.cli.output import say
+from raftmft.cli.suggestions import CommandGroup
 from raftmft.cluster.certificates import write_file
 from raftmft.core.errors import ConfigError
 from raftmft.interpreter import python_command
@@ -30,7 +31,7 @@ HIDDEN = ("/home", "/root", "/run/user", "/tmp", "/var/tmp")
 """What the service cannot see (ProtectHome=, PrivateTmp=)."""
 
 
-@click.group(epilog="Example: raftmft systemd install")
+@click.group(cls=CommandGroup, epilog="Example: raftmft systemd install")
 def systemd() -> None:
     """Run this host's member as a service."""
 

@@ -10,9 +10,10 @@ import click
 from raftmft.cli.client import Client, node_options
 from raftmft.cli.output import print_json
 from raftmft.cli.people import read_text
+from raftmft.cli.suggestions import CommandGroup
 
 
-@click.group(epilog="Example: raftmft user totp enable acme")
+@click.group(cls=CommandGroup, epilog="Example: raftmft user totp enable acme")
 def totp() -> None:
     """Ask a user for one-time codes (TOTP) when it logs in, beside its password or key."""
 

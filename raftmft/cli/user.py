@@ -12,6 +12,7 @@ from raftmft.cli.impact import Preview, previewed
 from raftmft.cli.importing.command import import_users
 from raftmft.cli.output import print_json, print_table, progress, usage_text
 from raftmft.cli.people import LAST_SECOND, Moment, Networks, new_password, public_keys
+from raftmft.cli.suggestions import CommandGroup
 from raftmft.cli.terms import given, label, print_terms, route, term_options, value_text
 from raftmft.cli.totp import totp
 from raftmft.core.keylimits import parse_key_line
@@ -21,7 +22,7 @@ from raftmft.core.tenants.rights import WORDS
 from raftmft.core.tenants.terms import DEFAULTS, USER
 
 
-@click.group(epilog="Example: raftmft user add acme --key acme.pub --quota 50GiB")
+@click.group(cls=CommandGroup, epilog="Example: raftmft user add acme --key acme.pub --quota 50GiB")
 def user() -> None:
     """Manage users and their keys. A change holds on every node at once."""
 

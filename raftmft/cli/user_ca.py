@@ -12,11 +12,12 @@ from raftmft.cli.client import Client, node_options
 from raftmft.cli.impact import Preview, previewed
 from raftmft.cli.output import print_json, print_table
 from raftmft.cli.people import public_key
+from raftmft.cli.suggestions import CommandGroup
 
 PATH = "/api/v1/user-cas"
 
 
-@click.group("user-ca", epilog="Example: raftmft user-ca add users_ca.pub")
+@click.group("user-ca", cls=CommandGroup, epilog="Example: raftmft user-ca add users_ca.pub")
 def user_ca() -> None:
     """Let users in by OpenSSH certificates (ssh-keygen -s) that name them, in the whole cluster at once."""
 

@@ -12,11 +12,11 @@ from pathlib import Path
 import click
 import pytest
 
-from raftmft.cli.main import COMMANDS, cli
+from raftmft.cli.main import COMMANDS, HEADINGS, cli
 from tests import forked
 
 FOREGROUND = {"dev", "node"}  # they print logs, until they are stopped
-SCRIPT = {"completion"}  # it prints a program for a shell
+TEXT_ONLY = {"completion", "help"}  # they print a shell script or a help page
 
 
 def walk(command: click.Command, words: tuple[str, ...] = ()) -> Iterator[tuple[tuple[str, ...], click.Command]]:
@@ -72,7 +72,7 @@ def test_examples_use_options_that_exist(words: tuple[str, ...]) -> None:
     assert set(re.findall(r"(?<!\w)--?[a-z][\w-]*", own)) <= known
 
 
-@pytest.mark.parametrize("words", [w for w in LEAVES if w[0] not in FOREGROUND | SCRIPT], ids=ids)
+@pytest.mark.parametrize("words", [w for w in LEAVES if w[0] not in FOREGROUND | TEXT_ONLY], ids=ids)
 def test_whatever_prints_prints_json_too(words: tuple[str, ...]) -> None:
     (output,) = [param for param in LEAVES[words].params if param.name == "output"]
     assert set(output.opts) == {"-o", "--output"}
@@ -230,3 +230,57 @@ def test_what_is_typed_counts_more_than_the_environment(called: Called, monkeypa
         assert done.returncode == 5 and where in one_line(done)
     done = called("user", "list", "--data-dir", "/typed", "--admin", "http://127.0.0.1:1")
     assert done.returncode == 2 and "not both" in one_line(done)
+
+
+# --- headings, help and suggestions ----------------------------------------------------------------------------------
+def test_help_lists_each_command_once_under_its_heading(called: Called) -> None:
+    sections = dict(re.findall(r"^(\w[\w ]*):\n((?:  .*\n)+)", called("--help").stdout, re.MULTILINE))
+    del sections["Options"]
+    listed = {heading: re.findall(r"^  (\S+)", rows, re.MULTILINE) for heading, rows in sections.items()}
+    assert listed == {heading: list(commands) for heading, commands in HEADINGS.items()}
+    assert sum(map(len, listed.values())) == len(COMMANDS)
+
+
+@pytest.mark.parametrize("words", [("--help",), ("help",), ("users",)], ids=ids)
+def test_listing_and_suggesting_import_no_command(words: tuple[str, ...], called: Called,
+                                                  monkeypatch: pytest.MonkeyPatch) -> None:
+    modules = {module for module, _, _ in COMMANDS.values()} - {"raftmft.cli.help"}
+    for module in modules:
+        monkeypatch.setitem(sys.modules, module, None)  # importing it raises ImportError
+    done = called(*words)
+    assert "user" in done.stdout + done.stderr
+
+
+def test_the_help_command_prints_the_same_as_the_help_option(called: Called) -> None:
+    for words in ALL:
+        done = called("help", *words)
+        assert (done.returncode, done.stdout) == (0, called(*words, "--help").stdout), words
+
+
+def test_help_for_a_subcommand_of_a_plain_command_is_a_usage_error(called: Called) -> None:
+    done = called("help", "status", "all")
+    assert done.returncode == 2 and "raftmft status has no subcommands" in one_line(done)
+
+
+@pytest.mark.parametrize(("typed", "meant"), [
+    ("users", "user"), ("session", "sessions"), ("stauts", "status"), ("USER", "user"), ("dir", "directory"),
+    ("info", "status"), ("user create", "user add"), ("user new", "user add"), ("user rm", "user remove"),
+    ("user ls", "user list"), ("user edit", "user set"), ("user get", "user show"), ("user lsit", "user list"),
+    ("token add", "token create"), ("config show", "config get"), ("event delete", "event drop"),
+    ("user-ca delete", "user-ca remove"), ("user key delete", "user key remove"),
+    ("admin oidc update", "admin oidc set"), ("audit syslog info", "audit syslog show")])
+def test_an_unknown_command_gets_the_nearest_one(typed: str, meant: str, called: Called) -> None:
+    for done in (called(*typed.split()), called("help", *typed.split())):
+        assert done.returncode == 2 and f"Did you mean 'raftmft {meant}'?" in one_line(done)
+
+
+@pytest.mark.parametrize("typed", ["frobnicate", "token delete", "retention get", "sessions create", "member set-"])
+def test_nothing_is_suggested_if_the_group_has_nothing_close(typed: str, called: Called) -> None:
+    done = called(*typed.split())
+    assert done.returncode == 2 and "No such command" in one_line(done) and "Did you mean" not in done.stderr
+
+
+def test_every_group_suggests_its_own_commands(called: Called) -> None:
+    for words in filter(None, ALL):
+        done = called(*words[:-1], words[-1] + "x")
+        assert f"Did you mean 'raftmft {ids(words)}'?" in one_line(done), words
