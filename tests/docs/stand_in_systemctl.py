@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
-"""What `systemctl start|stop|restart raftmft` means where the pages' commands are tried: there is no service, but the
-node of the terminal's RAFTMFT_DATA_DIR. As with Type=notify, a start returns when the node is ready.
+"""Replaces `systemctl start|stop|restart raftmft` in the tests of the manual, which run without systemd.
+
+It controls the node in the terminal's RAFTMFT_DATA_DIR. As with Type=notify, a start returns when the node is ready.
 """
 
 import os
@@ -53,7 +54,7 @@ def start() -> None:
 
 
 if len(sys.argv) != 3 or sys.argv[1] not in ("start", "stop", "restart") or sys.argv[2] != "raftmft":
-    sys.exit(f"systemctl: this stand-in knows nothing of {sys.argv[1:]}")
+    sys.exit(f"systemctl: this stand-in does not support {sys.argv[1:]}")
 if sys.argv[1] != "start":
     stop()
 if sys.argv[1] != "stop":

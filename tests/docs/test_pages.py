@@ -1,9 +1,10 @@
-"""Every command of the pages for users and operators, run as it stands.
+"""Runs the commands in the manual exactly as they are written.
 
-docs/getting-started/install.md has a test on machines of its own: tests/e2e/test_three_hosts.py.
+docs/getting-started/install.md is tested on separate hosts by tests/e2e/test_three_hosts.py.
 
-Each page has a cluster of its own, with the members that its commands need. The first nodes and the short commands are
-forks (tests/forked.py), except in soaks. The README's commands, and nodes that a page starts, are new interpreters.
+Each test starts its own cluster, with the members that its pages need. For speed, the initial nodes and short commands
+are forked (tests/forked.py), except in soak runs. The README's commands and any nodes that a page starts run in new
+interpreters.
 """
 
 from __future__ import annotations
@@ -56,17 +57,16 @@ ELSEWHERE = {
     "docs/getting-started/install.md": "tests/e2e/test_three_hosts.py runs it",
     "docs/getting-started/containers.md":
         "there is no container engine; see tests/test_deploy.py and tests/e2e/test_stateful_set.py",
-    "docs/develop.md": "it names scripts, of which .ci/run runs some; tests/test_docs.py looks whether they exist",
+    "docs/develop.md": "it names scripts, of which .ci/run runs some; tests/test_docs.py checks that they exist",
 }
 """Pages whose commands are not run here, and why."""
 ABSENT = {
     "export PATH=/opt/raftmft/bin:$PATH RAFTMFT_DATA_DIR=/var/lib/raftmft": "terminals are set up for the tests' hosts",
     "./scripts/demo": ".ci/run runs it",
-    "./scripts/test": "this is it",
-    "./scripts/setup": "the tests run in what it made",
+    "./scripts/test": "it would run this test again",
+    "./scripts/setup": "the tests run in the environment that it created",
     "/opt/raftmft/bin/pip install -q .": "tests/e2e/test_three_hosts.py runs it",
-    "install -m 644 deploy/raftmft.service /etc/systemd/system/": "there is no systemd",
-    "systemctl daemon-reload": "there is no service, but a stand-in that starts nodes",
+    "/opt/raftmft/bin/raftmft systemd install": "it changes the host; tests/e2e/test_three_hosts.py runs it",
     "install -d -m 700 -o raftmft -g raftmft $RAFTMFT_DATA_DIR": "there is no such user",
 }
 """Lines that are not run here, and why."""
@@ -75,13 +75,13 @@ LASTING = {
     "raftmft node --data-dir raftmft-dev/n2": "serves",
     "raftmft audit tail --follow": "login",
 }
-"""Lines that run until Ctrl-C, and what they print once they work."""
+"""Lines that run until Ctrl-C, and the text that shows that they have started."""
 SFTP = "sftp -P $SFTP_PORT -i acme.key -o StrictHostKeyChecking=no -o UserKnownHostsFile=known acme@$LISTEN"
-"""A session of acme's at the terminal's host, for what the tests themselves want to know."""
+"""Opens a session as acme on the terminal's host, for the tests' own setup and checks."""
 PROGRAMS = ("lftp", "rclone", "curl", "psftp", "sshfs", "restic")
-"""Labels of blocks that are left out where there is no such program."""
+"""Block labels that name a required program. The block is skipped if the program is not installed."""
 WRAPPER = """#!/bin/sh
-# All hosts are this one machine: a member that is made listens on its own address and admin port only.
+# All hosts share this machine, so each new member must listen only on its own address and admin port.
 case " $* " in *" --advertise "*) set -- "$@" --listen "$LISTEN" $PORTS ;; esac
 case "$1 $2" in "node "* | "audit tail") FORK_SOCKET= ;; esac  # these may get signals
 [ -z "$FORK_SOCKET" ] || exec "$INTERPRETER" -IS "$FORK_CLIENT" "$@"
@@ -90,7 +90,7 @@ exec "$INTERPRETER" -m raftmft "$@"
 
 
 class Hosts:
-    """Members named from HOSTS, each with an address of its own and with the same ports, and terminals there."""
+    """Simulated hosts, named after HOSTS. Each has its own loopback address, a member and terminals."""
 
     def __init__(self, folder: Path, names: str, fork_socket: str) -> None:
         self.folder, self.names, self._fork_socket = folder, names, fork_socket
@@ -109,7 +109,7 @@ class Hosts:
         return self.folder / name
 
     def environment(self, name: str) -> dict[str, str]:
-        """Of a shell at that host that was set up as docs/getting-started/install.md says."""
+        """Returns the environment of a shell on that host, set up as in docs/getting-started/install.md."""
         return {"RAFTMFT_DATA_DIR": str(self.data_dir(name)), "PATH": f"{self.folder}/bin:{os.environ['PATH']}",
                 "INTERPRETER": sys.executable, "LISTEN": HOSTS[name],
                 "FORK_SOCKET": self._fork_socket, "FORK_CLIENT": str(CHECKOUT / "tests/docs/fork_client.py"),
@@ -141,11 +141,11 @@ class Hosts:
         settling.settle({name: self.data_dir(name) for name in self.names})
 
     def run(self, name: str, script: str) -> str:
-        """A script of the test's own, in a terminal at that host."""
+        """Runs a script that is not from the manual in a terminal on that host, and returns its output."""
         return self.terminal(name).run(Block("this test", 0, "sh", "", script))
 
     def kill(self, *names: str) -> None:
-        """As when these hosts lose power."""
+        """Kills the nodes of these hosts, as a power failure would."""
         for name in names:
             kill_node(self.data_dir(name))
 
@@ -161,7 +161,7 @@ Members = Callable[[str], Hosts]
 
 @pytest.fixture
 def members(tmp_path: Path) -> Iterator[Members]:
-    """Starts a cluster, as in `members("abc")`. The reader's folder has the keys and the file that the pages name."""
+    """Starts a cluster, as in `members("abc")`. Also creates the keys and the file that the pages use."""
     with ExitStack() as stack:
         def start(names: str) -> Hosts:
             hosts = Hosts(tmp_path, names, tiers.scaled(stack.enter_context(command_server()), ""))
@@ -177,19 +177,19 @@ def members(tmp_path: Path) -> Iterator[Members]:
 
 @pytest.fixture
 def hosts(members: Members) -> Hosts:
-    """For pages that do not depend on the number of members."""
+    """Starts a cluster for pages that do not depend on the number of members."""
     return members(tiers.scaled("a", "abcd"))
 
 
 def lacks(program: str) -> str | None:
-    """Why a block that needs this program cannot be run here."""
+    """Returns the reason why a block that needs this program cannot run here, or None if it can."""
     if program == "sshfs" and not os.access("/dev/fuse", os.W_OK):
         return "needs root" if os.path.exists("/dev/fuse") else "/dev/fuse is missing"
     return f"{program} is missing" if program in PROGRAMS and shutil.which(program) is None else None
 
 
 def run_all(terminal: Terminal, page: str) -> None:
-    """All blocks, one after another; the test counts as skipped when a program is missing that a label names."""
+    """Runs the page's blocks in order. Marks the test as skipped if a block needs a program that is missing."""
     blocks_here = shell_blocks(page)
     try:
         for block in blocks_here:
@@ -247,7 +247,7 @@ def test_clients(members: Members) -> None:
 
 
 def interrupt_an_upload(hosts: Hosts) -> None:
-    """Of big.iso, whose client dies when some of it has arrived."""
+    """Starts uploading big.iso, and kills the client once part of the file has arrived."""
     (hosts.home / "big.iso").write_bytes(os.urandom(12_000_000))
     with subprocess.Popen(["bash", "-c", f"{SFTP.replace('sftp ', 'exec sftp -l 4000 ', 1)} <<< 'put big.iso'"],
                           cwd=hosts.home, env={**os.environ, **hosts.environment("a")}, start_new_session=True,
@@ -295,29 +295,29 @@ def test_operate(members: Members) -> None:
 
 
 def sessions(hosts: Hosts) -> list[str]:
-    """The ids of acme's sessions."""
+    """Returns the IDs of acme's sessions."""
     return [row.split()[0] for row in hosts.run("a", "raftmft sessions list --user acme").splitlines()[1:]]
 
 
 def test_recovery(members: Members) -> None:
     hosts = members("abc")
     with_a_file_of_acme(hosts)
-    told = labelled_blocks("docs/operations/recovery.md")
-    assert list(told) == ["any host", "any member", "a member that serves", "the damaged host", "the empty host",
-                          "each survivor", "the best survivor", "a new host"], "each is run below"
+    steps = labelled_blocks("docs/operations/recovery.md")
+    assert list(steps) == ["any host", "any member", "a member that serves", "the damaged host", "the empty host",
+                           "each survivor", "the best survivor", "a new host"], "each is run below"
     a = hosts.terminal("a")
-    a.run(told["any host"])
-    a.run(told["any member"])
+    a.run(steps["any host"])
+    a.run(steps["any member"])
     for name, loss, way in (("c", "raft", "the damaged host"), ("b", ".", "the empty host")):
         hosts.kill(name)
         shutil.rmtree(hosts.data_dir(name) / loss)
-        a.run(told["a member that serves"])
-        hosts.terminal(name).run(told[way])
+        a.run(steps["a member that serves"])
+        hosts.terminal(name).run(steps[way])
     hosts.kill("b", "c")
-    a.run(told["each survivor"])
-    a.run(told["the best survivor"])
+    a.run(steps["each survivor"])
+    a.run(steps["the best survivor"])
     assert hosts.run("a", "raftmft member list").count("active") == 1
     hosts.kill("a")
     shutil.rmtree(hosts.data_dir("a"))
-    a.run(told["a new host"])
+    a.run(steps["a new host"])
     assert "acme" in hosts.run("a", "raftmft user list")
