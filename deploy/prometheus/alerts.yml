@@ -1,5 +1,5 @@
-# One job for each cluster, with a name that begins with "raftmft". Only "critical" should wake anybody.
-# After a change: promtool test rules alerts_test.yml
+# Use one scrape job per cluster, with a name that starts with "raftmft". Page someone only for "critical" alerts.
+# After changing this file, run: promtool test rules alerts_test.yml
 groups:
   - name: raftmft
     rules:
@@ -8,35 +8,35 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "No member reaches a majority: nobody is served"
+          summary: "The cluster has no quorum and cannot serve clients"
           runbook: docs/operations/runbook.md#raftmftnoquorum
       - alert: RaftmftAllDown
         expr: max by (job) (up{job=~"raftmft.*"}) == 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "Prometheus reaches no member"
+          summary: "Prometheus cannot reach any node"
           runbook: docs/operations/runbook.md#raftmftalldown
       - alert: RaftmftNodeDown
         expr: up{job=~"raftmft.*"} == 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Prometheus does not reach {{ $labels.instance }}"
+          summary: "Prometheus cannot reach {{ $labels.instance }}"
           runbook: docs/operations/runbook.md#raftmftnodedown
       - alert: RaftmftMemberMissing
         expr: min by (job) (raftmft_members - raftmft_members_alive) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "A member does not answer the others"
+          summary: "A member is not responding to the other members"
           runbook: docs/operations/runbook.md#raftmftmembermissing
       - alert: RaftmftNodeNotServing
         expr: raftmft_has_quorum == 0 or raftmft_workers == 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} runs, but serves nobody"
+          summary: "{{ $labels.instance }} is running but cannot serve clients"
           runbook: docs/operations/runbook.md#raftmftnodenotserving
       - alert: RaftmftContentMissing
         expr: >-
@@ -45,7 +45,7 @@ groups:
         for: 15m
         labels: {severity: critical}
         annotations:
-          summary: "All members answer, and none gives some content"
+          summary: "Some file content is missing from all members"
           runbook: docs/operations/runbook.md#raftmftcontentmissing
       - alert: RaftmftCopiesStalled
         expr: >-
@@ -54,42 +54,42 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "Copies are to be made, and none are"
+          summary: "Copies are missing, and replication is making no progress"
           runbook: docs/operations/runbook.md#raftmftcopiesstalled
       - alert: RaftmftDiskFilling
         expr: raftmft_disk_room_bytes / raftmft_disk_size_bytes < 0.1
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has less than 10 % of its disk left"
+          summary: "{{ $labels.instance }} has less than 10% of its disk available for content"
           runbook: docs/operations/runbook.md#raftmftdiskfilling
       - alert: RaftmftDiskFull
         expr: raftmft_disk_full == 1
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} takes no new content"
+          summary: "The disk of {{ $labels.instance }} is full and accepts no new content"
           runbook: docs/operations/runbook.md#raftmftdiskfull
       - alert: RaftmftDiskDamaged
         expr: increase(raftmft_damaged_chunks_total[1h]) > 0
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "The disk of {{ $labels.instance }} gave back damaged content"
+          summary: "{{ $labels.instance }} read corrupted content from its disk"
           runbook: docs/operations/runbook.md#raftmftdiskdamaged
       - alert: RaftmftSlowCommits
         expr: histogram_quantile(0.9, rate(raftmft_commit_duration_seconds_bucket[5m])) > 0.25
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "Changes through {{ $labels.instance }} wait for more than 250 ms"
+          summary: "More than 10% of Raft commits on {{ $labels.instance }} take longer than 250 ms"
           runbook: docs/operations/runbook.md#raftmftslowcommits
       - alert: RaftmftLeaderFlapping
         expr: max by (job) (increase(raftmft_raft_leader_changes_total[15m])) > 5
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The leader changes again and again"
+          summary: "The Raft leader is changing frequently"
           runbook: docs/operations/runbook.md#raftmftleaderflapping
       - alert: RaftmftTransfersFailing
         expr: >-
@@ -98,42 +98,42 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "Partners get errors in the middle of transfers"
+          summary: "Uploads or downloads are failing after they have started"
           runbook: docs/operations/runbook.md#raftmfttransfersfailing
       - alert: RaftmftLoginsRefused
         expr: sum by (job) (rate(raftmft_logins_total{result="refused"}[5m])) > 1
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "More than one login a second is refused"
+          summary: "The cluster is refusing more than one login per second"
           runbook: docs/operations/runbook.md#raftmftloginsrefused
       - alert: RaftmftCertificateEnding
         expr: (raftmft_certificate_end_timestamp_seconds > 0) - time() < 21 * 86400
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "The member certificate of {{ $labels.instance }} has not renewed"
+          summary: "The member certificate of {{ $labels.instance }} was not renewed and expires in less than 21 days"
           runbook: docs/operations/runbook.md#raftmftcertificateending
       - alert: RaftmftAdminCertificateEnding
         expr: (raftmft_admin_certificate_end_timestamp_seconds > 0) - time() < 10 * 86400
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "The certificate of the admin port of {{ $labels.instance }} ends soon"
+          summary: "The admin port certificate of {{ $labels.instance }} expires in less than 10 days"
           runbook: docs/operations/runbook.md#raftmftadmincertificateending
       - alert: RaftmftHostKeysChanging
         expr: max by (job) (raftmft_host_key_end_timestamp_seconds > 0) - time() < 3 * 86400
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "The SSH host keys change within three days"
+          summary: "The SSH host keys will change within three days"
           runbook: docs/operations/runbook.md#raftmfthostkeyschanging
       - alert: RaftmftEventsUndelivered
         expr: max by (job) (raftmft_events_failed > 0 or delta(raftmft_events_missed[1h]) > 0)
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Events of rules were given up, or found their queue full"
+          summary: "Rule events have failed permanently or were missed because a queue was full"
           runbook: docs/operations/runbook.md#raftmfteventsundelivered
       - alert: RaftmftTooFewCopies
         expr: max by (job) (raftmft_copies_configured - raftmft_copies_kept) > 0
@@ -147,12 +147,12 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "An inspection rule does not work as configured"
+          summary: "A rule that inspects uploads is not working as configured"
           runbook: docs/operations/runbook.md#raftmftinspectionbroken
       - alert: RaftmftRuleBroken
         expr: max by (job) (raftmft_rules_broken - raftmft_inspection_rules_broken) > 0
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "A rule names something that is missing or not allowed"
+          summary: "A rule refers to something that is missing or not allowed"
           runbook: docs/operations/runbook.md#raftmftrulebroken

@@ -1,4 +1,4 @@
-# Each alert fires for the cluster raftmft-ill, and not for raftmft-well. A value a minute.
+# Each alert must fire for the cluster raftmft-ill and not for raftmft-well. The series have one sample per minute.
 rule_files: [alerts.yml]
 tests:
   - name: RaftmftNoQuorum

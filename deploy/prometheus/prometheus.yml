@@ -1,4 +1,4 @@
-# What to add to your Prometheus. ca.crt is a copy of any member's keys/ca.crt.
+# Add this to your Prometheus configuration. ca.crt is a copy of any member's keys/ca.crt.
 rule_files: [alerts.yml]
 scrape_configs:
   - job_name: raftmft
