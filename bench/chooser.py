@@ -15,7 +15,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 
 from bench.gossip import LOAD, Network
-from raftmft.core import routing
+from raftmft.coordination import routing
 
 STEP_S, WARM_S = 0.02, 90.0
 SESSIONS_EACH = 50

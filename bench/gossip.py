@@ -1,7 +1,7 @@
 """Gossip in virtual time: how soon all know of a death, whether anybody is wrongly held for dead, and what it costs.
 
-The members are core/membership.py, ticked as nodes tick it, each with a load that changes all the time. Datagrams take
-1 to 20 ms, and the given share is lost. The links that real nodes fall back on are left out.
+The members are coordination/swim.py, ticked as nodes tick it, each with a load that changes all the time. Datagrams
+take 1 to 20 ms, and the given share is lost. The links that real nodes fall back on are left out.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from dataclasses import replace
 from typing import Any
 
 from raftmft.cluster.gossip import TICK_S
-from raftmft.core.membership import Load, Membership, Message, Outgoing
+from raftmft.coordination.swim import Load, Membership, Message, Outgoing
 from raftmft.wire.gossip import BOOT_SIZE, TOKEN_SIZE, GossipCodec
 
 LOAD = Load(70, 40 << 20, 0.3, 1 << 40, "active", 10**7, 0, "0.1.0", True, disk_mib=2 << 20, room_mib=1 << 20)

@@ -27,7 +27,7 @@ from bench import commit
 from bench.transfer import cpu_of_tree
 from raftmft.cli.dev import free_ports
 from raftmft.core import commands as c
-from raftmft.core.errors import RaftmftError
+from raftmft.errors import RaftmftError
 from raftmft.node.errors import value_of
 
 VALUE = b"v" * 200

@@ -13,7 +13,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from raftmft import __version__
-from raftmft.core.errors import ConfigError
+from raftmft.errors import ConfigError
 
 SEND_EVERY_MS = 1000
 PARENT = "traceparent"
@@ -51,9 +51,9 @@ def _session(endpoint: str) -> Any:
     """Returns the exporter's HTTP session, or None if it needs no TLS or gets its session from a plugin."""
     if urlsplit(endpoint).scheme != "https" or any(map(os.environ.get, _SESSION_PLUGINS)):
         return None
-    from raftmft import outbound_https  # imports requests, which is slow
+    from raftmft.outbound import https  # imports requests, which is slow
 
-    return outbound_https.new_session()
+    return https.new_session()
 
 
 def span(name: str, **attributes: str | int) -> AbstractContextManager[object]:

@@ -257,7 +257,7 @@ def _run(request: Request, fds: list[int]) -> None:
 
 def _fork_workers(data_dir: Path) -> None:
     """Forks the first workers of the node that this process is about to be. Replacements start as in production."""
-    from raftmft.core.errors import ConfigError
+    from raftmft.errors import ConfigError
     from raftmft.node.host.settings import load
     from raftmft.node.workers import workers
 

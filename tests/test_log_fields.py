@@ -10,8 +10,8 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
+from raftmft.logs.lines import MAX_USER_CHARS, fields
 from raftmft.node import oplog
-from raftmft.wire.loglines import MAX_USER_CHARS, fields
 from tests.test_architecture import assert_no_violations, modules
 
 LEVELS = {"debug", "info", "warning", "error", "exception", "critical", "log", "say"}

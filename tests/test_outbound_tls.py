@@ -17,16 +17,17 @@ from typing import NamedTuple
 import pytest
 import trustme
 
-from raftmft import outbound_https, traces
+from raftmft import traces
 from raftmft.cli import client, stateful_set
 from raftmft.core.admins import Provider
-from raftmft.core.errors import RaftmftError
+from raftmft.errors import RaftmftError
 from raftmft.node.actions import reach
 from raftmft.node.directory import ldap
 from raftmft.node.errors import Rejected
 from raftmft.node.evidence import syslog
 from raftmft.node.panel import provider
 from raftmft.node.resources import directories
+from raftmft.outbound import https
 
 HOST = "127.0.0.1"
 Connect = Callable[[Path, int], object]
@@ -196,7 +197,7 @@ def test_a_session_follows_a_replaced_ca_file(cases: dict[str, Case], tmp_path: 
     file = tmp_path / "ca.crt"
     file.write_text(cases["root"].ca)
     os.utime(file, (1, 1))
-    with serving(cases["root"].server) as port, outbound_https.new_session() as session:
+    with serving(cases["root"].server) as port, https.new_session() as session:
         session.trust_env = False
         assert session.get(f"https://{HOST}:{port}", verify=str(file)).ok
         file.write_text(cases["openssl"].ca)

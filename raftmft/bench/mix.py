@@ -5,8 +5,8 @@ from __future__ import annotations
 import random
 from dataclasses import dataclass
 
-from raftmft.core.amounts import size_of
 from raftmft.core.manifest import MAX_FILE_SIZE
+from raftmft.text.amounts import size_of
 
 DEFAULT = "4k:80,1m:15,100m:5"
 MAX_KINDS, MAX_WEIGHT = 20, 1_000_000

@@ -16,7 +16,7 @@ from itertools import count
 from raftmft.bench.figures import Figures
 from raftmft.bench.mix import Mix
 from raftmft.bench.session import Refused, Session, SessionLost, Stored
-from raftmft.core.errors import RaftmftError
+from raftmft.errors import RaftmftError
 
 KEPT = 4
 """Files of each session that stay to be downloaded; older ones are overwritten."""

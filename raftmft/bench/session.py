@@ -15,8 +15,8 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-from raftmft.core.errors import RaftmftError
 from raftmft.core.manifest import CHUNK_SIZE
+from raftmft.errors import RaftmftError
 from raftmft.sftp import packets, status
 
 PIECE, UNDER_WAY = 32 << 10, 64

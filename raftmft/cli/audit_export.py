@@ -18,9 +18,9 @@ from raftmft import __version__
 from raftmft.cli.client import Client
 from raftmft.cli.output import progress
 from raftmft.core.audit import FIELDS, GENESIS, chain, line_of
-from raftmft.core.errors import RaftmftError
 from raftmft.core.evidence.formats import BOM, cef_line, csv_text, iso, json_line
 from raftmft.core.evidence.wanted import Record
+from raftmft.errors import RaftmftError
 
 PAGE = 5000
 MAX_LINE_BYTES = 1 << 20

@@ -11,11 +11,11 @@ from raftmft.cli.audit_export import READ_LIMIT_S, ask, verify_file
 from raftmft.cli.client import Client, node_options
 from raftmft.cli.output import print_json, progress, say
 from raftmft.cli.people import public_key
-from raftmft.core.errors import RaftmftError
 from raftmft.core.evidence.formats import iso, json_line
 from raftmft.core.evidence.merkle import MerkleTree
 from raftmft.core.evidence.wanted import Record
 from raftmft.core.names import counted
+from raftmft.errors import RaftmftError
 
 MAX_PROOF_BYTES = 128 << 20
 """One index may have 10,000 records."""

@@ -10,7 +10,7 @@ from raftmft.cli.client import Client, node_options
 from raftmft.cli.output import say
 from raftmft.cli.people import read_text
 from raftmft.cli.suggestions import CommandGroup
-from raftmft.core.errors import ConfigError
+from raftmft.errors import ConfigError
 
 ROUTE = "/api/v1/audit/syslog"
 

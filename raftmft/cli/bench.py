@@ -20,7 +20,7 @@ from raftmft.cli.client import Client, node_options
 from raftmft.cli.output import print_json, print_table, progress
 from raftmft.cli.people import Duration, Read
 from raftmft.cli.target import Target, found_or_started
-from raftmft.core.errors import ConfigError
+from raftmft.errors import ConfigError
 
 BARS = "▁▂▃▄▅▆▇█"
 RATES = ("up_mb_s", "down_mb_s", "puts_s", "gets_s")

@@ -16,10 +16,10 @@ from urllib.parse import SplitResult, urlencode, urlsplit
 import click
 from click.core import ParameterSource
 
-from raftmft import outbound_tls
 from raftmft.cli.people import read_text
-from raftmft.core.errors import ConfigError, NodeUnreachable, NoQuorum, OutcomeUnknown, RaftmftError
-from raftmft.core.texts import unquoted
+from raftmft.errors import ConfigError, NodeUnreachable, NoQuorum, OutcomeUnknown, RaftmftError
+from raftmft.outbound import tls
+from raftmft.text.encodings import unquoted
 
 TIMEOUT_S = 30.0
 REMOVAL_TIMEOUT_S = 3600.0
@@ -153,9 +153,9 @@ def _tls(ca_file: str | None) -> ssl.SSLContext:
     CA, which signs only for members, any of which may answer.
     """
     if not ca_file:
-        return outbound_tls.client_context(minimum_version=ssl.TLSVersion.TLSv1_3)
+        return tls.client_context(minimum_version=ssl.TLSVersion.TLSv1_3)
     try:
-        context = outbound_tls.client_context(read_text(ca_file, other="cp1252"),
+        context = tls.client_context(read_text(ca_file, other="cp1252"),
                                               minimum_version=ssl.TLSVersion.TLSv1_3)
     except ValueError:
         raise ConfigError(f"{ca_file} is no certificate (PEM); give a copy of a member's keys/ca.crt") from None

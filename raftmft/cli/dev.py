@@ -20,9 +20,9 @@ import click
 
 from raftmft.cli.client import Client, NotFound
 from raftmft.cluster.certificates import write_file
-from raftmft.core.errors import ConfigError, RaftmftError
 from raftmft.core.hostkeys import CURRENT, ED25519, PREVIOUS
 from raftmft.core.names import counted
+from raftmft.errors import ConfigError, RaftmftError
 from raftmft.interpreter import python_command
 from raftmft.node.host import jsonfile
 from raftmft.node.host.datadir import DataDir

@@ -11,7 +11,7 @@ import click
 from raftmft.cli.client import Client, node_options
 from raftmft.cli.output import print_json, progress, terminal_width
 from raftmft.cli.tables import wrapped
-from raftmft.core.errors import NodeUnreachable
+from raftmft.errors import NodeUnreachable
 from raftmft.node.doctor.finding import OK, PROBLEM, WARNING
 
 COLOURS = {OK: "green", WARNING: "yellow", PROBLEM: "red"}

@@ -21,10 +21,10 @@ from raftmft.cli.drilling import Drill, Terms, utc_now
 from raftmft.cli.output import print_json, print_table, progress, say
 from raftmft.cli.systemd import schedule_drill
 from raftmft.cli.target import Target, found_or_started
-from raftmft.core.errors import ConfigError, RaftmftError
 from raftmft.drill import report as reports
 from raftmft.drill.traffic import USUAL_RATE
 from raftmft.drill.verdict import KINDS
+from raftmft.errors import ConfigError, RaftmftError
 from raftmft.node.host.owner import user_text
 from raftmft.node.members.faults import MAX_SECONDS, PARTITION
 

@@ -13,9 +13,9 @@ from typing import Any
 from raftmft.cli.client import Conflict
 from raftmft.cli.drill_restore import try_restore
 from raftmft.cli.target import Target
-from raftmft.core.errors import RaftmftError
 from raftmft.drill.traffic import Traffic
 from raftmft.drill.verdict import judge
+from raftmft.errors import RaftmftError
 
 CALM_S, POLL_S = 1.5, 0.2
 WELL_LIMIT_S, REFUSED_LIMIT_S = 600.0, 10.0

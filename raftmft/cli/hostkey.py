@@ -12,7 +12,7 @@ from raftmft.cli.impact import Preview, previewed
 from raftmft.cli.output import print_json, print_table
 from raftmft.cli.people import Duration, passphrase, read_text
 from raftmft.cli.suggestions import CommandGroup
-from raftmft.core.errors import ConfigError
+from raftmft.errors import ConfigError
 
 DEFAULT_OVERLAP = "30d"
 SSH_PORT = 22

@@ -8,8 +8,8 @@ import click
 
 from raftmft.cli.host_options import host_options
 from raftmft.cli.output import how_to_run, print_json
-from raftmft.core.errors import ConfigError
 from raftmft.core.names import NAME_RULE, clipped, user_name_problem
+from raftmft.errors import ConfigError
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.preflight import check_host
 from raftmft.node.host.settings import Settings

@@ -10,11 +10,11 @@ from raftmft.cli.host_options import host_options
 from raftmft.cli.output import how_to_run, print_json
 from raftmft.cli.people import read_text
 from raftmft.cluster.listener import open_port
-from raftmft.core.addresses import address_of
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.preflight import check_host
 from raftmft.node.host.settings import Settings
 from raftmft.node.offline.joining import join_cluster
+from raftmft.text.addresses import address_of
 from raftmft.wire.token import JoinToken, find_token
 
 

@@ -13,7 +13,7 @@ from raftmft.cli.people import passphrase
 from raftmft.cli.suggestions import CommandGroup
 from raftmft.cluster.keyexport import KeyExport, read_export, write_export
 from raftmft.cluster.keyring import KeyRing, RingKey
-from raftmft.core.errors import ConfigError, RaftmftError
+from raftmft.errors import ConfigError, RaftmftError
 from raftmft.node.host.datadir import DataDir, Seed
 from raftmft.node.host.owner import as_owner
 

@@ -14,7 +14,7 @@ import click
 
 from raftmft import __version__
 from raftmft.cli.suggestions import CommandGroup
-from raftmft.core.errors import MemberRemoved, NodeUnreachable, NoQuorum, RaftmftError
+from raftmft.errors import MemberRemoved, NodeUnreachable, NoQuorum, RaftmftError
 
 HEADINGS: dict[str, dict[str, tuple[str, str, str]]] = {
     "Getting started": {

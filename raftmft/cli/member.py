@@ -12,7 +12,7 @@ from raftmft.cli.impact import Preview, previewed
 from raftmft.cli.leaving import wait_until_copied, wait_until_spared
 from raftmft.cli.output import print_json, print_table, say
 from raftmft.cli.suggestions import CommandGroup
-from raftmft.core.errors import RaftmftError
+from raftmft.errors import RaftmftError
 
 JOIN_MODES = ("active", "standby", "witness")
 

@@ -14,7 +14,7 @@ from typing import Any
 import click
 
 from raftmft.cli.tables import table_lines
-from raftmft.core.amounts import size_text as size_text
+from raftmft.text.amounts import size_text as size_text
 
 
 def how_to_run(data_dir: Path) -> str:

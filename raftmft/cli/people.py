@@ -1,6 +1,6 @@
 """What people give to commands, as they have it: values, files, and what stands on standard input or is typed.
 
-Values are read by core/amounts.py and core/addresses.py, texts by core/texts.py.
+Values are read by text/amounts.py and text/addresses.py, texts by text/encodings.py.
 """
 
 from __future__ import annotations
@@ -16,10 +16,10 @@ from typing import Any
 import click
 
 from raftmft.cli.output import size_text
-from raftmft.core.addresses import network_text, networks_text
-from raftmft.core.amounts import duration_of, moment_of, size_of
-from raftmft.core.errors import ConfigError
-from raftmft.core.texts import line_of, text_of_bytes
+from raftmft.errors import ConfigError
+from raftmft.text.addresses import network_text, networks_text
+from raftmft.text.amounts import duration_of, moment_of, size_of
+from raftmft.text.encodings import line_of, text_of_bytes
 
 MAX_BYTES = 1 << 62
 MAX_TEXT_BYTES = 1 << 20
@@ -124,7 +124,7 @@ def read_bytes(file: str, what: str = "", *, most_bytes: int = MAX_TEXT_BYTES) -
 
 
 def read_text(file: str, what: str = "", *, other: str | None = None, most_bytes: int = MAX_TEXT_BYTES) -> str:
-    """The same as text; `other` as in core/texts.py."""
+    """The same as text; `other` as in text/encodings.py."""
     try:
         return text_of_bytes(read_bytes(file, what, most_bytes=most_bytes), other=other)
     except ValueError as error:

@@ -18,7 +18,7 @@ from raftmft.cli.client import Client, NotFound, output_option
 from raftmft.cli.leaving import POLL_S, wait_until_copied
 from raftmft.cli.output import say
 from raftmft.cli.stateful_set import AccessDenied, StatefulSet
-from raftmft.core.errors import NodeUnreachable, RaftmftError
+from raftmft.errors import NodeUnreachable, RaftmftError
 from raftmft.node.auto.environment import numbered
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import load

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from raftmft.cli.people import read_text
-from raftmft.core.errors import ConfigError
+from raftmft.errors import ConfigError
 from raftmft.node.resources.common.references import ENV, Reference, in_field, in_option, is_escaped
 
 _SECRET_FIELDS = ("totp", "password_hash", "bind_password", "client_secret", "identity")

@@ -8,9 +8,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from raftmft import outbound_https
-from raftmft.core.addresses import address_text
-from raftmft.core.errors import ConfigError, RaftmftError
+from raftmft.errors import ConfigError, RaftmftError
+from raftmft.outbound import https
+from raftmft.text.addresses import address_text
 
 REQUEST_TIMEOUT_S = 10.0
 REFRESH_INTERVAL_S = 5.0
@@ -60,7 +60,7 @@ class StatefulSet:
         """Returns one top-level section of the resource, or None if the StatefulSet does not exist."""
         try:
             namespace, token = ((self._account / name).read_text().strip() for name in ("namespace", "token"))
-            with outbound_https.new_session() as session:
+            with https.new_session() as session:
                 session.trust_env = False  # the token must not go through a proxy
                 answer = session.get(
                     f"https://{self._server}/apis/apps/v1/namespaces/{namespace}/statefulsets/{self._name}"

@@ -10,8 +10,8 @@ import click
 from raftmft.cli.client import Client, node_options
 from raftmft.cli.output import print_json, size_text, terminal_width
 from raftmft.cli.tables import table_lines, wrapped
-from raftmft.core.errors import NodeUnreachable, RaftmftError
 from raftmft.core.names import counted
+from raftmft.errors import NodeUnreachable, RaftmftError
 from raftmft.node.members import losses
 
 EXIT = {"ok": 0, "degraded": 3, "no-quorum": 4}

@@ -18,7 +18,7 @@ from raftmft.cli.client import output_option
 from raftmft.cli.output import say
 from raftmft.cli.suggestions import CommandGroup
 from raftmft.cluster.certificates import write_file
-from raftmft.core.errors import ConfigError
+from raftmft.errors import ConfigError
 from raftmft.interpreter import python_command
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import COMMAND_USER, FILE_NAME, Settings, load

@@ -17,9 +17,9 @@ import click
 
 from raftmft.cli.client import Client
 from raftmft.cli.output import progress
-from raftmft.core.errors import ConfigError, RaftmftError
+from raftmft.coordination.routing import SERVING
 from raftmft.core.hostkeys import PREVIOUS
-from raftmft.core.routing import SERVING
+from raftmft.errors import ConfigError, RaftmftError
 from raftmft.interpreter import python_command
 from raftmft.node.keys.sshkeys import make_ssh_key
 

@@ -15,7 +15,7 @@ import click
 import yaml
 
 from raftmft.core.names import clipped
-from raftmft.core.texts import text_of_bytes
+from raftmft.text.encodings import text_of_bytes
 
 MAX_FILE_BYTES = 24 << 20
 MAX_DEPTH = 32

@@ -21,11 +21,11 @@ import trio
 
 from raftmft.cluster.hello import PeerRefused, PeerUnreachable
 from raftmft.cluster.tls import RETIRE_BYTES, TlsStream
-from raftmft.core.errors import RaftmftError
 from raftmft.core.manifest import MAX_STORED
+from raftmft.errors import RaftmftError
+from raftmft.logs.lines import fields
 from raftmft.wire import peer
 from raftmft.wire.frames import FrameError
-from raftmft.wire.loglines import fields
 
 CONNECTIONS_PER_PEER = 2
 MAX_IN_FLIGHT_BYTES = 32 << 20

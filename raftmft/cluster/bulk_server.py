@@ -23,10 +23,10 @@ import trio
 from raftmft.cluster.forwarding import Forwarding
 from raftmft.cluster.holdings import INLINE_BYTES, ChunkDamaged, Holdings
 from raftmft.cluster.tls import TlsStream
-from raftmft.core.errors import RaftmftError
+from raftmft.errors import RaftmftError
+from raftmft.logs.lines import fields
 from raftmft.wire import peer
 from raftmft.wire.frames import FrameError
-from raftmft.wire.loglines import fields
 
 RECEIVE_BUFFERS = 3
 MAX_GETS = 4

@@ -26,7 +26,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from raftmft.core.errors import ConfigError, CorruptFile, RaftmftError
+from raftmft.errors import ConfigError, CorruptFile, RaftmftError
 
 NODE_DAYS = 90
 AUTHORITY_DAYS = 3650

@@ -8,8 +8,8 @@ from typing import NoReturn
 
 import trio
 
-from raftmft.core.addresses import address_text
-from raftmft.core.errors import RaftmftError
+from raftmft.errors import RaftmftError
+from raftmft.text.addresses import address_text
 
 WORD_BYTES = 16
 LIMIT_S, PAUSE_S = 3.0, 0.02

@@ -15,9 +15,9 @@ from blake3 import blake3
 
 from raftmft.cluster.hello import PeerRefused, PeerUnreachable
 from raftmft.cluster.holdings import ChunkDamaged, Holdings, Place
-from raftmft.core.errors import RaftmftError
+from raftmft.errors import RaftmftError
+from raftmft.logs.lines import fields
 from raftmft.store.errors import StoreFull
-from raftmft.wire.loglines import fields
 
 ANSWER_TIMEOUT_S = 5.0
 """How long one member may take for one chunk."""

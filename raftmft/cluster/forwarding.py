@@ -15,7 +15,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 
 from raftmft.cluster.bulk import Told
-from raftmft.core.errors import RaftmftError
+from raftmft.errors import RaftmftError
 from raftmft.wire import peer
 
 MAX_PASSING_BYTES = 32 << 20

@@ -1,4 +1,5 @@
-"""The UDP socket and the clock around core/membership.py (what is held of whom) and wire/gossip.py (what is believed).
+"""The UDP socket and the clock around coordination/swim.py (what is held of whom) and wire/gossip.py (what is
+believed).
 
 Nothing here waits for the network: a datagram that cannot be sent at once is lost, as any datagram may be. Names of
 hosts are resolved in threads, at start, again while they fail, and every RESOLVE_EVERY_S, so that a member whose
@@ -22,10 +23,10 @@ from collections.abc import Callable, Mapping
 import trio
 
 from raftmft.beat import beat
-from raftmft.core.addresses import address_text
-from raftmft.core.membership import Chance, Event, Kind, Load, Membership, MemberView, Outgoing, Timing
+from raftmft.coordination.swim import Chance, Event, Kind, Load, Membership, MemberView, Outgoing, Timing
+from raftmft.logs.lines import fields
+from raftmft.text.addresses import address_text
 from raftmft.wire.gossip import MAX_DATAGRAM, GossipCodec
-from raftmft.wire.loglines import fields
 
 log = logging.getLogger(__name__)
 

@@ -18,7 +18,7 @@ import trio
 from raftmft.cluster.certificates import CertificateFiles, client_context, server_context
 from raftmft.cluster.succession import WAS_REMOVED, chain_of
 from raftmft.cluster.tls import TlsStream
-from raftmft.core.errors import RaftmftError
+from raftmft.errors import RaftmftError
 from raftmft.wire import frames, peer
 from raftmft.wire.frames import FrameError
 from raftmft.wire.peer import Chain

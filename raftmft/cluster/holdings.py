@@ -19,7 +19,7 @@ from typing import Protocol
 import trio
 from blake3 import blake3
 
-from raftmft.core.errors import RaftmftError
+from raftmft.errors import RaftmftError
 from raftmft.store.errors import ChunkCorrupt as ChunkDamaged
 
 INLINE_BYTES = 64 << 10

@@ -25,8 +25,8 @@ from cryptography.exceptions import InvalidSignature
 from raftmft.cluster.certificates import CertificateFiles, der_of_pem, fingerprint_of_pem
 from raftmft.cluster.hello import HANDSHAKE_TIMEOUT_S
 from raftmft.cluster.tls import TlsStream
-from raftmft.core.addresses import address_of
-from raftmft.core.errors import ConfigError, NodeUnreachable, NoQuorum, NotApplied, OutcomeUnknown, RaftmftError
+from raftmft.errors import ConfigError, NodeUnreachable, NoQuorum, NotApplied, OutcomeUnknown, RaftmftError
+from raftmft.text.addresses import address_of
 from raftmft.wire import frames, joining
 from raftmft.wire.frames import FrameError
 from raftmft.wire.joining import Admitted, Greeting, JoinRequest, Knock, RenewRequest

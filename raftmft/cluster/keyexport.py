@@ -24,9 +24,9 @@ from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
 
 from raftmft.cluster.keyring import RingKey, check_key
-from raftmft.core.errors import ConfigError, CorruptFile, RaftmftError
 from raftmft.core.prepared import password_forms, password_of
-from raftmft.core.texts import line_of, text_of_bytes
+from raftmft.errors import ConfigError, CorruptFile, RaftmftError
+from raftmft.text.encodings import line_of, text_of_bytes
 from raftmft.wire.frames import FrameError, unpack
 
 MAGIC, VERSION = b"RMFTKEXP", 1

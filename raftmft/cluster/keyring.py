@@ -21,7 +21,7 @@ import msgpack
 from blake3 import blake3
 
 from raftmft.cluster.certificates import CLUSTER_KEY_SIZE, write_file
-from raftmft.core.errors import ConfigError, CorruptFile, RaftmftError
+from raftmft.errors import ConfigError, CorruptFile, RaftmftError
 from raftmft.wire.frames import FrameError, unpack
 
 MAGIC, VERSION = b"RMFTKEYS", 1

@@ -1,4 +1,4 @@
-"""wire/limited_log.py by trio's clock."""
+"""logs/rate_limit.py by trio's clock."""
 
 from __future__ import annotations
 
@@ -6,10 +6,10 @@ import logging
 
 import trio
 
-from raftmft.wire import limited_log
+from raftmft.logs import rate_limit
 
 
-class LimitedLog(limited_log.LimitedLog):
+class LimitedLog(rate_limit.LimitedLog):
     """The same, for what runs in trio."""
 
     def __init__(self, log: logging.Logger, level: int = logging.WARNING) -> None:

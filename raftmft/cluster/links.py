@@ -41,11 +41,11 @@ from raftmft.cluster.hello import (
     dial,
 )
 from raftmft.cluster.tls import RETIRE_BYTES, TlsStream
-from raftmft.core.addresses import address_text
-from raftmft.core.errors import RaftmftError
+from raftmft.errors import RaftmftError
+from raftmft.logs.lines import fields
+from raftmft.text.addresses import address_text
 from raftmft.wire import peer
 from raftmft.wire.frames import NONSENSE, FrameError, FrameReader
-from raftmft.wire.loglines import fields
 
 PING_PERIOD_S = 0.5
 SILENCE_LIMIT_S = 2.5

@@ -21,10 +21,10 @@ from raftmft.cluster.hello import HANDSHAKE_TIMEOUT_S, Directory, PeerRefused, S
 from raftmft.cluster.joining import JoinDoor, Request
 from raftmft.cluster.limited_log import LimitedLog
 from raftmft.cluster.tls import TlsStream
+from raftmft.logs.lines import fields
 from raftmft.store import descriptors
 from raftmft.wire import joining, peer, preface
 from raftmft.wire.frames import FrameError
-from raftmft.wire.loglines import fields
 
 MAX_HANDSHAKES = 128
 HANDSHAKES_LEAST = 8

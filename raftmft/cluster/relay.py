@@ -24,11 +24,11 @@ import trio
 
 from raftmft.cluster.accepting import keep_alive
 from raftmft.cluster.limited_log import LimitedLog
-from raftmft.core.addresses import address_text
+from raftmft.logs.lines import fields
 from raftmft.store import descriptors
+from raftmft.text.addresses import address_text
 from raftmft.wire import preface as wire
 from raftmft.wire.frames import FrameError
-from raftmft.wire.loglines import fields
 from raftmft.wire.preface import LIMIT_MOST_MS, NONCE_SIZE, Preface
 
 CONNECT_TIMEOUT_S = 3.0

@@ -40,10 +40,10 @@ from raftmft.cluster.holdings import Holdings, Place
 from raftmft.cluster.rescue import Copies, ManifestsSince, Rescue
 from raftmft.cluster.shortfall import Shortfall
 from raftmft.cluster.slices import LOOK_SLICE, Slices
-from raftmft.core.errors import RaftmftError
 from raftmft.core.manifest import Manifest, distinct_ids
 from raftmft.core.names import counted
-from raftmft.wire.loglines import fields
+from raftmft.errors import RaftmftError
+from raftmft.logs.lines import fields
 
 PERIOD_S = 30.0
 SETTLE_S = 2.0

@@ -31,8 +31,8 @@ import trio
 
 from raftmft.cluster.bulk import Told
 from raftmft.cluster.hello import PeerRefused, PeerUnreachable
-from raftmft.core.errors import RaftmftError
 from raftmft.core.manifest import CHUNK_SIZE
+from raftmft.errors import RaftmftError
 from raftmft.wire.peer import MAX_PASSED_ON
 
 RETRY_S = 0.25

@@ -12,8 +12,8 @@ from collections.abc import Awaitable, Callable, Sequence
 import trio
 
 from raftmft.cluster.slices import LOOK_SLICE, Slices
-from raftmft.core.errors import RaftmftError
 from raftmft.core.manifest import Manifest, distinct_ids
+from raftmft.errors import RaftmftError
 
 PAGE = 64
 """Manifests per look at the namespace."""

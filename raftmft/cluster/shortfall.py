@@ -15,8 +15,8 @@ import trio
 
 from raftmft.cluster.rescue import ManifestsSince
 from raftmft.cluster.slices import LOOK_SLICE, Slices
-from raftmft.core.errors import RaftmftError
 from raftmft.core.manifest import Manifest, distinct_ids
+from raftmft.errors import RaftmftError
 
 PAGE = 64
 """Manifests per look at the namespace."""

@@ -24,8 +24,8 @@ from raftmft.core.options import TEMPORARY_KEY, Options
 from raftmft.core.permissions import Who
 from raftmft.core.settings import Settings
 from raftmft.core.state import State
-from raftmft.core.temporary_names import TemporaryNames
 from raftmft.core.tenants.rights import ALL, WRITE
+from raftmft.text.temporary_names import TemporaryNames
 
 FRESH_MS = 600_000
 TEMPORARY_MS = 86_400_000

@@ -16,12 +16,12 @@ from bisect import bisect_left
 from collections.abc import Callable, Container, Iterator, Sequence
 from typing import Any, NamedTuple
 
-from raftmft.core.errors import RaftmftError
 from raftmft.core.evidence.merkle import root_of
 from raftmft.core.evidence.packs import Pack, PackUnreadable, ReadChunk, listed, may_hold, unpack
 from raftmft.core.evidence.wanted import END, Record, Wanted
 from raftmft.core.names import clipped
 from raftmft.core.state import State
+from raftmft.errors import RaftmftError
 
 FIELDS = ("index", "time", "kind", "user", "path", "target", "member", "address", "session", "size", "digest",
           "outcome")

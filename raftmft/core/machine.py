@@ -36,7 +36,6 @@ from raftmft.core.delivery.targets import Targets
 from raftmft.core.delivery.tombstones import Tombstones
 from raftmft.core.directory_limits import DirectoryLimits
 from raftmft.core.divergence import POINT_EVERY
-from raftmft.core.errors import ProgramTooOld, RaftmftError
 from raftmft.core.evidence_commands import AuditPack
 from raftmft.core.features import Features
 from raftmft.core.hostkeys import ALGORITHMS_KEY, HostKeys
@@ -84,6 +83,7 @@ from raftmft.core.uploads import Uploads
 from raftmft.core.user_cas import UserCas
 from raftmft.core.users import Users
 from raftmft.core.writers import Writers
+from raftmft.errors import ProgramTooOld, RaftmftError
 
 log = logging.getLogger(__name__)
 

@@ -12,9 +12,6 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from raftmft.core import temporary_names
-from raftmft.core.addresses import hosts_of
-from raftmft.core.amounts import size_of
 from raftmft.core.audit import AuditWriter
 from raftmft.core.commands import ConfigSet
 from raftmft.core.features import FIFTH, FIRST, FOURTH, SECOND, SEVENTH, SIXTH, THIRD
@@ -23,6 +20,9 @@ from raftmft.core.names import clipped
 from raftmft.core.outcome import Code
 from raftmft.core.settings import MAX_REPLICAS, Settings
 from raftmft.core.state import Refuse, State
+from raftmft.text import temporary_names
+from raftmft.text.addresses import hosts_of
+from raftmft.text.amounts import size_of
 
 MAX_VALUE_CHARS = 4096
 MAX_NETWORKS = 256

@@ -18,8 +18,8 @@ import sqlite3
 from contextlib import closing
 
 from raftmft.core import features
-from raftmft.core.errors import CorruptFile, ProgramTooOld
 from raftmft.core.features import FIRST, Features
+from raftmft.errors import CorruptFile, ProgramTooOld
 
 APPLICATION_ID = 0x724D4654  # "rMFT" in the SQLite header
 FORMAT_VERSION = 7

@@ -8,13 +8,13 @@ from raftmft.core import features
 from raftmft.core.audit import AuditWriter
 from raftmft.core.commands import FeatureRaise
 from raftmft.core.directory_limits import DirectoryLimits
-from raftmft.core.errors import ProgramTooOld
 from raftmft.core.features import Features
 from raftmft.core.members import Members
 from raftmft.core.options import Options
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
+from raftmft.errors import ProgramTooOld
 
 
 class Upgrading:

@@ -44,16 +44,16 @@ from raftmft.cluster.renewing import settle
 from raftmft.cluster.repairer import Marker, Repairer
 from raftmft.cluster.replicator import Replicator
 from raftmft.cluster.secret_door import SecretDoor
-from raftmft.core.addresses import address_text
+from raftmft.coordination.swim import Load
 from raftmft.core.commands import ConfigSet
-from raftmft.core.errors import ConfigError, MemberRemoved, PromisesLost, RaftmftError
 from raftmft.core.features import SECOND
 from raftmft.core.machine import Entry
-from raftmft.core.membership import Load
 from raftmft.core.options import REPAIR_KEY, SCRUB_KEY
 from raftmft.core.outcome import Outcome
 from raftmft.core.safety_commands import PlanStep
 from raftmft.core.tenant_commands import Arrange
+from raftmft.errors import ConfigError, MemberRemoved, PromisesLost, RaftmftError
+from raftmft.logs.lines import fields
 from raftmft.node.admin.tls import AdminTls
 from raftmft.node.chunks.chunks import Chunks
 from raftmft.node.chunks.contents import Contents
@@ -127,8 +127,8 @@ from raftmft.raft.snapshots import SnapshotFolder
 from raftmft.raft.snapshotter import Snapshotter
 from raftmft.store.disk import SegmentStore
 from raftmft.store.errors import StoreBroken
+from raftmft.text.addresses import address_text
 from raftmft.wire.joining import JOIN, RENEW, RETURN, Admitted
-from raftmft.wire.loglines import fields
 from raftmft.wire.preface import Preface
 
 log = logging.getLogger(__name__)

@@ -24,16 +24,16 @@ import trio
 from raftmft import __version__, traces
 from raftmft.core import features
 from raftmft.core.commands import Command, Envelope, ExpireMember, Login, MemberBoot
-from raftmft.core.errors import NotApplied, OutcomeUnknown
 from raftmft.core.features import FIRST
 from raftmft.core.machine import Entry
 from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.core.totp_commands import TotpTry
+from raftmft.errors import NotApplied, OutcomeUnknown
+from raftmft.logs.lines import fields
 from raftmft.node import meters, oplog
 from raftmft.node.errors import value_of
 from raftmft.raft.driver import RaftDriver
 from raftmft.raft.proposer import EpochOver, Proposer
-from raftmft.wire.loglines import fields
 
 log = logging.getLogger(__name__)
 

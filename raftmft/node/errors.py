@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftmft.core.errors import RaftmftError
 from raftmft.core.outcome import Outcome
+from raftmft.errors import RaftmftError
 
 
 class BadRequest(RaftmftError):

@@ -14,11 +14,11 @@ from typing import Any
 
 import trio
 
-from raftmft.core.errors import NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.core.names import clipped, path_text
+from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
+from raftmft.logs.lines import MAX_USER_CHARS
 from raftmft.node.errors import Rejected
 from raftmft.wire.frames import NONSENSE
-from raftmft.wire.loglines import MAX_USER_CHARS
 
 log = logging.getLogger("raftmft.operations")
 

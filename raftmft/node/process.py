@@ -12,7 +12,7 @@ import trio
 
 from raftmft import traces
 from raftmft.cluster.secret_door import SecretDoor
-from raftmft.core.errors import MemberRemoved, PromisesLost, RaftmftError
+from raftmft.errors import MemberRemoved, PromisesLost, RaftmftError
 from raftmft.node.app import Node
 from raftmft.node.auto import environment
 from raftmft.node.auto.entering import enter

@@ -12,17 +12,17 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from raftmft.cluster.certificates import write_file
-from raftmft.core.errors import CorruptFile, ProgramTooOld, PromisesLost
 from raftmft.core.machine import Entry, Machine, discard
 from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Outcome
 from raftmft.core.schema import check_format
+from raftmft.errors import CorruptFile, ProgramTooOld, PromisesLost
+from raftmft.logs.lines import fields
 from raftmft.node.host.aside import set_aside
 from raftmft.node.host.datadir import DAMAGED, STARTED, DataDir
 from raftmft.raft.journal import Journal
 from raftmft.raft.snapshots import Snapshot, SnapshotFolder
 from raftmft.wire.commands import decode_outcome, encode_outcome
-from raftmft.wire.loglines import fields
 
 log = logging.getLogger(__name__)
 Subscriber = Callable[[Sequence[Entry], Sequence[Outcome]], None]

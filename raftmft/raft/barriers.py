@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from raftmft.core.errors import NotApplied
+from raftmft.errors import NotApplied
 
 ROUND_S = 1.0
 """A round that has not passed in this time is begun again."""

@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Protocol
 
-from raftmft.core.errors import PromisesLost
 from raftmft.core.machine import Entry
 from raftmft.core.outcome import Outcome
+from raftmft.errors import PromisesLost
 from raftmft.raft.engine import Engine
 from raftmft.raft.journal import Journal
 from raftmft.raft.messages import SnapshotOffer

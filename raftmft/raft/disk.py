@@ -9,7 +9,7 @@ import fcntl
 import os
 from typing import Protocol
 
-from raftmft.core.errors import ConfigError
+from raftmft.errors import ConfigError
 
 NEW = ".new"
 """Ends the name of a file that is still being made."""

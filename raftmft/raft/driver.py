@@ -23,8 +23,8 @@ import trio
 
 from raftmft.beat import beat
 from raftmft.core.commands import Envelope, NoOp
-from raftmft.core.errors import NoQuorum, NotApplied, OutcomeUnknown
 from raftmft.core.outcome import Code, Outcome, Rejection
+from raftmft.errors import NoQuorum, NotApplied, OutcomeUnknown
 from raftmft.raft import patches
 from raftmft.raft.barriers import PAUSE_S, ROUND_S, Barriers, Waiter
 from raftmft.raft.compaction import Compaction

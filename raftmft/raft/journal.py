@@ -22,7 +22,7 @@ from typing import Any
 
 from pysyncobj.journal import Journal as PysyncobjJournal
 
-from raftmft.core.errors import PromisesLost, RaftmftError
+from raftmft.errors import PromisesLost, RaftmftError
 from raftmft.raft import configuration, segment
 from raftmft.raft.disk import Disk, OsDisk
 from raftmft.raft.messages import LogEntry

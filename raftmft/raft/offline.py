@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from raftmft.core.errors import CorruptFile
 from raftmft.core.machine import Machine
+from raftmft.errors import CorruptFile
 from raftmft.raft import configuration, stamped
 from raftmft.raft.configuration import Configuration
 from raftmft.raft.journal import Journal

@@ -12,8 +12,8 @@ from collections.abc import Callable, Iterator
 from enum import IntEnum
 
 from raftmft.core.commands import Envelope
-from raftmft.core.errors import NoQuorum, NotApplied, OutcomeUnknown, RaftmftError
 from raftmft.core.outcome import Outcome
+from raftmft.errors import NoQuorum, NotApplied, OutcomeUnknown, RaftmftError
 
 MAX_PENDING = 16384
 MAX_PENDING_BYTES = 64 << 20

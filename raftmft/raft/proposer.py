@@ -8,8 +8,8 @@ from typing import Protocol
 import trio
 
 from raftmft.core.commands import Command, CommandId, Envelope
-from raftmft.core.errors import NoQuorum, NotApplied, OutcomeUnknown, RaftmftError
 from raftmft.core.outcome import Code, Outcome
+from raftmft.errors import NoQuorum, NotApplied, OutcomeUnknown, RaftmftError
 
 MAX_IN_FLIGHT = 4096
 """Commands of this member between their id and their end; further callers wait, within their own deadline."""

@@ -22,9 +22,10 @@ from functools import partial
 from random import Random
 
 from raftmft.core.commands import Envelope
-from raftmft.core.errors import PromisesLost
 from raftmft.core.machine import Entry
 from raftmft.core.outcome import Code, Outcome, Rejection
+from raftmft.errors import PromisesLost
+from raftmft.logs.lines import fields
 from raftmft.raft import patches, stamped
 from raftmft.raft.clocks import Clocks
 from raftmft.raft.compaction import Compaction, SnapshotPoint, StateMachine
@@ -46,7 +47,6 @@ from raftmft.raft.readindex import ReadIndex, ReadMessage
 from raftmft.raft.timing import Timing
 from raftmft.raft.transport import Outgoing
 from raftmft.wire.frames import FrameError
-from raftmft.wire.loglines import fields
 
 logger = logging.getLogger(__name__)
 

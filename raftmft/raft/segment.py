@@ -19,7 +19,7 @@ import zlib
 from collections.abc import Iterator
 from random import SystemRandom
 
-from raftmft.core.errors import CorruptFile, PromisesLost
+from raftmft.errors import CorruptFile, PromisesLost
 
 MAGIC = b"raftmft-journal\n"
 VERSION = 2

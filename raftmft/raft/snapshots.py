@@ -23,10 +23,10 @@ from typing import BinaryIO
 
 import msgpack
 
-from raftmft.core.errors import CorruptFile, RaftmftError
+from raftmft.errors import CorruptFile, RaftmftError
+from raftmft.logs.lines import fields
 from raftmft.raft.deflate import Deflater
 from raftmft.wire.frames import FrameError, unpack
-from raftmft.wire.loglines import fields
 
 logger = logging.getLogger(__name__)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from raftmft.core.errors import PromisesLost
+from raftmft.errors import PromisesLost
 from raftmft.raft import segment
 from raftmft.raft.disk import File
 from raftmft.raft.messages import LogEntry

@@ -17,7 +17,7 @@ from collections.abc import Callable
 
 import trio
 
-from raftmft.core.errors import RaftmftError
+from raftmft.errors import RaftmftError
 
 ONE = (1).to_bytes(8, sys.byteorder)
 """What an eventfd takes to wake its reader."""

@@ -16,8 +16,8 @@ import math
 import time
 from typing import Any, Protocol
 
-from raftmft.core.errors import RaftmftError
 from raftmft.core.manifest import CHUNK_SIZE, chunk_count
+from raftmft.errors import RaftmftError
 from raftmft.sftp.buffers import Prefix, Slot
 from raftmft.sftp.chunks import Buffer, ChunkWriter
 from raftmft.sftp.extended import MAX_DATA

@@ -16,8 +16,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 from blake3 import blake3
 
-from raftmft.core.errors import RaftmftError
 from raftmft.core.manifest import MAX_STORED
+from raftmft.errors import RaftmftError
 from raftmft.sftp.link import Link
 from raftmft.store.contentkeys import ContentKeys
 from raftmft.store.errors import StoreBroken, StoreFull

@@ -11,8 +11,8 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 
-from raftmft.core.errors import RaftmftError
 from raftmft.core.outcome import Code
+from raftmft.errors import RaftmftError
 from raftmft.sftp.extended import MAX_DATA
 from raftmft.sftp.files import Session
 from raftmft.sftp.link import Refused

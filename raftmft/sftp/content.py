@@ -13,8 +13,8 @@ from collections import OrderedDict
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-from raftmft.core.errors import RaftmftError
 from raftmft.core.manifest import CHUNK_SIZE, ID_SIZE, IDS_PER_INDEX, Manifest, chunk_count
+from raftmft.errors import RaftmftError
 from raftmft.sftp.chunkmemory import ChunkMemory
 from raftmft.sftp.link import Link
 from raftmft.store.contentkeys import Bytes, ContentKeys, KeyUnknown

@@ -15,8 +15,8 @@ from __future__ import annotations
 
 import asyncio
 
-from raftmft.core.errors import RaftmftError
 from raftmft.core.manifest import CHUNK_SIZE, MAX_FILE_SIZE
+from raftmft.errors import RaftmftError
 from raftmft.sftp import status
 from raftmft.sftp.extended import CopyData
 from raftmft.sftp.files import ReadFile, WriteHandle

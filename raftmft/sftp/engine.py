@@ -24,7 +24,8 @@ from collections.abc import Coroutine
 from typing import Any, Protocol
 
 from raftmft import traces
-from raftmft.core.errors import RaftmftError
+from raftmft.errors import RaftmftError
+from raftmft.logs.lines import fields
 from raftmft.sftp import opids, status
 from raftmft.sftp import packets as p
 from raftmft.sftp.extended import OFFERED
@@ -32,7 +33,6 @@ from raftmft.sftp.names import BadPath
 from raftmft.sftp.operations import Buffers, Operations
 from raftmft.sftp.pacing import Pace
 from raftmft.sftp.traffic import Traffic
-from raftmft.wire.loglines import fields
 
 log = logging.getLogger(__name__)
 

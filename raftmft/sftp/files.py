@@ -16,9 +16,9 @@ from collections.abc import Iterator
 from typing import Any
 
 from raftmft.core import downloads
-from raftmft.core.errors import RaftmftError
 from raftmft.core.manifest import CHUNK_SIZE, Manifest
 from raftmft.core.ranges import Ranges
+from raftmft.errors import RaftmftError
 from raftmft.sftp import status
 from raftmft.sftp.attrs import FileAttrs, attrs_of
 from raftmft.sftp.buffers import Budget

@@ -13,11 +13,11 @@ from collections.abc import Awaitable, Callable
 from typing import Any, cast
 
 from raftmft import traces
-from raftmft.core.errors import NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.core.outcome import Code
+from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
+from raftmft.logs.lines import fields
 from raftmft.wire import frames
 from raftmft.wire import link as wire
-from raftmft.wire.loglines import fields
 
 log = logging.getLogger(__name__)
 

@@ -13,9 +13,9 @@ from contextlib import suppress
 from typing import Any
 
 from raftmft.core import downloads
-from raftmft.core.errors import RaftmftError
 from raftmft.core.manifest import MAX_FILE_SIZE
 from raftmft.core.outcome import Code
+from raftmft.errors import RaftmftError
 from raftmft.sftp import closing, sharing, status
 from raftmft.sftp import extended as x
 from raftmft.sftp import packets as p

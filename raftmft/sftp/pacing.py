@@ -1,8 +1,8 @@
 """Bandwidth in a worker: a channel of a limited session moves only bytes that the leader leased to it.
 
-The theory is in core/bandwidth.py. Bytes are paid for before they are stored or sent, so a client that leaves owes
-nothing. A channel wants what it waits for, and as much again as it moved lately: below its limit it hardly ever waits.
-While no limited channel moves bytes there is no timer and no message.
+The theory is in coordination/bandwidth.py. Bytes are paid for before they are stored or sent, so a client that leaves
+owes nothing. A channel wants what it waits for, and as much again as it moved lately: below its limit it hardly ever
+waits. While no limited channel moves bytes there is no timer and no message.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from collections import Counter
 from collections.abc import AsyncIterator, Callable
 from typing import Any
 
-from raftmft.core.bandwidth import LEASE_S, round_s
+from raftmft.coordination.bandwidth import LEASE_S, round_s
 from raftmft.wire import leases
 from raftmft.wire.leases import MAX_AMOUNTS, Amount, Note
 

@@ -14,15 +14,15 @@ from collections.abc import Callable
 
 from blake3 import blake3
 
-from raftmft.core.errors import RaftmftError
 from raftmft.core.manifest import CHUNK_SIZE
+from raftmft.errors import RaftmftError
+from raftmft.logs.lines import fields
 from raftmft.sftp.buffers import Bell, Budget
 from raftmft.sftp.chunks import Buffer, ChunkWriter
 from raftmft.sftp.repeats import Repeats
 from raftmft.sftp.slots import SlotTable
 from raftmft.store.errors import StoreFull
 from raftmft.store.segments import Location
-from raftmft.wire.loglines import fields
 
 log = logging.getLogger(__name__)
 

@@ -21,9 +21,10 @@ from collections.abc import AsyncIterator
 from errno import E2BIG, EACCES, EEXIST, EFBIG, EISDIR, ELOOP, ENOENT, ENOTDIR
 from typing import NamedTuple
 
-from raftmft.core.errors import RaftmftError
 from raftmft.core.manifest import MAX_FILE_SIZE
 from raftmft.core.outcome import Code
+from raftmft.errors import RaftmftError
+from raftmft.logs.lines import fields
 from raftmft.sftp import packets as p
 from raftmft.sftp import status
 from raftmft.sftp.attrs import MODE_BITS, FileAttrs
@@ -37,7 +38,6 @@ from raftmft.sftp.names import BadPath
 from raftmft.sftp.operations import Operations
 from raftmft.sftp.pacing import Pace
 from raftmft.sftp.traffic import Traffic
-from raftmft.wire.loglines import fields
 
 log = logging.getLogger(__name__)
 

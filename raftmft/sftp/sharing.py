@@ -19,8 +19,8 @@ new end), and an upload without changes whose file moved on.
 
 from __future__ import annotations
 
-from raftmft.core.errors import RaftmftError
 from raftmft.core.outcome import Code
+from raftmft.errors import RaftmftError
 from raftmft.sftp import closing
 from raftmft.sftp import packets as p
 from raftmft.sftp.files import WriteHandle

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 
-from raftmft.core.errors import RaftmftError
 from raftmft.core.manifest import (
     CHUNK_SIZE,
     ID_SIZE,
@@ -21,6 +20,7 @@ from raftmft.core.manifest import (
     index_count,
     indexed,
 )
+from raftmft.errors import RaftmftError
 from raftmft.sftp.content import Content
 
 PAGE_SLOTS = 1024

@@ -8,8 +8,8 @@ certainly did not happen for want of one, and "outcome unknown" when it may have
 
 from __future__ import annotations
 
-from raftmft.core.errors import NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.core.outcome import Code
+from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.sftp.link import Refused
 from raftmft.sftp.names import BadPath
 from raftmft.store.errors import ChunkCorrupt, StoreFull

@@ -21,9 +21,10 @@ import logging
 import time
 from typing import Any
 
-from raftmft.core.errors import RaftmftError
 from raftmft.core.manifest import CHUNK_SIZE, Manifest, chunk_count
 from raftmft.core.outcome import Code
+from raftmft.errors import RaftmftError
+from raftmft.logs.lines import fields
 from raftmft.sftp import opids
 from raftmft.sftp.attrs import MODE_BITS, FileAttrs
 from raftmft.sftp.buffers import Budget, Prefix, Slot
@@ -35,7 +36,6 @@ from raftmft.sftp.names import Path
 from raftmft.sftp.saves import Saves, SessionOver, StreamDigest
 from raftmft.sftp.slots import UNCHANGED, SlotTable, check_size
 from raftmft.store.contentkeys import Bytes
-from raftmft.wire.loglines import fields
 
 log = logging.getLogger(__name__)
 

@@ -25,7 +25,8 @@ from typing import Any
 import uvloop
 
 from raftmft import traces
-from raftmft.core.errors import RaftmftError
+from raftmft.errors import RaftmftError
+from raftmft.logs.lines import LineFormatter, fields, log_what_nobody_catches
 from raftmft.sftp.chunks import ChunkWriter
 from raftmft.sftp.content import ChunkReader
 from raftmft.sftp.link import Link
@@ -36,7 +37,6 @@ from raftmft.sftp.ssh.server import Client, Connection, Server, assert_patched_n
 from raftmft.store import descriptors
 from raftmft.store.contentkeys import ContentKeys
 from raftmft.wire.frames import FrameError, unpack
-from raftmft.wire.loglines import LineFormatter, fields, log_what_nobody_catches
 from raftmft.wire.refusal import refusal
 
 log = logging.getLogger("raftmft.sftp.worker")

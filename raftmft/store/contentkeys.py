@@ -24,8 +24,8 @@ from cryptography.hazmat.primitives.ciphers import Cipher
 from cryptography.hazmat.primitives.ciphers.algorithms import AES256
 from cryptography.hazmat.primitives.ciphers.modes import GCM
 
-from raftmft.core.errors import RaftmftError
 from raftmft.core.manifest import ENCRYPTION_BYTES
+from raftmft.errors import RaftmftError
 
 Buffer = bytes | bytearray
 Bytes = bytes | memoryview

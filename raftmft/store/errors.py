@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.errors import RaftmftError
+from raftmft.errors import RaftmftError
 
 
 class StoreFull(RaftmftError):

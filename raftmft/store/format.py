@@ -27,8 +27,8 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import NamedTuple, Protocol
 
-from raftmft.core.errors import CorruptFile
 from raftmft.core.manifest import ID_SIZE, MAX_STORED
+from raftmft.errors import CorruptFile
 
 VERSION = 1
 ALIGNMENT = 8

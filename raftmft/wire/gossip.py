@@ -31,7 +31,7 @@ from typing import Any, TypeGuard
 import msgpack
 from blake3 import blake3
 
-from raftmft.core.membership import MAX_INCARNATION, MAX_RUMOURS, Disk, Kind, Load, Message, Rumour, State
+from raftmft.coordination.swim import MAX_INCARNATION, MAX_RUMOURS, Disk, Kind, Load, Message, Rumour, State
 from raftmft.wire.frames import FrameError, unpack
 
 VERSION = 1

@@ -1,4 +1,4 @@
-"""What workers and the leader tell each other of bandwidth (core/bandwidth.py). A worker's node passes it on.
+"""What workers and the leader tell each other of bandwidth (coordination/bandwidth.py). A worker's node passes it on.
 
 WANT, of a worker: all that its channels want, in place of what it said before, and what they give back.
 LEASE, to a worker: what they get.

@@ -17,8 +17,8 @@ from dataclasses import dataclass, field
 
 import msgpack
 
-from raftmft.core.addresses import address_of
-from raftmft.core.errors import ConfigError
+from raftmft.errors import ConfigError
+from raftmft.text.addresses import address_of
 from raftmft.wire.frames import FrameError, unpack
 
 PREFIX = "rmft1."

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from raftmft.core.errors import ConfigError
 from raftmft.core.names import text_of
+from raftmft.errors import ConfigError
 from raftmft.node.actions import running
 from raftmft.node.actions.base import Failed, Job
 from raftmft.node.host.settings import parse, render

@@ -11,8 +11,8 @@ import pytest
 import trio
 from aiosmtpd.smtp import SMTP, AuthResult
 
-from raftmft.core.errors import RaftmftError
 from raftmft.core.names import text_of
+from raftmft.errors import RaftmftError
 from raftmft.node.actions import mail
 from raftmft.node.actions.base import Failed
 from tests.actions.world import CA_PEM, NAMES, checked, do, job, serve, server_tls

@@ -13,7 +13,7 @@ import pytest
 import trio
 from asyncssh import SFTPFailure, SFTPOpUnsupported, SFTPPermissionDenied
 
-from raftmft.core.errors import RaftmftError
+from raftmft.errors import RaftmftError
 from raftmft.node.actions.base import Failed, Job
 from raftmft.node.actions.kinds import KINDS
 from raftmft.node.host.settings import Settings

@@ -8,9 +8,9 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from raftmft.core.addresses import hosts_of
 from raftmft.node.actions import reach
 from raftmft.node.actions.base import Failed
+from raftmft.text.addresses import hosts_of
 from tests.actions.world import do, job, machine, serve
 
 SETTINGS = job().settings

@@ -9,7 +9,7 @@ import pytest
 
 from raftmft.cli import dev
 from raftmft.cli.dev import DevCluster, _Stop
-from raftmft.core.errors import RaftmftError
+from raftmft.errors import RaftmftError
 
 
 class ReadyNode:

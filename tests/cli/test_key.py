@@ -13,7 +13,7 @@ import pytest
 from raftmft.cluster import keyexport
 from raftmft.cluster.keyexport import KeyExport, WrongPassphrase, decode_export, encode_export
 from raftmft.cluster.keyring import FIRST, NO_BASE, KeyRing, RingKey, name_of
-from raftmft.core.errors import CorruptFile
+from raftmft.errors import CorruptFile
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
 from raftmft.node.offline.genesis import FirstMember, make_cluster

@@ -9,7 +9,7 @@ import click
 import pytest
 
 from raftmft.cli import leaving
-from raftmft.core.errors import RaftmftError
+from raftmft.errors import RaftmftError
 
 MIB = 1 << 20
 

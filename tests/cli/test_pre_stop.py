@@ -14,9 +14,9 @@ import pytest
 from click.testing import CliRunner
 
 from raftmft.cli import pre_stop, stateful_set
-from raftmft.core.errors import NodeUnreachable, NoQuorum
+from raftmft.coordination.swim import Load
 from raftmft.core.members import MemberRow
-from raftmft.core.membership import Load
+from raftmft.errors import NodeUnreachable, NoQuorum
 from raftmft.node.host.settings import FILE_NAME, Settings, render
 from raftmft.node.members.sparing import why_needed
 from raftmft.node.members.status import Facts, describe

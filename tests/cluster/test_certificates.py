@@ -14,7 +14,7 @@ from peer_nodes import make_files
 
 from raftmft.cluster import certificates
 from raftmft.cluster.certificates import SealBroken, seal, unseal
-from raftmft.core.errors import ConfigError, CorruptFile
+from raftmft.errors import ConfigError, CorruptFile
 
 KEY = b"k" * 32
 

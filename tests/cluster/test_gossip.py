@@ -14,7 +14,7 @@ import trio.testing
 
 from raftmft.cluster import gossip as gossip_module
 from raftmft.cluster.gossip import Gossip
-from raftmft.core.membership import Load, Timing
+from raftmft.coordination.swim import Load, Timing
 from tests.sim.steady import GUARD_S, steady_clock  # noqa: F401
 
 KEY = b"a key that all members have"

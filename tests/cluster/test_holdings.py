@@ -11,7 +11,7 @@ from blake3 import blake3
 from peer_nodes import MemoryStorage, until
 
 from raftmft.cluster.holdings import INLINE_BYTES, ChunkDamaged, Holdings
-from raftmft.core.errors import RaftmftError
+from raftmft.errors import RaftmftError
 from tests.sim.steady import steady_clock  # noqa: F401
 
 

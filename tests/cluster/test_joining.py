@@ -16,7 +16,7 @@ from raftmft.cluster import certificates
 from raftmft.cluster import joining as ways
 from raftmft.cluster.joining import JoinDoor, ask_to_join
 from raftmft.cluster.listener import PeerListener, open_port
-from raftmft.core.errors import (
+from raftmft.errors import (
     ConfigError,
     NodeUnreachable,
     NoQuorum,

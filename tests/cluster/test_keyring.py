@@ -10,7 +10,7 @@ import pytest
 
 from raftmft.cluster.keyring import FIRST, MAX_KEYS, KeyMissing, KeyRing, name_of
 from raftmft.cluster.rotation import Rotation
-from raftmft.core.errors import ConfigError, CorruptFile
+from raftmft.errors import ConfigError, CorruptFile
 
 K1, K2, K3, K4 = (bytes([n]) * 32 for n in range(1, 5))
 

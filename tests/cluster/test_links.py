@@ -14,7 +14,7 @@ from raftmft.cluster import dialling, hello, links
 from raftmft.cluster.hello import PeerRefused, PeerRemovedUs, PeerUnreachable
 from raftmft.cluster.links import RequestFailed, RequestLost
 from raftmft.cluster.succession import WAS_REMOVED
-from raftmft.core.errors import RaftmftError
+from raftmft.errors import RaftmftError
 from raftmft.wire import peer
 from raftmft.wire.frames import FrameError
 from tests.sim.steady import GUARD_S, steady_clock  # noqa: F401

@@ -6,7 +6,7 @@ import heapq
 import random
 from collections import defaultdict
 
-from raftmft.core.membership import MAX_RUMOURS, Event, Membership, Message
+from raftmft.coordination.swim import MAX_RUMOURS, Event, Membership, Message
 
 TICK_S = 0.05
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from raftmft.core.addresses import address_of, address_text, host_of
-from raftmft.core.errors import ConfigError
+from raftmft.errors import ConfigError
+from raftmft.text.addresses import address_of, address_text, host_of
 
 
 @pytest.mark.parametrize(("text", "host", "port"), [

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from raftmft.core.addresses import network_text, networks_text
-from raftmft.core.amounts import duration_of, duration_text, moment_of, size_of
+from raftmft.text.addresses import network_text, networks_text
+from raftmft.text.amounts import duration_of, duration_text, moment_of, size_of
 
 NOW = datetime(2026, 12, 21, 7, tzinfo=UTC)
 GIB, H, D = 1 << 30, 3600, 86_400

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftmft.core.bandwidth import BURST_S, Buckets, Claim, share
+from raftmft.coordination.bandwidth import BURST_S, Buckets, Claim, share
 
 SIZES = st.integers(0, 20) | st.integers(0, 10**9)
 CLAIMS = st.lists(st.builds(Claim, SIZES, st.lists(st.sampled_from("abcd"), unique=True).map(tuple)), max_size=10)

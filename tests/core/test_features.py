@@ -14,10 +14,10 @@ from test_state_properties import STEPS, Author
 
 from raftmft.core import commands as c
 from raftmft.core import features
-from raftmft.core.errors import ProgramTooOld
 from raftmft.core.features import FIRST, LEVELS, SECOND, Features, Level
 from raftmft.core.machine import Entry, Machine
 from raftmft.core.outcome import Code, Outcome
+from raftmft.errors import ProgramTooOld
 from raftmft.wire.commands import decode_outcome, encode_outcome
 from tests.next_level import FEATURES, NEXT, MarkedMkdir, NextMachine, teach
 from tests.tiers import scaled

@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from swim_world import TICK_S, World
 
-from raftmft.core.membership import (
+from raftmft.coordination.swim import (
     MAX_INCARNATION,
     MAX_RUMOURS,
     STARTING_GRACE_S,

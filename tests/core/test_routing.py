@@ -10,8 +10,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftmft.core.membership import Disk, Load
-from raftmft.core.routing import LOW_DISK_BYTES, SETTLE_S, Routed, choose
+from raftmft.coordination.routing import LOW_DISK_BYTES, SETTLE_S, Routed, choose
+from raftmft.coordination.swim import Disk, Load
 
 
 @dataclass

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftmft.core.texts import line_of, text_of_bytes, unquoted
+from raftmft.text.encodings import line_of, text_of_bytes, unquoted
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32"])

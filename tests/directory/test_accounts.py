@@ -12,9 +12,9 @@ import trio
 
 from raftmft.core import commands as c
 from raftmft.core.command_base import FOURTH
-from raftmft.core.errors import NotApplied
 from raftmft.core.tenant_commands import Arrange
 from raftmft.core.tenants.terms import Change, encode
+from raftmft.errors import NotApplied
 from raftmft.node.admin.directories import DirectoriesApi
 from raftmft.node.directory import accounts
 from raftmft.node.directory.revocations import revoked_among

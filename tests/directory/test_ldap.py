@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 import trustme
 
-from raftmft.core.errors import NotApplied
+from raftmft.errors import NotApplied
 from raftmft.node.directory import ldap
 from raftmft.node.directory.entries import NOBODY, SEVERAL, Entry
 from raftmft.node.resources.directories import Directory, DirectoryModel

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from raftmft.core.errors import NotApplied
+from raftmft.errors import NotApplied
 from raftmft.node.directory import ldap
 from raftmft.node.directory.entries import Entry
 from raftmft.node.directory.lockouts import parse_time

@@ -9,7 +9,7 @@ import pytest
 import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
-from raftmft.core.errors import NotApplied
+from raftmft.errors import NotApplied
 from raftmft.node.directory.entries import Entry
 from raftmft.node.directory.servers import PROBE_WAIT_S, SHUNNED_S, Servers
 from raftmft.node.resources.directories import Directory

@@ -14,8 +14,8 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from raftmft.cli.client import Client
-from raftmft.core.errors import RaftmftError
 from raftmft.core.features import LEVELS
+from raftmft.errors import RaftmftError
 from tests import forked
 from tests.e2e import settling
 from tests.forked import RAFTMFT

@@ -15,11 +15,11 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from raftmft.core import routing
+from raftmft.coordination import routing
 
 Timings = Mapping[str, float]
 """New values by their path below `raftmft`: a constant (`node.chunks.sweep.PAUSE_S`), or a field of a dataclass
-(`raft.timing.Timing.stall_s`, `core.membership.Timing.suspicion_s`).
+(`raft.timing.Timing.stall_s`, `coordination.swim.Timing.suspicion_s`).
 """
 
 FAST_SWEEP: Timings = {

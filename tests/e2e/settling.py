@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from raftmft.cli.client import Client
-from raftmft.core.errors import RaftmftError
+from raftmft.errors import RaftmftError
 
 LIMIT_S = 120.0
 

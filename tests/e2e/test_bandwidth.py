@@ -7,7 +7,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from raftmft.core.bandwidth import BURST_S
+from raftmft.coordination.bandwidth import BURST_S
 from tests.e2e.harness import Cluster, wait_for
 
 RATE, SIZE = 300_000, 250_000

@@ -9,7 +9,7 @@ import pytest
 
 from raftmft.cli import impact
 from raftmft.cli.client import Client
-from raftmft.core.errors import RaftmftError
+from raftmft.errors import RaftmftError
 from tests import forked
 from tests.cli.test_commands import LEAVES
 

@@ -19,7 +19,7 @@ from raftmft.store.format import hint_name
 from tests.e2e.harness import Cluster, wait_for
 from tests.e2e.injection import FAST_REPAIR
 
-pytestmark = pytest.mark.timings(FAST_REPAIR, {"core.membership.Timing.suspicion_s": 10.0})
+pytestmark = pytest.mark.timings(FAST_REPAIR, {"coordination.swim.Timing.suspicion_s": 10.0})
 MIB = 1 << 20
 
 

@@ -266,7 +266,7 @@ def test_audit_tells_who_did_what_once(shared_cluster: Cluster, tmp_path: Path) 
 
 
 @pytest.mark.promise(8)
-@pytest.mark.timings({"core.routing.BUSY_SESSIONS": 0.0, "core.routing.BUSY_SHARE": 0.0})
+@pytest.mark.timings({"coordination.routing.BUSY_SESSIONS": 0.0, "coordination.routing.BUSY_SHARE": 0.0})
 def test_new_sessions_are_spread(cluster: ForkedCluster) -> None:
     """Only sessions count as load here, since the CPU figures of the members depend on what else the machine runs."""
     cluster.unpin()

@@ -17,8 +17,8 @@ import trio
 from raftmft.cli.dev import free_ports
 from raftmft.cluster.certificates import make_key, public_key_of
 from raftmft.cluster.joining import ask_to_join
-from raftmft.core.errors import RaftmftError
 from raftmft.core.features import CURRENT
+from raftmft.errors import RaftmftError
 from raftmft.node.host.datadir import DataDir
 from raftmft.wire.joining import JoinRequest
 from raftmft.wire.token import JoinToken, decode_token, encode_token

@@ -33,7 +33,7 @@ from raftmft.cluster.hello import PeerRefused, Self
 from raftmft.cluster.keyring import FIRST, KeyRing
 from raftmft.cluster.relay import PrefaceGuard
 from raftmft.cluster.succession import succeed
-from raftmft.core.membership import Kind, Message
+from raftmft.coordination.swim import Kind, Message
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.keys.sshkeys import split_keys
 from raftmft.node.keys.vault import AUTHORITY_KEY, HOST_KEY

@@ -10,7 +10,7 @@ import paramiko
 import pytest
 
 from raftmft.cli.client import Client, Conflict
-from raftmft.core.errors import RaftmftError
+from raftmft.errors import RaftmftError
 from tests.e2e.harness import process_is_alive, wait_for
 from tests.e2e.hosts import refused
 

@@ -12,7 +12,7 @@ STEADY_LEADER: Timings = {
     "raft.timing.Timing.election_min_s": 2.0, "raft.timing.Timing.election_max_s": 3.0,
     "raft.timing.Timing.step_down_s": 2.9}
 """For tests that compare terms and kill no leader: a pause of a busy machine causes no election."""
-STEADY_GOSSIP: Timings = {"core.membership.Timing.suspicion_s": 30.0}
+STEADY_GOSSIP: Timings = {"coordination.swim.Timing.suspicion_s": 30.0}
 """For tests in which no member fails: a pause of a busy machine declares nobody dead."""
 
 

@@ -6,8 +6,8 @@ from collections.abc import Sequence
 
 from raftmft.core.commands import CommandId, Envelope
 from raftmft.core.divergence import Claim
-from raftmft.core.errors import ConfigError
 from raftmft.core.outcome import Code, Outcome, Rejection
+from raftmft.errors import ConfigError
 from raftmft.raft import configuration
 from raftmft.raft.configuration import Configuration
 from raftmft.wire import commands, digests, leases, token

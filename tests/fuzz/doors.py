@@ -8,7 +8,7 @@ from collections.abc import Sequence
 import msgpack
 from blake3 import blake3
 
-from raftmft.core.membership import Kind, Load, Message, Rumour, State
+from raftmft.coordination.swim import Kind, Load, Message, Rumour, State
 from raftmft.wire import gossip, preface, proxy_header
 from raftmft.wire.frames import FrameError
 from raftmft.wire.gossip import GossipCodec

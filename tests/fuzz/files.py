@@ -17,7 +17,7 @@ import msgpack
 from blake3 import blake3
 
 from raftmft.cluster import keyring
-from raftmft.core.errors import CorruptFile
+from raftmft.errors import CorruptFile
 from raftmft.raft import segment, snapshots
 from raftmft.raft.configuration import Configuration
 from raftmft.raft.journal import Journal

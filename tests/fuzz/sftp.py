@@ -14,7 +14,7 @@ from types import SimpleNamespace
 from typing import Any
 from unittest import mock
 
-from raftmft.core.errors import NoQuorum
+from raftmft.errors import NoQuorum
 from raftmft.sftp import copying, files, operations, slots, status, upload
 from raftmft.sftp import extended as x
 from raftmft.sftp import packets as p

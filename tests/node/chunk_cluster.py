@@ -25,11 +25,11 @@ from raftmft.cluster.repairer import Repairer
 from raftmft.core import commands as c
 from raftmft.core import placement
 from raftmft.core.contents import all_contents
-from raftmft.core.errors import OutcomeUnknown, RaftmftError
 from raftmft.core.features import LEVELS
 from raftmft.core.machine import Entry
 from raftmft.core.manifest import CHUNK_SIZE
 from raftmft.core.schema import open_reader
+from raftmft.errors import OutcomeUnknown, RaftmftError
 from raftmft.node.chunks.chunks import Chunks
 from raftmft.node.chunks.coverage import Coverage
 from raftmft.node.chunks.hits import Hits

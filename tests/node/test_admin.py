@@ -20,7 +20,7 @@ from api_world import bearer
 
 from raftmft.cli.client import Client
 from raftmft.cluster.certificates import issue_member, make_authority, write_member_files
-from raftmft.core.errors import ConfigError, NodeUnreachable, NoQuorum, OutcomeUnknown, RaftmftError
+from raftmft.errors import ConfigError, NodeUnreachable, NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.node.admin import server, tls
 from raftmft.node.admin.api import VIEWER, Call, Operation, build
 from raftmft.node.admin.guard import Guard

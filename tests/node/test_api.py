@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from api_world import Answer, Client, World, bearer
 
-from raftmft.core.errors import NoQuorum, NotApplied, OutcomeUnknown, RaftmftError
+from raftmft.errors import NoQuorum, NotApplied, OutcomeUnknown, RaftmftError
 from raftmft.node.admin.api import ADMIN, OPERATOR, ROLES, VIEWER, Call, Operation, build
 from raftmft.node.admin.audit import AuditApi, iso
 from raftmft.node.admin.config import ConfigApi

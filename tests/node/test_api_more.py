@@ -13,9 +13,9 @@ import trio.testing
 from api_world import MEMBERS, Client, World
 
 from raftmft.core import commands as c
-from raftmft.core.errors import NoQuorum, RaftmftError
 from raftmft.core.manifest import CHUNK_SIZE, IDS_PER_INDEX, Manifest
 from raftmft.core.placement import Storing
+from raftmft.errors import NoQuorum, RaftmftError
 from raftmft.node.admin.admin_tokens import TokensApi
 from raftmft.node.admin.api import ADMIN, Caller, Operation
 from raftmft.node.admin.config import ConfigApi

@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from raftmft.cluster.secret_door import TROUBLE, SecretDoor, Standing
-from raftmft.core.errors import ConfigError
+from raftmft.errors import ConfigError
 from raftmft.node.auto.entering import enter, why_not_found
 from raftmft.node.auto.environment import read
 from raftmft.node.host.datadir import DataDir

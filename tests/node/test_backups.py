@@ -12,9 +12,9 @@ from blake3 import blake3
 
 from raftmft.cli.backup import fetch
 from raftmft.core import commands as c
-from raftmft.core.errors import NoQuorum
 from raftmft.core.evidence.packs import MAGIC, Pack
 from raftmft.core.features import SIXTH
+from raftmft.errors import NoQuorum
 from raftmft.node.admin.api import ADMIN, OPERATOR, Caller
 from raftmft.node.admin.backups import BackupsApi
 from raftmft.node.admin.fields import from_query

@@ -7,7 +7,7 @@ from itertools import pairwise
 import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
-from raftmft.core.errors import NoQuorum
+from raftmft.errors import NoQuorum
 from raftmft.node.services.batches import Batcher
 
 

@@ -12,8 +12,8 @@ from blake3 import blake3
 
 from raftmft.cluster.hello import PeerUnreachable
 from raftmft.core import placement
-from raftmft.core.errors import RaftmftError
 from raftmft.core.manifest import CHUNK_SIZE, IDS_PER_INDEX, Manifest
+from raftmft.errors import RaftmftError
 from raftmft.node.chunks.chunks import Chunks
 from raftmft.node.chunks.coverage import MAX_IDS, Coverage
 from raftmft.node.chunks.inuse import InUse

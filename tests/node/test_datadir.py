@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from raftmft.cluster.keyring import FIRST, KeyRing
-from raftmft.core.errors import ConfigError
+from raftmft.errors import ConfigError
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings, load
 from raftmft.node.offline.genesis import FirstMember, bootstrap_command, make_cluster

@@ -8,12 +8,12 @@ from api_world import MEMBERS, NOW_MS, Client, World
 
 from raftmft.core import commands as c
 from raftmft.core.arrival_commands import EventAction
-from raftmft.core.errors import NoQuorum
 from raftmft.core.features import FIFTH, SIXTH
 from raftmft.core.manifest import Manifest
 from raftmft.core.rule_commands import EventStep
 from raftmft.core.tenant_commands import Arrange
 from raftmft.core.tenants.terms import Change, encode
+from raftmft.errors import NoQuorum
 from raftmft.node.actions.base import PLACEHOLDERS, Failed, Kind
 from raftmft.node.actions.files import target_of
 from raftmft.node.admin.rules import RulesApi

@@ -18,17 +18,17 @@ from raftmft.cli import client
 from raftmft.cli.audit import audit
 from raftmft.cluster.certificates import issue_member, make_authority, sign_server
 from raftmft.core import commands as c
-from raftmft.core.amounts import moment_of
-from raftmft.core.errors import RaftmftError
 from raftmft.core.evidence.formats import cef_line
 from raftmft.core.features import FIFTH
 from raftmft.core.manifest import EMPTY
+from raftmft.errors import RaftmftError
 from raftmft.node.admin.audit import AuditApi
 from raftmft.node.admin.documents import DocumentsApi
 from raftmft.node.admin.evidence import EvidenceApi
 from raftmft.node.evidence import syslog
 from raftmft.node.evidence.reading import AuditReader
 from raftmft.node.keys.vault import Vault
+from raftmft.text.amounts import moment_of
 from tests.sim.steady import GUARD_S, steady_clock  # noqa: F401
 
 SYSLOG = "/api/v1/audit/syslog"

@@ -5,8 +5,8 @@ from dataclasses import replace
 import pytest
 import trio
 
+from raftmft.coordination.swim import Disk
 from raftmft.core.members import MemberRow
-from raftmft.core.membership import Disk
 from raftmft.node.members.faults import Faults, why_not
 from raftmft.node.members.status import Facts
 

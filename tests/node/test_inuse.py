@@ -7,8 +7,8 @@ import trio
 import trio.testing
 from blake3 import blake3
 
-from raftmft.core.errors import RaftmftError
 from raftmft.core.manifest import CHUNK_SIZE, INLINE_IDS, Manifest
+from raftmft.errors import RaftmftError
 from raftmft.node.chunks.inuse import MAX_KEYS, InUse, key_of, keys_of, pack_keys, unpack_keys
 
 

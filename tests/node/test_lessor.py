@@ -9,7 +9,7 @@ import pytest
 import trio
 import trio.testing
 
-from raftmft.core.errors import NoQuorum
+from raftmft.errors import NoQuorum
 from raftmft.node.services.bandwidth import Bandwidth, Lessor
 from raftmft.wire.leases import DOWN, UP, Amount, Note
 

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 import trio
 
-from raftmft.core.errors import NoQuorum, OutcomeUnknown, RaftmftError
+from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.node.errors import Rejected
 from raftmft.node.workers.link import MAX_FRAME_BYTES, Link
 from raftmft.wire import frames

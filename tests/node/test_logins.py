@@ -10,10 +10,10 @@ import trio
 import trio.testing
 
 from raftmft.core.commands import Login, LoginRefused
-from raftmft.core.errors import NoQuorum, OutcomeUnknown
 from raftmft.core.machine import Machine
 from raftmft.core.outcome import Code, Outcome
 from raftmft.core.proofs import Verdict
+from raftmft.errors import NoQuorum, OutcomeUnknown
 from raftmft.node.errors import Rejected
 from raftmft.node.services import logins
 from raftmft.node.services.logins import DUMMY_HASH, HASHER, Logins, hash_password, verify

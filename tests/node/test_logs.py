@@ -7,7 +7,7 @@ import os
 
 import pytest
 
-from raftmft.core.errors import ConfigError
+from raftmft.errors import ConfigError
 from raftmft.node.host.logs import LogFile, set_up
 
 

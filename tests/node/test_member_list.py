@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from raftmft.core.errors import NotApplied
+from raftmft.errors import NotApplied
 from raftmft.node.admin.cluster import CATCH_UP_S, NodeApi
 
 

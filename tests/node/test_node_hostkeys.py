@@ -15,8 +15,8 @@ from api_world import Client, World
 from raftmft.cluster.certificates import seal, unseal
 from raftmft.cluster.keyring import KeyMissing
 from raftmft.core import commands as c
-from raftmft.core.errors import ConfigError, RaftmftError
 from raftmft.core.hostkeys import ADD
+from raftmft.errors import ConfigError, RaftmftError
 from raftmft.node.admin.hostkeys import HostKeysApi
 from raftmft.node.keys.hostkeys import LOOK_EVERY_S, HostKeys
 from raftmft.node.keys.sshkeys import join_keys, make_host_keys, make_ssh_key, read_ssh_key, split_keys

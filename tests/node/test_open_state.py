@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from raftmft.core import commands as c
-from raftmft.core.errors import ProgramTooOld
+from raftmft.errors import ProgramTooOld
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.state import close_state, open_state
 from raftmft.raft.configuration import Configuration

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 import trio
 
-from raftmft.core.errors import NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.core.outcome import Code
+from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.node import oplog
 from raftmft.node.errors import Rejected
 

@@ -7,7 +7,6 @@ import trio
 
 from raftmft.core import commands as c
 from raftmft.core import plans, removal
-from raftmft.core.errors import NoQuorum, OutcomeUnknown
 from raftmft.core.features import SEVENTH, SIXTH
 from raftmft.core.manifest import Manifest
 from raftmft.core.names import check_path
@@ -17,6 +16,7 @@ from raftmft.core.rules.book import READ_HERE
 from raftmft.core.safety_commands import PlanStep
 from raftmft.core.tenant_commands import Arrange
 from raftmft.core.tenants.terms import Change, encode
+from raftmft.errors import NoQuorum, OutcomeUnknown
 from raftmft.node.admin.sharing import SharingApi
 from raftmft.node.admin.users import UsersApi
 from raftmft.node.errors import Rejected

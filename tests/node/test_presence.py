@@ -7,8 +7,8 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from raftmft.core.errors import RaftmftError
 from raftmft.core.manifest import CHUNK_SIZE, Manifest
+from raftmft.errors import RaftmftError
 from raftmft.node.chunks.presence import ContentLost, ContentUnreachable, Presence
 
 IDS = [bytes([number]) * 32 for number in range(101)]

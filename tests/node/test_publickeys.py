@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from raftmft.core.keylimits import parse_key_line
-from raftmft.core.texts import text_of_bytes
 from raftmft.node.keys.publickeys import read_public_key, read_public_keys
+from raftmft.text.encodings import text_of_bytes
 
 TYPES = {"ed25519": [], "rsa": ["-b", "3072"], "ecdsa": ["-b", "384"]}
 COMMENT = "Jürgen Müller @ laptop"

@@ -6,7 +6,7 @@ import pytest
 from blake3 import blake3
 
 from raftmft.core import placement
-from raftmft.core.errors import RaftmftError
+from raftmft.errors import RaftmftError
 from raftmft.node.chunks import ranges
 from raftmft.node.chunks.ranges import Ranges
 from raftmft.store.format import Location

@@ -11,8 +11,8 @@ import trio
 import trio.testing
 
 from raftmft.core import commands as c
-from raftmft.core.errors import NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.core.outcome import Code, Outcome
+from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.node.errors import Rejected, value_of
 from raftmft.node.services import reads as module
 from raftmft.node.services.reads import End, Reads

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftmft.core.errors import ConfigError
+from raftmft.errors import ConfigError
 from raftmft.node.host.settings import FILE_NAME, Settings, load, parse, render
 
 GOOD = 'name = "a"\nadvertise = "10.0.0.1"\n'

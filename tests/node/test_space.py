@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftmft.core.membership import Disk, Load
+from raftmft.coordination.swim import Disk, Load
 from raftmft.node.chunks import space
 from raftmft.node.chunks.space import DiskSpace, Pace, Room, cluster_bytes, files_bytes
 from raftmft.store.reserve import floor_bytes, reserve_bytes

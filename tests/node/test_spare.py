@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from raftmft.cluster.keyring import KeyRing
-from raftmft.core.errors import ConfigError
+from raftmft.errors import ConfigError
 from raftmft.node.host import aside
 from raftmft.node.host.aside import set_aside
 from raftmft.node.host.datadir import DataDir

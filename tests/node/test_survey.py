@@ -10,9 +10,9 @@ from api_world import MEMBERS, Client, World
 
 from raftmft.cluster.links import RequestFailed
 from raftmft.core import commands as c
-from raftmft.core.errors import RaftmftError
 from raftmft.core.manifest import CHUNK_SIZE, Manifest
 from raftmft.core.placement import Storing
+from raftmft.errors import RaftmftError
 from raftmft.node.admin.check import CheckApi
 from raftmft.node.chunks import survey as module
 from raftmft.node.chunks.health import Placing

@@ -17,8 +17,8 @@ import trio.testing
 from raftmft.cluster.holdings import Holdings
 from raftmft.core import contents
 from raftmft.core.commands import ConfigSet, MemberSet, Publish
-from raftmft.core.errors import RaftmftError
 from raftmft.core.manifest import Manifest
+from raftmft.errors import RaftmftError
 from raftmft.node.chunks import sweep
 from raftmft.node.chunks.coverage import Coverage
 from raftmft.node.chunks.inuse import InUse

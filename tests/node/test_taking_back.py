@@ -14,9 +14,9 @@ import trio
 from raftmft.cluster import certificates as certs
 from raftmft.cluster.keyring import FIRST, KeyRing
 from raftmft.core import commands as c
-from raftmft.core.errors import ConfigError, MemberRemoved, PromisesLost, RaftmftError
 from raftmft.core.placement import Storing
 from raftmft.core.returning import NOT_LISTED
+from raftmft.errors import ConfigError, MemberRemoved, PromisesLost, RaftmftError
 from raftmft.node.chunks.surplus import Surplus
 from raftmft.node.host.datadir import DataDir, Seed
 from raftmft.node.host.settings import Settings

@@ -19,9 +19,9 @@ from blake3 import blake3
 from raftmft.beat import beat
 from raftmft.cluster import gossip
 from raftmft.cluster.replicator import NotEnoughHolders, Replicator
+from raftmft.coordination.swim import Membership, Message, Outgoing
 from raftmft.core import commands as c
-from raftmft.core.errors import NoQuorum, OutcomeUnknown
-from raftmft.core.membership import Membership, Message, Outgoing
+from raftmft.errors import NoQuorum, OutcomeUnknown
 from raftmft.node.chunks import reclaimer
 from raftmft.node.epoch import Epoch
 from raftmft.node.members.leader import LeaderDuties

@@ -7,7 +7,7 @@ from typing import Any
 
 import trio
 
-from raftmft.core.errors import RaftmftError
+from raftmft.errors import RaftmftError
 from raftmft.node.workers.workers import Worker, Workers
 
 

@@ -9,11 +9,11 @@ from urllib.parse import parse_qsl, urlsplit
 import pytest
 from joserfc import jwt
 
-from raftmft import outbound_https
 from raftmft.core import admins
 from raftmft.node.errors import Rejected
 from raftmft.node.panel import provider as client
 from raftmft.node.panel.claims import name_in, no_role, role_in
+from raftmft.outbound import https
 from tests.panel.provider import CLIENT, SECRET, Provider, new_key
 
 INFO = {"sub": "1", "preferred_username": "eve", "groups": ["admins"]}
@@ -80,7 +80,7 @@ def test_a_failure_is_named_and_grants_nothing(server, userinfo, cause):
 
 def test_a_slow_response_is_given_up(server, monkeypatch):
     def slowly(request):
-        monkeypatch.setattr(outbound_https, "time", SimpleNamespace(monotonic=itertools.count(step=60).__next__))
+        monkeypatch.setattr(https, "time", SimpleNamespace(monotonic=itertools.count(step=60).__next__))
         request.answer(INFO)
 
     assert "took longer than" in sign_in(server, slowly)

@@ -11,7 +11,7 @@ from random import Random
 import pytest
 import trio
 
-from raftmft.core.errors import CorruptFile
+from raftmft.errors import CorruptFile
 from raftmft.raft.disk import Disk
 from raftmft.raft.driver import RaftDriver
 from raftmft.raft.journal import Journal

@@ -16,7 +16,7 @@ import trio
 import trio.testing
 
 from raftmft.core.commands import CommandId, Envelope, NoOp
-from raftmft.core.errors import CorruptFile, ProgramTooOld
+from raftmft.errors import CorruptFile, ProgramTooOld
 from raftmft.raft import compaction, journal, snapshots, snapshotter
 from raftmft.raft.deflate import Deflater
 from raftmft.raft.snapshots import SnapshotFolder

@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from raftmft.core.commands import CommandId, Envelope, NoOp
-from raftmft.core.errors import NoQuorum, NotApplied, OutcomeUnknown
+from raftmft.errors import NoQuorum, NotApplied, OutcomeUnknown
 from raftmft.raft.journal import JournalFailed
 from raftmft.raft.messages import (
     AppendEntries,

@@ -17,7 +17,7 @@ import pytest
 from pysyncobj import SyncObj
 
 from raftmft.core.commands import Envelope, NoOp
-from raftmft.core.errors import CorruptFile, NotApplied, OutcomeUnknown
+from raftmft.errors import CorruptFile, NotApplied, OutcomeUnknown
 from raftmft.raft import patches, proposals
 from raftmft.raft.engine import CANDIDATE, FOLLOWER, LEADER
 from raftmft.raft.journal import Journal

@@ -14,7 +14,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftmft.core.errors import ConfigError, CorruptFile, PromisesLost
+from raftmft.errors import ConfigError, CorruptFile, PromisesLost
 from raftmft.raft import journal as journal_module
 from raftmft.raft import segment
 from raftmft.raft.configuration import Configuration

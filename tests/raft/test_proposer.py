@@ -9,8 +9,8 @@ import trio
 import trio.testing
 
 from raftmft.core.commands import Envelope, NoOp
-from raftmft.core.errors import NoQuorum, NotApplied, OutcomeUnknown, RaftmftError
 from raftmft.core.outcome import Code, Outcome, Rejection
+from raftmft.errors import NoQuorum, NotApplied, OutcomeUnknown, RaftmftError
 from raftmft.raft import proposer
 from raftmft.raft.proposer import EpochOver, Proposer
 

@@ -10,7 +10,7 @@ from random import Random
 
 import pytest
 
-from raftmft.core.errors import NotApplied, OutcomeUnknown
+from raftmft.errors import NotApplied, OutcomeUnknown
 from raftmft.raft import patches
 from tests.raft.virtual import Member, Virtual
 from tests.tiers import scaled

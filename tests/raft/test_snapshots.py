@@ -11,7 +11,7 @@ from random import Random
 
 import pytest
 
-from raftmft.core.errors import CorruptFile
+from raftmft.errors import CorruptFile
 from raftmft.raft import snapshots as snapshots_module
 from raftmft.raft.configuration import Configuration
 from raftmft.raft.deflate import NICE, Deflater

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from raftmft.core.errors import OutcomeUnknown
+from raftmft.errors import OutcomeUnknown
 from raftmft.raft.disk import OsDisk, OsFile
 from tests.raft import cluster as live
 from tests.raft.cluster import Host, LiveCluster, quick_disk, until  # noqa: F401

@@ -11,7 +11,7 @@ from collections.abc import Callable
 import pytest
 import trio
 
-from raftmft.core.errors import RaftmftError
+from raftmft.errors import RaftmftError
 from raftmft.raft.syncing import SyncThread
 
 

@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from raftmft.core.errors import NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.core.outcome import Code
+from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.sftp.link import MAX_REQUESTS, Link, LinkLost, Refused
 from raftmft.wire import frames
 from raftmft.wire import link as wire

@@ -14,8 +14,8 @@ from typing import Any
 
 import pytest
 
-from raftmft.core.errors import RaftmftError
 from raftmft.core.manifest import CHUNK_SIZE, Manifest
+from raftmft.errors import RaftmftError
 from raftmft.sftp.buffers import Budget
 from raftmft.sftp.chunks import ChunkWriter
 from raftmft.sftp.content import ChunkReader

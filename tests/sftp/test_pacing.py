@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from raftmft.core.bandwidth import LEASE_S
+from raftmft.coordination.bandwidth import LEASE_S
 from raftmft.sftp import packets as p
 from raftmft.sftp.pacing import Pacer
 from raftmft.wire import leases

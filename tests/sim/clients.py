@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from raftmft.core.commands import Command, CommandId
-from raftmft.core.errors import NotApplied, RaftmftError
 from raftmft.core.outcome import Outcome
 from raftmft.drill.linearizable import NEVER, Operation, violation
+from raftmft.errors import NotApplied, RaftmftError
 from tests.sim.cluster import Cluster
 from tests.sim.machine import KEYS
 from tests.sim.member import Member

@@ -10,9 +10,9 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from raftmft.core.commands import CommandId, Envelope, NoOp
-from raftmft.core.errors import NotApplied
 from raftmft.core.machine import Entry
 from raftmft.core.outcome import Outcome
+from raftmft.errors import NotApplied
 from raftmft.raft.base import LEADER
 from raftmft.raft.configuration import Configuration, decode
 from raftmft.raft.messages import Confirmed

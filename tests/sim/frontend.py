@@ -9,8 +9,8 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from raftmft.core.commands import Command, CommandId, Envelope, MemberBoot, NoOp
-from raftmft.core.errors import NotApplied, RaftmftError
 from raftmft.core.outcome import Code, Outcome
+from raftmft.errors import NotApplied, RaftmftError
 from raftmft.raft.barriers import PAUSE_S, ROUND_S, Barriers
 from raftmft.raft.proposals import Proposal
 from raftmft.raft.proposer import ATTEMPT_S, Attempts, EpochOver, Numbers

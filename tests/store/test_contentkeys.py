@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftmft.core.errors import RaftmftError
 from raftmft.core.manifest import CHUNK_SIZE, ENCRYPTION_BYTES, MAX_STORED
+from raftmft.errors import RaftmftError
 from raftmft.store.contentkeys import ContentKeys, KeyUnknown
 
 OLD, NEW = b"o" * 32, b"n" * 32

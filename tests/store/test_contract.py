@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from blake3 import blake3
 
-from raftmft.core.errors import RaftmftError
+from raftmft.errors import RaftmftError
 from raftmft.store.disk import SegmentStore
 from raftmft.store.errors import ChunkCorrupt, StoreBroken, StoreFull
 from raftmft.store.format import MAX_CHUNK

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftmft.core.errors import CorruptFile
+from raftmft.errors import CorruptFile
 from raftmft.store import files, format
 from raftmft.store.errors import SegmentBusy
 from raftmft.store.format import Location

@@ -11,9 +11,9 @@ from typing import Any
 
 import pytest
 
-from raftmft.core.errors import RaftmftError
 from raftmft.core.manifest import CHUNK_SIZE as C
 from raftmft.core.manifest import INLINE_IDS
+from raftmft.errors import RaftmftError
 from raftmft.sftp import packets as p
 from raftmft.sftp.attrs import FileAttrs, encode_attrs
 from raftmft.sftp.upload import Upload

@@ -15,8 +15,8 @@ from types import SimpleNamespace
 from typing import Any
 
 from raftmft.core import commands as c
-from raftmft.core.errors import RaftmftError
 from raftmft.core.manifest import CHUNK_SIZE, ENCRYPTION_BYTES, Manifest, split_ids
+from raftmft.errors import RaftmftError
 from raftmft.node.chunks.inuse import InUse
 from raftmft.node.errors import Rejected, value_of
 from raftmft.node.services.files import Files

@@ -11,7 +11,7 @@ from blake3 import blake3
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftmft.core.membership import MAX_INCARNATION, Disk, Kind, Load, Message, Rumour, State
+from raftmft.coordination.swim import MAX_INCARNATION, Disk, Kind, Load, Message, Rumour, State
 from raftmft.wire import gossip
 from raftmft.wire.gossip import MAX_DATAGRAM, GossipCodec
 

@@ -10,7 +10,7 @@ import sys
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftmft.wire.loglines import MAX_EVENT_CHARS, LineFormatter
+from raftmft.logs.lines import MAX_EVENT_CHARS, LineFormatter
 
 
 def record(text: str, failure: str = "") -> logging.LogRecord:
@@ -62,7 +62,7 @@ def test_a_name_cannot_forge_a_field():
 def test_what_nobody_catches_is_a_line_too() -> None:
     program = """
 import logging, sys, threading, warnings
-from raftmft.wire.loglines import LineFormatter, log_what_nobody_catches
+from raftmft.logs.lines import LineFormatter, log_what_nobody_catches
 handler = logging.StreamHandler()
 handler.setFormatter(LineFormatter("p", as_json=True))
 logging.basicConfig(handlers=[handler])

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from raftmft.core.errors import ConfigError
+from raftmft.errors import ConfigError
 from raftmft.wire.token import JoinToken, decode_token, encode_token, find_token
 
 TOKEN = JoinToken("c0ffee", "ab" * 32, bytes(range(32)), 1_700_000_000_000, ("10.0.0.1:7400", "[::1]:7400"))

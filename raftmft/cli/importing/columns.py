@@ -12,9 +12,9 @@ from typing import Any
 
 from raftmft.cli.importing.findings import expiry_of
 from raftmft.cli.people import LAST_SECOND
-from raftmft.core.amounts import Ambiguous, moment_of, size_of
 from raftmft.node.resources.common.spelling import new_name
 from raftmft.node.resources.tenants import User
+from raftmft.text.amounts import Ambiguous, moment_of, size_of
 
 _SPELLINGS = {
     "user": "user, username, login, login name, account, account name, sftp user, sftp username, benutzer, "

@@ -13,12 +13,12 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import Any
 
-from raftmft.core.errors import ConfigError
 from raftmft.core.keylimits import parse_limits, split_options
 from raftmft.core.keys import parse_key
 from raftmft.core.names import clipped, counted, one_line
 from raftmft.core.prepared import composed
 from raftmft.core.state import Refuse
+from raftmft.errors import ConfigError
 from raftmft.node.keys import hashes
 from raftmft.node.resources.common.spelling import new_name
 from raftmft.node.resources.tenants import User

@@ -11,8 +11,8 @@ from raftmft.cli.importing.sftpgo import read_sftpgo
 from raftmft.cli.importing.sheet import read_sheet
 from raftmft.cli.importing.unix import Tree, looks_like, read_unix
 from raftmft.cli.people import read_bytes
-from raftmft.core.errors import ConfigError
-from raftmft.core.texts import text_of_bytes
+from raftmft.errors import ConfigError
+from raftmft.text.encodings import text_of_bytes
 
 _JSON = re.compile(r'\s*(\{|\[\s*[\[{\]]|/[/*].*\s*\{)')
 _FENCE = re.compile(r"^```[a-z]*$", re.MULTILINE)

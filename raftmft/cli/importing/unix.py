@@ -10,8 +10,8 @@ from pathlib import Path
 
 from raftmft.cli.importing.findings import DAY_S, MAX_FILE_BYTES, Account, Findings, expiry_of, note_of
 from raftmft.cli.people import read_text
-from raftmft.core.errors import ConfigError
 from raftmft.core.names import clipped, counted
+from raftmft.errors import ConfigError
 from raftmft.node.resources.common.spelling import new_name
 
 FIRST_UID = 1000

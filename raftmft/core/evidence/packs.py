@@ -19,8 +19,8 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from hashlib import sha256
 from typing import NamedTuple
 
-from raftmft.core.errors import RaftmftError
 from raftmft.core.manifest import CHUNK_SIZE, Manifest
+from raftmft.errors import RaftmftError
 
 MAGIC = b"raftmft-audit 1\n"
 MAX_RECORDS = 8192

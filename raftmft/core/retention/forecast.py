@@ -5,7 +5,6 @@ from __future__ import annotations
 import sqlite3
 from dataclasses import dataclass
 
-from raftmft.core.amounts import size_text
 from raftmft.core.command_base import FIFTH, SEVENTH
 from raftmft.core.keeping.policies import MAX_GAP_MS, OFF, RESTORABLE_MS, Policies, Policy
 from raftmft.core.names import counted
@@ -13,6 +12,7 @@ from raftmft.core.retention import eviction
 from raftmft.core.retention_commands import RetentionSet
 from raftmft.core.settings import Settings
 from raftmft.core.state import State
+from raftmft.text.amounts import size_text
 
 _EXPIRING = """WITH RECURSIVE protected (id) AS (
         SELECT inode FROM holds WHERE tree = :tree UNION SELECT inode FROM protected JOIN dentries ON parent = id)

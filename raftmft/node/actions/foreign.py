@@ -16,9 +16,9 @@ from typing import Any
 
 import trio
 
-from raftmft.core.addresses import address_text
 from raftmft.node.actions import reach
 from raftmft.node.actions.base import Failed, Job
+from raftmft.text.addresses import address_text
 
 MAX_THREADS = 64
 MAX_CONNECTIONS = 64

@@ -14,7 +14,6 @@ from tempfile import TemporaryDirectory
 
 import trio
 
-from raftmft.core.texts import unquoted
 from raftmft.node.actions import running
 from raftmft.node.actions.base import Failed
 from raftmft.node.actions.gpg_status import (
@@ -25,6 +24,7 @@ from raftmft.node.actions.gpg_status import (
     imported_fingerprints,
     parse_keys,
 )
+from raftmft.text.encodings import unquoted
 
 MEMORY = "/dev/shm"
 MAX_AGENT_STOP_S = 2.0

@@ -17,12 +17,12 @@ from urllib.parse import SplitResult, quote, urlsplit
 import h11
 import trio
 
-from raftmft.core.addresses import address_text, host_of
-from raftmft.core.errors import ConfigError
 from raftmft.core.machine import Machine
+from raftmft.errors import ConfigError
 from raftmft.node.actions import proxies, reach
 from raftmft.node.actions.base import Failed
 from raftmft.node.host.settings import Settings
+from raftmft.text.addresses import address_text, host_of
 
 MAX_BODY_BYTES = 4096
 MAX_RECEIVED_BYTES = 256 << 10

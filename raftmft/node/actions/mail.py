@@ -13,8 +13,8 @@ from typing import Any
 
 import trio
 
-from raftmft.core.errors import RaftmftError
 from raftmft.core.names import clipped, one_line
+from raftmft.errors import RaftmftError
 from raftmft.node.actions import foreign, reach
 from raftmft.node.actions.base import PLACEHOLDERS, Facts, Failed, Job, Kind, Options, check_template, fill
 from raftmft.node.actions.recipients import Recipients, is_permanent, reply_text

@@ -18,7 +18,6 @@ from functools import partial
 
 import trio
 
-from raftmft.core.amounts import size_of
 from raftmft.core.names import bytes_of
 from raftmft.node.actions import gpg_status, pgp_packets
 from raftmft.node.actions.base import Facts, Failed, Job, Kind, Options, is_yes
@@ -27,6 +26,7 @@ from raftmft.node.actions.gpg import Gpg, temporary_gpg
 from raftmft.node.actions.gpg_status import HIDDEN_RECIPIENT, Key, Report, listed
 from raftmft.node.actions.pgp_packets import EncryptedMessage, MalformedMessage, Reader
 from raftmft.node.actions.running import Sink
+from raftmft.text.amounts import size_of
 
 TIMEOUT_S = 600
 MAX_EMBEDDED_NAME_BYTES = 255

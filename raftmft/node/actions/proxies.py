@@ -17,13 +17,13 @@ from urllib.parse import unquote_to_bytes
 
 import trio
 
-from raftmft.core.addresses import address_of, address_text
-from raftmft.core.errors import ConfigError
 from raftmft.core.machine import Machine
 from raftmft.core.options import HOSTS_KEY
+from raftmft.errors import ConfigError
 from raftmft.node.actions import reach
 from raftmft.node.actions.base import Failed
 from raftmft.node.host.settings import Settings
+from raftmft.text.addresses import address_of, address_text
 
 MAX_LOOKUP_S = 5.0
 """A resolver without outside DNS may never answer, which must not use up the action's timeout."""

@@ -1,4 +1,4 @@
-"""The action `push`: the file goes to another SFTP server. SSH is spoken by a child process, sftp/ssh/pusher.py."""
+"""The action `push`: the file goes to another SFTP server. SSH is spoken by a child process, outbound/sftp/main.py."""
 
 from __future__ import annotations
 
@@ -12,17 +12,17 @@ from contextlib import aclosing, suppress
 
 import trio
 
-from raftmft.core.amounts import duration_of
-from raftmft.core.errors import RaftmftError
 from raftmft.core.names import bytes_of, text_of
+from raftmft.errors import RaftmftError
 from raftmft.interpreter import python_command
 from raftmft.node.actions import reach, running
 from raftmft.node.actions.base import Facts, Failed, Job, Kind, Options, check_template, fill, is_yes
+from raftmft.text.amounts import duration_of
 
 TIMEOUT_S = 600
 MAX_LAST_SAVE_S = 5
 _FINAL_STATUS = os.EX_DATAERR
-_PUSHER = python_command("-W", "ignore", "-m", "raftmft.sftp.ssh.pusher")
+_PUSHER = python_command("-W", "ignore", "-m", "raftmft.outbound.sftp.main")
 _PIN = re.compile(r"SHA256:[A-Za-z0-9+/]{43}|(?:ssh-ed25519|ssh-rsa|ecdsa-sha2-nistp\d+)[ \t]+AAAA[A-Za-z0-9+/]{64,}=*")
 
 
@@ -59,7 +59,7 @@ def _describe(options: Options, facts: Facts) -> str:
 
 
 class _Link:
-    """Serves the requests of the push process, which sftp/ssh/push_link.py describes."""
+    """Serves the requests of the push process, which outbound/sftp/link.py describes."""
 
     def __init__(self, job: Job) -> None:
         self.is_delivered = False
@@ -121,7 +121,7 @@ def _hashed(text: str) -> str:
 
 
 async def _order(options: Options, job: Job) -> bytes:
-    """Returns the Order of sftp/ssh/push_link.py as JSON."""
+    """Returns the Order of outbound/sftp/link.py as JSON."""
     host, port = reach.server_of(options["server"], 22)
     target = _target(options["to"], job.facts).hex()
     is_temporary = is_yes(options, "temporary")

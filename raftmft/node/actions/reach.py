@@ -16,14 +16,14 @@ from contextlib import suppress
 import ifaddr
 import trio
 
-from raftmft import outbound_tls
-from raftmft.core.addresses import address_of, address_text, host_of
-from raftmft.core.errors import ConfigError
 from raftmft.core.machine import Machine
 from raftmft.core.names import clipped
 from raftmft.core.options import HOSTS_KEY
+from raftmft.errors import ConfigError
 from raftmft.node.actions.base import Failed
 from raftmft.node.host.settings import Settings
+from raftmft.outbound import tls
+from raftmft.text.addresses import address_of, address_text, host_of
 
 Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 MAX_ADDRESSES = 8
@@ -95,7 +95,7 @@ async def connect(machine: Machine, settings: Settings, host: str, port: int) ->
 def tls_context(ca: str = "") -> ssl.SSLContext:
     """Trusts the CAs in this PEM text or, if it is empty, the system's, which are slow to load. Raises ValueError."""
     try:
-        return outbound_tls.client_context(ca or None)
+        return tls.client_context(ca or None)
     except ValueError:
         raise ValueError("ca holds no certificate; give ca=@FILE, in PEM") from None
 

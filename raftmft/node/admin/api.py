@@ -25,11 +25,11 @@ from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
 from raftmft.core.admin_tokens import ADMIN_ROLES
-from raftmft.core.errors import NoQuorum, NotApplied, OutcomeUnknown, RaftmftError
 from raftmft.core.outcome import Code
+from raftmft.errors import NoQuorum, NotApplied, OutcomeUnknown, RaftmftError
+from raftmft.logs.lines import fields
 from raftmft.node.admin.fields import Field, from_body, from_query
 from raftmft.node.errors import BadRequest, Rejected
-from raftmft.wire.loglines import fields
 
 log = logging.getLogger(__name__)
 

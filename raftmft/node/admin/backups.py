@@ -20,10 +20,11 @@ from typing import Any
 import trio
 
 from raftmft.core.admin_commands import AdminDid
-from raftmft.core.errors import RaftmftError
 from raftmft.core.evidence.packs import Pack
 from raftmft.core.features import THIRD
 from raftmft.core.outcome import Code
+from raftmft.errors import RaftmftError
+from raftmft.logs.lines import fields
 from raftmft.node.admin.api import ADMIN, V1, Call, Operation
 from raftmft.node.admin.audit import iso
 from raftmft.node.admin.fields import Field
@@ -34,7 +35,6 @@ from raftmft.node.evidence.reading import AuditReader
 from raftmft.node.state import ReplicatedState
 from raftmft.raft.snapshots import HEAD_BYTES, MAX_BACKUP_BLOCKS, Snapshot, SnapshotFolder, digest, file_bytes
 from raftmft.raft.snapshotter import Snapshotter
-from raftmft.wire.loglines import fields
 
 log = logging.getLogger(__name__)
 

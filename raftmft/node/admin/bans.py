@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftmft.core.addresses import network_text
 from raftmft.core.bans import BanRow, danger_of, parse_network
 from raftmft.core.commands import BanAdd, BanRemove
 from raftmft.node.admin.api import OPERATOR, V1, Call, Operation
@@ -14,6 +13,7 @@ from raftmft.node.epoch import Epoch
 from raftmft.node.errors import BadRequest
 from raftmft.node.resources.access import Ban
 from raftmft.node.state import ReplicatedState
+from raftmft.text.addresses import network_text
 
 BAN = {"network": str, "until": (str, None), "reason": str, "by": str, "since": str}
 MAX_TTL_S = 10 * 366 * 24 * 3600

@@ -13,8 +13,8 @@ from starlette.routing import Route
 
 from raftmft import __version__
 from raftmft.core import features
-from raftmft.core.errors import RaftmftError
 from raftmft.core.members import MemberRow
+from raftmft.errors import RaftmftError
 from raftmft.node.admin.api import V1, Call, Operation
 
 CATCH_UP_S = 1.0

@@ -7,12 +7,12 @@ from typing import Any
 
 import trio
 
-from raftmft.core.errors import NotApplied
 from raftmft.core.keylimits import parse_key_line
 from raftmft.core.names import clipped, user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.core.tenants.catalog import missing
 from raftmft.core.tenants.terms import DIRECTORY, FOLDER, GROUP, USER, Change, Fields
+from raftmft.errors import NotApplied
 from raftmft.node.admin.api import ADMIN, V1, Call, Operation
 from raftmft.node.admin.fields import Field, fields_of
 from raftmft.node.admin.pasted import refuse_file_reference

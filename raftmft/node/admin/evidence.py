@@ -9,13 +9,13 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from raftmft.cluster.certificates import SealBroken
 from raftmft.core.audit_tree import prove
-from raftmft.core.errors import ConfigError
 from raftmft.core.evidence.formats import iso
 from raftmft.core.evidence.wanted import Wanted
 from raftmft.core.evidence_commands import AuditKeySet, SyslogSet
 from raftmft.core.outcome import Code
 from raftmft.core.tenants.catalog import missing
 from raftmft.core.tenants.terms import FOLDER
+from raftmft.errors import ConfigError
 from raftmft.node.admin.api import V1, Call, Operation
 from raftmft.node.admin.audit import RECORD, TIMES
 from raftmft.node.admin.fields import Field, fields_of, read_resource

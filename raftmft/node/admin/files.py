@@ -6,11 +6,11 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from raftmft.core.errors import RaftmftError
 from raftmft.core.inspection import FileRow
 from raftmft.core.manifest import CHUNK_SIZE, ID_SIZE, IDS_PER_INDEX, Manifest, split_ids
 from raftmft.core.names import text_of
 from raftmft.core.outcome import Rejection
+from raftmft.errors import RaftmftError
 from raftmft.node.admin.api import V1, Call, Operation
 from raftmft.node.admin.audit import iso
 from raftmft.node.admin.fields import Field

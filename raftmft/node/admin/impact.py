@@ -13,7 +13,6 @@ from typing import Any
 
 import trio
 
-from raftmft.core.addresses import network_text
 from raftmft.core.bans import parse_network
 from raftmft.core.keeping.policies import OFF
 from raftmft.core.members import MemberRow
@@ -37,6 +36,7 @@ from raftmft.node.impact.view import open_view
 from raftmft.node.members.status import Facts
 from raftmft.node.resources.common.spelling import tidy_path
 from raftmft.node.state import ReplicatedState
+from raftmft.text.addresses import network_text
 
 MAX_THREADS = 2
 HELD_FILES_PER_TURN = 100

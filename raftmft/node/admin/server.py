@@ -18,7 +18,7 @@ from hypercorn.utils import wrap_app
 
 from raftmft.cluster.accepting import Listener
 from raftmft.cluster.limited_log import LimitedLog
-from raftmft.core.errors import RaftmftError
+from raftmft.errors import RaftmftError
 from raftmft.node.admin.guard import App
 from raftmft.node.admin.tls import AdminTls
 

@@ -24,12 +24,12 @@ from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import serialization as pem
 
 from raftmft.cluster.certificates import Issued, expires_at, sign_server, write_file
-from raftmft.core.addresses import address_text
-from raftmft.core.errors import ConfigError, RaftmftError
-from raftmft.core.texts import text_of_bytes
+from raftmft.errors import ConfigError, RaftmftError
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.memory_file import memory_file
 from raftmft.node.host.settings import Settings
+from raftmft.text.addresses import address_text
+from raftmft.text.encodings import text_of_bytes
 
 log = logging.getLogger(__name__)
 

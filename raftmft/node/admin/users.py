@@ -9,7 +9,6 @@ from typing import Any
 import trio
 
 from raftmft.core import commands as c
-from raftmft.core.addresses import networks_text
 from raftmft.core.features import SEVENTH
 from raftmft.core.keylimits import with_limits
 from raftmft.core.keys import described
@@ -32,6 +31,7 @@ from raftmft.node.services.logins import MAX_PASSWORD_BYTES, hash_password, pass
 from raftmft.node.state import ReplicatedState
 from raftmft.node.tenants.plans import run_plan
 from raftmft.node.tenants.proposing import arrange
+from raftmft.text.addresses import networks_text
 
 HASHING, USERS_A_TURN = 2, 100
 KEY = {"fingerprint": str, "key": str, "from": [str], "expires": (str, None), "type": str, "bits": int,

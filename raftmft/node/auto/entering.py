@@ -23,7 +23,7 @@ from raftmft.cluster.certificates import write_file
 from raftmft.cluster.limited_log import LimitedLog
 from raftmft.cluster.listener import MAX_HANDSHAKES, open_port
 from raftmft.cluster.secret_door import TROUBLE, Standing
-from raftmft.core.errors import ConfigError, RaftmftError
+from raftmft.errors import ConfigError, RaftmftError
 from raftmft.node.auto.environment import Auto
 from raftmft.node.host.datadir import LOST_FOUND, DataDir
 from raftmft.node.host.preflight import check_host

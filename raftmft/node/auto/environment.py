@@ -12,13 +12,13 @@ from pathlib import Path
 from typing import Any
 
 from raftmft.cluster.secret_door import SecretDoor
-from raftmft.core.addresses import host_of
-from raftmft.core.errors import ConfigError
 from raftmft.core.members import MAX_MEMBERS
 from raftmft.core.names import NAME_RULE, user_name_problem
-from raftmft.core.texts import text_of_bytes
+from raftmft.errors import ConfigError
 from raftmft.node.host.settings import Settings, parse, render
 from raftmft.node.resources.common.spelling import FLAGS
+from raftmft.text.addresses import host_of
+from raftmft.text.encodings import text_of_bytes
 
 SECRET, SET = "RAFTMFT_JOIN_SECRET", "RAFTMFT_SET_"
 LEAST_SECRET_CHARS = 32

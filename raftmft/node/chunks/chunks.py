@@ -22,9 +22,10 @@ from raftmft.cluster.fetcher import Fetcher
 from raftmft.cluster.repairer import Repairer
 from raftmft.cluster.replicator import NoSpaceLeft, Replicator
 from raftmft.core import placement
-from raftmft.core.errors import RaftmftError
 from raftmft.core.manifest import EMPTY, ID_SIZE, MAX_STORED, Manifest
 from raftmft.core.names import counted
+from raftmft.errors import RaftmftError
+from raftmft.logs.lines import fields
 from raftmft.node.chunks.coverage import Coverage
 from raftmft.node.chunks.hits import Hits
 from raftmft.node.chunks.inuse import InUse
@@ -33,7 +34,6 @@ from raftmft.node.workers.workers import Worker
 from raftmft.store.disk import SegmentStore
 from raftmft.store.errors import StoreFull
 from raftmft.store.format import Location
-from raftmft.wire.loglines import fields
 
 log = logging.getLogger(__name__)
 

@@ -19,8 +19,8 @@ from raftmft.cluster.holdings import Holdings
 from raftmft.cluster.links import PeerLinks
 from raftmft.cluster.replicator import Replicator
 from raftmft.core import placement
-from raftmft.core.errors import RaftmftError
 from raftmft.core.manifest import ID_SIZE, Manifest, distinct_ids
+from raftmft.errors import RaftmftError
 from raftmft.store.errors import StoreFull
 
 OPERATION = "chunks.durable"

@@ -16,9 +16,9 @@ import trio
 
 from raftmft.core import placement
 from raftmft.core.commands import MemberSpec
-from raftmft.core.errors import RaftmftError
 from raftmft.core.machine import Machine
 from raftmft.core.manifest import CHUNK_SIZE, Manifest, distinct_ids
+from raftmft.errors import RaftmftError
 from raftmft.node.chunks.holders import MAX_IDS
 
 WhoHolds = Callable[[Sequence[bytes], Sequence[str]], Awaitable[dict[str, list[bool] | None]]]

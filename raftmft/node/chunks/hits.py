@@ -21,8 +21,8 @@ import trio
 
 from raftmft.cluster.holdings import Holdings
 from raftmft.cluster.links import PeerLinks
-from raftmft.core.errors import RaftmftError
 from raftmft.core.manifest import ID_SIZE
+from raftmft.errors import RaftmftError
 from raftmft.node.chunks.homes import Homes, ReadIndex
 from raftmft.node.state import ReplicatedState
 

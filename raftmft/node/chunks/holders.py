@@ -11,8 +11,8 @@ from typing import Any
 import trio
 
 from raftmft.cluster.links import PeerLinks
-from raftmft.core.errors import RaftmftError
 from raftmft.core.manifest import ID_SIZE
+from raftmft.errors import RaftmftError
 
 OPERATION = "chunks.held"
 MAX_IDS = 2048

@@ -25,10 +25,10 @@ from typing import Any
 
 import trio
 
-from raftmft.core.errors import RaftmftError
 from raftmft.core.manifest import distinct_ids
 from raftmft.core.references import Published, References
 from raftmft.core.schema import open_reader
+from raftmft.errors import RaftmftError
 
 HOME_CHUNKS = 1 << 19
 """A set that is made anew has half of it, so that it seldom must be."""

@@ -24,8 +24,8 @@ from typing import Any
 
 import trio
 
-from raftmft.core.errors import RaftmftError
 from raftmft.core.manifest import EMPTY, ID_SIZE, Manifest
+from raftmft.errors import RaftmftError
 
 OPERATION = "chunks.in_use"
 MAX_KEYS = 8192

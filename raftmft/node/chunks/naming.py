@@ -9,8 +9,8 @@ from contextlib import closing
 import trio
 
 from raftmft.core.contents import Positioned, all_contents, all_positions
-from raftmft.core.errors import RaftmftError
 from raftmft.core.schema import open_reader
+from raftmft.errors import RaftmftError
 from raftmft.node.chunks.health import ReadIndex
 from raftmft.node.chunks.inuse import key_of, keys_of
 from raftmft.node.chunks.restraint import Restraint

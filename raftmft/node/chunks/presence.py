@@ -11,9 +11,9 @@ from collections.abc import Callable, Mapping, Sequence
 
 import trio
 
-from raftmft.core.errors import RaftmftError
 from raftmft.core.manifest import Manifest, distinct_ids
 from raftmft.core.outcome import Code
+from raftmft.errors import RaftmftError
 from raftmft.node.chunks.health import ReadIndex, WhoHolds
 from raftmft.node.chunks.holders import MAX_IDS
 from raftmft.node.errors import Rejected

@@ -14,12 +14,12 @@ from collections.abc import Callable
 
 import trio
 
-from raftmft.core.errors import RaftmftError
+from raftmft.errors import RaftmftError
+from raftmft.logs.lines import fields
 from raftmft.node.workers.workers import Worker
 from raftmft.store.disk import SegmentStore
 from raftmft.store.errors import StoreBroken
 from raftmft.store.format import parse_segment_name
-from raftmft.wire.loglines import fields
 
 log = logging.getLogger(__name__)
 

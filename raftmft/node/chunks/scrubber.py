@@ -26,13 +26,13 @@ import trio
 from raftmft.cluster.certificates import write_file
 from raftmft.cluster.holdings import Holdings
 from raftmft.cluster.repairer import Repairer
-from raftmft.core.errors import RaftmftError
+from raftmft.errors import RaftmftError
+from raftmft.logs.lines import fields
 from raftmft.store import walk
 from raftmft.store.disk import SegmentStore
 from raftmft.store.format import MAX_SEGMENT, Location
 from raftmft.store.walk import Copy, SegmentWalk
 from raftmft.wire.frames import NONSENSE, unpack
-from raftmft.wire.loglines import fields
 
 BURST_BYTES = 64 << 20
 REST, REST_ASKED = 4.0, 1.0

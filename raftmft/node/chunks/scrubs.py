@@ -8,7 +8,7 @@ from typing import Any
 import trio
 
 from raftmft.cluster.links import PeerLinks
-from raftmft.core.errors import RaftmftError
+from raftmft.errors import RaftmftError
 from raftmft.node.chunks.scrubber import Scrubber
 
 STANDING, BEGIN = "scrub.standing", "scrub.begin"

@@ -18,12 +18,12 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Any
 
+from raftmft.coordination.swim import Disk, Load
 from raftmft.core.manifest import CHUNK_SIZE
-from raftmft.core.membership import Disk, Load
 from raftmft.core.placement import write_quorum
+from raftmft.logs.lines import fields
 from raftmft.store.reserve import floor_bytes, reserve_bytes
 from raftmft.store.space import Usage
-from raftmft.wire.loglines import fields
 
 log = logging.getLogger(__name__)
 

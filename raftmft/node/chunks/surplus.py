@@ -21,9 +21,9 @@ from raftmft.cluster.holdings import ChunkDamaged, Holdings
 from raftmft.cluster.links import PeerLinks
 from raftmft.core import placement
 from raftmft.core.contents import all_contents
-from raftmft.core.errors import RaftmftError
 from raftmft.core.manifest import ID_SIZE, Manifest
 from raftmft.core.schema import open_reader
+from raftmft.errors import RaftmftError
 from raftmft.node.chunks.inuse import key_of, keys_of
 from raftmft.node.chunks.restraint import Restraint
 from raftmft.store.disk import SegmentStore

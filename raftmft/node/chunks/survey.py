@@ -21,9 +21,9 @@ import trio
 from raftmft.cluster.links import PeerLinks
 from raftmft.cluster.repairer import Repairer
 from raftmft.core.contents import Reference
-from raftmft.core.errors import RaftmftError
 from raftmft.core.inspection import Label
 from raftmft.core.manifest import ID_SIZE, Manifest
+from raftmft.errors import RaftmftError
 from raftmft.node.chunks.health import OK, Health, Inquiry, Placing, ReadIndex, WhoHolds, add_part, parts
 from raftmft.node.state import ReplicatedState
 

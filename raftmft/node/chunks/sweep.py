@@ -34,7 +34,6 @@ from raftmft.cluster.holdings import Holdings
 from raftmft.cluster.links import PeerLinks
 from raftmft.core import commands as c
 from raftmft.core.contents import all_contents
-from raftmft.core.errors import RaftmftError
 from raftmft.core.evidence_commands import SyslogSent
 from raftmft.core.features import SECOND
 from raftmft.core.machine import Entry
@@ -42,6 +41,8 @@ from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Outcome
 from raftmft.core.retention_commands import RetentionTick
 from raftmft.core.schema import open_reader
+from raftmft.errors import RaftmftError
+from raftmft.logs.lines import fields
 from raftmft.node.chunks.inuse import MAX_KEYS, OPERATION, InUse, key_of, keys_of, pack_keys, unpack_keys
 from raftmft.node.chunks.marks import Marks
 from raftmft.node.chunks.restraint import WORK_SHARE, Restraint
@@ -50,7 +51,6 @@ from raftmft.node.epoch import Epoch
 from raftmft.node.state import ReplicatedState
 from raftmft.store.disk import SegmentStore
 from raftmft.store.format import Location
-from raftmft.wire.loglines import fields
 
 log = logging.getLogger(__name__)
 

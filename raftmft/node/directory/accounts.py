@@ -21,12 +21,12 @@ import trio
 
 from raftmft.cluster.certificates import SealBroken
 from raftmft.core.bans import parse_host
-from raftmft.core.errors import NotApplied
 from raftmft.core.keylimits import admits, parse_key_line
 from raftmft.core.keys import fingerprint_of
 from raftmft.core.names import user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.core.tenants.terms import DIRECTORY, GROUP, USER, Change, Fields
+from raftmft.errors import NotApplied
 from raftmft.node.directory.entries import NOBODY, Entry, account_name
 from raftmft.node.directory.servers import Servers
 from raftmft.node.errors import Rejected

@@ -15,14 +15,14 @@ from dataclasses import replace
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
-from raftmft import outbound_tls
-from raftmft.core.errors import NotApplied
 from raftmft.core.names import clipped
+from raftmft.errors import NotApplied
 from raftmft.node.directory import lockouts
 from raftmft.node.directory.entries import NOBODY, SEVERAL, STATUS_ATTRIBUTES, Entry, entry_of
 from raftmft.node.directory.lockouts import Attributes, Policy
 from raftmft.node.directory.refusals import POLICY_CONTROL, reason_for
 from raftmft.node.resources.directories import PORTS, Directory
+from raftmft.outbound import tls
 
 with warnings.catch_warnings(action="ignore", category=DeprecationWarning):  # of the names it takes from pyasn1
     import ldap3
@@ -249,7 +249,7 @@ class _Wire(ldap3.Tls):
 
 @functools.lru_cache(MAX_CONTEXTS)
 def _context(authority: str) -> ssl.SSLContext:
-    return outbound_tls.client_context(authority or None)
+    return tls.client_context(authority or None)
 
 
 def _filled(template: str, name: str, dn: str = "") -> str:

@@ -11,10 +11,10 @@ import logging
 from collections.abc import Iterable
 
 from raftmft.beat import beat
-from raftmft.core.errors import RaftmftError
+from raftmft.errors import RaftmftError
+from raftmft.logs.lines import fields
 from raftmft.node.directory.accounts import Directories
 from raftmft.node.workers.workers import Workers
-from raftmft.wire.loglines import fields
 
 log = logging.getLogger(__name__)
 

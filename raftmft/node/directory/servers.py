@@ -18,10 +18,10 @@ from typing import Generic, TypeVar
 import trio
 from argon2.low_level import Type, hash_secret_raw
 
-from raftmft.core.errors import NotApplied
+from raftmft.errors import NotApplied
+from raftmft.logs.lines import fields
 from raftmft.node.directory.entries import NOBODY, Entry
 from raftmft.node.resources.directories import Directory
-from raftmft.wire.loglines import fields
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")

@@ -14,9 +14,8 @@ from raftmft.cluster.gossip import Gossip
 from raftmft.cluster.links import PeerLinks
 from raftmft.cluster.relay import FRESH_S
 from raftmft.cluster.tls import TlsStream
-from raftmft.core.addresses import address_text
-from raftmft.core.errors import ConfigError, RaftmftError
 from raftmft.core.members import MemberRow
+from raftmft.errors import ConfigError, RaftmftError
 from raftmft.node.doctor import host, network
 from raftmft.node.doctor.finding import OK, PROBLEM, WARNING, Finding, judged
 from raftmft.node.doctor.network import LIMIT_S
@@ -26,6 +25,7 @@ from raftmft.node.host.settings import Settings
 from raftmft.node.host.spare import read_spare
 from raftmft.node.members.copies import count_copies
 from raftmft.node.members.view import ClusterView
+from raftmft.text.addresses import address_text
 
 CLOCK, CALL_BACK = "doctor.clock", "doctor.call_back"
 SKEW_S, HOST_LIMIT_S = 1.0, 10.0

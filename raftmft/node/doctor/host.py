@@ -10,7 +10,7 @@ import time
 from datetime import UTC, datetime
 
 from raftmft.cluster.certificates import expires_at
-from raftmft.core.errors import RaftmftError
+from raftmft.errors import RaftmftError
 from raftmft.node.chunks.space import FILLING_SHARE, LEAST_ROOM_BYTES, look_at
 from raftmft.node.doctor.finding import PROBLEM, Finding, judged
 from raftmft.node.host.datadir import DataDir

@@ -9,8 +9,8 @@ from contextlib import suppress
 
 import trio
 
-from raftmft.core.addresses import address_text
 from raftmft.node.doctor.finding import OK, PROBLEM, Finding, judged
+from raftmft.text.addresses import address_text
 
 LIMIT_S, SLOW_DNS_S = 3.0, 1.0
 Look = Callable[[], Awaitable[list[Finding]]]

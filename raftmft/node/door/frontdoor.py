@@ -25,6 +25,7 @@ import trio
 from raftmft.cluster.accepting import accept
 from raftmft.cluster.limited_log import LimitedLog
 from raftmft.core.bans import Address, Network, covers, parse_host
+from raftmft.logs.lines import fields
 from raftmft.node.door import early_drop
 from raftmft.node.door.doorrules import DoorRules
 from raftmft.node.door.origins import Origins
@@ -33,7 +34,6 @@ from raftmft.node.host import filters
 from raftmft.node.workers.workers import Worker, Workers
 from raftmft.store import descriptors
 from raftmft.wire.frames import FrameError
-from raftmft.wire.loglines import fields
 from raftmft.wire.proxy_header import MAX_BYTES, HeaderReader
 from raftmft.wire.refusal import NO_QUORUM, refusal
 

@@ -10,10 +10,10 @@ import trio
 from raftmft.core.audit import AuditLog
 from raftmft.core.audit_tree import Draft, draft
 from raftmft.core.command_base import FIFTH
-from raftmft.core.errors import RaftmftError
 from raftmft.core.evidence.packs import fitting
 from raftmft.core.evidence_commands import AuditPack
 from raftmft.core.options import KEEP_RECORDS_KEY
+from raftmft.errors import RaftmftError
 from raftmft.node.chunks.contents import Contents
 from raftmft.node.chunks.restraint import WORK_SHARE
 from raftmft.node.epoch import Epoch

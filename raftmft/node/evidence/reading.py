@@ -10,8 +10,8 @@ from typing import TypeVar
 import trio
 
 from raftmft.core.audit import AuditLog
-from raftmft.core.errors import RaftmftError
 from raftmft.core.schema import open_reader
+from raftmft.errors import RaftmftError
 
 T = TypeVar("T")
 MAX_THREADS = 2

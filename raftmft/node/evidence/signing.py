@@ -13,9 +13,9 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey,
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat, load_ssh_public_key
 
 from raftmft.core.audit import FIELDS, line_of
-from raftmft.core.errors import RaftmftError
 from raftmft.core.evidence.merkle import climb, leaf_of
 from raftmft.core.evidence.wanted import Record
+from raftmft.errors import RaftmftError
 
 FORMAT = "raftmft audit checkpoint 1"
 SIGNED = {"format": str, "cluster": str, "cluster_id": str, "time": str, "records": int, "root": str}

@@ -21,24 +21,25 @@ from functools import partial
 
 import trio
 
-from raftmft import __version__, outbound_tls
+from raftmft import __version__
 from raftmft.cluster.certificates import SealBroken
-from raftmft.core.addresses import address_of
 from raftmft.core.audit import AuditLog
 from raftmft.core.custody import Receiver
-from raftmft.core.errors import ConfigError, RaftmftError
 from raftmft.core.evidence.formats import cef_line, json_line, syslog_frame
 from raftmft.core.evidence_commands import SyslogSent, SyslogSet
 from raftmft.core.machine import Entry
 from raftmft.core.names import clipped
 from raftmft.core.safety_commands import PlanStep
+from raftmft.errors import ConfigError, RaftmftError
+from raftmft.logs.lines import fields
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected
 from raftmft.node.evidence.reading import AuditReader
 from raftmft.node.host.memory_file import memory_file
 from raftmft.node.keys.vault import Vault
 from raftmft.node.state import ReplicatedState
-from raftmft.wire.loglines import fields
+from raftmft.outbound import tls
+from raftmft.text.addresses import address_of
 
 log = logging.getLogger(__name__)
 
@@ -57,7 +58,7 @@ Stream = trio.SSLStream[trio.SocketStream]
 def tls_context(ca: str, identity: bytes) -> ssl.SSLContext:
     """Trusts only `ca`; shows `identity`, a certificate and its key, if there is one. Both are PEM. ConfigError."""
     try:
-        context = outbound_tls.client_context(ca, require_close_notify=True)
+        context = tls.client_context(ca, require_close_notify=True)
     except ValueError:
         raise ConfigError("ca holds no certificate; give that of the receiver's authority, as PEM") from None
     if identity:

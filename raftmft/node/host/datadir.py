@@ -23,7 +23,7 @@ from blake3 import blake3
 
 from raftmft.cluster.certificates import CertificateFiles, write_file
 from raftmft.core.commands import MemberSpec
-from raftmft.core.errors import ConfigError
+from raftmft.errors import ConfigError
 from raftmft.node.host import jsonfile
 from raftmft.node.host.owner import as_owner, user_text
 

@@ -11,8 +11,8 @@ import os
 import stat
 from pathlib import Path
 
-from raftmft.core.errors import ConfigError
-from raftmft.wire.loglines import LineFormatter, fields, log_what_nobody_catches
+from raftmft.errors import ConfigError
+from raftmft.logs.lines import LineFormatter, fields, log_what_nobody_catches
 
 log = logging.getLogger(__name__)
 

@@ -14,7 +14,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import raftmft
-from raftmft.core.errors import ConfigError
+from raftmft.errors import ConfigError
 
 
 @contextmanager

@@ -8,11 +8,11 @@ import socket
 from contextlib import ExitStack
 
 from raftmft.cluster.listener import open_port
-from raftmft.core.addresses import address_text
-from raftmft.core.errors import ConfigError
+from raftmft.errors import ConfigError
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
 from raftmft.node.host.sockets import MAX_SOCKET_PATH_BYTES
+from raftmft.text.addresses import address_text
 
 LEAST_FILES = 256
 _PR_CAP_AMBIENT, _PR_CAP_AMBIENT_RAISE, _PR_CAP_AMBIENT_CLEAR_ALL = 47, 2, 4

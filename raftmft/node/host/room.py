@@ -14,9 +14,9 @@ import threading
 from collections.abc import Callable
 from pathlib import Path
 
-from raftmft.core.errors import RaftmftError
+from raftmft.errors import RaftmftError
+from raftmft.logs.lines import fields
 from raftmft.store.reserve import floor_bytes
-from raftmft.wire.loglines import fields
 
 log = logging.getLogger(__name__)
 

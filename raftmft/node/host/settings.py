@@ -14,11 +14,11 @@ from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
-from raftmft.core.addresses import is_web_address
-from raftmft.core.errors import ConfigError
 from raftmft.core.names import NAME_RULE, user_name_problem
-from raftmft.core.texts import text_of_bytes
+from raftmft.errors import ConfigError
 from raftmft.node.resources.common.spelling import flag_of
+from raftmft.text.addresses import is_web_address
+from raftmft.text.encodings import text_of_bytes
 
 if TYPE_CHECKING:
     from raftmft.node.resources.common.model import Resource

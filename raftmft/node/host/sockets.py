@@ -8,10 +8,10 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from raftmft.cluster.listener import open_port
-from raftmft.core.addresses import address_text
-from raftmft.core.errors import ConfigError
+from raftmft.errors import ConfigError
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
+from raftmft.text.addresses import address_text
 
 MAX_SOCKET_PATH_BYTES = 107
 

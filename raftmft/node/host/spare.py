@@ -28,11 +28,11 @@ from cryptography.exceptions import InvalidSignature
 from raftmft.cluster.certificates import load_member, write_file
 from raftmft.cluster.keyring import KeyRing, KeysLost
 from raftmft.cluster.renewing import settle
-from raftmft.core.errors import RaftmftError
+from raftmft.errors import RaftmftError
+from raftmft.logs.lines import fields
 from raftmft.node.host.aside import set_aside
 from raftmft.node.host.datadir import DataDir, SeedDamaged
 from raftmft.wire.frames import FrameError, unpack
-from raftmft.wire.loglines import fields
 
 log = logging.getLogger(__name__)
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from raftmft.core.amounts import size_text
 from raftmft.core.hostkeys import CURRENT, NEXT, HostKey
 from raftmft.core.members import MemberRow
 from raftmft.core.names import counted
@@ -12,6 +11,7 @@ from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse
 from raftmft.node.impact.report import Amount, Impact, some_of
 from raftmft.node.members.status import Facts
+from raftmft.text.amounts import size_text
 
 
 def member_removal(facts: Facts, member: MemberRow, stored: Amount, force: bool) -> Impact:

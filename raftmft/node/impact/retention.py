@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from raftmft.core.amounts import duration_text, size_text
 from raftmft.core.command_base import FIFTH
 from raftmft.core.keeping.policies import FOREVER_S, MAX_GAP_MS, Policy
 from raftmft.core.machine import Machine
@@ -13,6 +12,7 @@ from raftmft.core.retention_commands import RetentionSet
 from raftmft.core.state import Refuse
 from raftmft.node.impact.report import Amount, Impact
 from raftmft.node.impact.view import StateView
+from raftmft.text.amounts import duration_text, size_text
 
 # The files at or below one hold (?1) that no other hold of the tree (?2) covers, and that were published before ?4.
 # A file that the policy has not scanned yet has no row in `ages`, and is as old as its ctime.

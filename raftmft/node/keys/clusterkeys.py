@@ -21,15 +21,15 @@ from raftmft.cluster.keyring import KeyRing
 from raftmft.cluster.links import PeerLinks, PeerUnreachable, RequestFailed, RequestLost
 from raftmft.cluster.rotation import Rotation
 from raftmft.core.commands import Command, KeyRotate, Refound
-from raftmft.core.errors import RaftmftError
 from raftmft.core.machine import Entry
 from raftmft.core.options import ENCRYPTION_KEY, ON
 from raftmft.core.outcome import Outcome
+from raftmft.errors import RaftmftError
+from raftmft.logs.lines import fields
 from raftmft.node.host.datadir import Seed
 from raftmft.node.keys.sshkeys import split_keys
 from raftmft.node.keys.vault import AUTHORITY_KEY, HOST_KEY, first, sealed_anew
 from raftmft.node.state import ReplicatedState
-from raftmft.wire.loglines import fields
 
 log = logging.getLogger(__name__)
 

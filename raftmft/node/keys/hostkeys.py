@@ -17,9 +17,9 @@ from raftmft.beat import beat
 from raftmft.cluster.certificates import seal
 from raftmft.cluster.keyring import KeyMissing
 from raftmft.core.commands import HostKeyChange
-from raftmft.core.errors import RaftmftError
 from raftmft.core.hostkeys import ADD, CURRENT, ECDSA, ED25519, LEAD, PREVIOUS, RSA, HostKey, after
 from raftmft.core.state import Refuse
+from raftmft.errors import RaftmftError
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected
 from raftmft.node.keys.clusterkeys import ClusterKeys

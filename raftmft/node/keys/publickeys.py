@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives import serialization
 
 from raftmft.core.keylimits import split_options
 from raftmft.core.keys import KEY_TYPES, MAX_LINE_CHARS, fields_of
-from raftmft.core.texts import unquoted
+from raftmft.text.encodings import unquoted
 
 MAX_CHARS = 1 << 20
 _PRIVATE = re.compile(r"PRIVATE KEY-----|PRIVATE KEY ----|^PuTTY-User-Key-File", re.MULTILINE)

@@ -16,10 +16,10 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from raftmft.core.errors import ConfigError
 from raftmft.core.hostkeys import ECDSA, ED25519, RSA
 from raftmft.core.keys import parse_key
 from raftmft.core.state import Refuse
+from raftmft.errors import ConfigError
 
 MAX_BYTES = 16_384
 """Of a private key file: one of 16,384 bits RSA has 12 KiB."""

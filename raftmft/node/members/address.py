@@ -12,14 +12,14 @@ import logging
 from collections.abc import Callable
 
 from raftmft.beat import beat
-from raftmft.core.addresses import address_text
 from raftmft.core.commands import MemberSet, MemberZone
-from raftmft.core.errors import RaftmftError
 from raftmft.core.features import SECOND
+from raftmft.errors import RaftmftError
+from raftmft.logs.lines import fields
 from raftmft.node.epoch import Epoch
 from raftmft.node.host.settings import Settings
 from raftmft.node.members.roster import Roster
-from raftmft.wire.loglines import fields
+from raftmft.text.addresses import address_text
 
 log = logging.getLogger(__name__)
 

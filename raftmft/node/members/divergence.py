@@ -15,12 +15,12 @@ from typing import Protocol
 import trio
 
 from raftmft.core.divergence import Claim, Difference, Jury, Pace
-from raftmft.core.errors import RaftmftError
 from raftmft.core.schema import digest, open_reader
+from raftmft.errors import RaftmftError
+from raftmft.logs.lines import fields
 from raftmft.node.state import ReplicatedState
 from raftmft.raft.replica import RaftStatus
 from raftmft.wire.digests import decode_claims, encode_claims
-from raftmft.wire.loglines import fields
 
 log = logging.getLogger(__name__)
 

@@ -13,7 +13,7 @@ from typing import Any
 import trio
 
 from raftmft.cluster.links import PeerLinks
-from raftmft.core.errors import RaftmftError
+from raftmft.errors import RaftmftError
 from raftmft.node.members.sparing import why_needed
 from raftmft.node.members.status import Facts, describe
 

@@ -13,8 +13,8 @@ import trio
 from raftmft.cluster.hello import PeerUnreachable
 from raftmft.cluster.links import PeerLinks, RequestFailed, RequestLost
 from raftmft.cluster.repairer import Repairer
-from raftmft.core.errors import NoQuorum, RaftmftError
 from raftmft.core.manifest import CHUNK_SIZE
+from raftmft.errors import NoQuorum, RaftmftError
 from raftmft.node.members.roster import Roster
 from raftmft.raft.driver import RaftDriver
 

@@ -11,12 +11,12 @@ import trio
 
 from raftmft.cluster.certificates import CertificateFiles, fingerprint_of_pem
 from raftmft.cluster.secret_door import LIMIT_S, Standing
-from raftmft.core.addresses import address_text
 from raftmft.core.commands import TokenCreate
-from raftmft.core.errors import RaftmftError
+from raftmft.errors import RaftmftError
 from raftmft.node.epoch import Epoch
 from raftmft.node.host.datadir import Seed
 from raftmft.node.members.view import ClusterView
+from raftmft.text.addresses import address_text
 from raftmft.wire.joining import proof_key
 from raftmft.wire.token import MAX_ADDRESSES, SECRET_BYTES, JoinToken, encode_token, hash_of
 

@@ -19,10 +19,10 @@ import trio
 from raftmft.beat import beat
 from raftmft.core import features
 from raftmft.core.commands import Bootstrap, Envelope, ExpireMember, FeatureRaise, MemberReady
-from raftmft.core.errors import RaftmftError
+from raftmft.errors import RaftmftError
+from raftmft.logs.lines import fields
 from raftmft.node.state import ReplicatedState
 from raftmft.raft.driver import RaftDriver
-from raftmft.wire.loglines import fields
 
 log = logging.getLogger(__name__)
 

@@ -30,7 +30,7 @@ from raftmft.cluster.joining import ask_to_join
 from raftmft.cluster.renewing import is_due, prepare, take, utc
 from raftmft.cluster.succession import succeed
 from raftmft.core.commands import CertAdd, CertRetire
-from raftmft.core.errors import NotApplied, OutcomeUnknown, RaftmftError
+from raftmft.errors import NotApplied, OutcomeUnknown, RaftmftError
 from raftmft.node.epoch import Epoch
 from raftmft.node.state import ReplicatedState
 from raftmft.wire.joining import RenewRequest, statement

@@ -30,11 +30,11 @@ from raftmft.core.members import MAX_MEMBERS, MemberRow
 from raftmft.core.outcome import Outcome
 from raftmft.core.safety_commands import PlanStep
 from raftmft.core.tenant_commands import Arrange
+from raftmft.logs.lines import fields
 from raftmft.node.host.datadir import Seed
 from raftmft.node.host.spare import Other
 from raftmft.node.state import ReplicatedState
 from raftmft.wire.frames import FrameError, unpack
-from raftmft.wire.loglines import fields
 from raftmft.wire.peer import Chain
 
 log = logging.getLogger(__name__)

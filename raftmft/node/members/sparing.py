@@ -6,10 +6,10 @@ from collections.abc import Callable
 from typing import Any
 
 from raftmft.cluster.links import PeerLinks, RequestFailed
-from raftmft.core.errors import RaftmftError
 from raftmft.core.members import MemberRow
 from raftmft.core.names import counted
 from raftmft.core.placement import least_holders, write_quorum
+from raftmft.errors import RaftmftError
 from raftmft.node.members.status import Facts, hindrance
 
 RELAYS = "door.relays"

@@ -15,10 +15,10 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass
 from typing import Any
 
-from raftmft.core import routing
+from raftmft.coordination import routing
+from raftmft.coordination.swim import Disk, Load
 from raftmft.core.features import FIRST
 from raftmft.core.members import MemberRow
-from raftmft.core.membership import Disk, Load
 from raftmft.core.names import counted
 from raftmft.node.chunks.space import files_bytes, percent_full, told
 from raftmft.node.members import losses

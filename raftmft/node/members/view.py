@@ -9,9 +9,10 @@ from typing import Any
 import trio
 
 from raftmft.cluster.gossip import Gossip
-from raftmft.core import placement, routing
+from raftmft.coordination import routing
+from raftmft.coordination.swim import Load, MemberView
+from raftmft.core import placement
 from raftmft.core.members import MemberRow
-from raftmft.core.membership import Load, MemberView
 from raftmft.node.chunks.health import content_totals
 from raftmft.node.host.datadir import Seed
 from raftmft.node.members.roster import Roster

@@ -47,18 +47,18 @@ from raftmft.cluster.certificates import (
 from raftmft.cluster.joining import Lost, ask
 from raftmft.cluster.keyring import KeyRing
 from raftmft.core import features
-from raftmft.core.addresses import address_text
-from raftmft.core.errors import MemberRemoved, PromisesLost, RaftmftError
 from raftmft.core.returning import NOT_LISTED
+from raftmft.errors import MemberRemoved, PromisesLost, RaftmftError
+from raftmft.logs.lines import fields
 from raftmft.node.host.aside import set_aside
 from raftmft.node.host.datadir import DataDir, sync_folder
 from raftmft.node.host.settings import Settings
 from raftmft.node.host.spare import Other, read_spare
 from raftmft.node.offline.joining import seed_of
+from raftmft.text.addresses import address_text
 from raftmft.wire import joining
 from raftmft.wire.frames import FrameError, unpack
 from raftmft.wire.joining import Admitted, ReturnRequest
-from raftmft.wire.loglines import fields
 from raftmft.wire.token import SECRET_BYTES, JoinToken
 
 log = logging.getLogger(__name__)

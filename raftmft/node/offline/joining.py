@@ -16,7 +16,7 @@ from raftmft.cluster.certificates import Issued, make_key, public_key_of
 from raftmft.cluster.joining import ask_to_join
 from raftmft.core import features
 from raftmft.core.commands import MemberSpec
-from raftmft.core.errors import RaftmftError
+from raftmft.errors import RaftmftError
 from raftmft.node.host.clock import now_ms
 from raftmft.node.host.datadir import DataDir, Seed
 from raftmft.node.host.settings import Settings

@@ -20,10 +20,10 @@ from pathlib import Path
 from raftmft.cluster.certificates import CLUSTER_KEY_SIZE, SealBroken, expires_at, seal, unseal
 from raftmft.cluster.keyring import KeyRing, RingKey, name_of
 from raftmft.core.commands import Envelope, MemberSpec, Refound
-from raftmft.core.errors import ConfigError
 from raftmft.core.machine import Machine, discard
 from raftmft.core.members import MemberRow
 from raftmft.core.schema import check_format
+from raftmft.errors import ConfigError
 from raftmft.node.host.datadir import DataDir, Seed
 from raftmft.node.host.owner import as_owner
 from raftmft.node.keys.vault import AUTHORITY_KEY, HOST_KEY, sealed_anew

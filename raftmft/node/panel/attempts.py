@@ -8,11 +8,11 @@ from contextlib import contextmanager
 
 import trio
 
-from raftmft.core.addresses import address_text
 from raftmft.core.admins import actor_of
-from raftmft.core.errors import RaftmftError
+from raftmft.errors import RaftmftError
 from raftmft.node.admin.api import TOO_OFTEN, Call
 from raftmft.node.errors import Rejected
+from raftmft.text.addresses import address_text
 
 MAX_FAILURES, FORGIVEN_EVERY_S = 10, 10.0
 MAX_AT_ONCE = 16

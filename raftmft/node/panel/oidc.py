@@ -20,9 +20,9 @@ from raftmft.cluster.certificates import SealBroken, seal, unseal
 from raftmft.cluster.limited_log import LimitedLog
 from raftmft.core.admin_commands import AdminVouched
 from raftmft.core.admins import Provider
-from raftmft.core.errors import RaftmftError
 from raftmft.core.names import clipped
 from raftmft.core.outcome import Code
+from raftmft.errors import RaftmftError
 from raftmft.node.admin.admins import CALLBACK
 from raftmft.node.admin.api import ANYBODY, STRANGER, Call, Operation
 from raftmft.node.epoch import Epoch

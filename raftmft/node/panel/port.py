@@ -7,7 +7,6 @@ from typing import Any
 import trio
 from starlette.responses import JSONResponse
 
-from raftmft.core.amounts import duration_of, size_of
 from raftmft.core.command_base import THIRD
 from raftmft.node.admin import server
 from raftmft.node.admin.api import ANYBODY, MANAGER, Call, Operation, build
@@ -27,6 +26,7 @@ from raftmft.node.panel.passwords import Passwords
 from raftmft.node.panel.pulse import Pulse
 from raftmft.node.panel.tickets import Tickets
 from raftmft.node.resources.access import is_private_way
+from raftmft.text.amounts import duration_of, size_of
 
 
 class AdminPort:

@@ -12,25 +12,25 @@ from authlib.integrations.base_client import BaseApp, FrameworkIntegration, OAut
 from authlib.integrations.requests_client import OAuth2Session
 from joserfc.errors import JoseError
 
-from raftmft import outbound_https
 from raftmft.core.admins import Provider
 from raftmft.core.names import clipped
 from raftmft.core.outcome import Code
 from raftmft.node.errors import Rejected
 from raftmft.node.panel.claims import NAME_CLAIMS, is_overage, values_in
 from raftmft.node.resources.access import is_private_way
+from raftmft.outbound import https
 from raftmft.wire.frames import NONSENSE
 
 ANSWER_LIMIT_S = 10
 MAX_ANSWER_BYTES = 1 << 20
-_read_bounded = outbound_https.bounded_reader(MAX_ANSWER_BYTES, ANSWER_LIMIT_S)
+_read_bounded = https.bounded_reader(MAX_ANSWER_BYTES, ANSWER_LIMIT_S)
 _FAILURES = (AuthlibBaseError, JoseError, OSError, RecursionError, *NONSENSE)
 
 
 class _Session(OAuth2Session):
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
-        outbound_https.configure(self)
+        https.configure(self)
         self.hooks["response"].append(_read_bounded)
 
 
@@ -72,7 +72,7 @@ def _userinfo(app: _App, access_token: str, id_claims: dict[str, Any]) -> dict[s
     if not access_token.isprintable():  # the HTTP client would quote it in its error
         raise ValueError("the access token is malformed")
     token = {"access_token": access_token, "token_type": "Bearer", "userinfo": id_claims}
-    return dict(app.userinfo(token=token, hooks={"response": [outbound_https.require_ok, _read_bounded]}))
+    return dict(app.userinfo(token=token, hooks={"response": [https.require_ok, _read_bounded]}))
 
 
 @contextmanager

@@ -17,8 +17,8 @@ import msgpack
 import trio
 
 from raftmft.cluster.links import PeerLinks
-from raftmft.core.addresses import is_web_address
-from raftmft.core.errors import RaftmftError
+from raftmft.errors import RaftmftError
+from raftmft.text.addresses import is_web_address
 from raftmft.wire.frames import NONSENSE, unpack
 
 EVERY_S, KEPT_S = 5, 3600

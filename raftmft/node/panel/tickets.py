@@ -15,8 +15,8 @@ from starlette.responses import Response
 from raftmft.core.admin_commands import AdminSignOut, AdminStay
 from raftmft.core.admins import actor_of
 from raftmft.core.command_base import Command
-from raftmft.core.errors import RaftmftError
 from raftmft.core.signins import SignIn
+from raftmft.errors import RaftmftError
 from raftmft.node.admin.api import V1, Caller
 from raftmft.node.admin.tokens import WAIT_LIMIT_S, Tokens, make_secret, render
 from raftmft.node.epoch import Epoch

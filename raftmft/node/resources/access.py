@@ -8,7 +8,6 @@ from urllib.parse import urlsplit
 
 from pydantic import AfterValidator, Field
 
-from raftmft.core.addresses import is_web_address, network_text
 from raftmft.core.admin_tokens import ADMIN_ROLES
 from raftmft.core.bans import MAX_REASON_CHARS, danger_of, parse_network
 from raftmft.core.keys import parse_key
@@ -17,6 +16,7 @@ from raftmft.core.user_cas import MAX_REVOKED_CHARS
 from raftmft.node.keys.publickeys import read_public_key
 from raftmft.node.resources.common import values
 from raftmft.node.resources.common.model import Resource
+from raftmft.text.addresses import is_web_address, network_text
 
 CLIENT_SECRET = "oidc client secret"
 """The name under which the provider's secret is sealed."""

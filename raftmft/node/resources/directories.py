@@ -13,12 +13,12 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 from pydantic import AfterValidator, Field, create_model
 
-from raftmft import outbound_tls
 from raftmft.core.names import clipped
 from raftmft.node.resources.common import values
 from raftmft.node.resources.common.model import Fields, Resource, model_of
 from raftmft.node.resources.common.values import Flag, Read, Text
 from raftmft.node.resources.tenants import User
+from raftmft.outbound import tls
 
 SEALED = "sealed_secret"
 """The field with the encrypted bind password, which is never shown."""
@@ -85,7 +85,7 @@ def _server(url: str) -> str:
 
 def _certificates(pem: str) -> str:
     try:
-        found = x509.load_pem_x509_certificates(outbound_tls.certificates_in(pem).encode())
+        found = x509.load_pem_x509_certificates(tls.certificates_in(pem).encode())
     except (ValueError, x509.InvalidVersion):
         raise ValueError("give the text of a certificate in PEM, from -----BEGIN CERTIFICATE----- on") from None
     return "".join(certificate.public_bytes(Encoding.PEM).decode() for certificate in found)

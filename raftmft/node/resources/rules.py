@@ -14,7 +14,6 @@ from zoneinfo import ZoneInfo
 from cronsim import CronSim, CronSimError
 from pydantic import AfterValidator, Field
 
-from raftmft.core.amounts import duration_of
 from raftmft.core.names import clipped
 from raftmft.core.prepared import composed
 from raftmft.core.rules.triggers import INSPECT, SCHEDULE, TRIGGERS, WITH_FILE
@@ -24,6 +23,7 @@ from raftmft.node.actions.kinds import KINDS as ACTIONS
 from raftmft.node.resources.common import values
 from raftmft.node.resources.common.model import MAX_TEXTS, Fields, Resource
 from raftmft.node.resources.common.values import Flag, Size, Text
+from raftmft.text.amounts import duration_of
 
 KINDS = {**INSPECTORS, **ACTIONS}
 MAX_ACTIONS, MAX_TIMEOUT_S = 16, 86_400

@@ -6,10 +6,10 @@ from typing import Annotated, ClassVar, Literal
 
 from pydantic import AfterValidator, Field
 
-from raftmft.core.addresses import address_of, address_text
-from raftmft.core.errors import ConfigError
+from raftmft.errors import ConfigError
 from raftmft.node.resources.common import values
 from raftmft.node.resources.common.model import Resource
+from raftmft.text.addresses import address_of, address_text
 
 MAX_PEM_CHARS = 32_768
 

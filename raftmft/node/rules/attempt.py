@@ -10,7 +10,6 @@ from functools import partial
 
 import trio
 
-from raftmft.core.amounts import duration_of
 from raftmft.core.arrival_commands import EventAction, EventProgress
 from raftmft.core.delivery.files import NO_FILE
 from raftmft.core.delivery.targets import OVERWRITE
@@ -31,6 +30,7 @@ from raftmft.node.keys.vault import Vault
 from raftmft.node.rules import results, specs
 from raftmft.node.rules.facts import told
 from raftmft.node.rules.screener import Screener
+from raftmft.text.amounts import duration_of
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,17 +12,17 @@ from dataclasses import replace
 
 import trio
 
-from raftmft.core.errors import RaftmftError
 from raftmft.core.outcome import Code
 from raftmft.core.rule_commands import EventStep
 from raftmft.core.rules.events import MAX_REQUESTED_DELAY_MS, WAITING, Event
+from raftmft.errors import RaftmftError
+from raftmft.logs.lines import fields
 from raftmft.node.actions.base import Failed
 from raftmft.node.errors import Rejected
 from raftmft.node.host.clock import now_ms
 from raftmft.node.rules.attempt import Attempt, Services
 from raftmft.node.rules.backoff import delay_ms
 from raftmft.node.state import ReplicatedState
-from raftmft.wire.loglines import fields
 
 log = logging.getLogger(__name__)
 

@@ -14,7 +14,6 @@ from contextlib import suppress
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
-from raftmft.core.addresses import address_text
 from raftmft.core.machine import Machine
 from raftmft.core.names import clipped
 from raftmft.core.options import HOSTS_KEY
@@ -25,6 +24,7 @@ from raftmft.node.host.settings import FILE_NAME, Settings
 from raftmft.node.members.status import BrokenRule
 from raftmft.node.rules import references, specs
 from raftmft.node.rules.references import Spec
+from raftmft.text.addresses import address_text
 
 MAX_PROBLEMS = 10
 """Of one rule; further ones are only counted."""

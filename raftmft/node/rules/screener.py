@@ -15,9 +15,7 @@ from functools import partial
 
 import trio
 
-from raftmft.core.amounts import duration_of
 from raftmft.core.commands import Path
-from raftmft.core.errors import RaftmftError
 from raftmft.core.machine import Entry
 from raftmft.core.names import clipped
 from raftmft.core.rule_commands import RuleSet
@@ -26,6 +24,7 @@ from raftmft.core.rules.triggers import INSPECT
 from raftmft.core.safety_commands import PlanStep
 from raftmft.core.screening.scope import Case
 from raftmft.core.screening_commands import HeldVerdict, Verdict
+from raftmft.errors import RaftmftError
 from raftmft.node.actions.base import Failed, Job
 from raftmft.node.actions.inspectors import INSPECTORS, Objection
 from raftmft.node.chunks.contents import Contents
@@ -37,6 +36,7 @@ from raftmft.node.rules.backoff import delay_ms
 from raftmft.node.rules.facts import told
 from raftmft.node.rules.specs import opened
 from raftmft.node.state import ReplicatedState
+from raftmft.text.amounts import duration_of
 
 log = logging.getLogger(__name__)
 

@@ -14,9 +14,9 @@ from contextlib import suppress
 from typing import Any, NamedTuple, Protocol
 
 from raftmft.cluster.certificates import SealBroken
-from raftmft.core.errors import RaftmftError
 from raftmft.core.features import SIXTH, not_yet
 from raftmft.core.rules.triggers import SCHEDULE
+from raftmft.errors import RaftmftError
 from raftmft.node.actions.base import Kind
 from raftmft.node.resources.common import references
 from raftmft.node.resources.common.references import Reference, Values

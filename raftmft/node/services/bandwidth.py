@@ -1,8 +1,8 @@
 """Bandwidth in a node: it tells its workers who is limited and passes their notes on; while it leads, it leases.
 
-The theory is in core/bandwidth.py. Each round begins with a read barrier, and shares out only what had flowed into the
-buckets before that. A majority then still followed this leader, so its successor's buckets begin later: no moment is
-shared out twice, and no clocks are compared. A member that is cut off, leader or not, gets nothing.
+The theory is in coordination/bandwidth.py. Each round begins with a read barrier, and shares out only what had flowed
+into the buckets before that. A majority then still followed this leader, so its successor's buckets begin later: no
+moment is shared out twice, and no clocks are compared. A member that is cut off, leader or not, gets nothing.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ from typing import Any
 import trio
 
 from raftmft.cluster.links import PeerLinks
-from raftmft.core.bandwidth import LEASE_S, Buckets, round_s
-from raftmft.core.errors import RaftmftError
+from raftmft.coordination.bandwidth import LEASE_S, Buckets, round_s
+from raftmft.errors import RaftmftError
 from raftmft.node.workers.workers import Worker
 from raftmft.raft.driver import RaftDriver
 from raftmft.wire import leases

@@ -8,8 +8,8 @@ from typing import Generic, TypeVar
 
 import trio
 
-from raftmft.core.errors import RaftmftError
-from raftmft.wire.loglines import fields
+from raftmft.errors import RaftmftError
+from raftmft.logs.lines import fields
 
 log = logging.getLogger(__name__)
 Item = TypeVar("Item")

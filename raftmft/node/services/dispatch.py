@@ -10,8 +10,9 @@ import trio
 
 from raftmft import traces
 from raftmft.core.commands import Logout
-from raftmft.core.errors import RaftmftError
 from raftmft.core.outcome import Code
+from raftmft.errors import RaftmftError
+from raftmft.logs.lines import fields
 from raftmft.node import meters, oplog
 from raftmft.node.chunks.chunks import Chunks
 from raftmft.node.epoch import Epoch
@@ -21,7 +22,6 @@ from raftmft.node.services.files import Files
 from raftmft.node.services.logins import Logins
 from raftmft.node.workers.workers import Worker
 from raftmft.wire.leases import WANT
-from raftmft.wire.loglines import fields
 
 log = logging.getLogger(__name__)
 

@@ -16,12 +16,12 @@ import trio
 from raftmft.core import commands as c
 from raftmft.core import downloads
 from raftmft.core.arrival_commands import OpenChecksum
-from raftmft.core.errors import RaftmftError
 from raftmft.core.manifest import Manifest, split_ids
 from raftmft.core.namespace import ROW
 from raftmft.core.outcome import Code, Rejection
 from raftmft.core.screening_commands import ScreenedPublish, ScreenedRename
 from raftmft.core.tenants.rights import READ
+from raftmft.errors import RaftmftError
 from raftmft.node.chunks.chunks import Chunks
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected

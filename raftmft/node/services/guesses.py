@@ -7,10 +7,10 @@ from contextlib import suppress
 
 import trio
 
-from raftmft.core.errors import RaftmftError
 from raftmft.core.machine import Machine
 from raftmft.core.outcome import Code
 from raftmft.core.tenant_commands import Guessed
+from raftmft.errors import RaftmftError
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected
 from raftmft.node.host.clock import now_ms

@@ -22,7 +22,6 @@ from argon2 import PasswordHasher, Type
 
 from raftmft.core.bans import parse_host
 from raftmft.core.commands import Login, LoginRefused
-from raftmft.core.errors import OutcomeUnknown
 from raftmft.core.options import KINDS_KEY, LENGTH_KEY, Options
 from raftmft.core.outcome import Code
 from raftmft.core.prepared import decomposed, password_forms, password_of
@@ -30,6 +29,8 @@ from raftmft.core.tenant_commands import PasswordChange
 from raftmft.core.tenants.passwords import MUST_CHANGE, problem_of
 from raftmft.core.tenants.terms import USER
 from raftmft.core.usercerts import is_certificate
+from raftmft.errors import OutcomeUnknown
+from raftmft.logs.lines import fields
 from raftmft.node import meters
 from raftmft.node.directory.accounts import REMOVED, Directories, Vouched
 from raftmft.node.epoch import Epoch
@@ -43,7 +44,6 @@ from raftmft.node.services.totp import DIGITS, Codes
 from raftmft.node.state import ReplicatedState
 from raftmft.node.tenants.curfew import shut_out
 from raftmft.node.tenants.proposing import arrange
-from raftmft.wire.loglines import fields
 
 log = logging.getLogger(__name__)
 

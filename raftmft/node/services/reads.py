@@ -23,15 +23,15 @@ from raftmft.beat import beat
 from raftmft.core import downloads
 from raftmft.core.arrival_commands import ReadReport
 from raftmft.core.commands import OpenRead, Path, ReadEnd, RecordOpens
-from raftmft.core.errors import RaftmftError
 from raftmft.core.features import SIXTH
 from raftmft.core.outcome import Rejection
 from raftmft.core.ranges import Range
+from raftmft.errors import RaftmftError
+from raftmft.logs.lines import fields
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected
 from raftmft.node.services.batches import Batcher
 from raftmft.node.state import ReplicatedState
-from raftmft.wire.loglines import fields
 
 log = logging.getLogger(__name__)
 

@@ -12,11 +12,11 @@ from collections.abc import Callable, Sequence
 import trio
 
 from raftmft.core.commands import BeginUpload
-from raftmft.core.errors import RaftmftError
 from raftmft.core.machine import Entry
 from raftmft.core.outcome import Outcome
+from raftmft.errors import RaftmftError
+from raftmft.logs.lines import fields
 from raftmft.node.workers.workers import Worker
-from raftmft.wire.loglines import fields
 
 log = logging.getLogger(__name__)
 

@@ -23,11 +23,11 @@ from raftmft.cluster.certificates import SealBroken
 from raftmft.core.commands import TotpTry, UserTotp
 from raftmft.core.outcome import Code
 from raftmft.core.totp import EARLY_LATE_STEPS, STEP_MS
+from raftmft.logs.lines import fields
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import BadRequest, Rejected
 from raftmft.node.keys.vault import Vault
 from raftmft.node.state import ReplicatedState
-from raftmft.wire.loglines import fields
 
 log = logging.getLogger(__name__)
 

@@ -10,9 +10,9 @@ from zoneinfo import ZoneInfo
 from raftmft.beat import beat
 from raftmft.core.machine import Machine
 from raftmft.core.tenants.hours import parse_hours
+from raftmft.logs.lines import fields
 from raftmft.node.host.clock import now_ms
 from raftmft.node.workers.workers import Workers
-from raftmft.wire.loglines import fields
 
 log = logging.getLogger(__name__)
 

@@ -12,7 +12,6 @@ import trio
 from raftmft.core import plans
 from raftmft.core.command_base import Command
 from raftmft.core.commands import Envelope
-from raftmft.core.errors import NotApplied, OutcomeUnknown, RaftmftError
 from raftmft.core.features import SEVENTH, not_yet
 from raftmft.core.machine import Entry, Machine
 from raftmft.core.outcome import Code, Outcome
@@ -21,6 +20,7 @@ from raftmft.core.schema import open_reader
 from raftmft.core.tenant_commands import Stage
 from raftmft.core.tenants.staging import PART_BYTES
 from raftmft.core.tenants.terms import Change
+from raftmft.errors import NotApplied, OutcomeUnknown, RaftmftError
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected, value_of
 from raftmft.node.state import ReplicatedState

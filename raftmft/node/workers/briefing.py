@@ -13,16 +13,16 @@ import trio
 
 from raftmft.cluster.keyring import KeyMissing
 from raftmft.core.commands import Bootstrap, ConfigSet, FeatureRaise, HostKeyChange, KeyRotate, Refound, VaultMake
-from raftmft.core.errors import RaftmftError
 from raftmft.core.hostkeys import ALGORITHMS_KEY, NEXT
 from raftmft.core.machine import Entry
 from raftmft.core.options import ENCRYPTION_KEY, KEEPALIVE_KEY, ON
 from raftmft.core.outcome import Outcome
 from raftmft.core.safety_commands import PlanStep
 from raftmft.core.tenant_commands import Arrange
+from raftmft.errors import RaftmftError
+from raftmft.logs.lines import fields
 from raftmft.node.state import ReplicatedState
 from raftmft.node.workers.workers import Worker, Workers
-from raftmft.wire.loglines import fields
 
 log = logging.getLogger(__name__)
 

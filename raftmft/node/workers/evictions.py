@@ -15,8 +15,8 @@ from raftmft.core.machine import Entry
 from raftmft.core.outcome import Outcome
 from raftmft.core.safety_commands import PlanStep
 from raftmft.core.tenant_commands import Arrange
+from raftmft.logs.lines import fields
 from raftmft.node.workers.workers import Workers
-from raftmft.wire.loglines import fields
 
 log = logging.getLogger(__name__)
 

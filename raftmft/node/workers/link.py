@@ -15,11 +15,11 @@ from typing import Any
 
 import trio
 
-from raftmft.core.errors import NoQuorum, OutcomeUnknown, RaftmftError
+from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
+from raftmft.logs.lines import fields
 from raftmft.node.errors import Rejected
 from raftmft.wire import frames
 from raftmft.wire import link as wire
-from raftmft.wire.loglines import fields
 
 log = logging.getLogger(__name__)
 

@@ -18,10 +18,10 @@ from typing import Any
 import msgpack
 import trio
 
-from raftmft.core.errors import RaftmftError
+from raftmft.errors import RaftmftError
 from raftmft.interpreter import python_command
+from raftmft.logs.lines import fields
 from raftmft.node.workers.link import Link
-from raftmft.wire.loglines import fields
 
 log = logging.getLogger(__name__)
 

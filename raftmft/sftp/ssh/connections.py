@@ -11,8 +11,9 @@ import logging
 from collections.abc import Coroutine
 from typing import Any, NamedTuple, Protocol
 
-from raftmft.core.errors import RaftmftError
 from raftmft.core.outcome import Code
+from raftmft.errors import RaftmftError
+from raftmft.logs.lines import fields
 from raftmft.sftp.buffers import WorkerBudget
 from raftmft.sftp.checking import Checker
 from raftmft.sftp.checkpoint import TICK_S
@@ -27,7 +28,6 @@ from raftmft.sftp.operations import Operations
 from raftmft.sftp.pacing import Pacer
 from raftmft.sftp.scp import Scp
 from raftmft.sftp.traffic import Traffic
-from raftmft.wire.loglines import fields
 
 log = logging.getLogger(__name__)
 

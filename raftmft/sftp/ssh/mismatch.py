@@ -12,9 +12,9 @@ from asyncssh.packet import SSHPacket
 
 from raftmft.core.hostkeys import ALGORITHMS_KEY, COMPAT, ECDSA, ED25519, MODERN, RSA
 from raftmft.core.names import clipped
+from raftmft.logs.lines import fields
+from raftmft.logs.rate_limit import LimitedLog
 from raftmft.sftp.ssh.options import PROFILES, Algorithms
-from raftmft.wire.limited_log import LimitedLog
-from raftmft.wire.loglines import fields
 
 MAX_CHARS = 600
 """Of what a client offers; all of an old one's names take less."""

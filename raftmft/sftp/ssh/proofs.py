@@ -13,9 +13,9 @@ from typing import NamedTuple
 
 import asyncssh
 
-from raftmft.core.errors import RaftmftError
 from raftmft.core.proofs import MAX_KEY_BYTES
 from raftmft.core.usercerts import is_certificate, parse_certificate
+from raftmft.errors import RaftmftError
 from raftmft.sftp.link import Link
 
 UNKNOWN = "no key of this user"

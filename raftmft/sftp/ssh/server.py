@@ -17,9 +17,10 @@ from typing import Any
 
 import asyncssh
 
-from raftmft.core.errors import RaftmftError
 from raftmft.core.outcome import Code
 from raftmft.core.tenants.passwords import MUST_CHANGE
+from raftmft.errors import RaftmftError
+from raftmft.logs.lines import fields
 from raftmft.sftp.command_line import Command
 from raftmft.sftp.files import Session
 from raftmft.sftp.link import Refused
@@ -31,7 +32,6 @@ from raftmft.sftp.ssh.negotiation import Negotiating
 from raftmft.sftp.ssh.options import MAX_PKTSIZE
 from raftmft.sftp.ssh.proofs import Proofs
 from raftmft.sftp.ssh.subsystem import Serving, SftpChannel
-from raftmft.wire.loglines import fields
 
 log = logging.getLogger(__name__)
 

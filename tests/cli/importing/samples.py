@@ -10,7 +10,7 @@ import pytest
 
 from raftmft.cli.importing.findings import Findings
 from raftmft.cli.importing.reading import read
-from raftmft.core.errors import ConfigError
+from raftmft.errors import ConfigError
 from raftmft.node.keys.sshkeys import make_ssh_key
 from tests.node.test_hashes import HASHES
 

@@ -9,8 +9,6 @@ from datetime import UTC, datetime, timedelta
 from typing import TypeVar
 from zoneinfo import ZoneInfo
 
-from raftmft.core.addresses import networks_text
-from raftmft.core.amounts import duration_of, moment_of, size_of
 from raftmft.core.keeping.policies import FOREVER_S
 from raftmft.core.keylimits import parse_sources
 from raftmft.core.names import clipped, user_name_problem
@@ -19,6 +17,8 @@ from raftmft.core.state import Refuse
 from raftmft.core.tenants import rights
 from raftmft.core.tenants.hours import parse_hours
 from raftmft.core.tenants.terms import USER
+from raftmft.text.addresses import networks_text
+from raftmft.text.amounts import duration_of, moment_of, size_of
 
 T = TypeVar("T")
 FLAGS = {"true": True, "yes": True, "on": True, "1": True, "false": False, "no": False, "off": False, "0": False}

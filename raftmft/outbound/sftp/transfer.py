@@ -23,7 +23,7 @@ from dataclasses import dataclass, replace
 
 import asyncssh
 
-from raftmft.sftp.ssh.push_link import Journal, Progress, Source, Stage
+from raftmft.outbound.sftp.link import Journal, Progress, Source, Stage
 
 MAX_WRITE_BYTES = 256 << 10
 MAX_PENDING_BYTES = 4 << 20

@@ -17,8 +17,8 @@ from dataclasses import replace
 import asyncssh
 
 from raftmft.core.names import clipped, text_of
-from raftmft.sftp.ssh.push_link import Journal, Order, Progress, PushError, Source, Stage
-from raftmft.sftp.ssh.push_transfer import DISCONNECTED, NOT_FOUND, Comparison, Entry, Transfer, look_up, refusal_of
+from raftmft.outbound.sftp.link import Journal, Order, Progress, PushError, Source, Stage
+from raftmft.outbound.sftp.transfer import DISCONNECTED, NOT_FOUND, Comparison, Entry, Transfer, look_up, refusal_of
 
 RENAME_PAUSES_S = (0.3, 1.5)
 """A rename that fails without a specific status is repeated after these pauses: a virus scanner may lock the file."""

@@ -12,7 +12,7 @@ from contextlib import suppress
 import asyncssh
 from asyncssh.packet import PacketDecodeError, SSHPacket
 
-from raftmft.sftp.ssh.push_link import Order, PushError
+from raftmft.outbound.sftp.link import Order, PushError
 
 MAX_CONNECT_S = 10
 MAX_SILENCE_S = 30

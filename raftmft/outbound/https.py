@@ -1,4 +1,4 @@
-"""Makes `requests` use the TLS settings of outbound_tls.py instead of those of urllib3, and bounds responses.
+"""Makes `requests` use the TLS settings of outbound/tls.py instead of those of urllib3, and bounds responses.
 
 `requests` still decides which CAs are trusted: those of `verify`, of REQUESTS_CA_BUNDLE, or its own bundle.
 """
@@ -19,8 +19,8 @@ from requests.adapters import HTTPAdapter
 from requests.utils import DEFAULT_CA_BUNDLE_PATH
 from urllib3.exceptions import HTTPError
 
-from raftmft import outbound_tls
-from raftmft.core.texts import text_of_bytes
+from raftmft.outbound import tls
+from raftmft.text.encodings import text_of_bytes
 
 MAX_CONTEXTS = 4
 _READ_BYTES = 64 << 10
@@ -95,7 +95,7 @@ class _Adapter(HTTPAdapter):
 
 
 def _context(location: str) -> ssl.SSLContext:
-    context = outbound_tls.untrusting_context()
+    context = tls.untrusting_context()
     # As in urllib3's own contexts.
     context.hostname_checks_common_name = False
     context.post_handshake_auth = True
@@ -107,7 +107,7 @@ def _context(location: str) -> ssl.SSLContext:
         context.load_verify_locations(cafile=location)
         return context
     try:
-        outbound_tls.trust(context, text_of_bytes(data, other="cp1252"))
+        tls.trust(context, text_of_bytes(data, other="cp1252"))
     except ValueError as error:
         raise OSError(f"the CA file {location} is unusable: {error}") from None
     return context

@@ -12,7 +12,7 @@ from collections import deque
 from collections.abc import Mapping, Sequence
 from typing import Protocol
 
-from raftmft.core.membership import Disk, Load
+from raftmft.coordination.swim import Disk, Load
 
 SERVING = ("active", "standby")
 LOCAL_SLACK_SESSIONS = 0.5

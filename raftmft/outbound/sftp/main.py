@@ -1,6 +1,6 @@
 """A process that puts one file on another SFTP server, for node/actions/push.py.
 
-push_link.py describes its standard input and output. A failure is one line on standard error, and the exit status
+link.py describes its standard input and output. A failure is one line on standard error, and the exit status
 FINAL_STATUS if another attempt cannot help.
 """
 
@@ -15,10 +15,10 @@ from collections.abc import Awaitable, Callable
 import asyncssh
 
 from raftmft.core.names import clipped
-from raftmft.sftp.ssh.push_delivery import Delivery, shown
-from raftmft.sftp.ssh.push_link import Journal, Order, PushError, Source, Stage
-from raftmft.sftp.ssh.push_login import log_in
-from raftmft.sftp.ssh.push_transfer import DISCONNECTED, CannotResume
+from raftmft.outbound.sftp.delivery import Delivery, shown
+from raftmft.outbound.sftp.link import Journal, Order, PushError, Source, Stage
+from raftmft.outbound.sftp.login import log_in
+from raftmft.outbound.sftp.transfer import DISCONNECTED, CannotResume
 
 FINAL_STATUS = os.EX_DATAERR
 
