@@ -21,11 +21,11 @@ from typing import Any
 
 from blake3 import blake3
 
-from raftmft.core.audit import AuditLog, AuditWriter
-from raftmft.core.audit_tree import draft, prove
-from raftmft.core.evidence.formats import json_line
-from raftmft.core.evidence.packs import fitting
-from raftmft.core.evidence.wanted import Wanted
+from raftmft.core.audit.formats import json_line
+from raftmft.core.audit.log import AuditLog, AuditWriter
+from raftmft.core.audit.packs import fitting
+from raftmft.core.audit.proofs import draft, prove
+from raftmft.core.audit.query import Wanted
 from raftmft.core.evidence_commands import AuditPack
 from raftmft.core.manifest import Manifest
 from raftmft.core.options import KEEP_RECORDS_KEY, OPTIONS

@@ -19,7 +19,7 @@ from functools import partial
 import trio
 
 from raftmft.core.commands import CommandId, Envelope, NoOp
-from raftmft.core.machine import Entry
+from raftmft.core.machine.state_machine import Entry
 from raftmft.core.outcome import Outcome
 from raftmft.raft.driver import RaftDriver
 from raftmft.raft.journal import Journal

@@ -29,7 +29,7 @@ from typing import Any
 sys.path.insert(0, str(Path(__file__).parent.parent))
 from bench.realnode import CHUNK, Handle, prefer
 from raftmft.cluster.repairer import Marker
-from raftmft.core.audit import chain
+from raftmft.core.audit.log import chain
 from raftmft.node.host.datadir import DataDir
 from raftmft.raft.configuration import Configuration
 from raftmft.raft.journal import Journal

@@ -20,7 +20,7 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
-from raftmft.core import schema
+from raftmft.core.machine import database
 from raftmft.core.manifest import CHUNK_SIZE
 from raftmft.node.chunks import restraint
 from raftmft.node.chunks.marks import Marks
@@ -35,7 +35,7 @@ GARBAGE = 100
 def fill(path: str, chunks: int, a_file: int) -> ChunkTable:
     """The state at `path` and the index."""
     chance, table = random.Random(1), ChunkTable()
-    db = schema.open_state(path)
+    db = database.open_state(path)
     db.execute("BEGIN")
     for file in range(chunks // a_file):
         db.execute("INSERT INTO inodes VALUES (?,1,420,1000,1000,0,0,0,?,0,?,'',?,1,x'')",

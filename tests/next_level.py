@@ -13,10 +13,11 @@ from dataclasses import dataclass
 from typing import Any
 
 from raftmft.core import commands as c
-from raftmft.core import features, machine
-from raftmft.core.command_base import Command, Path
+from raftmft.core import features
+from raftmft.core.command import Command, Path
 from raftmft.core.features import LEVELS, Features, Level
-from raftmft.core.machine import Machine
+from raftmft.core.machine import state_machine
+from raftmft.core.machine.state_machine import Machine
 
 NEXT = LEVELS[-1].number + 1
 VERSION = "99.0"
@@ -76,7 +77,7 @@ def install() -> None:
     raftmft.__version__ = VERSION
     features.CURRENT = FEATURES
     c.COMMANDS[NUMBER] = MarkedMkdir
-    machine.Machine = NextMachine  # type: ignore[misc]
+    state_machine.Machine = NextMachine  # type: ignore[misc]
 
     from raftmft.node.epoch import Epoch
 

@@ -23,7 +23,7 @@ from raftmft.cli.dev import PLAN, PLAN_FORMAT, PLAN_KIND, free_ports
 from raftmft.cluster import keyexport, keyring
 from raftmft.cluster.certificates import write_file
 from raftmft.cluster.repairer import Marker
-from raftmft.core import schema
+from raftmft.core.machine import database
 from raftmft.node.chunks.scrubber import Mark, MarkFile
 from raftmft.node.host import datadir, jsonfile, spare
 from raftmft.node.host.datadir import DataDir
@@ -147,7 +147,7 @@ def assert_refused(done: subprocess.CompletedProcess[str], path: Path, known: in
     ("seed.json", datadir.SEED_FORMAT, (b'"format": ', b"")),
     ("raft/journal.*", segment.VERSION, (16, "<I")),
     ("raft/snapshot.*", snapshots.VERSION, (16, "<I")),
-    ("state/state.db", schema.FORMAT_VERSION, (60, ">I")),
+    ("state/state.db", database.FORMAT_VERSION, (60, ">I")),
     ("state/clean", datadir.CLEAN_FORMAT, (datadir.CLEAN_MAGIC + b"0" * (datadir.CLEAN_DIGITS - 1), b"")),
     ("chunks/*.seg", format.VERSION, (8, ">I")),
     ("keys/cluster.key", keyring.VERSION, (8, ">I")),

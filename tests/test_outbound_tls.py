@@ -19,7 +19,7 @@ import trustme
 
 from raftmft import traces
 from raftmft.cli import client, stateful_set
-from raftmft.core.admins import Provider
+from raftmft.core.identity.admins.accounts import Provider
 from raftmft.errors import RaftmftError
 from raftmft.node.actions import reach
 from raftmft.node.directory import ldap

@@ -11,7 +11,7 @@ from unittest.mock import MagicMock
 
 import click
 
-from raftmft.core.audit import FIELDS, KINDS
+from raftmft.core.audit.log import FIELDS, KINDS
 from raftmft.core.options import OPTIONS
 from raftmft.node.admin import app
 from raftmft.node.admin.cluster import STATUS

@@ -13,8 +13,8 @@ from raftmft.cli.impact import Preview, previewed
 from raftmft.cli.output import print_json, print_table, say
 from raftmft.cli.people import Duration, read_text
 from raftmft.cli.suggestions import CommandGroup
-from raftmft.core.admin_tokens import ADMIN_ROLES
-from raftmft.core.admins import MAX_INVITATION_MS
+from raftmft.core.identity.admins.accounts import MAX_INVITATION_MS
+from raftmft.core.identity.admins.tokens import ADMIN_ROLES
 
 ROLE = click.Choice(ADMIN_ROLES)
 _ttl = click.option("--ttl", type=Duration(MAX_INVITATION_MS // 86_400_000), default="1d", show_default=True,

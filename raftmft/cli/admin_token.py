@@ -10,7 +10,7 @@ from raftmft.cli.client import Client, node_options
 from raftmft.cli.impact import Preview, previewed
 from raftmft.cli.output import print_json, print_table
 from raftmft.cli.suggestions import CommandGroup
-from raftmft.core.admin_tokens import ADMIN_ROLES
+from raftmft.core.identity.admins.tokens import ADMIN_ROLES
 
 
 @click.group(cls=CommandGroup, epilog="Example: raftmft admin-token create grafana --role viewer")

@@ -15,7 +15,7 @@ from raftmft.cli.client import Client, node_options
 from raftmft.cli.output import print_json, print_table, progress
 from raftmft.cli.people import WHOLE_DAY, Moment
 from raftmft.cli.suggestions import CommandGroup
-from raftmft.core.audit import KINDS, MAX_QUERY_RECORDS
+from raftmft.core.audit.log import KINDS, MAX_QUERY_RECORDS
 from raftmft.core.names import counted
 from raftmft.errors import NoQuorum
 

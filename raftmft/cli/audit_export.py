@@ -1,6 +1,6 @@
 """Audit exports: written whole or not at all, and checked without a cluster.
 
-An export that can be checked holds one JSON record a line, as core/audit.py hashes it, and its hash in hex.
+An export that can be checked holds one JSON record a line, as core/audit/log.py hashes it, and its hash in hex.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ from urllib.parse import urlencode
 from raftmft import __version__
 from raftmft.cli.client import Client
 from raftmft.cli.output import progress
-from raftmft.core.audit import FIELDS, GENESIS, chain, line_of
-from raftmft.core.evidence.formats import BOM, cef_line, csv_text, iso, json_line
-from raftmft.core.evidence.wanted import Record
+from raftmft.core.audit.formats import BOM, cef_line, csv_text, iso, json_line
+from raftmft.core.audit.log import FIELDS, GENESIS, chain, line_of
+from raftmft.core.audit.query import Record
 from raftmft.errors import RaftmftError
 
 PAGE = 5000

@@ -20,7 +20,7 @@ import click
 
 from raftmft.cli.client import Client, NotFound
 from raftmft.cluster.certificates import write_file
-from raftmft.core.hostkeys import CURRENT, ED25519, PREVIOUS
+from raftmft.core.identity.credentials.host_keys import CURRENT, ED25519, PREVIOUS
 from raftmft.core.names import counted
 from raftmft.errors import ConfigError, RaftmftError
 from raftmft.interpreter import python_command

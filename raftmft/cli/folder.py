@@ -12,8 +12,8 @@ from raftmft.cli.impact import Preview, previewed
 from raftmft.cli.output import print_json, print_table, progress, say, usage_text
 from raftmft.cli.suggestions import CommandGroup
 from raftmft.cli.terms import given, print_terms, route, term_options
-from raftmft.core.tenants.rights import SETS, WORDS
-from raftmft.core.tenants.terms import FOLDER, Fields, grant_text
+from raftmft.core.identity.access.fields import FOLDER, Fields, grant_text
+from raftmft.core.identity.access.rights import SETS, WORDS
 
 _user = click.option("--user", metavar="NAME", help="For this user.")
 _group = click.option("--group", metavar="NAME", help="For all members of this group.")

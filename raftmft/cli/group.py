@@ -12,7 +12,7 @@ from raftmft.cli.impact import Preview, previewed
 from raftmft.cli.output import print_json, print_table, say
 from raftmft.cli.suggestions import CommandGroup
 from raftmft.cli.terms import given, print_terms, route, term_options
-from raftmft.core.tenants.terms import GROUP
+from raftmft.core.identity.access.fields import GROUP
 
 
 @click.group(cls=CommandGroup, epilog="Example: raftmft group add partners --max-sessions 50")

@@ -13,7 +13,7 @@ from raftmft.cli.impact import Preview, previewed
 from raftmft.cli.output import print_json, print_table, say, size_text
 from raftmft.cli.people import Duration, Size
 from raftmft.cli.suggestions import CommandGroup
-from raftmft.core.keeping.policies import FOREVER_S, MAX_VERSIONS, period_text
+from raftmft.core.retention.enforcement.policies import FOREVER_S, MAX_VERSIONS, period_text
 
 ROUTE = "/api/v1/retention"
 WAITS = "requested, and nothing is changed yet: a second keeper has to ask for the same within 7 days"

@@ -18,7 +18,7 @@ import click
 from raftmft.cli.client import Client
 from raftmft.cli.output import progress
 from raftmft.coordination.routing import SERVING
-from raftmft.core.hostkeys import PREVIOUS
+from raftmft.core.identity.credentials.host_keys import PREVIOUS
 from raftmft.errors import ConfigError, RaftmftError
 from raftmft.interpreter import python_command
 from raftmft.node.keys.sshkeys import make_ssh_key

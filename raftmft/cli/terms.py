@@ -1,4 +1,4 @@
-"""The fields of core/tenants/terms.py as options of commands, and as lines for people."""
+"""The fields of core/identity/access/fields.py as options of commands, and as lines for people."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ import click
 from raftmft.cli.output import size_text, terminal_width
 from raftmft.cli.people import Read, Size
 from raftmft.cli.tables import wrapped
+from raftmft.core.identity.access.fields import DEFAULTS, SECTIONS, TERMS, Fields, told
 from raftmft.core.names import one_line
-from raftmft.core.tenants.terms import DEFAULTS, SECTIONS, TERMS, Fields, told
 from raftmft.node.resources.common import spelling
 
 

@@ -8,7 +8,7 @@ from raftmft.cli.client import Client, node_options
 from raftmft.cli.output import print_json
 from raftmft.cli.people import Duration
 from raftmft.cli.suggestions import CommandGroup
-from raftmft.core.admission import JOIN_MODES, MAX_TTL_MS
+from raftmft.core.members.admission import JOIN_MODES, MAX_TTL_MS
 
 
 @click.group(cls=CommandGroup, epilog="Example: raftmft token create --ttl 30m")

@@ -15,11 +15,11 @@ from raftmft.cli.people import LAST_SECOND, Moment, Networks, new_password, publ
 from raftmft.cli.suggestions import CommandGroup
 from raftmft.cli.terms import given, label, print_terms, route, term_options, value_text
 from raftmft.cli.totp import totp
-from raftmft.core.keylimits import parse_key_line
-from raftmft.core.keys import described
+from raftmft.core.identity.access.fields import DEFAULTS, USER
+from raftmft.core.identity.access.rights import WORDS
+from raftmft.core.identity.credentials.key_restrictions import parse_key_line
+from raftmft.core.identity.credentials.public_keys import described
 from raftmft.core.state import Refuse
-from raftmft.core.tenants.rights import WORDS
-from raftmft.core.tenants.terms import DEFAULTS, USER
 
 
 @click.group(cls=CommandGroup, epilog="Example: raftmft user add acme --key acme.pub --quota 50GiB")

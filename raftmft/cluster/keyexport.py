@@ -24,7 +24,7 @@ from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
 
 from raftmft.cluster.keyring import RingKey, check_key
-from raftmft.core.prepared import password_forms, password_of
+from raftmft.core.identity.credentials.saslprep import password_forms, password_of
 from raftmft.errors import ConfigError, CorruptFile, RaftmftError
 from raftmft.text.encodings import line_of, text_of_bytes
 from raftmft.wire.frames import FrameError, unpack

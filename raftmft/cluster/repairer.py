@@ -1,9 +1,9 @@
 """Fetches what this member should hold: the chunks it owns, and every index chunk, of all referenced content.
 
-It walks the references of every kind in the order of their position, a Raft index (core/contents.py). The *marker*, a
-small file, records through which position everything is durably held, and under which placement. A member that was away
-continues from there. It starts over when the placement has changed, or the store has lost copies; then chunks with a
-single remaining copy are fetched first (rescue.py).
+It walks the references of every kind in the order of their position, a Raft index (core/fs/content_registry.py). The
+*marker*, a small file, records through which position everything is durably held, and under which placement. A member
+that was away continues from there. It starts over when the placement has changed, or the store has lost copies; then
+chunks with a single remaining copy are fetched first (rescue.py).
 
 A pass normally ends at a *horizon*, the index that had been applied SETTLE_S earlier, because newer copies are still on
 their way from the node that took the upload. But old content can move beyond the horizon before the walk has reached

@@ -21,7 +21,7 @@ MAX_ASKED = 2048
 """Missing chunks about which the others are asked at once."""
 
 ManifestsSince = Callable[[int, int], Sequence[tuple[int, Manifest]]]
-"""(after, limit) -> the next page of a walk; see ContentIndex.manifests_since in core/contents.py."""
+"""(after, limit) -> the next page of a walk; see ContentIndex.manifests_since in core/fs/content_registry.py."""
 Copies = Callable[[list[bytes]], Awaitable[Sequence[int]]]
 """How many other members hold each of these chunks, of which there are MAX_ASKED at most."""
 

@@ -1,4 +1,4 @@
-"""Commands about administrators (admins.py) and their sign-ins (signins.py); see commands.py. Values are {} unless
+"""Commands about administrators (admins.py) and their sign-ins (sign_ins.py); see commands.py. Values are {} unless
 a docstring says otherwise. `invitation` and `ticket` are SHA-256 hashes of secrets that only a browser has.
 """
 
@@ -6,7 +6,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from raftmft.core.command_base import Command
+from raftmft.core.command import Command
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from raftmft.core.command_base import Command, Path
+from raftmft.core.command import Command, Path
 from raftmft.core.manifest import Manifest
 from raftmft.core.screening_commands import Verdict
 
@@ -39,7 +39,7 @@ class EventAction(Command):
 
     `verb` is copy, move, rename or delete, of the result of step `result` (counted from 1), or of the event's file if
     that is 0. "write" publishes `content` as this step's result. "restore" only records `content` as the result of the
-    earlier step `result`, and does not end the turn. `exists` is as in delivery/targets.py. Rejected(UNINSPECTED)
+    earlier step `result`, and does not end the turn. `exists` is as in actions/targets.py. Rejected(UNINSPECTED)
     without the target's verdicts. Value: {"again": True} if only a directory on the way to `target` was made.
     """
 

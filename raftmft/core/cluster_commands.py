@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from raftmft.core.command_base import FIRST, Command, MemberSpec
+from raftmft.core.command import FIRST, Command, MemberSpec
 
 
 @dataclass(frozen=True, slots=True)

@@ -40,12 +40,12 @@ from raftmft.core.cluster_commands import (
     UserCaRemove,
     UserCaRevoke,
 )
-from raftmft.core.command_base import Attrs as Attrs
-from raftmft.core.command_base import Command as Command
-from raftmft.core.command_base import CommandId as CommandId
-from raftmft.core.command_base import Envelope as Envelope
-from raftmft.core.command_base import MemberSpec as MemberSpec
-from raftmft.core.command_base import Path as Path
+from raftmft.core.command import Attrs as Attrs
+from raftmft.core.command import Command as Command
+from raftmft.core.command import CommandId as CommandId
+from raftmft.core.command import Envelope as Envelope
+from raftmft.core.command import MemberSpec as MemberSpec
+from raftmft.core.command import Path as Path
 from raftmft.core.evidence_commands import EVIDENCE_COMMANDS
 from raftmft.core.manifest import Manifest
 from raftmft.core.retention_commands import RETENTION_COMMANDS

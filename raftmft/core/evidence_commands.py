@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from raftmft.core.command_base import Command
+from raftmft.core.command import Command
 from raftmft.core.manifest import Manifest
 
 
 @dataclass(frozen=True, slots=True)
 class AuditPack(Command):
-    """The oldest records in the state leave it for the chunk of `content`; see evidence/packs.py. Rejected(CONFLICT)
+    """The oldest records in the state leave it for the chunk of `content`; see audit/packs.py. Rejected(CONFLICT)
     unless the last of them has the hash `head`. Value: {}.
     """
 

@@ -4,7 +4,7 @@ While a cluster is upgraded, members of two versions run side by side, and `appl
 So whatever a version brings that another one would not understand belongs to a *level*, and is used only at or above
 it: a command, a changed rule of `apply`, another layout of the state, another format of a file or message. A member
 says at each boot, and a host as it is admitted, which level its program knows. Once all that are listed know a higher
-one, the leader proposes FeatureRaise (upgrading.py); from the entry after it on what the level brings may be used.
+one, the leader proposes FeatureRaise (upgrade.py); from the entry after it on what the level brings may be used.
 Below its level a command is turned away by all alike, and leaves no trace in the state.
 
 A program that knows less than the level in force takes no part: it stops before it applies what it does not know.
@@ -29,14 +29,14 @@ from raftmft.core import (
 )
 from raftmft.core.admin_commands import ADMIN_COMMANDS
 from raftmft.core.cluster_commands import MemberReturn, MemberZone
-from raftmft.core.command_base import FIFTH as FIFTH
-from raftmft.core.command_base import FIRST as FIRST
-from raftmft.core.command_base import FOURTH as FOURTH
-from raftmft.core.command_base import SECOND as SECOND
-from raftmft.core.command_base import SEVENTH as SEVENTH
-from raftmft.core.command_base import SIXTH as SIXTH
-from raftmft.core.command_base import THIRD as THIRD
-from raftmft.core.command_base import Command
+from raftmft.core.command import FIFTH as FIFTH
+from raftmft.core.command import FIRST as FIRST
+from raftmft.core.command import FOURTH as FOURTH
+from raftmft.core.command import SECOND as SECOND
+from raftmft.core.command import SEVENTH as SEVENTH
+from raftmft.core.command import SIXTH as SIXTH
+from raftmft.core.command import THIRD as THIRD
+from raftmft.core.command import Command
 from raftmft.core.tenant_commands import LAYOUT, TABLES, TENANT_COMMANDS
 
 

@@ -12,10 +12,17 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from raftmft.core.audit import AuditWriter
+from raftmft.core.audit.log import AuditWriter
 from raftmft.core.commands import ConfigSet
 from raftmft.core.features import FIFTH, FIRST, FOURTH, SECOND, SEVENTH, SIXTH, THIRD
-from raftmft.core.hostkeys import ALGORITHMS_KEY, MODERN, SERVED, check_algorithms, check_users, listed
+from raftmft.core.identity.credentials.host_keys import (
+    ALGORITHMS_KEY,
+    MODERN,
+    SERVED,
+    check_algorithms,
+    check_users,
+    listed,
+)
 from raftmft.core.names import clipped
 from raftmft.core.outcome import Code
 from raftmft.core.settings import MAX_REPLICAS, Settings

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from raftmft.core.command_base import Command
+from raftmft.core.command import Command
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,7 +89,7 @@ RETENTION_COMMANDS: dict[int, type[Command]] = {
     150: RetentionSet, 151: RetentionTick, 152: RetentionStep, 153: HoldAdd, 154: HoldRelease, 155: KeepersSet,
     156: RequestCancel, 157: FileRestore}
 
-# `time_ms` is a date to show to people. Other times are of the retention clock (keeping/policies.py).
+# `time_ms` is a date to show to people. Other times are of the retention clock (enforcement/policies.py).
 LAYOUT = (
     "CREATE TABLE retention (clock_ms INTEGER NOT NULL, stamp_ms INTEGER NOT NULL, directories INTEGER NOT NULL)",
     "INSERT INTO retention VALUES (0, 0, 0)",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from raftmft.core.command_base import Command
+from raftmft.core.command import Command
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,12 +69,12 @@ LAYOUT: tuple[str, ...] = (
     "CREATE TABLE plan_steps (step INTEGER PRIMARY KEY, data BLOB NOT NULL)",
     "ALTER TABLE grants ADD COLUMN subdirectory TEXT NOT NULL DEFAULT ''",
     "CREATE INDEX grants_with_subdirectory ON grants (folder) WHERE subdirectory != ''",
-    # Who supplied a content, if that is not the user who created the file: see keeping/gate.py.
+    # Who supplied a content, if that is not the user who created the file: see enforcement/gate.py.
     "ALTER TABLE ages ADD COLUMN author INTEGER",
     "ALTER TABLE kept ADD COLUMN author INTEGER",
     # Content from before the Raft index `changed_at` stays restorable if it is due by `until_ms`: retention/expiry.py.
     "CREATE TABLE expiry_grace (tree INTEGER PRIMARY KEY, changed_at INTEGER NOT NULL, until_ms INTEGER NOT NULL)",
-    "ALTER TABLE held ADD COLUMN uploader TEXT NOT NULL DEFAULT ''",  # JSON: screening/uploaders.py
+    "ALTER TABLE held ADD COLUMN uploader TEXT NOT NULL DEFAULT ''",  # JSON: inspection/uploaders.py
     "CREATE INDEX held_without_uploader ON held (id) WHERE uploader = ''",
     # See directory_limits.py.
     "CREATE TABLE directory_counts (tree INTEGER PRIMARY KEY, names INTEGER NOT NULL)",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from raftmft.core.command_base import Attrs, Command, Path
+from raftmft.core.command import Attrs, Command, Path
 from raftmft.core.manifest import Manifest
 
 

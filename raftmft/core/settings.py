@@ -6,8 +6,8 @@ from typing import TypeVar
 
 from raftmft.core.commands import Bootstrap
 from raftmft.core.features import FIRST
+from raftmft.core.machine.database import LEVEL
 from raftmft.core.outcome import Code
-from raftmft.core.schema import LEVEL
 from raftmft.core.state import Refuse, State
 
 T = TypeVar("T", str, int, bytes)

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from raftmft.core.command_base import Command
+from raftmft.core.command import Command
 
 
 @dataclass(frozen=True, slots=True)
 class Arrange(Command):
-    """Makes all of a list of changes (tenants/terms.py) or none. The list is JSON: the `parts` that were staged as
+    """Makes all of a list of changes (access/fields.py) or none. The list is JSON: the `parts` that were staged as
     `plan`, and then `rest`. Value: {"sessions": [those that ended]}.
     """
 

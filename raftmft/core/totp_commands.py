@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from raftmft.core.command_base import Command
+from raftmft.core.command import Command
 
 
 @dataclass(frozen=True, slots=True)

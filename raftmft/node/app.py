@@ -47,7 +47,7 @@ from raftmft.cluster.secret_door import SecretDoor
 from raftmft.coordination.swim import Load
 from raftmft.core.commands import ConfigSet
 from raftmft.core.features import SECOND
-from raftmft.core.machine import Entry
+from raftmft.core.machine.state_machine import Entry
 from raftmft.core.options import REPAIR_KEY, SCRUB_KEY
 from raftmft.core.outcome import Outcome
 from raftmft.core.safety_commands import PlanStep

@@ -25,7 +25,7 @@ from raftmft import __version__, traces
 from raftmft.core import features
 from raftmft.core.commands import Command, Envelope, ExpireMember, Login, MemberBoot
 from raftmft.core.features import FIRST
-from raftmft.core.machine import Entry
+from raftmft.core.machine.state_machine import Entry
 from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.core.totp_commands import TotpTry
 from raftmft.errors import NotApplied, OutcomeUnknown

@@ -1,7 +1,7 @@
 """The state machine as the node sees it: `apply` goes to the machine, and what was applied is told to those who asked.
 
-Also: opening it. The SQLite file is written without fsync (core/schema.py), so after any stop that was not clean it is
-thrown away and made again from the journal.
+Also: opening it. The SQLite file is written without fsync (core/machine/database.py), so after any stop that was not
+clean it is thrown away and made again from the journal.
 """
 
 from __future__ import annotations
@@ -12,10 +12,10 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from raftmft.cluster.certificates import write_file
-from raftmft.core.machine import Entry, Machine, discard
+from raftmft.core.machine.database import check_format
+from raftmft.core.machine.state_machine import Entry, Machine, discard
 from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Outcome
-from raftmft.core.schema import check_format
 from raftmft.errors import CorruptFile, ProgramTooOld, PromisesLost
 from raftmft.logs.lines import fields
 from raftmft.node.host.aside import set_aside

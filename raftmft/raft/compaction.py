@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Protocol
 
-from raftmft.core.machine import Entry
+from raftmft.core.machine.state_machine import Entry
 from raftmft.core.outcome import Outcome
 from raftmft.errors import PromisesLost
 from raftmft.raft.engine import Engine
@@ -45,7 +45,7 @@ class SnapshotPoint(Protocol):
 
 
 class StateMachine(Protocol):
-    """What entries are applied to. See core/machine.py."""
+    """What entries are applied to. See core/machine/state_machine.py."""
 
     @property
     def applied(self) -> int:

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from raftmft.core.machine import Machine
+from raftmft.core.machine.state_machine import Machine
 from raftmft.errors import CorruptFile
 from raftmft.raft import configuration, stamped
 from raftmft.raft.configuration import Configuration

@@ -22,7 +22,7 @@ from functools import partial
 from random import Random
 
 from raftmft.core.commands import Envelope
-from raftmft.core.machine import Entry
+from raftmft.core.machine.state_machine import Entry
 from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.errors import PromisesLost
 from raftmft.logs.lines import fields

@@ -36,7 +36,7 @@ BLOCKS_AHEAD = 4
 
 
 class CopyableMachine(Protocol):
-    """The state machine, as core/machine.py has it."""
+    """The state machine, as core/machine/state_machine.py has it."""
 
     def copy_to(self, path: str) -> int:
         """A copy as of one moment, in a thread; the index it is of."""

@@ -9,7 +9,7 @@ import struct
 from collections.abc import Sequence
 
 from raftmft.core.commands import Envelope
-from raftmft.core.machine import Entry
+from raftmft.core.machine.state_machine import Entry
 from raftmft.raft import configuration
 from raftmft.raft.messages import LogEntry
 from raftmft.wire.commands import decode_envelope, encode_envelope

@@ -15,9 +15,9 @@ import time
 from collections.abc import Iterator
 from typing import Any
 
-from raftmft.core import downloads
+from raftmft.core.fs import downloads
+from raftmft.core.fs.ranges import Ranges
 from raftmft.core.manifest import CHUNK_SIZE, Manifest
-from raftmft.core.ranges import Ranges
 from raftmft.errors import RaftmftError
 from raftmft.sftp import status
 from raftmft.sftp.attrs import FileAttrs, attrs_of
@@ -155,7 +155,7 @@ class ReadFile:
             self._tell_end()
 
     def close(self, ending: str) -> None:
-        """Reports the end of the read (core/downloads.py) to the node, as soon as nobody uses the file any more."""
+        """Reports the end of the read (core/fs/downloads.py) to the node, as soon as nobody uses the file any more."""
         self.content.close()
         if not self.is_ok:
             ending = downloads.FAILED

@@ -12,7 +12,7 @@ from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from typing import Any
 
-from raftmft.core import downloads
+from raftmft.core.fs import downloads
 from raftmft.core.manifest import MAX_FILE_SIZE
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError

@@ -10,7 +10,7 @@ What is measured (bench/reuploads.py): an upload of new bytes pays for one offer
 
 from __future__ import annotations
 
-from raftmft.core.references import LEAST_OFFERED
+from raftmft.core.fs.home_content import LEAST_OFFERED
 
 PATIENCE = 8
 """Offers in vain, one after the other, after which only now and then one is made."""

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import msgpack
 
-from raftmft.core.divergence import KEPT_POINTS, Claim
+from raftmft.core.machine.divergence import KEPT_POINTS, Claim
 from raftmft.wire.frames import FrameError, unpack
 
 FORMAT = 1

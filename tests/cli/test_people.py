@@ -22,7 +22,7 @@ import pytest
 import raftmft.cli.main as entry
 from raftmft.cli.audit_export import verify_file
 from raftmft.cli.client import Client
-from raftmft.core.audit import FIELDS, GENESIS, chain
+from raftmft.core.audit.log import FIELDS, GENESIS, chain
 from raftmft.node.impact.report import Impact
 
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA me@here"

@@ -15,7 +15,7 @@ from click.testing import CliRunner
 
 from raftmft.cli import pre_stop, stateful_set
 from raftmft.coordination.swim import Load
-from raftmft.core.members import MemberRow
+from raftmft.core.members.registry import MemberRow
 from raftmft.errors import NodeUnreachable, NoQuorum
 from raftmft.node.host.settings import FILE_NAME, Settings, render
 from raftmft.node.members.sparing import why_needed

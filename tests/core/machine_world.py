@@ -9,7 +9,7 @@ from typing import Any
 
 from raftmft.core import commands as c
 from raftmft.core.features import LEVELS
-from raftmft.core.machine import Entry, Machine
+from raftmft.core.machine.state_machine import Entry, Machine
 from raftmft.core.manifest import CHUNK_SIZE, ID_SIZE, IDS_PER_INDEX, INLINE_IDS, Manifest, chunk_count
 from raftmft.core.outcome import Code, Outcome
 from raftmft.wire.commands import decode_outcome, encode_outcome

@@ -5,8 +5,8 @@ from tenant_world import Tenants
 
 from raftmft.core import commands as c
 from raftmft.core import retention_commands as r
-from raftmft.core.keeping.policies import MAX_GAP_MS
 from raftmft.core.retention import eviction
+from raftmft.core.retention.enforcement.policies import MAX_GAP_MS
 from raftmft.core.retention.expiry import FILES_AT_ONCE
 from raftmft.core.safety_commands import TrashEvict
 

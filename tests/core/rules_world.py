@@ -8,7 +8,7 @@ from retention_world import Keeps
 from raftmft.core import commands as c
 from raftmft.core.arrival_commands import EventAction
 from raftmft.core.rule_commands import RuleSet
-from raftmft.core.rules.book import READ_HERE
+from raftmft.core.rules.registry import READ_HERE
 from raftmft.core.screening_commands import Verdict
 
 

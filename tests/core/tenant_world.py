@@ -2,8 +2,8 @@
 
 from machine_world import World
 
+from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.tenant_commands import Arrange
-from raftmft.core.tenants.terms import Change, encode
 
 
 def change(words, actor="", **fields):

@@ -41,7 +41,7 @@ def test_revoking_what_is_not_there_is_refused(world: World) -> None:
 
 
 def test_there_is_a_bound(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raftmft.core.admin_tokens.MAX_ADMIN_TOKENS", 2)
+    monkeypatch.setattr("raftmft.core.identity.admins.tokens.MAX_ADMIN_TOKENS", 2)
     for number in range(2):
         world.ok(c.AdminTokenAdd(f"t{number}", "viewer", f"{number:064x}"))
     assert world.refused(c.AdminTokenAdd("t2", "viewer", f"{2:064x}")) == Code.LIMIT

@@ -4,9 +4,9 @@ import pytest
 from machine_world import HOUR_MS, World
 
 from raftmft.core import admin_commands as c
+from raftmft.core.identity.admins.sign_ins import MAX_SIGN_INS
+from raftmft.core.identity.credentials.totp import MAX_TRIES, STEP_MS
 from raftmft.core.outcome import Code
-from raftmft.core.signins import MAX_SIGN_INS
-from raftmft.core.totp import MAX_TRIES, STEP_MS
 
 
 @pytest.fixture

@@ -5,11 +5,11 @@ from machine_world import content, path
 
 from raftmft.core import commands as c
 from raftmft.core.arrival_commands import OpenChecksum, TombstonesExpire
-from raftmft.core.arrivals import FRESH_MS
-from raftmft.core.contents import all_contents
-from raftmft.core.delivery.tombstones import GRACE_MS, SHORT_GRACE_MS
+from raftmft.core.fs.content_registry import all_contents
+from raftmft.core.fs.fresh_uploads import FRESH_MS
 from raftmft.core.outcome import Code
 from raftmft.core.retention_commands import HoldAdd
+from raftmft.core.rules.actions.tombstones import GRACE_MS, SHORT_GRACE_MS
 from raftmft.core.rules.uploads import PROVISIONAL_MS
 from raftmft.core.screening_commands import ScreenedPublish, ScreenedRename, Verdict
 

@@ -7,14 +7,14 @@ from itertools import product
 import pytest
 
 from raftmft.core import commands as c
-from raftmft.core import schema
-from raftmft.core.audit import FIELDS, AuditLog, ChainBroken, line_of
-from raftmft.core.audit_tree import draft, prove
-from raftmft.core.contents import all_contents
-from raftmft.core.evidence import packs
-from raftmft.core.evidence.merkle import climb, leaf_of, salt_of
-from raftmft.core.evidence.wanted import Wanted
+from raftmft.core.audit import packs
+from raftmft.core.audit.log import FIELDS, AuditLog, ChainBroken, line_of
+from raftmft.core.audit.merkle import climb, leaf_of, salt_of
+from raftmft.core.audit.proofs import draft, prove
+from raftmft.core.audit.query import Wanted
 from raftmft.core.evidence_commands import AuditPack
+from raftmft.core.fs.content_registry import all_contents
+from raftmft.core.machine import database
 from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Code
 from raftmft.node.state import ReplicatedState
@@ -113,7 +113,7 @@ def test_a_changed_record_is_neither_packed_nor_signed(world):
 
 
 def test_a_copy_leaves_out_the_room_of_what_was_packed(world, tmp_path, monkeypatch):
-    monkeypatch.setattr(schema, "MAX_FREE_PAGES", 0)
+    monkeypatch.setattr(database, "MAX_FREE_PAGES", 0)
     session, copy = world.login(), str(tmp_path / "copy.db")
     for number in range(2048):
         world.ok(c.Mkdir(session, path("d" * 255)) if number % 2 == 0 else c.Rmdir(session, path("d" * 255)))

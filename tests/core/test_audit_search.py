@@ -4,8 +4,8 @@ from itertools import product
 
 from machine_world import World
 
-from raftmft.core import audit
 from raftmft.core import commands as c
+from raftmft.core.audit import log as audit
 
 
 def test_steps_lose_and_repeat_nothing(tmp_path, monkeypatch):

@@ -9,10 +9,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 from machine_world import HOUR_MS, World
 
-from raftmft.core import bans, schema
 from raftmft.core import commands as c
-from raftmft.core.bans import BanRow, covers, danger_of, parse_host, parse_network
-from raftmft.core.machine import SWEEP_EVERY_MS
+from raftmft.core.identity.credentials import bans
+from raftmft.core.identity.credentials.bans import BanRow, covers, danger_of, parse_host, parse_network
+from raftmft.core.machine import database
+from raftmft.core.machine.state_machine import SWEEP_EVERY_MS
 from raftmft.core.outcome import Code
 
 
@@ -149,7 +150,7 @@ ADDRESSES = st.ip_addresses().filter(lambda a: a.version == 4 or a.ipv4_mapped i
 
 @given(st.lists(st.tuples(ADDRESSES, st.integers(0, 128)), max_size=12), ADDRESSES, st.integers(0, 128))
 def test_looking_up_is_the_same_as_trying_every_ban(drawn, address, near) -> None:
-    state = type("State", (), {"db": schema.open_state(":memory:"), "now_ms": 0})()
+    state = type("State", (), {"db": database.open_state(":memory:"), "now_ms": 0})()
     networks = {ipaddress.ip_network((int(a) if a.version == 6 else a, min(length, a.max_prefixlen)), strict=False)
                 for a, length in [*drawn, (address, near)]}
     networks = {parse_network(str(network)) for network in networks}

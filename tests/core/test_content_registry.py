@@ -5,8 +5,8 @@ from itertools import count
 import pytest
 from machine_world import World, content
 
-from raftmft.core import contents
 from raftmft.core.features import LEVELS, SEVENTH
+from raftmft.core.fs import content_registry
 from raftmft.core.safety_commands import FIRST_SYNTHETIC_VERSION
 from raftmft.node.chunks.health import content_totals
 from tests.core.reference_world import Scenes, referenced, tables_with_manifests
@@ -42,8 +42,8 @@ def test_every_table_with_a_manifest_is_in_the_registry(world, level):
         world.rise(level)
     world.user()
     version = world.put(world.login(), "a")["version"]
-    registered = {source.table for kind in contents.KINDS for source in kind.sources}
-    assert tables_with_manifests(world.machine._db) <= registered, "add a kind to KINDS in core/contents.py"
+    registered = {source.table for kind in content_registry.KINDS for source in kind.sources}
+    assert tables_with_manifests(world.machine._db) <= registered, "add a kind to KINDS in core/fs/content_registry.py"
     assert level < LEVELS[-1].number or tables_with_manifests(world.machine._db) == registered
     assert walk(world.machine, 1) == [(version, content(10))]
     assert world.machine.inspection.contents.totals_outside_quotas() == (0, 0)
@@ -51,12 +51,12 @@ def test_every_table_with_a_manifest_is_in_the_registry(world, level):
 
 @pytest.mark.parametrize("scenes", [SEVENTH - 1, SEVENTH], indirect=True)
 def test_each_kind_is_swept_walked_and_described(scenes):
-    assert list(scenes.all) == [kind.name for kind in contents.KINDS], "a new kind needs a scene"
+    assert list(scenes.all) == [kind.name for kind in content_registry.KINDS], "a new kind needs a scene"
     for name, scene in scenes.all.items():
         scene(name)
     machine, inspection = scenes.machine, scenes.machine.inspection
     wanted = set(referenced(machine._db))
-    assert {one.ids for page in contents.all_contents(machine._db) for _, one in page} == wanted
+    assert {one.ids for page in content_registry.all_contents(machine._db) for _, one in page} == wanted
     assert {one.ids for _, one in walk(machine, 1)} == wanted and walk(machine, 1) == walk(machine, 1000)
     shown = {one.kind.name: (one, str(inspection.label(one))) for found in reversed(walk(machine, 1000))
              for one in inspection.contents.references(*found, limit=10)}
@@ -117,7 +117,7 @@ def test_the_cost_of_a_page_does_not_depend_on_the_size_of_a_table(scenes, table
     assert len(steps) < 40, "a scan takes several instructions for each row"
 
 
-@pytest.mark.parametrize("kind", [kind.name for kind in contents.KINDS])
+@pytest.mark.parametrize("kind", [kind.name for kind in content_registry.KINDS])
 def test_status_counts_content_of_every_kind(scenes, kind):
     """Otherwise a dead member would seem to cost no copies."""
     assert content_totals(scenes.machine) == (0, 0)

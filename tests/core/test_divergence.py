@@ -8,10 +8,10 @@ import pytest
 from machine_world import World, open_machine
 
 from raftmft.core import commands as c
-from raftmft.core import divergence, machine
-from raftmft.core.divergence import KEPT_POINTS, MAX_MEMBERS, POINT_EVERY, Claim, Difference, Jury, Pace
-from raftmft.core.machine import Entry, Machine, open_reader
-from raftmft.core.schema import digest
+from raftmft.core.machine import divergence, state_machine
+from raftmft.core.machine.database import digest
+from raftmft.core.machine.divergence import KEPT_POINTS, MAX_MEMBERS, POINT_EVERY, Claim, Difference, Jury, Pace
+from raftmft.core.machine.state_machine import Entry, Machine, open_reader
 
 A, B = b"a" * 32, b"b" * 32
 
@@ -134,7 +134,7 @@ def test_who_catches_up_makes_none_before_the_last_point_that_is_committed() -> 
 # --- the chain -------------------------------------------------------------------------------------------------------
 @pytest.fixture
 def points(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(machine, "POINT_EVERY", 10)
+    monkeypatch.setattr(state_machine, "POINT_EVERY", 10)
 
 
 def entries(count: int) -> list[Entry]:

@@ -5,7 +5,7 @@ from machine_world import content, path
 
 from raftmft.core import commands as c
 from raftmft.core.arrival_commands import EventProgress
-from raftmft.core.contents import all_contents
+from raftmft.core.fs.content_registry import all_contents
 from raftmft.core.outcome import Code
 from raftmft.core.rule_commands import EventRetry, EventStep
 from raftmft.core.screening_commands import HeldVerdict, ScreenedPublish, Verdict

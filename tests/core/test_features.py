@@ -15,7 +15,7 @@ from test_state_properties import STEPS, Author
 from raftmft.core import commands as c
 from raftmft.core import features
 from raftmft.core.features import FIRST, LEVELS, SECOND, Features, Level
-from raftmft.core.machine import Entry, Machine
+from raftmft.core.machine.state_machine import Entry, Machine
 from raftmft.core.outcome import Code, Outcome
 from raftmft.errors import ProgramTooOld
 from raftmft.wire.commands import decode_outcome, encode_outcome

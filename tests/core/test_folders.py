@@ -5,7 +5,7 @@ from machine_world import content, path
 from tenant_world import change
 
 from raftmft.core import commands as c
-from raftmft.core.arrivals import FRESH_MS
+from raftmft.core.fs.fresh_uploads import FRESH_MS
 from raftmft.core.outcome import Code
 
 DENIED = Code.PERMISSION

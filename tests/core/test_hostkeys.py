@@ -10,7 +10,7 @@ import pytest
 from machine_world import BOOTSTRAP, MEMBERS, World, key_line
 
 from raftmft.core import commands as c
-from raftmft.core.hostkeys import ADD, LEAD, MAX_PREVIOUS, REMOVE, ROTATE, after
+from raftmft.core.identity.credentials.host_keys import ADD, LEAD, MAX_PREVIOUS, REMOVE, ROTATE, after
 from raftmft.core.outcome import Code
 
 DAY_MS = 86_400_000

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from machine_world import World, content
 
 from raftmft.core import commands as c
-from raftmft.core.inspection import FileRow
+from raftmft.core.fs.browser import FileRow
 from raftmft.core.names import bytes_of, text_of
 from raftmft.core.outcome import Code, Rejection
 

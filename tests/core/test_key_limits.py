@@ -9,10 +9,17 @@ import pytest
 from machine_world import HOUR_MS, World, key_line
 
 from raftmft.core import commands as c
-from raftmft.core.bans import parse_host
-from raftmft.core.keylimits import MAX_SOURCES, Limits, admits, parse_key_line, parse_sources, with_limits
+from raftmft.core.identity.credentials.bans import parse_host
+from raftmft.core.identity.credentials.key_authorization import MAX_KEY_BYTES
+from raftmft.core.identity.credentials.key_restrictions import (
+    MAX_SOURCES,
+    Limits,
+    admits,
+    parse_key_line,
+    parse_sources,
+    with_limits,
+)
 from raftmft.core.outcome import Code
-from raftmft.core.proofs import MAX_KEY_BYTES
 from raftmft.core.state import Refuse
 
 KEY = key_line(1)

@@ -7,12 +7,12 @@ from machine_world import content, path
 from tenant_world import change
 
 from raftmft.core import commands as c
+from raftmft.core.identity import brute_force
+from raftmft.core.identity.access.fields import Change, encode
+from raftmft.core.identity.access.hours import parse_hours
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse
 from raftmft.core.tenant_commands import Arrange, Guessed, PasswordChange, Stage
-from raftmft.core.tenants import guessing
-from raftmft.core.tenants.hours import parse_hours
-from raftmft.core.tenants.terms import Change, encode
 
 HERE, THERE = "192.0.2.1:5000", "198.51.100.1:5000"
 
@@ -93,7 +93,7 @@ def test_a_login_forgives_only_its_own_mistakes(w):
 
 
 def test_an_ipv6_network_is_one_guesser_and_the_table_is_bounded(w, monkeypatch):
-    monkeypatch.setattr(guessing, "MAX_ROWS", 5)
+    monkeypatch.setattr(brute_force, "MAX_ROWS", 5)
     for number in range(20):
         guess(w, 1, address=f"[2001:db8::{number}]:1")
     assert [ban.network for ban in w.machine.bans.list()] == ["2001:db8::/64"]

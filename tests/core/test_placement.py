@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftmft.core.placement import Storing, owners, ranking, write_quorum
+from raftmft.core.members.placement import Storing, owners, ranking, write_quorum
 
 chunk_ids = st.binary(min_size=32, max_size=32)
 names = st.text("abcdefnm0123456789", min_size=1, max_size=8)
@@ -99,7 +99,7 @@ def test_another_process_agrees(_):
     """And this very answer stands for ever: chunks lie where it says."""
     members = [Storing("n1", 100), Storing("n2", 100), Storing("n3", 250)]
     here = [ranking(i, members) for i in many(6)]
-    code = ("from raftmft.core.placement import Storing, ranking\n"
+    code = ("from raftmft.core.members.placement import Storing, ranking\n"
             f"print([ranking(n.to_bytes(32, 'little'), {members!r}) for n in range(6)])")
     said = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True,
                           env={"PYTHONHASHSEED": "7"}).stdout

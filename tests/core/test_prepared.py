@@ -8,7 +8,7 @@ import pytest
 from asyncssh.saslprep import SASLPrepError
 from asyncssh.saslprep import saslprep as asyncssh_has_it
 
-from raftmft.core.prepared import login_name, password_forms, password_of, saslprep
+from raftmft.core.identity.credentials.saslprep import login_name, password_forms, password_of, saslprep
 
 APART = "Ju\u0308rgen"
 

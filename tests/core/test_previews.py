@@ -11,7 +11,7 @@ from retention_world import HOUR, Keeps
 from raftmft.core import commands as c
 from raftmft.core import retention_commands as r
 from raftmft.core.rule_commands import RuleSet
-from raftmft.core.rules.book import READ_HERE
+from raftmft.core.rules.registry import READ_HERE
 from raftmft.core.screening_commands import ScreenedPublish, Verdict
 from raftmft.node.admin.api import V1, Caller
 from raftmft.node.admin.impact import ImpactApi

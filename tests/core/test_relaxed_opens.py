@@ -8,7 +8,7 @@ import pytest
 from machine_world import World, path
 
 from raftmft.core import commands as c
-from raftmft.core.opens import REPORT_LIMIT_MS
+from raftmft.core.fs.opens import REPORT_LIMIT_MS
 from raftmft.core.outcome import Code, Rejection
 
 ME, OTHER = "id-n1", "id-n2"
@@ -111,7 +111,7 @@ def test_nonsense_is_refused(relaxed: World, monkeypatch: pytest.MonkeyPatch) ->
     assert relaxed.refused(c.RecordOpens("stranger", (), relaxed.index)) == Code.NOT_FOUND
     for at in (0, -1, relaxed.index + 100):
         assert relaxed.refused(c.RecordOpens(ME, ((*good[:-1], at),), relaxed.index)) == Code.INVALID
-    monkeypatch.setattr("raftmft.core.opens.MAX_RECORDS", 1)
+    monkeypatch.setattr("raftmft.core.fs.opens.MAX_RECORDS", 1)
     assert relaxed.refused(c.RecordOpens(ME, (good, (2, *good[1:])), relaxed.index)) == Code.INVALID
 
 

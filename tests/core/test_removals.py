@@ -9,8 +9,8 @@ from tenant_world import change
 from raftmft.core import commands as c
 from raftmft.core import retention_commands as rc
 from raftmft.core.features import SIXTH
-from raftmft.core.keeping.policies import OFF
 from raftmft.core.outcome import Code
+from raftmft.core.retention.enforcement.policies import OFF
 from raftmft.core.rule_commands import RuleSet
 from raftmft.core.screening_commands import HeldDecide, HeldVerdict, ScreenedPublish, Verdict
 

@@ -11,13 +11,13 @@ from tenant_world import change
 from raftmft.core import admin_commands as a
 from raftmft.core import commands as c
 from raftmft.core import retention_commands as r
-from raftmft.core.contents import all_contents
-from raftmft.core.keeping.policies import OFF
+from raftmft.core.fs.content_registry import all_contents
+from raftmft.core.machine.database import open_reader
 from raftmft.core.outcome import Code
+from raftmft.core.retention.enforcement.policies import OFF
 from raftmft.core.retention.expiry import FILES_AT_ONCE
 from raftmft.core.rule_commands import EventFile, RuleSet
-from raftmft.core.rules.book import READ_HERE
-from raftmft.core.schema import open_reader
+from raftmft.core.rules.registry import READ_HERE
 
 YEAR_MS = 365 * 86_400_000
 protections = pytest.mark.parametrize(

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from raftmft.core import commands as c
-from raftmft.core import placement
+from raftmft.core.members import placement
 from raftmft.core.outcome import Code
 from tests.core.machine_world import MEMBERS, World
 

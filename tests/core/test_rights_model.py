@@ -9,9 +9,9 @@ from machine_world import content, open_machine, path
 from tenant_world import Tenants, change
 
 from raftmft.core import commands as c
-from raftmft.core.arrivals import FRESH_MS
+from raftmft.core.fs.fresh_uploads import FRESH_MS
+from raftmft.core.identity.access.rights import WORDS, words_of
 from raftmft.core.outcome import Code
-from raftmft.core.tenants.rights import WORDS, words_of
 from tests.tiers import scaled
 
 HOLDERS = ("user ann", "user bob", "group all", "group some")

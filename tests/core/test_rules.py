@@ -6,10 +6,10 @@ import pytest
 from machine_world import content, open_machine, path
 
 from raftmft.core import commands as c
-from raftmft.core.contents import all_contents
+from raftmft.core.fs.content_registry import all_contents
 from raftmft.core.outcome import Code
 from raftmft.core.rule_commands import EventFile, EventRetry, EventsTake, EventStep, Happened, RuleSet
-from raftmft.core.rules.book import READ_HERE
+from raftmft.core.rules.registry import READ_HERE
 from raftmft.core.rules.triggers import INSPECT, TRIGGERS
 
 

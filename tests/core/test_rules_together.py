@@ -11,10 +11,10 @@ from retention_world import HOUR, Keeps
 from raftmft.core import commands as c
 from raftmft.core import retention_commands as r
 from raftmft.core.arrival_commands import EventAction
-from raftmft.core.delivery.targets import EXISTS
 from raftmft.core.outcome import Code
 from raftmft.core.rule_commands import EventRetry, EventStep, RuleSet
-from raftmft.core.rules.book import READ_HERE
+from raftmft.core.rules.actions.targets import EXISTS
+from raftmft.core.rules.registry import READ_HERE
 from raftmft.core.screening_commands import HeldDecide, HeldVerdict, ScreenedPublish, ScreenedRename, Verdict
 from tests.tiers import scaled
 

@@ -6,10 +6,10 @@ import pytest
 from machine_world import content, path
 
 from raftmft.core import commands as c
-from raftmft.core.contents import all_contents
+from raftmft.core.fs.content_registry import all_contents
 from raftmft.core.outcome import Code
 from raftmft.core.rule_commands import RuleSet
-from raftmft.core.rules.book import READ_HERE
+from raftmft.core.rules.registry import READ_HERE
 from raftmft.core.screening_commands import HeldDecide, HeldVerdict, ScreenedPublish, ScreenedRename, Verdict
 
 BAD, DOUBT, NONE = Verdict((), "scan", "a virus"), Verdict((), "scan", "10.0.0.1 is down", True), Verdict()
@@ -120,7 +120,7 @@ def test_an_fsync_an_append_and_one_too_many_are_not_held(w, monkeypatch):
     w.put(w.ann, "a")
     rule(w, hold=True)
     assert w.refused(close(w, "a", truncate=False)) == w.refused(close(w, "b", goes_on=True)) == Code.UNINSPECTED
-    monkeypatch.setattr("raftmft.core.screening.verdicts.MAX_HELD", 1)
+    monkeypatch.setattr("raftmft.core.inspection.verdicts.MAX_HELD", 1)
     hold(w, "a")
     assert w.stat("a")["size"] == 10 and w.refused(close(w, "c")) == Code.UNINSPECTED
 

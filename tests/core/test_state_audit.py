@@ -9,8 +9,8 @@ import pytest
 from machine_world import World, key_line, path
 
 from raftmft.core import commands as c
-from raftmft.core.audit import FIELDS, KINDS, AuditLog
-from raftmft.core.machine import open_reader
+from raftmft.core.audit.log import FIELDS, KINDS, AuditLog
+from raftmft.core.machine.state_machine import open_reader
 
 
 @pytest.fixture

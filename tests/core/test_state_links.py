@@ -243,7 +243,7 @@ def test_what_can_have_a_second_name(world: World, session: int, monkeypatch: py
     assert lstat(world, "new")["kind"] == "link" and lstat(world, "l")["nlink"] == 2, "as link(2): it is not followed"
     world.ok(c.Remove(session, path("l")))
     assert world.stat("new")["size"] == 20 and lstat(world, "new")["nlink"] == 1
-    monkeypatch.setattr("raftmft.core.tree.MAX_NAMES_PER_FILE", 2)
+    monkeypatch.setattr("raftmft.core.fs.name_changes.MAX_NAMES_PER_FILE", 2)
     world.ok(c.Link(session, path("g.txt"), path("second")))
     assert world.refused(c.Link(session, path("g.txt"), path("more"))) == Code.LIMIT
     upload = world.begin(session, "up")["upload"]

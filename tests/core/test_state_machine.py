@@ -10,10 +10,10 @@ import pytest
 from machine_world import BOOTSTRAP, World, open_machine, path
 
 from raftmft.core import commands as c
-from raftmft.core.dedup import MAX_KEPT
-from raftmft.core.machine import Entry, Machine, discard, open_reader
+from raftmft.core.machine.database import FORMAT_VERSION
+from raftmft.core.machine.outcome_cache import MAX_KEPT
+from raftmft.core.machine.state_machine import Entry, Machine, discard, open_reader
 from raftmft.core.outcome import Code, Outcome
-from raftmft.core.schema import FORMAT_VERSION
 from raftmft.core.state import Refuse
 from raftmft.errors import CorruptFile, RaftmftError
 from raftmft.wire.commands import encode_outcome

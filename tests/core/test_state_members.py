@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from raftmft.core import commands as c
-from raftmft.core.admission import MAX_TTL_MS
 from raftmft.core.features import SECOND
-from raftmft.core.members import STORELESS
+from raftmft.core.members.admission import MAX_TTL_MS
+from raftmft.core.members.registry import STORELESS
 from raftmft.core.outcome import Code
 from tests.core.machine_world import BOOTSTRAP, HOUR_MS, MEMBERS, World
 

@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 from machine_world import BOOTSTRAP, HOUR_MS, MEMBERS, World, content, key_line, open_machine
 
 from raftmft.core import commands as c
-from raftmft.core.keylimits import with_limits
-from raftmft.core.machine import Entry, Machine
+from raftmft.core.identity.credentials.key_restrictions import with_limits
+from raftmft.core.machine.state_machine import Entry, Machine
 from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.wire.commands import decode_envelope, encode_envelope, encode_outcome
 from tests.tiers import scaled

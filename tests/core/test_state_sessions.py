@@ -6,8 +6,8 @@ import pytest
 from machine_world import World, path
 
 from raftmft.core import commands as c
+from raftmft.core.fs.opens import MAX_OPENS_PER_SESSION, REPORT_LIMIT_MS
 from raftmft.core.manifest import EMPTY
-from raftmft.core.opens import MAX_OPENS_PER_SESSION, REPORT_LIMIT_MS
 from raftmft.core.outcome import Code
 
 
@@ -237,7 +237,7 @@ def test_a_removed_file_stays_until_its_last_reader_ends(world: World) -> None:
 
 
 def test_a_session_has_a_bounded_number_of_files_open(world: World, monkeypatch) -> None:
-    monkeypatch.setattr("raftmft.core.opens.MAX_OPENS_PER_SESSION", 3)
+    monkeypatch.setattr("raftmft.core.fs.opens.MAX_OPENS_PER_SESSION", 3)
     assert MAX_OPENS_PER_SESSION > 3
     world.user()
     session = world.login()
@@ -248,7 +248,7 @@ def test_a_session_has_a_bounded_number_of_files_open(world: World, monkeypatch)
 
 
 def test_very_many_unknown_ends_are_folded_into_one_record(world: World, monkeypatch) -> None:
-    monkeypatch.setattr("raftmft.core.opens.MAX_UNKNOWN_ENDS", 2)
+    monkeypatch.setattr("raftmft.core.fs.opens.MAX_UNKNOWN_ENDS", 2)
     world.user()
     session = world.login()
     world.put(session, "f")

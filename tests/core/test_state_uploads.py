@@ -114,7 +114,7 @@ def test_what_a_session_is_writing_is_there_for_it_even_without_a_byte(world: Wo
 
 
 def test_a_session_has_a_bounded_number_of_uploads(world: World, session: int, monkeypatch) -> None:
-    monkeypatch.setattr("raftmft.core.uploads.MAX_UPLOADS_PER_SESSION", 2)
+    monkeypatch.setattr("raftmft.core.fs.uploads.MAX_UPLOADS_PER_SESSION", 2)
     for name in "ab":
         world.begin(session, name)
     assert world.refused(c.BeginUpload(session, path("c"))) == Code.LIMIT
@@ -457,7 +457,7 @@ def test_partials_expire_a_day_after_they_were_last_touched(world: World, sessio
 
 
 def test_expiry_goes_on_entry_by_entry_when_there_is_much(world: World, session: int, monkeypatch) -> None:
-    monkeypatch.setattr("raftmft.core.partials.EXPIRE_AT_ONCE", 2)
+    monkeypatch.setattr("raftmft.core.fs.partials.EXPIRE_AT_ONCE", 2)
     for i in range(5):
         upload = world.begin(session, f"p{i}", truncate=True)["upload"]
         world.checkpoint(session, upload, 100)
@@ -595,7 +595,7 @@ def test_what_cannot_be_copied(world: World, session: int, monkeypatch: pytest.M
     over = world.begin(session, "from", truncate=True)["upload"]
     world.ok(c.CopyData(session, over, opened, content(20), 20))
     world.ok(c.UserSet("ann", quota_bytes=0))
-    monkeypatch.setattr("raftmft.core.uploads.MAX_SOURCES_PER_UPLOAD", 1)
+    monkeypatch.setattr("raftmft.core.fs.uploads.MAX_SOURCES_PER_UPLOAD", 1)
     world.ok(c.CopyData(session, upload, opened, content(20), 1))
     world.put(other, "from", 20)
     newer = world.ok(c.OpenRead(session, path("from")))["open"]

@@ -9,7 +9,7 @@ import pytest
 from machine_world import World, key_line, path
 
 from raftmft.core import commands as c
-from raftmft.core.keys import parse_key
+from raftmft.core.identity.credentials.public_keys import parse_key
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse
 

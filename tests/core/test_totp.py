@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 from machine_world import MEMBERS, World
 
 from raftmft.core import commands as c
+from raftmft.core.identity.credentials.totp import MAX_TRIES, STEP_MS, TRY_EVERY_MS
 from raftmft.core.outcome import Code
-from raftmft.core.totp import MAX_TRIES, STEP_MS, TRY_EVERY_MS
 from tests.tiers import scaled
 
 NAMES = [member.id for member in MEMBERS]

@@ -7,9 +7,9 @@ from tenant_world import change
 
 from raftmft.core import commands as c
 from raftmft.core import retention_commands as rc
-from raftmft.core.keeping import gate
-from raftmft.core.keeping.policies import OFF
 from raftmft.core.outcome import Code
+from raftmft.core.retention.enforcement import gate
+from raftmft.core.retention.enforcement.policies import OFF
 from raftmft.core.retention.forecast import forecast
 from raftmft.core.safety_commands import FIRST_SYNTHETIC_VERSION, TrashEvict
 

@@ -12,10 +12,10 @@ from hypothesis import strategies as st
 from machine_world import World, key_line
 
 from raftmft.core import commands as c
-from raftmft.core.keys import fingerprint_of
+from raftmft.core.identity.credentials.public_keys import fingerprint_of
+from raftmft.core.identity.credentials.user_cas import MAX_AUTHORITIES
+from raftmft.core.identity.credentials.user_certificates import is_certificate, parse_certificate, problem_of
 from raftmft.core.outcome import Code
-from raftmft.core.user_cas import MAX_AUTHORITIES
-from raftmft.core.usercerts import is_certificate, parse_certificate, problem_of
 
 AUTHORITY, OTHER = (asyncssh.generate_private_key("ssh-ed25519") for _ in range(2))
 KEY = asyncssh.generate_private_key("ssh-ed25519")

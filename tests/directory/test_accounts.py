@@ -11,9 +11,9 @@ import pytest
 import trio
 
 from raftmft.core import commands as c
-from raftmft.core.command_base import FOURTH
+from raftmft.core.command import FOURTH
+from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.tenant_commands import Arrange
-from raftmft.core.tenants.terms import Change, encode
 from raftmft.errors import NotApplied
 from raftmft.node.admin.directories import DirectoriesApi
 from raftmft.node.directory import accounts

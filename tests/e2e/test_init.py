@@ -8,7 +8,7 @@ from contextlib import closing
 
 import pytest
 
-from raftmft.core.schema import open_reader
+from raftmft.core.machine.database import open_reader
 from raftmft.node.host.datadir import DataDir
 from tests.e2e.hosts import Hosts, port_options, refused, small_disk, snapshot, taken_port
 

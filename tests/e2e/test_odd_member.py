@@ -14,7 +14,7 @@ from tests.e2e import injection
 from tests.e2e.fixtures import Clusters
 from tests.e2e.harness import Cluster, process_is_alive, wait_for
 
-pytestmark = pytest.mark.timings({"core.divergence.POINT_EVERY": 200})
+pytestmark = pytest.mark.timings({"core.machine.divergence.POINT_EVERY": 200})
 ODD = """
 import os
 from raftmft.core import machine

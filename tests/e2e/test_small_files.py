@@ -12,7 +12,7 @@ from typing import Any
 import asyncssh
 import pytest
 
-from raftmft.core.schema import open_reader
+from raftmft.core.machine.database import open_reader
 from raftmft.node.host.datadir import DataDir
 from raftmft.sftp import packets as p
 from tests import tiers

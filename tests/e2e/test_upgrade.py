@@ -16,7 +16,7 @@ from typing import Any
 
 import pytest
 
-from raftmft.core import schema
+from raftmft.core.machine import database
 from tests import tiers
 from tests.e2e.harness import Cluster, process_is_alive, wait_for
 from tests.e2e.hosts import Hosts, refused
@@ -65,7 +65,7 @@ def agree(cluster: Cluster) -> bool:
         try:
             db.execute("BEGIN")
             (applied,) = db.execute("SELECT applied FROM clock").fetchone()
-            found.setdefault(applied, set()).add(schema.digest(db, FEATURES))
+            found.setdefault(applied, set()).add(database.digest(db, FEATURES))
         finally:
             db.close()
     assert all(len(digests) == 1 for digests in found.values()), "members have different states"

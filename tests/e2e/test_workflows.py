@@ -17,7 +17,7 @@ from tests.e2e.test_real_clients import connect
 from tests.sftp.raw_client import RESUME, Status, s
 
 pytestmark = pytest.mark.timings({"node.rules.delivery.LOOK_EVERY_S": 0.1, "core.rules.uploads.PROVISIONAL_MS": 100,
-                                  "core.delivery.tombstones.GRACE_MS": 600_000})
+                                  "core.rules.actions.tombstones.GRACE_MS": 600_000})
 
 
 def folder(cluster, name, rights="all"):

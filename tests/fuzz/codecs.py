@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from raftmft.core.commands import CommandId, Envelope
-from raftmft.core.divergence import Claim
+from raftmft.core.machine.divergence import Claim
 from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.errors import ConfigError
 from raftmft.raft import configuration

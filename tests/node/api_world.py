@@ -10,7 +10,7 @@ from typing import Any
 from urllib.parse import quote, urlencode
 
 from raftmft.core import commands as c
-from raftmft.core.machine import Entry, Machine
+from raftmft.core.machine.state_machine import Entry, Machine
 from raftmft.core.outcome import Outcome
 from raftmft.node.admin.api import Caller, Operation, build
 from raftmft.node.admin.guard import App, Authenticate, Guard

@@ -23,12 +23,12 @@ from raftmft.cluster.hello import PeerUnreachable
 from raftmft.cluster.holdings import ChunkDamaged, Holdings
 from raftmft.cluster.repairer import Repairer
 from raftmft.core import commands as c
-from raftmft.core import placement
-from raftmft.core.contents import all_contents
 from raftmft.core.features import LEVELS
-from raftmft.core.machine import Entry
+from raftmft.core.fs.content_registry import all_contents
+from raftmft.core.machine.database import open_reader
+from raftmft.core.machine.state_machine import Entry
 from raftmft.core.manifest import CHUNK_SIZE
-from raftmft.core.schema import open_reader
+from raftmft.core.members import placement
 from raftmft.errors import OutcomeUnknown, RaftmftError
 from raftmft.node.chunks.chunks import Chunks
 from raftmft.node.chunks.coverage import Coverage

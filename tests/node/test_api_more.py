@@ -14,7 +14,7 @@ from api_world import MEMBERS, Client, World
 
 from raftmft.core import commands as c
 from raftmft.core.manifest import CHUNK_SIZE, IDS_PER_INDEX, Manifest
-from raftmft.core.placement import Storing
+from raftmft.core.members.placement import Storing
 from raftmft.errors import NoQuorum, RaftmftError
 from raftmft.node.admin.admin_tokens import TokensApi
 from raftmft.node.admin.api import ADMIN, Caller, Operation

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from api_world import NOW_MS, Client, World
 
-from raftmft.core.keys import parse_key
+from raftmft.core.identity.credentials.public_keys import parse_key
 from raftmft.node.admin.audit import iso
 from raftmft.node.admin.guard import LOCAL
 from raftmft.node.admin.user_cas import UserCasApi

@@ -12,7 +12,7 @@ from blake3 import blake3
 
 from raftmft.cli.backup import fetch
 from raftmft.core import commands as c
-from raftmft.core.evidence.packs import MAGIC, Pack
+from raftmft.core.audit.packs import MAGIC, Pack
 from raftmft.core.features import SIXTH
 from raftmft.errors import NoQuorum
 from raftmft.node.admin.api import ADMIN, OPERATOR, Caller

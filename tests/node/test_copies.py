@@ -5,7 +5,7 @@ from api_world import MEMBERS, Client, World, bearer
 
 from raftmft.core import commands as c
 from raftmft.core.features import SEVENTH
-from raftmft.core.members import MemberRow
+from raftmft.core.members.registry import MemberRow
 from raftmft.node.admin.api import ADMIN, OPERATOR
 from raftmft.node.admin.members import MembersApi
 from raftmft.node.members.status import Facts, describe

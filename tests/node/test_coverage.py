@@ -11,8 +11,8 @@ import trio
 from blake3 import blake3
 
 from raftmft.cluster.hello import PeerUnreachable
-from raftmft.core import placement
 from raftmft.core.manifest import CHUNK_SIZE, IDS_PER_INDEX, Manifest
+from raftmft.core.members import placement
 from raftmft.errors import RaftmftError
 from raftmft.node.chunks.chunks import Chunks
 from raftmft.node.chunks.coverage import MAX_IDS, Coverage

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from raftmft.core.members import MemberRow
+from raftmft.core.members.registry import MemberRow
 from raftmft.node.chunks.space import Room
 from raftmft.node.doctor import doctor, host
 from raftmft.node.host.datadir import DataDir

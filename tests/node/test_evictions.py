@@ -10,7 +10,7 @@ import trio
 import trio.testing
 
 from raftmft.core.commands import BanAdd, Command, Envelope, SessionKill, UserRemove, UserSet
-from raftmft.core.machine import Entry
+from raftmft.core.machine.state_machine import Entry
 from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.node.workers.evictions import LOOK_AGAIN_S, LOOKS, Evictions
 

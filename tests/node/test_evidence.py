@@ -18,7 +18,7 @@ from raftmft.cli import client
 from raftmft.cli.audit import audit
 from raftmft.cluster.certificates import issue_member, make_authority, sign_server
 from raftmft.core import commands as c
-from raftmft.core.evidence.formats import cef_line
+from raftmft.core.audit.formats import cef_line
 from raftmft.core.features import FIFTH
 from raftmft.core.manifest import EMPTY
 from raftmft.errors import RaftmftError

@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from raftmft.coordination.swim import Disk
-from raftmft.core.members import MemberRow
+from raftmft.core.members.registry import MemberRow
 from raftmft.node.members.faults import Faults, why_not
 from raftmft.node.members.status import Facts
 

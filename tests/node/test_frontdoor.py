@@ -15,7 +15,7 @@ import pytest
 import trio
 import trio.testing
 
-from raftmft.core.bans import Address, Network, covers, parse_network
+from raftmft.core.identity.credentials.bans import Address, Network, covers, parse_network
 from raftmft.core.options import Startups
 from raftmft.node.door import early_drop, frontdoor, throttle
 from raftmft.node.door.frontdoor import FrontDoor, format_address

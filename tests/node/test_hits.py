@@ -12,9 +12,9 @@ import trio.testing
 
 from raftmft.cluster.hello import PeerUnreachable
 from raftmft.core import commands as c
+from raftmft.core.fs.home_content import LEAST_OFFERED
 from raftmft.core.manifest import CHUNK_SIZE, IDS_PER_INDEX, Manifest
-from raftmft.core.placement import Storing
-from raftmft.core.references import LEAST_OFFERED
+from raftmft.core.members.placement import Storing
 from raftmft.errors import RaftmftError
 from raftmft.node.chunks.chunks import Chunks
 from raftmft.node.chunks.hits import MAX_IDS, OPERATION, Hits

@@ -10,9 +10,9 @@ import trio
 import trio.testing
 
 from raftmft.core.commands import Login, LoginRefused
-from raftmft.core.machine import Machine
+from raftmft.core.identity.credentials.key_authorization import Verdict
+from raftmft.core.machine.state_machine import Machine
 from raftmft.core.outcome import Code, Outcome
-from raftmft.core.proofs import Verdict
 from raftmft.errors import NoQuorum, OutcomeUnknown
 from raftmft.node.errors import Rejected
 from raftmft.node.services import logins

@@ -7,8 +7,8 @@ from itertools import product
 
 import pytest
 
-from raftmft.core.members import MemberRow
-from raftmft.core.placement import Storing, owners
+from raftmft.core.members.placement import Storing, owners
+from raftmft.core.members.registry import MemberRow
 from raftmft.node.members.losses import told, zones
 
 

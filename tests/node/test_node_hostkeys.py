@@ -15,7 +15,7 @@ from api_world import Client, World
 from raftmft.cluster.certificates import seal, unseal
 from raftmft.cluster.keyring import KeyMissing
 from raftmft.core import commands as c
-from raftmft.core.hostkeys import ADD
+from raftmft.core.identity.credentials.host_keys import ADD
 from raftmft.errors import ConfigError, RaftmftError
 from raftmft.node.admin.hostkeys import HostKeysApi
 from raftmft.node.keys.hostkeys import LOOK_EVERY_S, HostKeys

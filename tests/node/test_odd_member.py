@@ -11,8 +11,8 @@ import pytest
 import trio
 
 from raftmft.core import commands as c
-from raftmft.core import machine
-from raftmft.core.machine import Entry, Machine
+from raftmft.core.machine import state_machine
+from raftmft.core.machine.state_machine import Entry, Machine
 from raftmft.node.members.divergence import DIGESTS, Diverged, Divergence
 from raftmft.node.state import ReplicatedState
 from raftmft.raft.configuration import Configuration
@@ -94,8 +94,8 @@ class Group:
 @pytest.fixture
 async def group(request: pytest.FixtureRequest, tmp_path: Path, nursery: trio.Nursery,
                 monkeypatch: pytest.MonkeyPatch):  # type: ignore[no-untyped-def]
-    monkeypatch.setattr(machine, "POINT_EVERY", EVERY)
-    monkeypatch.setattr("raftmft.core.divergence.POINT_EVERY", EVERY)
+    monkeypatch.setattr(state_machine, "POINT_EVERY", EVERY)
+    monkeypatch.setattr("raftmft.core.machine.divergence.POINT_EVERY", EVERY)
     group = Group(tmp_path, getattr(request, "param", 3))
     with trio.fail_after(GUARD_S):
         for host in group.hosts.values():

@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives.twofactor.totp import TOTP
 
 from raftmft.cluster.certificates import SealBroken, seal, unseal
 from raftmft.core import commands as c
-from raftmft.core.totp import MAX_TRIES, STEP_MS
+from raftmft.core.identity.credentials.totp import MAX_TRIES, STEP_MS
 from raftmft.node.admin.api import VIEWER
 from raftmft.node.admin.totp import TotpApi
 from raftmft.node.errors import BadRequest, Rejected

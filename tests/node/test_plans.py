@@ -6,16 +6,17 @@ import pytest
 import trio
 
 from raftmft.core import commands as c
-from raftmft.core import plans, removal
 from raftmft.core.features import SEVENTH, SIXTH
+from raftmft.core.fs import tree_removal
+from raftmft.core.identity import plans
+from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.manifest import Manifest
 from raftmft.core.names import check_path
 from raftmft.core.retention_commands import RetentionSet
 from raftmft.core.rule_commands import RuleSet
-from raftmft.core.rules.book import READ_HERE
+from raftmft.core.rules.registry import READ_HERE
 from raftmft.core.safety_commands import PlanStep
 from raftmft.core.tenant_commands import Arrange
-from raftmft.core.tenants.terms import Change, encode
 from raftmft.errors import NoQuorum, OutcomeUnknown
 from raftmft.node.admin.sharing import SharingApi
 from raftmft.node.admin.users import UsersApi
@@ -156,7 +157,7 @@ async def test_below_the_level_nothing_that_older_members_do_not_know_is_propose
 def large(w, monkeypatch, request):
     """A home or folder with deep and wide directories, links, a partial and trash; and bob, who has one file."""
     monkeypatch.setattr(plans, "NAMES_PER_COST", 1)
-    monkeypatch.setattr(removal, "NAMES_AT_ONCE", 7)
+    monkeypatch.setattr(tree_removal, "NAMES_AT_ONCE", 7)
     grants = [{"folder": "f", "at": "/", "path": "/", "rights": "all"}] * (request.param == "folder")
     w.ok(Arrange(encode([Change("add", "folder", "f", {}), Change("add", "user", "ann", {"grants": grants}),
                          Change("add", "user", "bob", {})])))

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from raftmft.core.keylimits import parse_key_line
+from raftmft.core.identity.credentials.key_restrictions import parse_key_line
 from raftmft.node.keys.publickeys import read_public_key, read_public_keys
 from raftmft.text.encodings import text_of_bytes
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from blake3 import blake3
 
-from raftmft.core import placement
+from raftmft.core.members import placement
 from raftmft.errors import RaftmftError
 from raftmft.node.chunks import ranges
 from raftmft.node.chunks.ranges import Ranges

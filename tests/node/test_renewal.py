@@ -18,7 +18,7 @@ from raftmft.cluster.joining import JoinDoor
 from raftmft.cluster.listener import PeerListener, open_port
 from raftmft.cluster.succession import chain_of, objection
 from raftmft.core import commands as c
-from raftmft.core.machine import Entry
+from raftmft.core.machine.state_machine import Entry
 from raftmft.errors import RaftmftError
 from raftmft.node.errors import value_of
 from raftmft.node.keys.vault import AUTHORITY_KEY

@@ -12,7 +12,7 @@ import pytest
 from raftmft.cluster import certificates as certs
 from raftmft.cluster.succession import WAS_REMOVED, chain_of, succeed
 from raftmft.core import commands as c
-from raftmft.core.machine import Entry
+from raftmft.core.machine.state_machine import Entry
 from raftmft.node.host.datadir import Seed
 from raftmft.node.members.roster import Roster
 from raftmft.node.state import ReplicatedState

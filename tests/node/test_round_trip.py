@@ -17,8 +17,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftmft.cli.yaml_file import json_text
-from raftmft.core.keeping.policies import FOREVER_S, OFF
-from raftmft.core.tenants.terms import DIRECTORY, SECTIONS
+from raftmft.core.identity.access.fields import DIRECTORY, SECTIONS
+from raftmft.core.retention.enforcement.policies import FOREVER_S, OFF
 from raftmft.node.admin.api import V1
 from raftmft.node.resources.access import CLIENT_SECRET
 from raftmft.node.resources.directories import SEALED, sealed_as

@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 from typing import Any
 
-from raftmft.core.members import MemberRow
+from raftmft.core.members.registry import MemberRow
 from raftmft.node.members.status import Facts, describe
 
 THREE = [MemberRow(f"id{n}", f"n{n}", "h", 1, 1, 1, "f") for n in (1, 2, 3)]

@@ -11,7 +11,7 @@ from api_world import MEMBERS, Client, World
 from raftmft.cluster.links import RequestFailed
 from raftmft.core import commands as c
 from raftmft.core.manifest import CHUNK_SIZE, Manifest
-from raftmft.core.placement import Storing
+from raftmft.core.members.placement import Storing
 from raftmft.errors import RaftmftError
 from raftmft.node.admin.check import CheckApi
 from raftmft.node.chunks import survey as module

@@ -15,8 +15,8 @@ import trio
 import trio.testing
 
 from raftmft.cluster.holdings import Holdings
-from raftmft.core import contents
 from raftmft.core.commands import ConfigSet, MemberSet, Publish
+from raftmft.core.fs import content_registry
 from raftmft.core.manifest import Manifest
 from raftmft.errors import RaftmftError
 from raftmft.node.chunks import sweep
@@ -103,20 +103,20 @@ def test_content_of_every_kind_survives_while_members_are_replaced(tmp_path, see
 
 @pytest.mark.slow
 @pytest.mark.parametrize("only_in_walks", [False, pytest.param(True, marks=pytest.mark.soak)])
-@pytest.mark.parametrize("kind", contents.KINDS, ids=lambda kind: kind.name)
+@pytest.mark.parametrize("kind", content_registry.KINDS, ids=lambda kind: kind.name)
 def test_each_kind_in_the_registry_is_needed(tmp_path, monkeypatch, kind, only_in_walks):
     """Without it the sweep deletes the content. If only the walks lack it, the content leaves with its members."""
-    others, walk = tuple(one for one in contents.KINDS if one is not kind), contents.ContentIndex.manifests_since
+    others, walk = tuple(one for one in content_registry.KINDS if one is not kind), content_registry.ContentIndex.manifests_since
 
     def walk_without_it(*args):
         with monkeypatch.context() as patch:
-            patch.setattr(contents, "KINDS", others)
+            patch.setattr(content_registry, "KINDS", others)
             return walk(*args)
 
     if only_in_walks:
-        monkeypatch.setattr(contents.ContentIndex, "manifests_since", walk_without_it)
+        monkeypatch.setattr(content_registry.ContentIndex, "manifests_since", walk_without_it)
     else:
-        monkeypatch.setattr(contents, "KINDS", others)
+        monkeypatch.setattr(content_registry, "KINDS", others)
     with pytest.raises(ExceptionGroup) as raised:
         assert play_references(tmp_path, 0, 1).surplus_and_missing() == ([], [])
     assert raised.group_contains(Lost, match=f"in {kind.sources[0].table} ")

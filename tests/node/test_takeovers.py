@@ -8,7 +8,7 @@ import trio
 import trio.testing
 
 from raftmft.core import commands as c
-from raftmft.core.machine import Entry
+from raftmft.core.machine.state_machine import Entry
 from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.node.services.takeovers import Takeovers
 

@@ -14,8 +14,8 @@ import trio
 from raftmft.cluster import certificates as certs
 from raftmft.cluster.keyring import FIRST, KeyRing
 from raftmft.core import commands as c
-from raftmft.core.placement import Storing
-from raftmft.core.returning import NOT_LISTED
+from raftmft.core.members.placement import Storing
+from raftmft.core.members.rejoin import NOT_LISTED
 from raftmft.errors import ConfigError, MemberRemoved, PromisesLost, RaftmftError
 from raftmft.node.chunks.surplus import Surplus
 from raftmft.node.host.datadir import DataDir, Seed

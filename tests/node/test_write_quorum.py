@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from raftmft.core.members import MemberRow
-from raftmft.core.placement import least_holders
+from raftmft.core.members.placement import least_holders
+from raftmft.core.members.registry import MemberRow
 from raftmft.node.members.view import ClusterView
 
 

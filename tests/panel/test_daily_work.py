@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import expect
 
-from raftmft.core.audit import KINDS
+from raftmft.core.audit.log import KINDS
 from tests.cli.test_commands import LEAVES
 from tests.core.machine_world import key_line
 from tests.e2e.harness import wait_for

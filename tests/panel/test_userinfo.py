@@ -9,7 +9,7 @@ from urllib.parse import parse_qsl, urlsplit
 import pytest
 from joserfc import jwt
 
-from raftmft.core import admins
+from raftmft.core.identity.admins import accounts
 from raftmft.node.errors import Rejected
 from raftmft.node.panel import provider as client
 from raftmft.node.panel.claims import name_in, no_role, role_in
@@ -28,7 +28,7 @@ def server():
 def sign_in(server, userinfo, metadata=None, claim="groups", **id_claims):
     """Returns "NAME as ROLE", or the reason for the refusal."""
     server.userinfo, server.metadata, server.claims = userinfo, metadata or {}, {"sub": "1", **id_claims}
-    provider = admins.Provider(1, server.url, CLIENT, b"", "openid", claim,
+    provider = accounts.Provider(1, server.url, CLIENT, b"", "openid", claim,
                                {"admins": "admin", "staff": "viewer", "eve@example.com": "operator"})
     begun = client.begin(provider, SECRET, f"{server.url}/back")
     code = dict(parse_qsl(urlsplit(server.authorize(begun["url"])).query))["code"]

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from raftmft.core.machine import Entry
+from raftmft.core.machine.state_machine import Entry
 from raftmft.raft import patches
 from raftmft.raft.clocks import HEARD_WITHIN_S, Clocks
 from raftmft.raft.messages import AppendEntries, AppendReply

@@ -23,8 +23,8 @@ from typing import Any, TypeVar
 import asyncssh
 import msgpack
 
+from raftmft.core.fs.namespace import ROW
 from raftmft.core.manifest import CHUNK_SIZE, EMPTY, Manifest
-from raftmft.core.namespace import ROW
 from raftmft.store.contentkeys import ContentKeys
 from raftmft.store.segments import Location, SegmentReader
 from raftmft.wire import frames

@@ -8,7 +8,7 @@ from pathlib import Path
 import asyncssh
 import pytest
 
-from raftmft.core.hostkeys import COMPAT, ECDSA, ED25519, FIPS, MODERN, RSA
+from raftmft.core.identity.credentials.host_keys import COMPAT, ECDSA, ED25519, FIPS, MODERN, RSA
 from raftmft.sftp.ssh.mismatch import ways
 from tests.sftp.fake_node import FakeNode, wait_for
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from raftmft.core.commands import CommandId, Envelope, NoOp
-from raftmft.core.machine import Entry
+from raftmft.core.machine.state_machine import Entry
 from raftmft.core.outcome import Outcome
 from raftmft.errors import NotApplied
 from raftmft.raft.base import LEADER

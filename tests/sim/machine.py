@@ -13,7 +13,7 @@ from typing import Protocol
 
 from raftmft.core import commands as c
 from raftmft.core.commands import CommandId, NoOp
-from raftmft.core.machine import Entry, Machine
+from raftmft.core.machine.state_machine import Entry, Machine
 from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.wire.commands import decode_outcome, encode_outcome
 

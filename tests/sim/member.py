@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from random import Random
 from typing import TYPE_CHECKING
 
-from raftmft.core.machine import Entry
+from raftmft.core.machine.state_machine import Entry
 from raftmft.core.outcome import Outcome
 from raftmft.raft.base import LEADER
 from raftmft.raft.journal import Journal, JournalFailed

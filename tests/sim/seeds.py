@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from random import Random
 
-from raftmft.core import dedup
+from raftmft.core.machine import outcome_cache
 from raftmft.raft import compaction, journal, patches
 from raftmft.raft.timing import Timing
 from tests.sim.clients import Clients
@@ -19,7 +19,7 @@ from tests.sim.nemesis import Nemesis
 
 SECONDS, COMMANDS, FAULTS = 60.0, 500, 10
 MAX_SECONDS = 240.0
-SMALL = {(dedup, "MAX_KEPT"): 16, (journal, "SEGMENT_BYTES"): 4 << 10, (journal, "MEMORY_BYTES"): 16 << 10,
+SMALL = {(outcome_cache, "MAX_KEPT"): 16, (journal, "SEGMENT_BYTES"): 4 << 10, (journal, "MEMORY_BYTES"): 16 << 10,
          (compaction, "SNAPSHOT_ENTRIES"): 60, (compaction, "KEEP_BYTES"): 4 << 10}
 """Bounds that are small here, so that they are met: outcomes kept, bytes of a segment, of the log in memory, entries
 between snapshots, bytes of log that are kept though a snapshot has them.

@@ -15,10 +15,10 @@ from typing import Any
 import pytest
 
 from raftmft.core import commands as c
-from raftmft.core.namespace import Namespace
-from raftmft.core.partials import Partials
-from raftmft.core.publish import Publisher
-from raftmft.core.uploads import Uploads
+from raftmft.core.fs.namespace import Namespace
+from raftmft.core.fs.partials import Partials
+from raftmft.core.fs.publish import Publisher
+from raftmft.core.fs.uploads import Uploads
 from raftmft.node.services.files import Files
 from raftmft.sftp import closing, operations
 from raftmft.sftp.buffers import Prefix

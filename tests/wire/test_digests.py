@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftmft.core.divergence import KEPT_POINTS, Claim
+from raftmft.core.machine.divergence import KEPT_POINTS, Claim
 from raftmft.wire.digests import MAX_BODY_BYTES, decode_claims, encode_claims
 from raftmft.wire.frames import FrameError
 

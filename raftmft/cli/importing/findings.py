@@ -13,10 +13,10 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import Any
 
-from raftmft.core.keylimits import parse_limits, split_options
-from raftmft.core.keys import parse_key
+from raftmft.core.identity.credentials.key_restrictions import parse_limits, split_options
+from raftmft.core.identity.credentials.public_keys import parse_key
+from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.names import clipped, counted, one_line
-from raftmft.core.prepared import composed
 from raftmft.core.state import Refuse
 from raftmft.errors import ConfigError
 from raftmft.node.keys import hashes

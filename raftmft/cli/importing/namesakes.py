@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from raftmft.cli.importing.findings import Findings
-from raftmft.core.prepared import composed, decomposed
+from raftmft.core.identity.credentials.saslprep import composed, decomposed
 
 
 def match_groups(found: Findings, existing: set[str]) -> None:

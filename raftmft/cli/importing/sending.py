@@ -11,8 +11,8 @@ from raftmft.cli.importing.findings import Account, Findings
 from raftmft.cli.importing.namesakes import match_groups, report_similar
 from raftmft.cli.output import progress
 from raftmft.core.features import SEVENTH
+from raftmft.core.identity.credentials.password_policy import problem_of
 from raftmft.core.options import KINDS_KEY, LENGTH_KEY
-from raftmft.core.tenants.passwords import problem_of
 from raftmft.errors import ConfigError
 from raftmft.node.services.logins import DUMMY_HASH, hash_password
 

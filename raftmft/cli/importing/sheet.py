@@ -14,8 +14,8 @@ from datetime import datetime
 
 from raftmft.cli.importing.columns import NAMING, REPEATABLE, Column, column_of, value_of
 from raftmft.cli.importing.findings import Account, Findings, note_of
-from raftmft.core.keylimits import split_options
-from raftmft.core.keys import parse_key
+from raftmft.core.identity.credentials.key_restrictions import split_options
+from raftmft.core.identity.credentials.public_keys import parse_key
 from raftmft.core.state import Refuse
 from raftmft.errors import ConfigError
 from raftmft.node.keys import hashes

@@ -9,11 +9,11 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftmft.core.audit import AuditWriter
-from raftmft.core.keeping.policies import OFF, RESTORABLE_MS, TICK_MS, Policy
+from raftmft.core.audit.log import AuditWriter
+from raftmft.core.fs.namespace import Namespace
 from raftmft.core.names import path_text
-from raftmft.core.namespace import Namespace
-from raftmft.core.retention.shelves import Shelves
+from raftmft.core.retention.enforcement.policies import OFF, RESTORABLE_MS, TICK_MS, Policy
+from raftmft.core.retention.trash import Shelves
 from raftmft.core.retention_commands import RetentionStep, RetentionTick
 from raftmft.core.safety_commands import TrashEvict
 from raftmft.core.state import Refuse, State

@@ -5,10 +5,10 @@ from __future__ import annotations
 import sqlite3
 from dataclasses import dataclass
 
-from raftmft.core.command_base import FIFTH, SEVENTH
-from raftmft.core.keeping.policies import MAX_GAP_MS, OFF, RESTORABLE_MS, Policies, Policy
+from raftmft.core.command import FIFTH, SEVENTH
 from raftmft.core.names import counted
 from raftmft.core.retention import eviction
+from raftmft.core.retention.enforcement.policies import MAX_GAP_MS, OFF, RESTORABLE_MS, Policies, Policy
 from raftmft.core.retention_commands import RetentionSet
 from raftmft.core.settings import Settings
 from raftmft.core.state import State

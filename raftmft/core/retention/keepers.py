@@ -10,11 +10,11 @@ from __future__ import annotations
 import hashlib
 from typing import Any
 
-from raftmft.core.audit import AuditWriter
-from raftmft.core.keeping.gate import Protected
-from raftmft.core.keeping.policies import Policies
+from raftmft.core.audit.log import AuditWriter
 from raftmft.core.names import clipped
 from raftmft.core.outcome import Code
+from raftmft.core.retention.enforcement.gate import Protected
+from raftmft.core.retention.enforcement.policies import Policies
 from raftmft.core.retention_commands import KeepersSet, RequestCancel
 from raftmft.core.state import Refuse, State
 

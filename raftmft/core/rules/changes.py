@@ -15,8 +15,8 @@ from collections.abc import Mapping
 from itertools import zip_longest
 from typing import Any
 
+from raftmft.core.identity.access.fields import MAX_TEXT
 from raftmft.core.names import one_line
-from raftmft.core.tenants.terms import MAX_TEXT
 
 Spec = Mapping[str, Any]
 HIDDEN = "HIDDEN"

@@ -14,16 +14,16 @@ from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 from raftmft.core.arrival_commands import EventProgress
-from raftmft.core.audit import AuditWriter
-from raftmft.core.command_base import SIXTH
+from raftmft.core.audit.log import AuditWriter
+from raftmft.core.command import SIXTH
 from raftmft.core.manifest import Manifest
-from raftmft.core.members import Members
+from raftmft.core.members.registry import Members
 from raftmft.core.names import clipped, counted
 from raftmft.core.options import QUEUE_KEY, Options
 from raftmft.core.outcome import Code
 from raftmft.core.rule_commands import EventRetry, EventsTake, EventStep
-from raftmft.core.rules.book import Book, Facts, Rule
 from raftmft.core.rules.order import SessionOrder
+from raftmft.core.rules.registry import Book, Facts, Rule
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
 

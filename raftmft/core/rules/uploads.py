@@ -1,4 +1,4 @@
-"""Which closes and renames complete an upload, for each rule. Feature level 6; the terms are those of arrivals.py.
+"""Which closes and renames complete an upload, for each rule. Feature level 6; the terms are those of fresh_uploads.py.
 
 A rule gets one upload event for a file, at the first moment at which the file meets its conditions under a real name:
 at CLOSE, when the sender renames its upload, or when a user renames the file into a folder that the rule watches. A
@@ -9,11 +9,11 @@ from __future__ import annotations
 
 import json
 
-from raftmft.core.moves import MAX_MOVED
+from raftmft.core.fs.moves import MAX_MOVED
+from raftmft.core.fs.namespace import DIRECTORY, FILE, Namespace
 from raftmft.core.names import bytes_of, text_of
-from raftmft.core.namespace import DIRECTORY, FILE, Namespace
-from raftmft.core.rules.book import Book, Facts, Rule
 from raftmft.core.rules.events import Events
+from raftmft.core.rules.registry import Book, Facts, Rule
 from raftmft.core.state import Refuse, State
 
 UPLOAD, RENAME = "upload", "rename"

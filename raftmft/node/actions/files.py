@@ -5,7 +5,7 @@ from __future__ import annotations
 import posixpath
 from functools import partial
 
-from raftmft.core.delivery.targets import EXISTS, OVERWRITE, WAIT
+from raftmft.core.rules.actions.targets import EXISTS, OVERWRITE, WAIT
 from raftmft.node.actions.base import Facts, Failed, Kind, Options, fill, is_yes
 
 TARGET_OPTIONS = {"overwrite": "no", "exists": ""}

@@ -17,7 +17,7 @@ from urllib.parse import SplitResult, quote, urlsplit
 import h11
 import trio
 
-from raftmft.core.machine import Machine
+from raftmft.core.machine.state_machine import Machine
 from raftmft.errors import ConfigError
 from raftmft.node.actions import proxies, reach
 from raftmft.node.actions.base import Failed

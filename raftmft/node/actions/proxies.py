@@ -17,7 +17,7 @@ from urllib.parse import unquote_to_bytes
 
 import trio
 
-from raftmft.core.machine import Machine
+from raftmft.core.machine.state_machine import Machine
 from raftmft.core.options import HOSTS_KEY
 from raftmft.errors import ConfigError
 from raftmft.node.actions import reach

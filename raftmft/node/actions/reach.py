@@ -16,7 +16,7 @@ from contextlib import suppress
 import ifaddr
 import trio
 
-from raftmft.core.machine import Machine
+from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import clipped
 from raftmft.core.options import HOSTS_KEY
 from raftmft.errors import ConfigError

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from raftmft.core import commands as c
-from raftmft.core.admin_tokens import ADMIN_ROLES
+from raftmft.core.identity.admins.tokens import ADMIN_ROLES
 from raftmft.node.admin.api import ADMIN, V1, Call, Operation
 from raftmft.node.admin.audit import iso
 from raftmft.node.admin.fields import Field

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from raftmft.core import admin_commands as c
-from raftmft.core.admins import MAX_INVITATION_MS, AdminRow
-from raftmft.core.prepared import composed
+from raftmft.core.identity.admins.accounts import MAX_INVITATION_MS, AdminRow
+from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.node.admin.api import ADMIN, ROLES, V1, Call, Operation
 from raftmft.node.admin.audit import iso
 from raftmft.node.admin.fields import Field, fields_of, read_resource

@@ -24,7 +24,7 @@ from starlette.requests import ClientDisconnect, Request
 from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
-from raftmft.core.admin_tokens import ADMIN_ROLES
+from raftmft.core.identity.admins.tokens import ADMIN_ROLES
 from raftmft.core.outcome import Code
 from raftmft.errors import NoQuorum, NotApplied, OutcomeUnknown, RaftmftError
 from raftmft.logs.lines import fields
@@ -85,7 +85,7 @@ class Operation:
     """One route. `role` is the least that may call it: by default everybody with a token may GET, and only an admin
     do anything else. {names} in `path` are text unless `where` says otherwise. `answer` is the shape of the answer,
     as node/admin/openapi.py reads it. `deed`: the audit record of a change that is no command, with {names} of `path`.
-    `managers` may call it too: its handler or its command keeps them to their part (core/tenants/managers.py).
+    `managers` may call it too: its handler or its command keeps them to their part (core/identity/managers.py).
     """
 
     method: str

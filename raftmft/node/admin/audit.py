@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftmft.core.audit import KINDS, MAX_QUERY_RECORDS, AuditLog, rooted
-from raftmft.core.evidence.formats import iso as iso
-from raftmft.core.evidence.wanted import Wanted
+from raftmft.core.audit.formats import iso as iso
+from raftmft.core.audit.log import KINDS, MAX_QUERY_RECORDS, AuditLog, rooted
+from raftmft.core.audit.query import Wanted
 from raftmft.node.admin.api import V1, Call, Operation
 from raftmft.node.admin.fields import Field
 from raftmft.node.epoch import Epoch

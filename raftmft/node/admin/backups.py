@@ -20,7 +20,7 @@ from typing import Any
 import trio
 
 from raftmft.core.admin_commands import AdminDid
-from raftmft.core.evidence.packs import Pack
+from raftmft.core.audit.packs import Pack
 from raftmft.core.features import THIRD
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError

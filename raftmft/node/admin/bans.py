@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftmft.core.bans import BanRow, danger_of, parse_network
 from raftmft.core.commands import BanAdd, BanRemove
+from raftmft.core.identity.credentials.bans import BanRow, danger_of, parse_network
 from raftmft.node.admin.api import OPERATOR, V1, Call, Operation
 from raftmft.node.admin.audit import iso
 from raftmft.node.admin.fields import LIMIT, Field, fields_of

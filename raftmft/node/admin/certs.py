@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from raftmft.core import commands as c
-from raftmft.core.certificates import LISTED
+from raftmft.core.members.certificates import LISTED
 from raftmft.core.outcome import Code
 from raftmft.node.admin.api import ADMIN, OPERATOR, V1, Call, Operation
 from raftmft.node.admin.audit import iso

@@ -6,8 +6,8 @@ import re
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from raftmft.core.contents import PARTIAL
-from raftmft.core.members import MemberRow
+from raftmft.core.fs.content_registry import PARTIAL
+from raftmft.core.members.registry import MemberRow
 from raftmft.node.admin.api import V1, Call, Operation
 from raftmft.node.admin.fields import Field
 from raftmft.node.chunks.health import LOST

@@ -13,7 +13,7 @@ from starlette.routing import Route
 
 from raftmft import __version__
 from raftmft.core import features
-from raftmft.core.members import MemberRow
+from raftmft.core.members.registry import MemberRow
 from raftmft.errors import RaftmftError
 from raftmft.node.admin.api import V1, Call, Operation
 

@@ -7,11 +7,11 @@ from typing import Any
 
 import trio
 
-from raftmft.core.keylimits import parse_key_line
+from raftmft.core.identity.access.catalog import missing
+from raftmft.core.identity.access.fields import DIRECTORY, FOLDER, GROUP, USER, Change, Fields
+from raftmft.core.identity.credentials.key_restrictions import parse_key_line
 from raftmft.core.names import clipped, user_name_problem
 from raftmft.core.outcome import Code
-from raftmft.core.tenants.catalog import missing
-from raftmft.core.tenants.terms import DIRECTORY, FOLDER, GROUP, USER, Change, Fields
 from raftmft.errors import NotApplied
 from raftmft.node.admin.api import ADMIN, V1, Call, Operation
 from raftmft.node.admin.fields import Field, fields_of

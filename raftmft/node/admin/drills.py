@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 from raftmft.core.admin_commands import AdminDid
-from raftmft.core.members import MemberRow
+from raftmft.core.members.registry import MemberRow
 from raftmft.core.outcome import Code
 from raftmft.node.admin.api import V1, Call, Operation
 from raftmft.node.admin.fields import Field

@@ -5,13 +5,13 @@ from __future__ import annotations
 import posixpath
 from typing import Any
 
-from raftmft.core.machine import Machine
+from raftmft.core.identity.access.fields import GROUP, USER
+from raftmft.core.identity.access.rights import ALL, LIST, READ, words_of
+from raftmft.core.identity.access.views import Rule
+from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import path_text
 from raftmft.core.options import DOWNLOAD_KEY, SESSIONS_KEY, UPLOAD_KEY
 from raftmft.core.state import Refuse
-from raftmft.core.tenants.rights import ALL, LIST, READ, words_of
-from raftmft.core.tenants.terms import GROUP, USER
-from raftmft.core.tenants.views import Rule
 from raftmft.node.resources.common.spelling import tidy_path
 
 EFFECTIVE = {"rules": [{"path": str, "folder": (str, None), "rights": [str], "rule": str, "groups": [str]}],

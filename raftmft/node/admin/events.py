@@ -5,11 +5,11 @@ from __future__ import annotations
 from functools import partial
 from typing import Any
 
+from raftmft.core.identity.access.catalog import missing
 from raftmft.core.names import counted
 from raftmft.core.outcome import Code
 from raftmft.core.rule_commands import EventRetry
 from raftmft.core.rules.events import AT_ONCE, DONE, FAILED, STATES, WAITING, Event
-from raftmft.core.tenants.catalog import missing
 from raftmft.node.admin.api import OPERATOR, V1, Call, Operation
 from raftmft.node.admin.audit import iso
 from raftmft.node.admin.fields import LIMIT, Field

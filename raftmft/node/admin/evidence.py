@@ -8,13 +8,13 @@ import trio
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from raftmft.cluster.certificates import SealBroken
-from raftmft.core.audit_tree import prove
-from raftmft.core.evidence.formats import iso
-from raftmft.core.evidence.wanted import Wanted
+from raftmft.core.audit.formats import iso
+from raftmft.core.audit.proofs import prove
+from raftmft.core.audit.query import Wanted
 from raftmft.core.evidence_commands import AuditKeySet, SyslogSet
+from raftmft.core.identity.access.catalog import missing
+from raftmft.core.identity.access.fields import FOLDER
 from raftmft.core.outcome import Code
-from raftmft.core.tenants.catalog import missing
-from raftmft.core.tenants.terms import FOLDER
 from raftmft.errors import ConfigError
 from raftmft.node.admin.api import V1, Call, Operation
 from raftmft.node.admin.audit import RECORD, TIMES

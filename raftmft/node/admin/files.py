@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from raftmft.core.inspection import FileRow
+from raftmft.core.fs.browser import FileRow
 from raftmft.core.manifest import CHUNK_SIZE, ID_SIZE, IDS_PER_INDEX, Manifest, split_ids
 from raftmft.core.names import text_of
 from raftmft.core.outcome import Rejection

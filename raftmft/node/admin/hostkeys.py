@@ -7,7 +7,7 @@ from typing import Any
 
 import trio
 
-from raftmft.core.hostkeys import ADD, CURRENT, LEAD, MAX_OVERLAP_MS, REMOVE, ROTATE, HostKey
+from raftmft.core.identity.credentials.host_keys import ADD, CURRENT, LEAD, MAX_OVERLAP_MS, REMOVE, ROTATE, HostKey
 from raftmft.errors import ConfigError
 from raftmft.node.admin.api import ADMIN, V1, Call, Operation
 from raftmft.node.admin.audit import iso

@@ -13,18 +13,18 @@ from typing import Any
 
 import trio
 
-from raftmft.core.bans import parse_network
-from raftmft.core.keeping.policies import OFF
-from raftmft.core.members import MemberRow
+from raftmft.core.identity.access.catalog import missing
+from raftmft.core.identity.access.fields import FOLDER, GROUP, USER
+from raftmft.core.identity.credentials.bans import parse_network
+from raftmft.core.identity.credentials.saslprep import composed
+from raftmft.core.identity.users import UserRow
+from raftmft.core.members.registry import MemberRow
 from raftmft.core.options import OPTIONS
 from raftmft.core.outcome import Code
-from raftmft.core.prepared import composed
+from raftmft.core.retention.enforcement.policies import OFF
 from raftmft.core.retention.keepers import TOKEN
 from raftmft.core.retention_commands import RetentionSet
 from raftmft.core.state import Refuse
-from raftmft.core.tenants.catalog import missing
-from raftmft.core.tenants.terms import FOLDER, GROUP, USER
-from raftmft.core.users import UserRow
 from raftmft.node.admin.api import ADMIN, OPERATOR, V1, Call, Operation
 from raftmft.node.admin.fields import Field
 from raftmft.node.admin.retention import POLICY_TERMS, TREE

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftmft.core.admission import JOIN_MODES, MAX_TTL_MS
+from raftmft.core.members.admission import JOIN_MODES, MAX_TTL_MS
 from raftmft.node.admin.api import ADMIN, V1, Call, Operation
 from raftmft.node.admin.audit import iso
 from raftmft.node.admin.fields import Field

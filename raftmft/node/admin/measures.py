@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.certificates import LISTED
+from raftmft.core.members.certificates import LISTED
 from raftmft.node.admin.parts import Parts
 from raftmft.node.admin.status import status_of
 

@@ -7,7 +7,7 @@ from dataclasses import asdict, replace
 from typing import Any
 
 from raftmft.core import commands as c
-from raftmft.core.members import MAX_WEIGHT, MODES, STORELESS, UNDRAIN, MemberRow
+from raftmft.core.members.registry import MAX_WEIGHT, MODES, STORELESS, UNDRAIN, MemberRow
 from raftmft.core.outcome import Code
 from raftmft.node.admin.api import ADMIN, OPERATOR, V1, Call, Operation
 from raftmft.node.admin.fields import Field

@@ -6,8 +6,8 @@ from functools import partial
 from typing import Any
 
 from raftmft.core import retention_commands as c
-from raftmft.core.keeping.policies import OFF
 from raftmft.core.outcome import Rejection
+from raftmft.core.retention.enforcement.policies import OFF
 from raftmft.node.admin.api import OPERATOR, V1, Call, Operation
 from raftmft.node.admin.audit import iso
 from raftmft.node.admin.fields import Field, fields_of

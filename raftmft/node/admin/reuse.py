@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from raftmft.core.machine import Machine
+from raftmft.core.machine.state_machine import Machine
 from raftmft.core.outcome import Rejection
 from raftmft.core.retention_commands import FileRestore
 from raftmft.core.rules.events import Event

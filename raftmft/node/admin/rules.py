@@ -5,15 +5,15 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from raftmft.core.evidence.wanted import Wanted
+from raftmft.core.audit.query import Wanted
+from raftmft.core.identity.access.catalog import missing
+from raftmft.core.identity.access.fields import FOLDER, GROUP, SECTIONS
+from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.names import clipped
 from raftmft.core.outcome import Code
-from raftmft.core.prepared import composed
 from raftmft.core.rule_commands import RuleSet
-from raftmft.core.rules.book import COUNTS, Facts, Rule
+from raftmft.core.rules.registry import COUNTS, Facts, Rule
 from raftmft.core.rules.triggers import INSPECT, WITH_FILE
-from raftmft.core.tenants.catalog import missing
-from raftmft.core.tenants.terms import FOLDER, GROUP, SECTIONS
 from raftmft.node.actions.base import Failed
 from raftmft.node.actions.files import target_of
 from raftmft.node.admin.api import OPERATOR, V1, Call, Operation

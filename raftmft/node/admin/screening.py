@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import Any
 
-from raftmft.core.screening.held import HeldFile
+from raftmft.core.inspection.pending import HeldFile
 from raftmft.core.screening_commands import HeldDecide
 from raftmft.node.admin.api import ADMIN, V1, Call, Operation
 from raftmft.node.admin.audit import iso

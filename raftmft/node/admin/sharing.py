@@ -5,10 +5,10 @@ from __future__ import annotations
 from functools import partial
 from typing import Any
 
+from raftmft.core.identity.access.catalog import missing
+from raftmft.core.identity.access.fields import FOLDER, GROUP, SECTIONS, SUBDIRECTORY, USER, Change, Fields
+from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.outcome import Code
-from raftmft.core.prepared import composed
-from raftmft.core.tenants.catalog import missing
-from raftmft.core.tenants.terms import FOLDER, GROUP, SECTIONS, SUBDIRECTORY, USER, Change, Fields
 from raftmft.node.admin.api import OPERATOR, V1, Call, Operation
 from raftmft.node.admin.fields import Field, fields_of
 from raftmft.node.admin.terms import body_of, shape_of, tidied

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Any
 
-from raftmft.core.tenants.terms import DEFAULTS, GRANT, SUBDIRECTORY, Fields
+from raftmft.core.identity.access.fields import DEFAULTS, GRANT, SUBDIRECTORY, Fields
 from raftmft.node.admin.fields import Field, fields_of, read_resource
 from raftmft.node.resources.tenants import MODELS
 

@@ -10,14 +10,14 @@ import trio
 
 from raftmft.core import commands as c
 from raftmft.core.features import SEVENTH
-from raftmft.core.keylimits import with_limits
-from raftmft.core.keys import described
+from raftmft.core.identity.access import fields as terms
+from raftmft.core.identity.access.catalog import COLUMNS
+from raftmft.core.identity.credentials.key_restrictions import with_limits
+from raftmft.core.identity.credentials.public_keys import described
+from raftmft.core.identity.credentials.saslprep import composed, login_name
+from raftmft.core.identity.users import MAX_SESSIONS, KeyRow, UserRow
 from raftmft.core.names import user_name_problem
 from raftmft.core.outcome import Code
-from raftmft.core.prepared import composed, login_name
-from raftmft.core.tenants import terms
-from raftmft.core.tenants.catalog import COLUMNS
-from raftmft.core.users import MAX_SESSIONS, KeyRow, UserRow
 from raftmft.node.admin.api import OPERATOR, V1, Call, Operation
 from raftmft.node.admin.audit import iso
 from raftmft.node.admin.effective import EFFECTIVE, effective

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from raftmft.cluster.secret_door import SecretDoor
-from raftmft.core.members import MAX_MEMBERS
+from raftmft.core.members.registry import MAX_MEMBERS
 from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.errors import ConfigError
 from raftmft.node.host.settings import Settings, parse, render

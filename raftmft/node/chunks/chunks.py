@@ -21,8 +21,8 @@ import trio
 from raftmft.cluster.fetcher import Fetcher
 from raftmft.cluster.repairer import Repairer
 from raftmft.cluster.replicator import NoSpaceLeft, Replicator
-from raftmft.core import placement
 from raftmft.core.manifest import EMPTY, ID_SIZE, MAX_STORED, Manifest
+from raftmft.core.members import placement
 from raftmft.core.names import counted
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields

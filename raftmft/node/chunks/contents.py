@@ -1,8 +1,8 @@
 """Content that the node itself reads and stores: for inspectors, actions and packed audit records.
 
 What is stored is kept from the sweep as an upload's chunks are. Before the first chunk, the state knows that this
-member must be asked (core/writers.py); each chunk is in use here before anybody stores it; and the command that names
-the content has it in a field of type Manifest, where the sweep sees it.
+member must be asked (core/members/writers.py); each chunk is in use here before anybody stores it; and the command that
+names the content has it in a field of type Manifest, where the sweep sees it.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ import trio
 from blake3 import blake3
 
 from raftmft.cluster.fetcher import Fetcher
-from raftmft.core.machine import Machine
+from raftmft.core.machine.state_machine import Machine
 from raftmft.core.manifest import CHUNK_SIZE, MAX_FILE_SIZE, MAX_STORED, Manifest, pack_ids, split_ids
 from raftmft.core.options import ENCRYPTION_KEY, ON
 from raftmft.core.outcome import Code

@@ -18,8 +18,8 @@ from raftmft.cluster.fetcher import Fetcher
 from raftmft.cluster.holdings import Holdings
 from raftmft.cluster.links import PeerLinks
 from raftmft.cluster.replicator import Replicator
-from raftmft.core import placement
 from raftmft.core.manifest import ID_SIZE, Manifest, distinct_ids
+from raftmft.core.members import placement
 from raftmft.errors import RaftmftError
 from raftmft.store.errors import StoreFull
 

@@ -14,10 +14,10 @@ from dataclasses import dataclass, field
 
 import trio
 
-from raftmft.core import placement
 from raftmft.core.commands import MemberSpec
-from raftmft.core.machine import Machine
+from raftmft.core.machine.state_machine import Machine
 from raftmft.core.manifest import CHUNK_SIZE, Manifest, distinct_ids
+from raftmft.core.members import placement
 from raftmft.errors import RaftmftError
 from raftmft.node.chunks.holders import MAX_IDS
 

@@ -9,8 +9,8 @@ costs room.
 
 Entries lie sorted in a few runs, 16 bytes each, where a dict would take over 100; a file takes 16 more. Bounds:
 HOME_CHUNKS of one home, and MAX_CHUNKS of all together; the home that was used least recently is forgotten first.
-Manifests are read PAGE at a time. Files of less than LEAST_OFFERED (core/references.py) are left out: none of their
-chunks is ever asked for.
+Manifests are read PAGE at a time. Files of less than LEAST_OFFERED (core/fs/home_content.py) are left out: none of
+their chunks is ever asked for.
 """
 
 from __future__ import annotations
@@ -25,9 +25,9 @@ from typing import Any
 
 import trio
 
+from raftmft.core.fs.home_content import Published, References
+from raftmft.core.machine.database import open_reader
 from raftmft.core.manifest import distinct_ids
-from raftmft.core.references import Published, References
-from raftmft.core.schema import open_reader
 from raftmft.errors import RaftmftError
 
 HOME_CHUNKS = 1 << 19

@@ -8,8 +8,8 @@ from contextlib import closing
 
 import trio
 
-from raftmft.core.contents import Positioned, all_contents, all_positions
-from raftmft.core.schema import open_reader
+from raftmft.core.fs.content_registry import Positioned, all_contents, all_positions
+from raftmft.core.machine.database import open_reader
 from raftmft.errors import RaftmftError
 from raftmft.node.chunks.health import ReadIndex
 from raftmft.node.chunks.inuse import key_of, keys_of

@@ -21,8 +21,8 @@ import trio
 
 from raftmft.cluster.links import PeerLinks
 from raftmft.cluster.repairer import Repairer
-from raftmft.core import placement
 from raftmft.core.manifest import ID_SIZE, split_ids
+from raftmft.core.members import placement
 from raftmft.errors import RaftmftError
 from raftmft.node.chunks.restraint import Restraint
 from raftmft.store.table import ChunkTable

@@ -17,7 +17,7 @@ from raftmft.cluster.fetcher import Fetcher
 from raftmft.cluster.holdings import Holdings
 from raftmft.cluster.repairer import Marker, Repairer
 from raftmft.cluster.rescue import Copies, ManifestsSince
-from raftmft.core import placement
+from raftmft.core.members import placement
 
 LOOK_EVERY_S = 5.0
 

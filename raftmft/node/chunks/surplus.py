@@ -19,10 +19,10 @@ import trio
 
 from raftmft.cluster.holdings import ChunkDamaged, Holdings
 from raftmft.cluster.links import PeerLinks
-from raftmft.core import placement
-from raftmft.core.contents import all_contents
+from raftmft.core.fs.content_registry import all_contents
+from raftmft.core.machine.database import open_reader
 from raftmft.core.manifest import ID_SIZE, Manifest
-from raftmft.core.schema import open_reader
+from raftmft.core.members import placement
 from raftmft.errors import RaftmftError
 from raftmft.node.chunks.inuse import key_of, keys_of
 from raftmft.node.chunks.restraint import Restraint

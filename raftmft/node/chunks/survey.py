@@ -1,4 +1,4 @@
-"""Finds the content that lacks copies, and everything that references it (core/contents.py).
+"""Finds the content that lacks copies, and everything that references it (core/fs/content_registry.py).
 
 The answer comes in pages, because a person is waiting: each takes PAGE_S and says where the next one continues, even in
 the middle of a huge file. A missing copy may only be in transit, so members are told what they lack and are asked again
@@ -20,8 +20,8 @@ import trio
 
 from raftmft.cluster.links import PeerLinks
 from raftmft.cluster.repairer import Repairer
-from raftmft.core.contents import Reference
-from raftmft.core.inspection import Label
+from raftmft.core.fs.browser import Label
+from raftmft.core.fs.content_registry import Reference
 from raftmft.core.manifest import ID_SIZE, Manifest
 from raftmft.errors import RaftmftError
 from raftmft.node.chunks.health import OK, Health, Inquiry, Placing, ReadIndex, WhoHolds, add_part, parts

@@ -17,7 +17,7 @@ said so. If it was later, then the bytes were sent here again, and that copy is 
 the upload was told that this member has the chunk, and the look-up saved it. A publish that was under way while its
 member was asked is no gap: an upload counts as in hand until the state does not list it any more, and the second
 barrier shows what became of it. A member without sessions can have no such upload, and one that is taken for dead has
-lost them. A member that stores content of its own counts as one with sessions (core/writers.py).
+lost them. A member that stores content of its own counts as one with sessions (core/members/writers.py).
 
 Only members that know this rule answer, and no pass is made below the second feature level.
 """
@@ -33,14 +33,14 @@ import trio
 from raftmft.cluster.holdings import Holdings
 from raftmft.cluster.links import PeerLinks
 from raftmft.core import commands as c
-from raftmft.core.contents import all_contents
 from raftmft.core.evidence_commands import SyslogSent
 from raftmft.core.features import SECOND
-from raftmft.core.machine import Entry
+from raftmft.core.fs.content_registry import all_contents
+from raftmft.core.machine.database import open_reader
+from raftmft.core.machine.state_machine import Entry
 from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Outcome
 from raftmft.core.retention_commands import RetentionTick
-from raftmft.core.schema import open_reader
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.chunks.inuse import MAX_KEYS, OPERATION, InUse, key_of, keys_of, pack_keys, unpack_keys

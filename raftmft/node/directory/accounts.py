@@ -20,12 +20,12 @@ from typing import Any
 import trio
 
 from raftmft.cluster.certificates import SealBroken
-from raftmft.core.bans import parse_host
-from raftmft.core.keylimits import admits, parse_key_line
-from raftmft.core.keys import fingerprint_of
+from raftmft.core.identity.access.fields import DIRECTORY, GROUP, USER, Change, Fields
+from raftmft.core.identity.credentials.bans import parse_host
+from raftmft.core.identity.credentials.key_restrictions import admits, parse_key_line
+from raftmft.core.identity.credentials.public_keys import fingerprint_of
 from raftmft.core.names import user_name_problem
 from raftmft.core.outcome import Code
-from raftmft.core.tenants.terms import DIRECTORY, GROUP, USER, Change, Fields
 from raftmft.errors import NotApplied
 from raftmft.node.directory.entries import NOBODY, Entry, account_name
 from raftmft.node.directory.servers import Servers

@@ -7,10 +7,10 @@ from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 
-from raftmft.core.keylimits import parse_key_line
-from raftmft.core.prepared import composed
+from raftmft.core.identity.credentials.key_restrictions import parse_key_line
+from raftmft.core.identity.credentials.saslprep import composed
+from raftmft.core.identity.users import MAX_KEYS
 from raftmft.core.state import Refuse
-from raftmft.core.users import MAX_KEYS
 from raftmft.node.directory.lockouts import COMPUTED, LOCKED, Attributes, first, parse_time
 from raftmft.node.resources.directories import Directory, parts_of
 

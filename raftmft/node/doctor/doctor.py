@@ -14,7 +14,7 @@ from raftmft.cluster.gossip import Gossip
 from raftmft.cluster.links import PeerLinks
 from raftmft.cluster.relay import FRESH_S
 from raftmft.cluster.tls import TlsStream
-from raftmft.core.members import MemberRow
+from raftmft.core.members.registry import MemberRow
 from raftmft.errors import ConfigError, RaftmftError
 from raftmft.node.doctor import host, network
 from raftmft.node.doctor.finding import OK, PROBLEM, WARNING, Finding, judged

@@ -7,12 +7,12 @@ from typing import Any
 
 from raftmft.core import commands as c
 from raftmft.core.admin_commands import ProviderSet
-from raftmft.core.bans import MAX_REASON_CHARS
 from raftmft.core.evidence_commands import SyslogSet
 from raftmft.core.features import FIFTH, not_yet
-from raftmft.core.keys import parse_key
+from raftmft.core.identity.access.fields import Fields, told
+from raftmft.core.identity.credentials.bans import MAX_REASON_CHARS
+from raftmft.core.identity.credentials.public_keys import parse_key
 from raftmft.core.names import clipped, counted
-from raftmft.core.tenants.terms import Fields, told
 from raftmft.errors import ConfigError
 from raftmft.node.documents.export import provider_fields, receiver_fields
 from raftmft.node.documents.plan import Phase, Plan, about, differences, filled

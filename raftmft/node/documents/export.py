@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from raftmft.core.admins import Provider
-from raftmft.core.custody import Receiver
-from raftmft.core.keeping.policies import OFF
-from raftmft.core.tenants.terms import DIRECTORY, SECTIONS, USER, Fields
+from raftmft.core.audit.archive import Receiver
+from raftmft.core.identity.access.fields import DIRECTORY, SECTIONS, USER, Fields
+from raftmft.core.identity.admins.accounts import Provider
+from raftmft.core.retention.enforcement.policies import OFF
 from raftmft.node.documents.keyring import Keyring
 from raftmft.node.documents.stored import Stored
 from raftmft.node.resources import access, directories

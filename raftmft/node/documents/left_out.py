@@ -10,9 +10,9 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from raftmft.core.features import FIFTH, FIRST, THIRD
+from raftmft.core.identity.access.fields import DIRECTORY
 from raftmft.core.names import counted, one_line
 from raftmft.core.options import ENCRYPTION_KEY, ON, OPTIONS
-from raftmft.core.tenants.terms import DIRECTORY
 from raftmft.node.documents.export import SECRETS, has_client_secret
 from raftmft.node.documents.keyring import Keyring
 from raftmft.node.documents.stored import Stored

@@ -9,10 +9,10 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Any
 
-from raftmft.core.command_base import Command
-from raftmft.core.keylimits import parse_key_line
+from raftmft.core.command import Command
+from raftmft.core.identity.access.fields import Change, Fields, told
+from raftmft.core.identity.credentials.key_restrictions import parse_key_line
 from raftmft.core.names import clipped, one_line
-from raftmft.core.tenants.terms import Change, Fields, told
 from raftmft.node.documents.keyring import Keyring
 from raftmft.node.documents.stored import Stored
 from raftmft.node.resources.common.references import Reference, Values

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from raftmft.core.features import not_yet
-from raftmft.core.hostkeys import ALGORITHMS_KEY
+from raftmft.core.identity.access.fields import OPTION, Change
+from raftmft.core.identity.credentials.host_keys import ALGORITHMS_KEY
+from raftmft.core.identity.staging import MAX_CHANGES, TOO_MANY
 from raftmft.core.names import clipped
 from raftmft.core.options import OPTIONS
-from raftmft.core.tenants.staging import MAX_CHANGES, TOO_MANY
-from raftmft.core.tenants.terms import OPTION, Change
 from raftmft.node.documents import access, retention, rules, tenants
 from raftmft.node.documents.plan import Phase, Plan, about
 from raftmft.node.resources.document import LEFT_OUT, SECTIONS

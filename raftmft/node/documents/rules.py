@@ -5,9 +5,9 @@ from __future__ import annotations
 import json
 from functools import partial
 
+from raftmft.core.identity.access.fields import Fields
 from raftmft.core.rule_commands import RuleSet
 from raftmft.core.rules.triggers import INSPECT
-from raftmft.core.tenants.terms import Fields
 from raftmft.node.documents.plan import Phase, Plan, about, differences
 from raftmft.node.resources.common.references import in_option, is_escaped
 from raftmft.node.resources.common.spelling import new_name

@@ -6,17 +6,17 @@ import json
 from functools import cached_property
 from typing import NamedTuple
 
-from raftmft.core.admins import Provider
-from raftmft.core.audit import AuditWriter
-from raftmft.core.custody import Receiver
+from raftmft.core.audit.archive import Receiver
+from raftmft.core.audit.log import AuditWriter
 from raftmft.core.features import FIFTH, THIRD
-from raftmft.core.keeping.policies import OFF, Policy
+from raftmft.core.identity.admins.accounts import Provider
+from raftmft.core.identity.credentials.user_cas import UserCaRow, UserCas
 from raftmft.core.options import OptionRow, Options
+from raftmft.core.retention.enforcement.policies import OFF, Policy
 from raftmft.core.retention.keepers import Keepers
-from raftmft.core.rules.book import Rule
+from raftmft.core.rules.registry import Rule
 from raftmft.core.settings import Settings
 from raftmft.core.state import State
-from raftmft.core.user_cas import UserCaRow, UserCas
 from raftmft.node.impact.view import StateView
 
 

@@ -6,11 +6,11 @@ import base64
 from collections.abc import Callable, Container
 from functools import partial
 
-from raftmft.core.arranging import not_empty
 from raftmft.core.commands import UserTotp
 from raftmft.core.features import FIFTH
+from raftmft.core.identity.access.fields import DIRECTORY, FOLDER, GROUP, SECTIONS, USER, Change, Fields
+from raftmft.core.identity.config_changes import not_empty
 from raftmft.core.names import clipped, counted
-from raftmft.core.tenants.terms import DIRECTORY, FOLDER, GROUP, SECTIONS, USER, Change, Fields
 from raftmft.node.documents.export import DEFAULTS, PASSWORD_FIELDS
 from raftmft.node.documents.plan import Phase, Plan, about, differences
 from raftmft.node.errors import BadRequest

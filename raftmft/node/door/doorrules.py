@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from typing import Protocol
 
-from raftmft.core.bans import Address, Network
+from raftmft.core.identity.credentials.bans import Address, Network
 from raftmft.core.options import Startups
 from raftmft.node.state import ReplicatedState
 

@@ -24,7 +24,7 @@ import trio
 
 from raftmft.cluster.accepting import accept
 from raftmft.cluster.limited_log import LimitedLog
-from raftmft.core.bans import Address, Network, covers, parse_host
+from raftmft.core.identity.credentials.bans import Address, Network, covers, parse_host
 from raftmft.logs.lines import fields
 from raftmft.node.door import early_drop
 from raftmft.node.door.doorrules import DoorRules

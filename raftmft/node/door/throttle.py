@@ -9,7 +9,7 @@ from __future__ import annotations
 import ipaddress
 from collections import OrderedDict
 
-from raftmft.core.bans import Address
+from raftmft.core.identity.credentials.bans import Address
 from raftmft.core.options import Startups
 
 BURST_S = 2.0

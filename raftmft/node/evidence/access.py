@@ -6,13 +6,13 @@ from typing import Any
 
 import trio
 
-from raftmft.core.audit import AuditLog
-from raftmft.core.evidence.formats import iso
-from raftmft.core.evidence.wanted import Wanted
-from raftmft.core.machine import Machine
+from raftmft.core.audit.formats import iso
+from raftmft.core.audit.log import AuditLog
+from raftmft.core.audit.query import Wanted
+from raftmft.core.identity.access.fields import GROUP, moment_ms
+from raftmft.core.identity.access.rights import READ
+from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import path_text
-from raftmft.core.tenants.rights import READ
-from raftmft.core.tenants.terms import GROUP, moment_ms
 
 NEVER = {"opens": 0, "in_place": 0, "first": None, "last": None}
 NOTHING: dict[str, list[str]] = {"may_read": [], "except": [], "groups": []}

@@ -1,4 +1,4 @@
-"""The leader moves old audit records out of the state, into packs (core/evidence/packs.py)."""
+"""The leader moves old audit records out of the state, into packs (core/audit/packs.py)."""
 
 from __future__ import annotations
 
@@ -7,10 +7,10 @@ from collections.abc import AsyncIterator, Callable
 
 import trio
 
-from raftmft.core.audit import AuditLog
-from raftmft.core.audit_tree import Draft, draft
-from raftmft.core.command_base import FIFTH
-from raftmft.core.evidence.packs import fitting
+from raftmft.core.audit.log import AuditLog
+from raftmft.core.audit.packs import fitting
+from raftmft.core.audit.proofs import Draft, draft
+from raftmft.core.command import FIFTH
 from raftmft.core.evidence_commands import AuditPack
 from raftmft.core.options import KEEP_RECORDS_KEY
 from raftmft.errors import RaftmftError

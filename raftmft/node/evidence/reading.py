@@ -9,8 +9,8 @@ from typing import TypeVar
 
 import trio
 
-from raftmft.core.audit import AuditLog
-from raftmft.core.schema import open_reader
+from raftmft.core.audit.log import AuditLog
+from raftmft.core.machine.database import open_reader
 from raftmft.errors import RaftmftError
 
 T = TypeVar("T")

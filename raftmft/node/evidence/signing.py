@@ -12,9 +12,9 @@ from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey, Ed25519PublicKey
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat, load_ssh_public_key
 
-from raftmft.core.audit import FIELDS, line_of
-from raftmft.core.evidence.merkle import climb, leaf_of
-from raftmft.core.evidence.wanted import Record
+from raftmft.core.audit.log import FIELDS, line_of
+from raftmft.core.audit.merkle import climb, leaf_of
+from raftmft.core.audit.query import Record
 from raftmft.errors import RaftmftError
 
 FORMAT = "raftmft audit checkpoint 1"

@@ -6,14 +6,14 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
-from raftmft.core.bans import Network, covers, danger_of, parse_host
-from raftmft.core.command_base import FOURTH
-from raftmft.core.machine import Machine
+from raftmft.core.command import FOURTH
+from raftmft.core.identity.access.fields import DIRECTORY, GROUP, USER
+from raftmft.core.identity.access.rights import rights_of
+from raftmft.core.identity.credentials.bans import Network, covers, danger_of, parse_host
+from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import counted
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse
-from raftmft.core.tenants.rights import rights_of
-from raftmft.core.tenants.terms import DIRECTORY, GROUP, USER
 from raftmft.node.impact.report import Amount, Impact, some_of
 from raftmft.node.impact.view import StateView
 from raftmft.node.rules.references import rules_naming

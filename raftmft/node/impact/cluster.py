@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from raftmft.core.hostkeys import CURRENT, NEXT, HostKey
-from raftmft.core.members import MemberRow
+from raftmft.core.identity.credentials.host_keys import CURRENT, NEXT, HostKey
+from raftmft.core.members.registry import MemberRow
 from raftmft.core.names import counted
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from raftmft.core.command_base import FIFTH, SEVENTH
-from raftmft.core.keeping.policies import OFF
-from raftmft.core.machine import Machine
+from raftmft.core.command import FIFTH, SEVENTH
+from raftmft.core.identity.access.catalog import missing
+from raftmft.core.identity.access.fields import FOLDER, USER
+from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import counted
 from raftmft.core.outcome import Code
+from raftmft.core.retention.enforcement.policies import OFF
 from raftmft.core.rules.events import DONE, FAILED, WAITING
 from raftmft.core.rules.triggers import INSPECT
 from raftmft.core.state import Refuse
-from raftmft.core.tenants.catalog import missing
-from raftmft.core.tenants.terms import FOLDER, USER
 from raftmft.node.impact.access import add_ended_sessions, add_lost_access
 from raftmft.node.impact.report import Amount, Impact
 from raftmft.node.impact.view import StateView

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from raftmft.core.command_base import FIFTH
-from raftmft.core.keeping.policies import FOREVER_S, MAX_GAP_MS, Policy
-from raftmft.core.machine import Machine
+from raftmft.core.command import FIFTH
+from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import clipped, counted
 from raftmft.core.outcome import Code
+from raftmft.core.retention.enforcement.policies import FOREVER_S, MAX_GAP_MS, Policy
 from raftmft.core.retention.forecast import forecast
 from raftmft.core.retention_commands import RetentionSet
 from raftmft.core.state import Refuse

@@ -7,12 +7,12 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from typing import Any
 
-from raftmft.core import schema
-from raftmft.core.command_base import FIRST
-from raftmft.core.keeping.policies import Policies
+from raftmft.core.command import FIRST
+from raftmft.core.identity.access.catalog import Catalog
+from raftmft.core.machine import database
+from raftmft.core.retention.enforcement.policies import Policies
 from raftmft.core.settings import Settings
 from raftmft.core.state import State
-from raftmft.core.tenants.catalog import Catalog
 from raftmft.node.impact.report import Amount
 
 
@@ -40,6 +40,6 @@ class StateView:
 @contextmanager
 def open_view(path: str) -> Iterator[StateView]:
     """Opens the state database at `path` in a read transaction."""
-    with closing(schema.open_reader(path)) as db:
+    with closing(database.open_reader(path)) as db:
         db.execute("BEGIN")
         yield StateView(db)

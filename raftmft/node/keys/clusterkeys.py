@@ -21,7 +21,7 @@ from raftmft.cluster.keyring import KeyRing
 from raftmft.cluster.links import PeerLinks, PeerUnreachable, RequestFailed, RequestLost
 from raftmft.cluster.rotation import Rotation
 from raftmft.core.commands import Command, KeyRotate, Refound
-from raftmft.core.machine import Entry
+from raftmft.core.machine.state_machine import Entry
 from raftmft.core.options import ENCRYPTION_KEY, ON
 from raftmft.core.outcome import Outcome
 from raftmft.errors import RaftmftError

@@ -17,7 +17,17 @@ from raftmft.beat import beat
 from raftmft.cluster.certificates import seal
 from raftmft.cluster.keyring import KeyMissing
 from raftmft.core.commands import HostKeyChange
-from raftmft.core.hostkeys import ADD, CURRENT, ECDSA, ED25519, LEAD, PREVIOUS, RSA, HostKey, after
+from raftmft.core.identity.credentials.host_keys import (
+    ADD,
+    CURRENT,
+    ECDSA,
+    ED25519,
+    LEAD,
+    PREVIOUS,
+    RSA,
+    HostKey,
+    after,
+)
 from raftmft.core.state import Refuse
 from raftmft.errors import RaftmftError
 from raftmft.node.epoch import Epoch
@@ -59,8 +69,8 @@ class HostKeys:
 
     async def change(self, change: str, new: Sequence[SSHKey] = (), *, lines: Sequence[str] = (), overlap_ms: int = 0,
                      actor: str = "") -> None:
-        """Commits a change (core/hostkeys.py) by `new` keys, or of those with these `lines`. Rejected, KeyMissing, and
-        as Epoch.execute.
+        """Commits a change (core/identity/credentials/host_keys.py) by `new` keys, or of those with these `lines`.
+        Rejected, KeyMissing, and as Epoch.execute.
         """
         lines = lines or [line for _, line in new]
         for attempt in range(ATTEMPTS):

@@ -1,5 +1,6 @@
 """Public keys as people have them: OpenSSH lines and authorized_keys, also wrapped and quoted by mail programs, RFC
-4716 (PuTTYgen and ssh.com), and PEM. What comes out are OpenSSH lines, for core/keylimits.py to judge.
+4716 (PuTTYgen and ssh.com), and PEM. What comes out are OpenSSH lines, for
+core/identity/credentials/key_restrictions.py to judge.
 """
 
 from __future__ import annotations
@@ -12,8 +13,8 @@ import struct
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import serialization
 
-from raftmft.core.keylimits import split_options
-from raftmft.core.keys import KEY_TYPES, MAX_LINE_CHARS, fields_of
+from raftmft.core.identity.credentials.key_restrictions import split_options
+from raftmft.core.identity.credentials.public_keys import KEY_TYPES, MAX_LINE_CHARS, fields_of
 from raftmft.text.encodings import unquoted
 
 MAX_CHARS = 1 << 20

@@ -16,8 +16,8 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from raftmft.core.hostkeys import ECDSA, ED25519, RSA
-from raftmft.core.keys import parse_key
+from raftmft.core.identity.credentials.host_keys import ECDSA, ED25519, RSA
+from raftmft.core.identity.credentials.public_keys import parse_key
 from raftmft.core.state import Refuse
 from raftmft.errors import ConfigError
 
@@ -35,7 +35,7 @@ _MAGIC = b"openssh-key-v1\0"
 
 
 def make_ssh_key(kind: str = ED25519) -> SSHKey:
-    """A new key of a type out of core/hostkeys.py's TYPES. RSA takes up to seconds."""
+    """A new key of a type out of core/identity/credentials/host_keys.py's TYPES. RSA takes up to seconds."""
     if kind == RSA:
         return _written(rsa.generate_private_key(65537, RSA_BITS))
     return _written(Ed25519PrivateKey.generate() if kind == ED25519 else ec.generate_private_key(_CURVES[kind]()))

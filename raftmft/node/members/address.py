@@ -3,7 +3,8 @@
 Its id and certificate are what make it a member; the address is a setting of the host. Until the list has the present
 one the others dial the old, so that meanwhile this member dials everybody itself.
 
-The zone in the settings is what the host says as it joins. It counts until somebody sets another (core/members.py).
+The zone in the settings is what the host says as it joins. It counts until somebody sets another
+(core/members/registry.py).
 """
 
 from __future__ import annotations

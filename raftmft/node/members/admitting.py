@@ -20,10 +20,10 @@ from raftmft.cluster.certificates import (
     unseal,
 )
 from raftmft.cluster.joining import check_clock
-from raftmft.core.certificates import LISTED
 from raftmft.core.commands import CertAdd, MemberAdmit, MemberReturn, MemberSpec
-from raftmft.core.placement import HEIR
-from raftmft.core.returning import NOT_LISTED
+from raftmft.core.members.certificates import LISTED
+from raftmft.core.members.placement import HEIR
+from raftmft.core.members.rejoin import NOT_LISTED
 from raftmft.errors import RaftmftError
 from raftmft.node.epoch import Epoch
 from raftmft.node.keys.vault import AUTHORITY_KEY

@@ -1,7 +1,7 @@
 """Compares this member's state with the others' while all serve, and stops this node if it is the odd one.
 
-What is compared, and who is believed, stands in core/divergence.py. Here: the claims go out over the control links when
-there is a new one, when a link comes up and every REPEAT_S; digests of every row are made in a thread.
+What is compared, and who is believed, stands in core/machine/divergence.py. Here: the claims go out over the control
+links when there is a new one, when a link comes up and every REPEAT_S; digests of every row are made in a thread.
 """
 
 from __future__ import annotations
@@ -14,8 +14,8 @@ from typing import Protocol
 
 import trio
 
-from raftmft.core.divergence import Claim, Difference, Jury, Pace
-from raftmft.core.schema import digest, open_reader
+from raftmft.core.machine.database import digest, open_reader
+from raftmft.core.machine.divergence import Claim, Difference, Jury, Pace
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.state import ReplicatedState

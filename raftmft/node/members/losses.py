@@ -1,8 +1,8 @@
 """Which zone the cluster could lose now, its votes and its content, and why another not. Pure, as status.py is.
 
-Content survives the loss of a zone if each chunk has a copy elsewhere. The placement (core/placement.py) says how many
-copies of a chunk a zone has at most. The others are elsewhere, unless they are still to be made, or lie on a member
-that is dead.
+Content survives the loss of a zone if each chunk has a copy elsewhere. The placement (core/members/placement.py) says
+how many copies of a chunk a zone has at most. The others are elsewhere, unless they are still to be made, or lie on a
+member that is dead.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from raftmft.core.members import MemberRow
+from raftmft.core.members.registry import MemberRow
 from raftmft.core.names import counted
 
 

@@ -23,10 +23,10 @@ from raftmft.cluster.certificates import fingerprint as fingerprint_of
 from raftmft.cluster.renewing import utc
 from raftmft.cluster.succession import WAS_REMOVED, objection
 from raftmft.core import commands as c
-from raftmft.core.certificates import LISTED
 from raftmft.core.commands import MemberSpec
-from raftmft.core.machine import Entry
-from raftmft.core.members import MAX_MEMBERS, MemberRow
+from raftmft.core.machine.state_machine import Entry
+from raftmft.core.members.certificates import LISTED
+from raftmft.core.members.registry import MAX_MEMBERS, MemberRow
 from raftmft.core.outcome import Outcome
 from raftmft.core.safety_commands import PlanStep
 from raftmft.core.tenant_commands import Arrange

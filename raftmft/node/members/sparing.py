@@ -6,9 +6,9 @@ from collections.abc import Callable
 from typing import Any
 
 from raftmft.cluster.links import PeerLinks, RequestFailed
-from raftmft.core.members import MemberRow
+from raftmft.core.members.placement import least_holders, write_quorum
+from raftmft.core.members.registry import MemberRow
 from raftmft.core.names import counted
-from raftmft.core.placement import least_holders, write_quorum
 from raftmft.errors import RaftmftError
 from raftmft.node.members.status import Facts, hindrance
 

@@ -18,7 +18,7 @@ from typing import Any
 from raftmft.coordination import routing
 from raftmft.coordination.swim import Disk, Load
 from raftmft.core.features import FIRST
-from raftmft.core.members import MemberRow
+from raftmft.core.members.registry import MemberRow
 from raftmft.core.names import counted
 from raftmft.node.chunks.space import files_bytes, percent_full, told
 from raftmft.node.members import losses

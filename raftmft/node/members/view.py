@@ -11,8 +11,8 @@ import trio
 from raftmft.cluster.gossip import Gossip
 from raftmft.coordination import routing
 from raftmft.coordination.swim import Load, MemberView
-from raftmft.core import placement
-from raftmft.core.members import MemberRow
+from raftmft.core.members import placement
+from raftmft.core.members.registry import MemberRow
 from raftmft.node.chunks.health import content_totals
 from raftmft.node.host.datadir import Seed
 from raftmft.node.members.roster import Roster

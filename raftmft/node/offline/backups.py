@@ -28,15 +28,15 @@ from raftmft.cluster.certificates import (
 )
 from raftmft.cluster.keyring import RingKey, name_of
 from raftmft.core import features
-from raftmft.core.audit import AuditLog, AuditWriter
+from raftmft.core.audit import packs
+from raftmft.core.audit.log import AuditLog, AuditWriter
 from raftmft.core.commands import Envelope, MemberSpec, Refound
-from raftmft.core.evidence import packs
-from raftmft.core.hostkeys import ALGORITHMS_KEY, SERVED
-from raftmft.core.machine import discard, open_reader
+from raftmft.core.identity.access.catalog import Catalog
+from raftmft.core.identity.credentials.host_keys import ALGORITHMS_KEY, SERVED
+from raftmft.core.machine.state_machine import discard, open_reader
 from raftmft.core.options import ENCRYPTION_KEY, ON, Options
 from raftmft.core.settings import Settings as StateSettings
 from raftmft.core.state import State
-from raftmft.core.tenants.catalog import Catalog
 from raftmft.errors import ConfigError, CorruptFile, ProgramTooOld
 from raftmft.node.host.datadir import DataDir, Seed
 from raftmft.node.host.settings import Settings

@@ -2,8 +2,8 @@
 
 Its term, its vote and what it acknowledged stood in that log. So it must never again vote as who it was, whatever else
 is whole. But its key still proves whose host this is: it asks the others to take it back, and one entry of the log
-removes the old member and lists the new one (core/returning.py). Its chunks and settings stay, and it learns the rest
-as any host that joins.
+removes the old member and lists the new one (core/members/rejoin.py). Its chunks and settings stay, and it learns the
+rest as any host that joins.
 
     1. the *ticket* is written: who it was, and a new key. While it stands nobody runs as who it was
     2. the others are asked, for as long as it takes; the same key again gives the same member
@@ -47,7 +47,7 @@ from raftmft.cluster.certificates import (
 from raftmft.cluster.joining import Lost, ask
 from raftmft.cluster.keyring import KeyRing
 from raftmft.core import features
-from raftmft.core.returning import NOT_LISTED
+from raftmft.core.members.rejoin import NOT_LISTED
 from raftmft.errors import MemberRemoved, PromisesLost, RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.host.aside import set_aside

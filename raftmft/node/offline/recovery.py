@@ -20,9 +20,9 @@ from pathlib import Path
 from raftmft.cluster.certificates import CLUSTER_KEY_SIZE, SealBroken, expires_at, seal, unseal
 from raftmft.cluster.keyring import KeyRing, RingKey, name_of
 from raftmft.core.commands import Envelope, MemberSpec, Refound
-from raftmft.core.machine import Machine, discard
-from raftmft.core.members import MemberRow
-from raftmft.core.schema import check_format
+from raftmft.core.machine.database import check_format
+from raftmft.core.machine.state_machine import Machine, discard
+from raftmft.core.members.registry import MemberRow
 from raftmft.errors import ConfigError
 from raftmft.node.host.datadir import DataDir, Seed
 from raftmft.node.host.owner import as_owner

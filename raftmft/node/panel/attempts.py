@@ -8,7 +8,7 @@ from contextlib import contextmanager
 
 import trio
 
-from raftmft.core.admins import actor_of
+from raftmft.core.identity.admins.accounts import actor_of
 from raftmft.errors import RaftmftError
 from raftmft.node.admin.api import TOO_OFTEN, Call
 from raftmft.node.errors import Rejected

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from raftmft.core.admins import Provider
+from raftmft.core.identity.admins.accounts import Provider
+from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.names import clipped, user_name_problem
 from raftmft.core.outcome import Code
-from raftmft.core.prepared import composed
 from raftmft.node.admin.api import ROLES
 from raftmft.node.errors import Rejected
 

@@ -14,8 +14,8 @@ from typing import Any
 import trio
 from starlette.responses import Response, StreamingResponse
 
-from raftmft.core.audit import FIELDS
-from raftmft.core.evidence.formats import BOM, csv_text, json_line
+from raftmft.core.audit.formats import BOM, csv_text, json_line
+from raftmft.core.audit.log import FIELDS
 from raftmft.node.admin.api import ADMIN, V1, Call, Operation
 from raftmft.raft.snapshots import frame_of
 

@@ -13,7 +13,7 @@ import trio
 from starlette.responses import StreamingResponse
 from starlette.types import Receive, Scope, Send
 
-from raftmft.core.certificates import LISTED
+from raftmft.core.members.certificates import LISTED
 from raftmft.node.admin.api import MANAGER, TOO_OFTEN, Call, Operation, error
 from raftmft.node.admin.audit import iso
 from raftmft.node.admin.parts import Parts

@@ -14,10 +14,10 @@ from starlette.responses import JSONResponse
 
 from raftmft.cluster.certificates import SealBroken
 from raftmft.core.admin_commands import AdminSignIn, AdminTry
-from raftmft.core.admins import AdminRow, actor_of
+from raftmft.core.identity.admins.accounts import AdminRow, actor_of
+from raftmft.core.identity.credentials.saslprep import composed
+from raftmft.core.identity.credentials.totp import STEP_MS
 from raftmft.core.outcome import Code
-from raftmft.core.prepared import composed
-from raftmft.core.totp import STEP_MS
 from raftmft.node.admin.api import ANYBODY, TOO_OFTEN, Call, Operation
 from raftmft.node.admin.fields import Field
 from raftmft.node.admin.tokens import Tokens

@@ -7,7 +7,7 @@ from typing import Any
 import trio
 from starlette.responses import JSONResponse
 
-from raftmft.core.command_base import THIRD
+from raftmft.core.command import THIRD
 from raftmft.node.admin import server
 from raftmft.node.admin.api import ANYBODY, MANAGER, Call, Operation, build
 from raftmft.node.admin.app import admin_api

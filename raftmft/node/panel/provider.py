@@ -12,7 +12,7 @@ from authlib.integrations.base_client import BaseApp, FrameworkIntegration, OAut
 from authlib.integrations.requests_client import OAuth2Session
 from joserfc.errors import JoseError
 
-from raftmft.core.admins import Provider
+from raftmft.core.identity.admins.accounts import Provider
 from raftmft.core.names import clipped
 from raftmft.core.outcome import Code
 from raftmft.node.errors import Rejected

@@ -13,9 +13,9 @@ from starlette.requests import HTTPConnection
 from starlette.responses import Response
 
 from raftmft.core.admin_commands import AdminSignOut, AdminStay
-from raftmft.core.admins import actor_of
-from raftmft.core.command_base import Command
-from raftmft.core.signins import SignIn
+from raftmft.core.command import Command
+from raftmft.core.identity.admins.accounts import actor_of
+from raftmft.core.identity.admins.sign_ins import SignIn
 from raftmft.errors import RaftmftError
 from raftmft.node.admin.api import V1, Caller
 from raftmft.node.admin.tokens import WAIT_LIMIT_S, Tokens, make_secret, render

@@ -8,11 +8,11 @@ from urllib.parse import urlsplit
 
 from pydantic import AfterValidator, Field
 
-from raftmft.core.admin_tokens import ADMIN_ROLES
-from raftmft.core.bans import MAX_REASON_CHARS, danger_of, parse_network
-from raftmft.core.keys import parse_key
+from raftmft.core.identity.admins.tokens import ADMIN_ROLES
+from raftmft.core.identity.credentials.bans import MAX_REASON_CHARS, danger_of, parse_network
+from raftmft.core.identity.credentials.public_keys import parse_key
+from raftmft.core.identity.credentials.user_cas import MAX_REVOKED_CHARS
 from raftmft.core.state import Refuse
-from raftmft.core.user_cas import MAX_REVOKED_CHARS
 from raftmft.node.keys.publickeys import read_public_key
 from raftmft.node.resources.common import values
 from raftmft.node.resources.common.model import Resource

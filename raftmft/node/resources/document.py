@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 
 from pydantic import ConfigDict, Field, create_model
 
-from raftmft.core.tenants.terms import FOLDER, GROUP
+from raftmft.core.identity.access.fields import FOLDER, GROUP
 from raftmft.node.resources.access import Ban, ProviderInFile, UserCa
 from raftmft.node.resources.common.model import Fields, Resource
 from raftmft.node.resources.directories import DirectoryInFile

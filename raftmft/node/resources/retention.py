@@ -6,8 +6,8 @@ from typing import Annotated, ClassVar
 
 from pydantic import Field
 
-from raftmft.core.keeping.policies import FOREVER_S, MAX_VERSIONS, OFF
-from raftmft.core.prepared import composed
+from raftmft.core.identity.credentials.saslprep import composed
+from raftmft.core.retention.enforcement.policies import FOREVER_S, MAX_VERSIONS, OFF
 from raftmft.node.resources.common import spelling, values
 from raftmft.node.resources.common.model import Resource
 

@@ -14,8 +14,8 @@ from zoneinfo import ZoneInfo
 from cronsim import CronSim, CronSimError
 from pydantic import AfterValidator, Field
 
+from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.names import clipped
-from raftmft.core.prepared import composed
 from raftmft.core.rules.triggers import INSPECT, SCHEDULE, TRIGGERS, WITH_FILE
 from raftmft.node.actions.base import Kind, check_template
 from raftmft.node.actions.inspectors import INSPECTORS

@@ -1,4 +1,4 @@
-"""Users, groups, folders and grants. Their defaults and help texts are those of core/tenants/terms.py."""
+"""Users, groups, folders and grants. Their defaults and help texts are those of core/identity/access/fields.py."""
 
 from __future__ import annotations
 
@@ -6,11 +6,11 @@ from typing import Annotated, Any, ClassVar
 
 from pydantic import AfterValidator, Field, PlainValidator, WithJsonSchema, create_model
 
-from raftmft.core.keylimits import parse_key_line, with_limits
-from raftmft.core.prepared import composed
+from raftmft.core.identity.access import rights
+from raftmft.core.identity.access.fields import DEFAULTS, FOLDER, GROUP, SUBDIRECTORY, TERMS, USER, check
+from raftmft.core.identity.credentials.key_restrictions import parse_key_line, with_limits
+from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.state import Refuse
-from raftmft.core.tenants import rights
-from raftmft.core.tenants.terms import DEFAULTS, FOLDER, GROUP, SUBDIRECTORY, TERMS, USER, check
 from raftmft.node.keys import hashes
 from raftmft.node.keys.publickeys import read_public_keys
 from raftmft.node.resources.common import spelling, values

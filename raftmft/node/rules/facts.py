@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from datetime import UTC, datetime
 
-from raftmft.core.machine import Machine
-from raftmft.core.rules.book import Facts
+from raftmft.core.machine.state_machine import Machine
+from raftmft.core.rules.registry import Facts
 from raftmft.node.actions.base import PLACEHOLDERS
 
 

@@ -14,11 +14,11 @@ from contextlib import suppress
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
-from raftmft.core.machine import Machine
+from raftmft.core.identity.access.fields import USER
+from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import clipped
 from raftmft.core.options import HOSTS_KEY
 from raftmft.core.rules.triggers import INSPECT
-from raftmft.core.tenants.terms import USER
 from raftmft.node.actions import command, reach
 from raftmft.node.host.settings import FILE_NAME, Settings
 from raftmft.node.members.status import BrokenRule

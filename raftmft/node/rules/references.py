@@ -11,9 +11,9 @@ import shlex
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
+from raftmft.core.identity.access.fields import FOLDER, GROUP, USER
 from raftmft.core.names import clipped
 from raftmft.core.rules.triggers import INSPECT
-from raftmft.core.tenants.terms import FOLDER, GROUP, USER
 
 Spec = Mapping[str, Any]
 Exists = Callable[[str, str], bool]

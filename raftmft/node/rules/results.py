@@ -16,12 +16,12 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass
 
-from raftmft.core.delivery.targets import FAIL, NUMBER, OVERWRITE
-from raftmft.core.machine import Machine
+from raftmft.core.fs.namespace import DIRECTORY, FILE
+from raftmft.core.identity.access.fields import FOLDER, USER
+from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import bytes_of
-from raftmft.core.namespace import DIRECTORY, FILE
+from raftmft.core.rules.actions.targets import FAIL, NUMBER, OVERWRITE
 from raftmft.core.state import Refuse
-from raftmft.core.tenants.terms import FOLDER, USER
 from raftmft.node.actions.base import Failed
 
 MAX_UNMEASURED_BYTES = 16 << 20

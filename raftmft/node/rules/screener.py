@@ -16,13 +16,13 @@ from functools import partial
 import trio
 
 from raftmft.core.commands import Path
-from raftmft.core.machine import Entry
+from raftmft.core.inspection.scope import Case
+from raftmft.core.machine.state_machine import Entry
 from raftmft.core.names import clipped
 from raftmft.core.rule_commands import RuleSet
-from raftmft.core.rules.book import Rule
+from raftmft.core.rules.registry import Rule
 from raftmft.core.rules.triggers import INSPECT
 from raftmft.core.safety_commands import PlanStep
-from raftmft.core.screening.scope import Case
 from raftmft.core.screening_commands import HeldVerdict, Verdict
 from raftmft.errors import RaftmftError
 from raftmft.node.actions.base import Failed, Job

@@ -13,11 +13,11 @@ import trio
 
 from raftmft.beat import beat
 from raftmft.core.arrival_commands import TombstonesExpire
-from raftmft.core.certificates import LISTED
-from raftmft.core.machine import Machine
+from raftmft.core.identity.access.fields import moment_ms
+from raftmft.core.machine.state_machine import Machine
+from raftmft.core.members.certificates import LISTED
 from raftmft.core.rule_commands import EventsTake, Happened
 from raftmft.core.rules.triggers import EXPIRY, MEMBER_DOWN, SCHEDULE
-from raftmft.core.tenants.terms import moment_ms
 from raftmft.errors import RaftmftError
 from raftmft.node.epoch import Epoch
 from raftmft.node.host.clock import now_ms

@@ -1,4 +1,4 @@
-"""A node's part of core/tenants/guessing.py: it tells the cluster of wrong attempts, and has passwords wait."""
+"""A node's part of core/identity/brute_force.py: it tells the cluster of wrong attempts, and has passwords wait."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from contextlib import suppress
 
 import trio
 
-from raftmft.core.machine import Machine
+from raftmft.core.machine.state_machine import Machine
 from raftmft.core.outcome import Code
 from raftmft.core.tenant_commands import Guessed
 from raftmft.errors import RaftmftError

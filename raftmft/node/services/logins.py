@@ -3,7 +3,8 @@
 The proof is checked against the local state after a barrier, so that a user just added can log in anywhere; the Login
 command carries the credential number it was checked against and is rejected if that changed meanwhile. An unknown user
 costs the same time as a wrong password. A user who needs one-time codes too gives one after that (totp.py). In which
-forms a password may be right depends on that password alone (core/prepared.py), and all of them are tried.
+forms a password may be right depends on that password alone (core/identity/credentials/saslprep.py), and all of them
+are tried.
 
 For a directory's user the directory is asked first, whatever the proof (node/directory/accounts.py). The account is
 made once the proof is good: for a key that is in `login`, since `offered` comes before the signature.
@@ -20,15 +21,15 @@ from typing import Any
 import trio
 from argon2 import PasswordHasher, Type
 
-from raftmft.core.bans import parse_host
 from raftmft.core.commands import Login, LoginRefused
+from raftmft.core.identity.access.fields import USER
+from raftmft.core.identity.credentials.bans import parse_host
+from raftmft.core.identity.credentials.password_policy import MUST_CHANGE, problem_of
+from raftmft.core.identity.credentials.saslprep import decomposed, password_forms, password_of
+from raftmft.core.identity.credentials.user_certificates import is_certificate
 from raftmft.core.options import KINDS_KEY, LENGTH_KEY, Options
 from raftmft.core.outcome import Code
-from raftmft.core.prepared import decomposed, password_forms, password_of
 from raftmft.core.tenant_commands import PasswordChange
-from raftmft.core.tenants.passwords import MUST_CHANGE, problem_of
-from raftmft.core.tenants.terms import USER
-from raftmft.core.usercerts import is_certificate
 from raftmft.errors import OutcomeUnknown
 from raftmft.logs.lines import fields
 from raftmft.node import meters

@@ -8,7 +8,7 @@ drain. While MAX_WAITING wait (the log cannot be reached, or is slow) further op
 
 One batch at a time is under way, and what it holds stays in the list until its outcome is known. So the list is in the
 order in which opens were answered, and a batch whose outcome was never known is simply proposed again: the state
-machine passes over numbers that it has recorded (core/opens.py). Only this process's end loses what waits.
+machine passes over numbers that it has recorded (core/fs/opens.py). Only this process's end loses what waits.
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ from typing import Any, NamedTuple
 import trio
 
 from raftmft.beat import beat
-from raftmft.core import downloads
 from raftmft.core.arrival_commands import ReadReport
 from raftmft.core.commands import OpenRead, Path, ReadEnd, RecordOpens
 from raftmft.core.features import SIXTH
+from raftmft.core.fs import downloads
+from raftmft.core.fs.ranges import Range
 from raftmft.core.outcome import Rejection
-from raftmft.core.ranges import Range
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.epoch import Epoch
@@ -122,7 +122,7 @@ class Reads:
         machine = self._state.machine
         if machine.options.opens_are_relaxed and len(self._waiting) < MAX_WAITING:
             await self._epoch.barrier()
-            if machine.options.opens_are_relaxed:  # asked of the state that is read: see core/opens.py
+            if machine.options.opens_are_relaxed:  # asked of the state that is read: see core/fs/opens.py
                 return self._answer(session, path)
         return await self._epoch.value(OpenRead(session, path))
 

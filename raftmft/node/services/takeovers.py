@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 import trio
 
 from raftmft.core.commands import BeginUpload
-from raftmft.core.machine import Entry
+from raftmft.core.machine.state_machine import Entry
 from raftmft.core.outcome import Outcome
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields

@@ -1,4 +1,5 @@
-"""One-time codes at a member: it makes and opens seeds, and finds the step of a code. core/totp.py has the rules.
+"""One-time codes at a member: it makes and opens seeds, and finds the step of a code. core/identity/credentials/totp.py
+has the rules.
 
 To somebody who does not know the first factor, a right one with a wrong code must look and last like a wrong one. So
 where any user needs codes, a wrong first factor (credential 0) goes the whole way, too: a TotpTry is committed, and
@@ -21,8 +22,8 @@ from cryptography.hazmat.primitives.twofactor.totp import TOTP
 
 from raftmft.cluster.certificates import SealBroken
 from raftmft.core.commands import TotpTry, UserTotp
+from raftmft.core.identity.credentials.totp import EARLY_LATE_STEPS, STEP_MS
 from raftmft.core.outcome import Code
-from raftmft.core.totp import EARLY_LATE_STEPS, STEP_MS
 from raftmft.logs.lines import fields
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import BadRequest, Rejected

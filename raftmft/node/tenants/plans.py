@@ -1,4 +1,5 @@
-"""Proposes a list of configuration changes, however long, in log entries of bounded work (see core/plans.py)."""
+"""Proposes a list of configuration changes, however long, in log entries of bounded work (see core/identity/plans.py).
+"""
 
 from __future__ import annotations
 
@@ -9,17 +10,17 @@ from contextlib import closing, suppress
 
 import trio
 
-from raftmft.core import plans
-from raftmft.core.command_base import Command
+from raftmft.core.command import Command
 from raftmft.core.commands import Envelope
 from raftmft.core.features import SEVENTH, not_yet
-from raftmft.core.machine import Entry, Machine
+from raftmft.core.identity import plans
+from raftmft.core.identity.access.fields import Change
+from raftmft.core.identity.staging import PART_BYTES
+from raftmft.core.machine.database import open_reader
+from raftmft.core.machine.state_machine import Entry, Machine
 from raftmft.core.outcome import Code, Outcome
 from raftmft.core.safety_commands import PlanStart, PlanStep
-from raftmft.core.schema import open_reader
 from raftmft.core.tenant_commands import Stage
-from raftmft.core.tenants.staging import PART_BYTES
-from raftmft.core.tenants.terms import Change
 from raftmft.errors import NotApplied, OutcomeUnknown, RaftmftError
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected, value_of

@@ -13,7 +13,7 @@ from typing import Any
 import trio
 
 from raftmft.cluster.links import PeerLinks, RequestFailed
-from raftmft.core.machine import Machine
+from raftmft.core.machine.state_machine import Machine
 from raftmft.errors import RaftmftError
 from raftmft.node.epoch import Epoch
 from raftmft.node.workers.workers import Workers

@@ -10,7 +10,7 @@ from itertools import chain
 
 from asyncssh.packet import SSHPacket
 
-from raftmft.core.hostkeys import ALGORITHMS_KEY, COMPAT, ECDSA, ED25519, MODERN, RSA
+from raftmft.core.identity.credentials.host_keys import ALGORITHMS_KEY, COMPAT, ECDSA, ED25519, MODERN, RSA
 from raftmft.core.names import clipped
 from raftmft.logs.lines import fields
 from raftmft.logs.rate_limit import LimitedLog

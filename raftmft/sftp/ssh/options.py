@@ -17,7 +17,7 @@ from typing import Any
 import asyncssh
 from asyncssh.kex import get_kex_algs
 
-from raftmft.core.hostkeys import COMPAT, FIPS, MODERN, TYPES
+from raftmft.core.identity.credentials.host_keys import COMPAT, FIPS, MODERN, TYPES
 from raftmft.sftp.ssh.channel import WINDOW_BYTES
 
 MAX_PKTSIZE = 261120

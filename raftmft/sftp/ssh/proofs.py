@@ -1,9 +1,10 @@
 """What a client shows to log in by a public key or an OpenSSH certificate: who judges what.
 
-The node says whether a key counts for this user from this address at this time (core/proofs.py), before a signature is
-asked for and once more when the login is committed. Here is checked what takes cryptography: that the client holds the
-key, and that the authority signed the certificate. asyncssh's own checks are not used: they take SHA-1, certificates
-without principals, and the address of a relay for the client's.
+The node says whether a key counts for this user from this address at this time
+(core/identity/credentials/key_authorization.py), before a signature is asked for and once more when the login is
+committed. Here is checked what takes cryptography: that the client holds the key, and that the authority signed the
+certificate. asyncssh's own checks are not used: they take SHA-1, certificates without principals, and the address of a
+relay for the client's.
 """
 
 from __future__ import annotations
@@ -13,8 +14,8 @@ from typing import NamedTuple
 
 import asyncssh
 
-from raftmft.core.proofs import MAX_KEY_BYTES
-from raftmft.core.usercerts import is_certificate, parse_certificate
+from raftmft.core.identity.credentials.key_authorization import MAX_KEY_BYTES
+from raftmft.core.identity.credentials.user_certificates import is_certificate, parse_certificate
 from raftmft.errors import RaftmftError
 from raftmft.sftp.link import Link
 

@@ -17,8 +17,8 @@ from typing import Any
 
 import asyncssh
 
+from raftmft.core.identity.credentials.password_policy import MUST_CHANGE
 from raftmft.core.outcome import Code
-from raftmft.core.tenants.passwords import MUST_CHANGE
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.sftp.command_line import Command

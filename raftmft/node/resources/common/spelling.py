@@ -9,14 +9,14 @@ from datetime import UTC, datetime, timedelta
 from typing import TypeVar
 from zoneinfo import ZoneInfo
 
-from raftmft.core.keeping.policies import FOREVER_S
-from raftmft.core.keylimits import parse_sources
+from raftmft.core.identity.access import rights
+from raftmft.core.identity.access.fields import USER
+from raftmft.core.identity.access.hours import parse_hours
+from raftmft.core.identity.credentials.key_restrictions import parse_sources
+from raftmft.core.identity.credentials.saslprep import composed, login_name
 from raftmft.core.names import clipped, user_name_problem
-from raftmft.core.prepared import composed, login_name
+from raftmft.core.retention.enforcement.policies import FOREVER_S
 from raftmft.core.state import Refuse
-from raftmft.core.tenants import rights
-from raftmft.core.tenants.hours import parse_hours
-from raftmft.core.tenants.terms import USER
 from raftmft.text.addresses import networks_text
 from raftmft.text.amounts import duration_of, moment_of, size_of
 

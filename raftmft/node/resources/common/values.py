@@ -9,8 +9,8 @@ from typing import Annotated, Any
 from pydantic import Field, GetCoreSchemaHandler, GetJsonSchemaHandler, PlainValidator, WithJsonSchema
 from pydantic_core import core_schema
 
-from raftmft.core.prepared import composed
-from raftmft.core.tenants.terms import MAX_WHOLE
+from raftmft.core.identity.access.fields import MAX_WHOLE
+from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.node.resources.common import spelling
 from raftmft.node.resources.common.model import MAX_TEXT
 from raftmft.node.resources.common.references import ENV, FILE, Reference, in_field

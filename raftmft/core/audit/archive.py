@@ -1,0 +1,94 @@
+"""What the state knows of the audit log's packs, its signing key and its receiver; applies evidence_commands.py."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, NamedTuple
+
+from raftmft.core.audit.log import AuditLog, AuditWriter
+from raftmft.core.audit.packs import fitting
+from raftmft.core.command import FIFTH, Command
+from raftmft.core.evidence_commands import AuditKeySet, AuditPack, SyslogSent, SyslogSet
+from raftmft.core.fs.uploads import Uploads
+from raftmft.core.outcome import Code
+from raftmft.core.settings import Settings
+from raftmft.core.state import Refuse, State
+
+
+class Receiver(NamedTuple):
+    """As SyslogSet and SyslogSent left it."""
+
+    version: int
+    address: str
+    ca: str
+    sealed_identity: bytes
+    format: str
+    sent: int
+    error: str
+
+
+class Custody:
+    """Packing and sending leave no audit records: each would be the reason for the next one."""
+
+    def __init__(self, state: State, settings: Settings, uploads: Uploads, audit: AuditWriter) -> None:
+        self._state, self._settings, self._uploads, self._audit = state, settings, uploads, audit
+        self.handlers: dict[type[Command], Callable[[Any], dict[str, Any]]] = {
+            AuditPack: self._pack, AuditKeySet: self._set_key, SyslogSet: self._set_receiver, SyslogSent: self._sent}
+
+    @property
+    def records(self) -> int:
+        """How many the log has; cheap enough for each batch."""
+        return self._state.audit_count
+
+    @property
+    def sealed_key(self) -> bytes:
+        """b"" until one is needed."""
+        return self._settings.get("sealed_audit_key", b"")
+
+    def receiver(self) -> Receiver | None:
+        """Of syslog, if one is set."""
+        row = self._state.db.execute("SELECT * FROM syslog").fetchone() if self._settings.level >= FIFTH else None
+        return None if row is None else Receiver(*row)
+
+    def _pack(self, command: AuditPack) -> dict[str, Any]:
+        state, content, records = self._state, command.content, command.records
+        self._uploads.check_content(content, command.placement)
+        if records < 1 or content.depth or content.chunk_count != 1 or not command.bloom:
+            raise Refuse(Code.INVALID, "a pack is one chunk of records, with a filter")
+        start, previous = AuditLog(state.db).packed()
+        first, last = (state.db.execute("SELECT idx, n, time, hash FROM audit ORDER BY idx, n LIMIT 1 OFFSET ?",
+                                        (offset,)).fetchone() for offset in (0, records - 1))
+        if last is None or last[3] != command.head or records != fitting(start, records):
+            raise Refuse(Code.CONFLICT, "these are not the audit records that are to be packed next")
+        state.db.execute("INSERT INTO audit_packs VALUES (?,?,?,?,?,?,?,?,?,?,?,?)", (
+            state.index, start, records, first[0], last[0], first[2], last[2], previous, command.head, command.root,
+            content.size, content.ids))
+        state.db.execute("INSERT INTO audit_blooms VALUES (?,?)", (state.index, command.bloom))
+        state.db.execute("DELETE FROM audit WHERE (idx, n) <= (?, ?)", last[:2])
+        return {}
+
+    def _set_key(self, command: AuditKeySet) -> dict[str, Any]:
+        if command.renew or not self.sealed_key:
+            self._settings.put("sealed_audit_key", command.sealed)
+            self._audit.admin(f"audit key {command.public}", actor=command.actor)
+        return {}
+
+    def _set_receiver(self, command: SyslogSet) -> dict[str, Any]:
+        state, before = self._state, self.receiver()
+        if before is None and not command.address:
+            raise Refuse(Code.NOT_FOUND, "no receiver is set; see raftmft audit syslog set")
+        sent = command.after if command.after is not None else before.sent if before else state.index - 1
+        if not 0 <= sent < state.index:
+            raise Refuse(Code.INVALID, f"the log ends at index {state.index - 1}; give that, or an earlier one")
+        state.db.execute("DELETE FROM syslog")
+        if command.address:
+            state.db.execute("INSERT INTO syslog VALUES (?,?,?,?,?,?,'')", (
+                state.index, command.address, command.ca, command.sealed_identity, command.format, sent))
+        what = f"set {command.address}" if command.address else "remove"
+        self._audit.admin(f"audit syslog {what}, after index {sent}", actor=command.actor)
+        return {}
+
+    def _sent(self, command: SyslogSent) -> dict[str, Any]:
+        self._state.db.execute("UPDATE syslog SET sent = max(sent, ?), error = ? WHERE version = ?",
+                               (command.through, command.error, command.version))
+        return {}

@@ -1,0 +1,65 @@
+"""The audit log's Merkle tree: its root, proofs for records, and the subtree that becomes the next pack. For a thread,
+within one read transaction.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable
+from itertools import islice
+from typing import Any, NamedTuple
+
+from raftmft.core.audit import packs
+from raftmft.core.audit.log import FIELDS, AuditLog
+from raftmft.core.audit.merkle import MerkleTree, Siblings, root_of, salt_of
+from raftmft.core.audit.query import Record, keys_of
+
+
+class Draft(NamedTuple):
+    """A pack's bytes, and what AuditPack says of them."""
+
+    data: bytes
+    records: int
+    head: bytes
+    root: bytes
+    bloom: bytes
+
+
+def draft(log: AuditLog, most: int) -> Draft:
+    """The next pack, of at most `most` records; so many must be in the state. ChainBroken."""
+    records = list(islice(log.unpacked_lines(), packs.fitting(log.packed()[0], most)))
+    while (data := packs.encode([line for line, _ in records])) is None:
+        del records[len(records) // 2:]
+    keys = {key for line, _ in records for key in keys_of(_record(line))}
+    return Draft(data, len(records), records[-1][1], root_of(records), packs.bloom_of(keys))
+
+
+def prove(log: AuditLog, records: int, index: int = -1) -> tuple[bytes, list[dict[str, Any]]]:
+    """The root over the log's first `records`, and a proof for each of them that has this index. Only those packs are
+    read in which the index or the end lies. ChainBroken, PackUnreadable.
+    """
+    tree, begin = MerkleTree(), b"[%d," % index
+    found: list[tuple[bytes, bytes, Siblings]] = []
+
+    def add(lines: Iterable[tuple[bytes, bytes]]) -> None:
+        for line, chained in islice(lines, records - tree.leaves):
+            if line.startswith(begin):
+                found.append((line, chained, []))
+                tree.add(*found[-1])
+            else:
+                tree.add(line, chained)
+
+    for pack in log.packs("start < ?", records):
+        if pack.first <= index <= pack.last or pack.start + pack.records > records:
+            add(log.lines_of(pack))
+        else:
+            tree.add_subtree(pack.records, pack.root)
+    add(log.unpacked_lines())
+    root = tree.finish()
+    return root, [{"record": _record(line), "salt": salt_of(chained).hex(),
+                   "siblings": [[side, sibling.hex()] for side, sibling in siblings]}
+                  for line, chained, siblings in found]
+
+
+def _record(line: bytes) -> Record:
+    return dict(zip(FIELDS, json.loads(line.decode()), strict=True))

@@ -1,0 +1,228 @@
+"""What an operator may know of files, whoever they belong to. Reads only.
+
+A tree is called "/USER" or "/:FOLDER", and is seen by itself, without mounts.
+"""
+
+from __future__ import annotations
+
+import json
+from dataclasses import dataclass
+from typing import Any
+
+from raftmft.core.command import Path
+from raftmft.core.fs import content_registry
+from raftmft.core.fs.content_registry import ContentIndex, Reference
+from raftmft.core.fs.namespace import DIRECTORY, Entries, Namespace
+from raftmft.core.fs.partials import EXPIRE_AFTER_MS
+from raftmft.core.identity.access.catalog import missing
+from raftmft.core.identity.access.fields import FOLDER
+from raftmft.core.identity.access.views import View
+from raftmft.core.manifest import Manifest
+from raftmft.core.names import bytes_of, path_text
+from raftmft.core.outcome import Code, Rejection
+from raftmft.core.state import Refuse, State
+
+_NO_TREE = ".removed"
+"""Takes the place of the tree in the path of something that is in none."""
+_STRAY_BACKSLASH = Rejection(Code.INVALID, r"a backslash in a path is written \\, a byte that is no text \xNN")
+
+
+@dataclass(frozen=True, slots=True)
+class FileRow:
+    """A published file, or a user's partial (file 0). `path` is as the audit log writes it, seen from the home."""
+
+    user: str
+    path: str
+    file: int
+    version: int
+    mtime: int
+    mode: int
+    digest: str
+    manifest: Manifest
+    partial: bool
+
+
+@dataclass(frozen=True, slots=True)
+class PartialRow:
+    """A partial in a listing. `id` is that of the last upload that wrote to it, and `path` begins with the tree.
+    `expires_ms` is None while that upload is in progress.
+    """
+
+    id: int
+    uploader: str
+    path: str
+    size: int
+    touched_ms: int
+    expires_ms: int | None
+
+
+@dataclass(frozen=True, slots=True)
+class Label:
+    """How a reference to content is shown: the tree and path that it has or had, and `what` it is, in words."""
+
+    user: str
+    path: str
+    version: int
+    what: str
+
+    def __str__(self) -> str:
+        return f"/{self.user}{self.path}" + ("" if self.what == "file" else f" ({self.what})")
+
+
+class Inspection:
+    """Answers for `raftmft file` and `raftmft check`."""
+
+    def __init__(self, state: State, namespace: Namespace) -> None:
+        self._state, self._namespace = state, namespace
+        self.contents = ContentIndex(state)
+
+    def file(self, where: str) -> FileRow | Rejection:
+        """The file at "/USER/path/in/the/home", the path written as the audit log writes it. Links are followed."""
+        user, _, text = where.removeprefix("/").partition("/")
+        if not user or not text.strip("/"):
+            return Rejection(Code.INVALID, "a path is /USER/path, like /acme/reports/may.csv")
+        try:
+            names = tuple(bytes_of(name) for name in text.split("/") if name)
+        except ValueError:
+            return _STRAY_BACKSLASH
+        if isinstance(view := self._view(user), Rejection):
+            return view
+        looked = self._namespace.look(view, names)
+        if isinstance(looked, Rejection):
+            return looked
+        path, entry = tuple(looked["path"]), looked["entry"]
+        if entry is None:
+            return Rejection(Code.NOT_FOUND, f"{user} has no file {path_text(names)}")
+        if entry["kind"] != "file":
+            return Rejection(Code.IS_A_DIRECTORY, f"{path_text(names)} is a directory; give a file")
+        if entry.get("partial"):
+            size, depth, ids = self._partial(view, path)
+            digest = ""
+        else:
+            size, depth, ids, digest = self._state.db.execute(
+                "SELECT size, depth, ids, digest FROM inodes WHERE id = ?", (entry["id"],)).fetchone()
+        return FileRow(user, path_text(path), entry["id"], entry["version"], entry["mtime"], entry["mode"], digest,
+                       Manifest(size, depth, ids), bool(entry.get("partial")))
+
+    def folder(self, where: str, after: str, limit: int) -> Entries | Rejection:
+        """What is published in the directory "/USER/path", after the name `after`; both are written as for `file`."""
+        user, _, text = where.removeprefix("/").partition("/")
+        if not user:
+            return Rejection(Code.INVALID, "a folder is /USER or /USER/path; see raftmft user list")
+        try:
+            names, last = tuple(bytes_of(name) for name in text.split("/") if name), bytes_of(after)
+        except ValueError:
+            return _STRAY_BACKSLASH
+        view = self._view(user)
+        return view if isinstance(view, Rejection) else self._namespace.list(view, names, last, limit)
+
+    def partials(self, where: str, after: int, limit: int) -> list[PartialRow] | Rejection:
+        """Returns all users' partials in and below the directory `where`, ordered by id, starting after `after`."""
+        try:
+            tree, view, names = self.locate(where)
+            spot = self._namespace.find(view, names)
+        except Refuse as refusal:
+            return refusal.rejection
+        if spot.kind != DIRECTORY:
+            code = Code.NOT_FOUND if spot.kind is None else Code.NOT_A_DIRECTORY
+            return Rejection(code, f"{tree} has no directory {path_text(names)}")
+        # Walks up from the few directories that have partials, not down through a tree of any size.
+        rows = self._state.db.execute(
+            "WITH RECURSIVE above (origin, directory) AS (SELECT DISTINCT parent, parent FROM partials UNION ALL "
+            "SELECT origin, d.parent FROM above JOIN dentries d ON d.inode = directory WHERE directory != :top) "
+            "SELECT p.begun, u.name, p.parent, p.name, p.size, p.touched_ms, p.upload "
+            "FROM partials p JOIN users u USING (uid) "
+            "WHERE p.begun > :after AND p.parent IN (SELECT origin FROM above WHERE directory = :top) "
+            "ORDER BY p.begun LIMIT :limit", {"top": spot.inode, "after": after, "limit": limit}).fetchall()
+        return [PartialRow(begun, uploader, "/" + "".join(self._named(parent, name)), size, touched_ms,
+                           None if upload else touched_ms + EXPIRE_AFTER_MS)
+                for begun, uploader, parent, name, size, touched_ms, upload in rows]
+
+    def locate(self, where: str) -> tuple[str, View, Path]:
+        """The tree of a path as it is called ("/:inbox") and seen, and the names in it. Raises Refuse."""
+        tree, _, text = where.removeprefix("/").partition("/")
+        if isinstance(view := self._view(tree), Rejection):
+            raise Refuse(view.code, f"{view.text}; a path begins with /USER or /:FOLDER")
+        try:
+            return f"/{tree}", view, tuple(bytes_of(name) for name in text.split("/") if name)
+        except ValueError:
+            raise Refuse(Code.INVALID, _STRAY_BACKSLASH.text) from None
+
+    def uploads(self, after: int, limit: int) -> list[dict[str, Any]]:
+        """Those under way, oldest first. "saved_bytes" is the checkpoint; only an upload to a new name has any."""
+        rows = self._state.db.execute(
+            "SELECT u.id, users.name, u.parent, u.name, u.file, u.session, "
+            "(SELECT size FROM partials WHERE upload = u.id AND upload > 0) "
+            "FROM uploads u JOIN users USING (uid) WHERE u.id > ? ORDER BY u.id LIMIT ?", (after, limit)).fetchall()
+        found = []
+        for number, user, parent, name, file, session, size in rows:
+            parent, name = self._namespace.where(file, parent, name) or (parent, name)  # it may have been renamed
+            found.append({"id": number, "user": user, "path": self._namespace.place(user, parent, name).text,
+                          "session": session, "saved_bytes": size})
+        return found
+
+    def kept_content(self, version: int) -> Manifest:
+        """The content of a version or trashed file that exists."""
+        return Manifest(*self._state.db.execute("SELECT size, depth, ids FROM kept WHERE version = ?",
+                                                (version,)).fetchone())
+
+    def label(self, reference: Reference) -> Label:
+        """Describes a reference that `contents` has just returned."""
+        kind, key, position = reference.kind, reference.key, reference.position
+        db = self._state.db
+        if kind is content_registry.FILE:
+            return Label(*self._place(self._namespace.where(key, 0, b"")), position, "file")
+        if kind is content_registry.HELD:
+            where = db.execute("SELECT parent, name FROM held WHERE id = ?", (key,)).fetchone()
+            return Label(*self._place(where), position, f"held file {key}")
+        if kind is content_registry.PARTIAL:
+            where = db.execute("SELECT parent, name FROM partials WHERE version = ?", (position,)).fetchone()
+            return Label(*self._place(where), position, "unfinished upload")
+        if kind is content_registry.SOURCE:
+            where = db.execute("SELECT parent, name FROM uploads WHERE id = ?", (key,)).fetchone()
+            return Label(*self._place(where), position, f"source of upload {key}")
+        if kind is content_registry.TOMBSTONE:
+            where = db.execute("SELECT parent, name FROM tombstones WHERE version = ?", (position,)).fetchone()
+            return Label(*self._place(where), position, "upload that a rule has just moved or deleted")
+        if kind in (content_registry.VERSION, content_registry.TRASH):
+            tree, path = db.execute("SELECT coalesce(p.path, '/' || ?2), k.path FROM kept k LEFT JOIN policies p "
+                                    "USING (tree) WHERE version = ?1", (key, _NO_TREE)).fetchone()
+            return Label(tree[1:], f"{path} (kept version {key})", key, kind.name)
+        if kind in (content_registry.EVENT, content_registry.RESULT):
+            rule, facts = db.execute("SELECT rule, facts FROM events WHERE id = ?", (key,)).fetchone()
+            tree, _, path = json.loads(facts).get("file", "").removeprefix("/").partition("/")
+            event = f"event {key} of rule {rule}"
+            return Label(tree, f"/{path}", position, event if kind is content_registry.EVENT else f"result of {event}")
+        if kind is content_registry.AUDIT_PACK:
+            first, last = db.execute("SELECT first, last FROM audit_packs WHERE version = ?", (key,)).fetchone()
+            return Label(".audit", f"/{first}-{last}", position, "audit pack")
+        what = "removed file that is still open" if kind is content_registry.REMOVED else kind.name
+        return Label(_NO_TREE, f"/{key}", position, what)
+
+    def _place(self, where: tuple[int, bytes] | None) -> tuple[str, str]:
+        """As `_named`, but the directory may have been removed."""
+        if where is None:
+            return _NO_TREE, "/"
+        if self._state.db.execute("SELECT 1 FROM inodes WHERE id = ?", where[:1]).fetchone() is None:
+            return _NO_TREE, path_text(where[1:])
+        return self._named(*where)
+
+    def _view(self, tree: str) -> View | Rejection:
+        if tree.startswith(":"):
+            rows = self._namespace.profiles.catalog.rows("SELECT id, id FROM folders WHERE name = ?", tree[1:])
+            return View(*rows[0]) if rows else Rejection(Code.NOT_FOUND, missing(FOLDER, tree[1:]))
+        row = self._state.db.execute("SELECT uid, home FROM users WHERE name = ?", (tree,)).fetchone()
+        return View(*row) if row else Rejection(Code.NO_USER, "there is no such user")
+
+    def _named(self, parent: int, name: bytes) -> tuple[str, str]:
+        """The tree, and the path in it."""
+        tree = self._namespace.tree_of(parent)
+        called, root = self._state.db.execute("SELECT name, home FROM users WHERE uid = ?" if tree > 0 else
+                                              "SELECT ':' || name, id FROM folders WHERE id = ?", (tree,)).fetchone()
+        return called, self._namespace.place(View(tree, root), parent, name).text
+
+    def _partial(self, view: View, path: tuple[bytes, ...]) -> tuple[int, int, bytes]:
+        row: tuple[int, int, bytes] = self._state.db.execute(
+            "SELECT size, depth, ids FROM partials WHERE uid = ? AND parent = ? AND name = ?",
+            (view.uid, self._namespace.find(view, path).parent, path[-1])).fetchone()
+        return row

@@ -1,0 +1,66 @@
+"""The limit on directories and links in a home or folder. Feature level 7.
+
+They take no space in a quota, but each is a row in the memory and on the disk of every member. Directories, symbolic
+links and every name of a file after its first count. Triggers on `inodes` (safety_commands.py) maintain the counts, so
+no handler can forget to. Inodes from before the level are counted in bounded steps, in the order of their ids; the
+triggers ignore those that the scan has not reached.
+"""
+
+from __future__ import annotations
+
+from raftmft.core.command import SEVENTH
+from raftmft.core.identity.access.catalog import Catalog
+from raftmft.core.identity.access.fields import FOLDER, USER
+from raftmft.core.options import DIRECTORIES_KEY, Options
+from raftmft.core.outcome import Code
+from raftmft.core.settings import Settings
+from raftmft.core.state import Refuse, State
+
+SCAN_AT_ONCE = 50_000
+_SCANNED = 1 << 62
+
+
+class DirectoryLimits:
+    """Below feature level 7 nothing is counted or limited."""
+
+    def __init__(self, state: State, settings: Settings, options: Options, catalog: Catalog) -> None:
+        self._state, self._settings, self._options, self._catalog = state, settings, options, catalog
+
+    def count(self, tree: int) -> int:
+        """Returns the number of directories and links in a tree, without its root."""
+        if self._settings.level < SEVENTH:
+            return 0
+        row = self._state.db.execute("SELECT names FROM directory_counts WHERE tree = ?", (tree,)).fetchone()
+        return max(0, row[0] - 1) if row else 0
+
+    def check(self, tree: int, more: int = 1) -> None:
+        """Raises Refuse(QUOTA) if `more` directories or links would exceed the tree's limit."""
+        if self._settings.level < SEVENTH or not more:
+            return
+        kind, query = ((USER, "SELECT name FROM users WHERE uid = ?") if tree > 0 else
+                       (FOLDER, "SELECT name FROM folders WHERE id = ?"))
+        (name,) = self._state.db.execute(query, (tree,)).fetchone()
+        limit = self._catalog.terms(kind, name).get("max_directories") or self._options.get(DIRECTORIES_KEY)
+        if 0 < limit < self.count(tree) + more:
+            raise Refuse(Code.QUOTA, f"the limit of {limit} directories and links is reached; remove some first")
+
+    def forget(self, tree: int) -> None:
+        """Drops the count of a tree that was removed."""
+        if self._settings.level >= SEVENTH:
+            self._state.db.execute("DELETE FROM directory_counts WHERE tree = ?", (tree,))
+
+    def scan(self) -> bool:
+        """Counts up to SCAN_AT_ONCE inodes from before the level. Returns whether more are left."""
+        if self._settings.level < SEVENTH:
+            return False
+        db = self._state.db
+        (after,) = db.execute("SELECT inode FROM directory_scan").fetchone()
+        if after == _SCANNED:
+            return False
+        (last,) = db.execute("SELECT id FROM inodes WHERE id > ? ORDER BY id LIMIT 1 OFFSET ?",
+                             (after, SCAN_AT_ONCE)).fetchone() or (_SCANNED,)
+        db.execute("INSERT INTO directory_counts SELECT uid, sum(nlink - (kind = 1)) FROM inodes WHERE id > ? AND "
+                   "id <= ? AND nlink > (kind = 1) GROUP BY uid "
+                   "ON CONFLICT (tree) DO UPDATE SET names = names + excluded.names", (after, last))
+        db.execute("UPDATE directory_scan SET inode = ?", (last,))
+        return bool(last != _SCANNED)

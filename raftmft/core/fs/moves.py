@@ -1,0 +1,108 @@
+"""What a rename needs, and what it takes along into another tree.
+
+Under one rule it needs the right to rename. To another rule or mount it is as much as a copy and a removal, and needs
+their rights too: so nobody reads, makes or deletes anything by a rename that they could not without it.
+"""
+
+from __future__ import annotations
+
+from raftmft.core.fs.namespace import DIRECTORY, FILE, LINK, Namespace, Spot
+from raftmft.core.identity.access.permissions import Who, charge
+from raftmft.core.identity.access.rights import DELETE, LIST, MKDIR, OVERWRITE, READ, RENAME, WRITE, need
+from raftmft.core.names import path_text, text_of
+from raftmft.core.outcome import Code
+from raftmft.core.state import Refuse, State
+
+MAX_MOVED = 10_000
+_TO_MAKE = {FILE: WRITE, DIRECTORY: MKDIR, LINK: WRITE | READ}
+_BELOW = """WITH RECURSIVE below(id, name) AS (SELECT ?, ? UNION ALL SELECT d.inode, d.name FROM below
+    JOIN dentries d ON d.parent = below.id LIMIT ?)
+    SELECT id, name, kind, size, nlink FROM below JOIN inodes USING (id) ORDER BY id, name"""
+
+
+class Moves:
+    """For name_changes.py."""
+
+    def __init__(self, state: State, namespace: Namespace) -> None:
+        self._state, self._namespace = state, namespace
+
+    def finishes(self, source: Spot, target: Spot) -> bool:
+        """Whether a rename gives a file under a temporary or provisional name another name in its directory."""
+        fresh = self._namespace.fresh
+        return source.kind == FILE and source.parent == target.parent and (fresh.is_temporary(source.name) or (
+            fresh.get(source.inode) is not None and fresh.names.is_provisional(source.name)
+            and not fresh.is_temporary(target.name)))
+
+    def _is_part_of_upload(self, who: Who, source: Spot, target: Spot) -> bool:
+        """Whether the right to write is enough for the rename."""
+        namespace = self._namespace
+        if not source.rights & WRITE:
+            return False
+        if source.kind is None:  # the session's own open upload, or nothing
+            return namespace.fresh.is_on
+        return ((self.finishes(source, target) and namespace.maker(source.inode) == who.uid)
+                or namespace.fresh.may_rename(who.uid, source.inode, target.name, source.rights))
+
+    def check(self, who: Who, source: Spot, target: Spot, *, replace: bool) -> None:
+        """Raises Refuse unless the user may ask for it. Nothing at the source stands for an upload of its own."""
+        profile = self._namespace.profiles.of(who.user)
+        for spot in (source, target):
+            if spot.path in profile.view.ways or spot.path in profile.view.mounts:
+                raise Refuse(Code.PERMISSION, "a mount, and what leads to a mount or rule, stays where it is")
+        if source.rule != target.rule:
+            need(source.rights, RENAME | READ | DELETE | (LIST if source.kind == DIRECTORY else 0))
+            need(target.rights, MKDIR if source.kind == DIRECTORY else WRITE)
+        elif not self._is_part_of_upload(who, source, target):
+            need(source.rights & target.rights, RENAME)
+        is_placeholder = source.kind == FILE and self._namespace.fresh.may_replace(who.uid, target.inode, target.rights)
+        if replace and target.kind is not None and not is_placeholder:
+            need(target.rights, DELETE if target.kind == DIRECTORY else OVERWRITE)
+        if source.kind != DIRECTORY:
+            profile.check_name(target.name)
+        if source.kind is None and source.tree != target.tree:
+            raise Refuse(Code.NOT_FOUND, "only a finished file can be moved to another folder")
+
+    def carry(self, who: Who, source: Spot, target: Spot) -> None:
+        """All below the source comes under the target's rule and quota. What it replaces is gone by now."""
+        db, profile = self._state.db, self._namespace.profiles.of(who.user)
+        rows = db.execute(_BELOW, (source.inode, target.name, MAX_MOVED + 1)).fetchall()
+        if len(rows) > MAX_MOVED:
+            raise Refuse(Code.LIMIT, f"at most {MAX_MOVED} names are moved there at once; move them in parts")
+        for _, name, kind, size, names in rows:
+            need(target.rights, _TO_MAKE[kind])
+            if kind != DIRECTORY:
+                profile.check_name(name)
+                profile.check_size(size)
+            if names > 1:
+                raise Refuse(Code.CONFLICT, "a file with several names cannot be moved there; copy it")
+        if source.tree == target.tree:
+            return
+        written = {inode for inode, in db.execute(
+            "SELECT CASE file WHEN 0 THEN parent ELSE file END FROM uploads UNION SELECT parent FROM partials")}
+        if any(row[0] in written for row in rows):
+            raise Refuse(Code.CONFLICT, "an upload there is not finished; finish or remove it first")
+        sizes = [size for _, _, kind, size, _ in rows if kind == FILE]
+        self._namespace.room(who, target.tree).check(sum(sizes), len(sizes))
+        self._namespace.directories.check(target.tree, len(rows) - len(sizes))
+        keeping = self._namespace.keeping
+        # A file that is held for inspection has no name yet: it is not kept, and has no age.
+        files = [inode for inode, _, kind, _, names in rows if kind == FILE and names]
+        keeping.leaving(source.tree, lambda: self._paths(source, files))
+        self._state.for_ids("UPDATE inodes SET uid = ?, gid = ? WHERE id IN ({ids})", [row[0] for row in rows],
+                            target.tree, who.uid)
+        keeping.arrived_all(files, source.tree, target.tree)
+        charge(self._state, source.tree, files=-len(sizes), file_bytes=-sum(sizes))
+        charge(self._state, target.tree, files=len(sizes), file_bytes=sum(sizes))
+
+    def _paths(self, source: Spot, files: list[int]) -> list[tuple[int, str]]:
+        """The paths that these files had in the source's tree."""
+        paths = {source.inode: path_text((*self._namespace.keeping.path_of(source.parent), source.name))}
+        directories = [source.inode] if source.kind == DIRECTORY else []
+        while directories:
+            parent = directories.pop()
+            for name, inode, kind in self._state.db.execute(
+                    "SELECT name, inode, kind FROM dentries WHERE parent = ?", (parent,)):
+                paths[inode] = f"{paths[parent]}/{text_of(name)}"
+                if kind == DIRECTORY:
+                    directories.append(inode)
+        return [(file, paths[file]) for file in files]

@@ -1,0 +1,300 @@
+"""Changes of names: mkdir, rmdir, remove, rename, setstat, symlink, link.
+
+Symbolic links are followed on the way to a name, and what is changed is the name itself; only setstat is followed to
+its end. The audit log has paths as they are without links.
+
+Partials have no name of their own in a directory: they count as a name for their user's Remove and Rename only, and
+a published name that comes to stand at one's place removes it.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from raftmft.core.audit.log import AuditWriter
+from raftmft.core.commands import Link, Mkdir, Path, Remove, Rename, Rmdir, SetStat, Symlink
+from raftmft.core.fs.attributes import check_attrs, columns_of
+from raftmft.core.fs.moves import Moves
+from raftmft.core.fs.namespace import (
+    DIRECTORY,
+    DIRECTORY_MODE,
+    FILE,
+    LINK,
+    LINK_MODE,
+    PERMISSION_BITS,
+    Namespace,
+    Place,
+    Spot,
+    not_a_directory,
+    not_found,
+)
+from raftmft.core.fs.partials import Partials
+from raftmft.core.fs.uploads import Uploads
+from raftmft.core.identity.access.permissions import Who, writer
+from raftmft.core.identity.access.rights import ATTRIBUTES, DELETE, MKDIR, READ, WRITE, need
+from raftmft.core.names import MAX_PATH_BYTES, path_text, text_of
+from raftmft.core.outcome import Code
+from raftmft.core.state import Refuse, State
+
+MAX_NAMES_PER_FILE = 65_000
+
+
+class Tree:
+    """Applies the commands that change names."""
+
+    def __init__(self, state: State, namespace: Namespace, partials: Partials, uploads: Uploads,
+                 audit: AuditWriter) -> None:
+        self._state, self._namespace, self._partials = state, namespace, partials
+        self._uploads, self._audit, self._moves = uploads, audit, Moves(state, namespace)
+
+    def mkdir(self, command: Mkdir) -> dict[str, Any]:
+        """A new empty directory."""
+        who = writer(self._state, command.session)
+        if not command.path:
+            raise Refuse(Code.EXISTS, "the home exists")
+        spot = self._free_spot(who, command.path, MKDIR)
+        mode = DIRECTORY_MODE if command.mode is None else command.mode & PERMISSION_BITS
+        inode = self._namespace.add_inode(DIRECTORY, mode, spot.tree, who.uid)
+        self._put_name(spot.parent, spot.name, inode, DIRECTORY)
+        self._record("mkdir", who, spot.path)
+        return {}
+
+    def symlink(self, command: Symlink) -> dict[str, Any]:
+        """A new symbolic link; what it points to is looked up when it is followed."""
+        who = writer(self._state, command.session)
+        if not command.path:
+            raise Refuse(Code.EXISTS, "the home exists")
+        target = command.target
+        if not target:
+            raise Refuse(Code.NOT_FOUND, "a link must point to something")
+        if b"\0" in target:
+            raise Refuse(Code.BAD_NAME, "a link's target cannot hold a NUL byte")
+        if len(target) > MAX_PATH_BYTES:
+            raise Refuse(Code.NAME_TOO_LONG, f"a link's target has at most {MAX_PATH_BYTES} bytes, not {len(target)}")
+        spot = self._free_spot(who, command.path, WRITE | READ)
+        inode = self._namespace.add_inode(LINK, LINK_MODE, spot.tree, who.uid, target)
+        self._put_name(spot.parent, spot.name, inode, LINK)
+        self._record("symlink", who, spot.path, target=text_of(target))
+        return {}
+
+    def link(self, command: Link) -> dict[str, Any]:
+        """One more name for a file or a symbolic link. Content is stored, and counts in the quota, once."""
+        who = writer(self._state, command.session)
+        source = self._namespace.find(who.user, command.source, follow=False)
+        need(source.rights, READ)
+        if source.kind is None:
+            raise not_found(command.source)
+        if not command.target:
+            raise Refuse(Code.EXISTS, "the home exists")
+        spot = self._free_spot(who, command.target, WRITE)
+        if spot.rule != source.rule:  # what is done under one name would get round the rule of the other
+            raise Refuse(Code.PERMISSION, "all names of a file are under one rule of one mount; copy it")
+        if source.kind == DIRECTORY:
+            raise Refuse(Code.PERMISSION, "a directory has one name only")
+        self._namespace.keeping.check(source.inode)
+        db = self._state.db
+        if self._namespace.count_names(source.inode) >= MAX_NAMES_PER_FILE:
+            raise Refuse(Code.LIMIT, f"a file has at most {MAX_NAMES_PER_FILE} names")
+        self._put_name(spot.parent, spot.name, source.inode, source.kind)
+        db.execute("UPDATE inodes SET nlink = nlink + 1, ctime = ? WHERE id = ?", (self._state.now_s, source.inode))
+        self._record("link", who, source.path, target=path_text(spot.path))
+        return {}
+
+    def rmdir(self, command: Rmdir) -> dict[str, Any]:
+        """Removes a directory without published names; partials in it go with it."""
+        who = writer(self._state, command.session)
+        if not command.path:
+            raise Refuse(Code.BUSY, "the home cannot be removed")
+        spot = self._namespace.find(who.user, command.path, follow=False)
+        need(spot.rights, DELETE)
+        if spot.path == spot.rule.mount.at or spot.path in self._namespace.view(who.user).above_mounts:
+            raise Refuse(Code.BUSY, "a mount, and what leads to it, cannot be removed")
+        if spot.kind is None:
+            raise not_found(command.path)
+        if spot.kind != DIRECTORY:
+            raise not_a_directory(spot.name)
+        self._remove_directory(spot.parent, spot.name, spot.inode)
+        self._namespace.changed(spot.parent)
+        self._record("rmdir", who, spot.path)
+        return {}
+
+    def remove(self, command: Remove) -> dict[str, Any]:
+        """Removes a file's or link's name, the user's partial of it, and what this session is writing there."""
+        who = writer(self._state, command.session)
+        if not command.path:
+            raise Refuse(Code.IS_A_DIRECTORY, "the home is a directory")
+        spot = self._namespace.find(who.user, command.path, follow=False)
+        parent, name = spot.parent, spot.name
+        is_unfinished = self._namespace.fresh.may_remove(who.uid, spot.inode, name, spot.rights)
+        need(spot.rights, WRITE if (spot.kind is None or is_unfinished) and spot.rights & WRITE else DELETE)
+        if spot.kind == DIRECTORY:
+            raise Refuse(Code.IS_A_DIRECTORY, f"{text_of(name)} is a directory")
+        # A file that keeps another name goes on being written.
+        is_last = spot.kind == FILE and self._namespace.count_names(spot.inode) == 1
+        gone = set(self._uploads.of_session_at(who.session, parent, name, spot.inode if is_last else 0))
+        partial = self._partials.drop(who.uid, parent, name)
+        if partial is not None and partial.upload:
+            gone.add(partial.upload)
+        if spot.kind is None and partial is None and not gone:
+            raise not_found(command.path)
+        uploads = sorted(gone)
+        for upload in uploads:
+            self._uploads.revoke(upload)
+        size = partial.size if partial is not None else None
+        if spot.kind is not None:
+            size = self._namespace.unlink(parent, name, spot.inode, finisher=who.uid if is_unfinished else 0)
+            self._namespace.changed(parent)
+        self._record("remove", who, spot.path, size=size)
+        return {"uploads": uploads}
+
+    def rename(self, command: Rename) -> dict[str, Any]:
+        """Moves a name. Without `replace` nothing may stand at the target (SFTP v3); with it, rename(2)'s rules."""
+        who = writer(self._state, command.session)
+        if not command.source or not command.target:
+            raise Refuse(Code.BUSY, "the home can be neither renamed nor replaced")
+        namespace = self._namespace
+        source = namespace.find(who.user, command.source, follow=False)
+        target = namespace.find(who.user, command.target, follow=False)
+        self._moves.check(who, source, target, replace=command.replace)
+        if source.kind is None:
+            self._rename_partial(command, who, source[2:4], target[2:4], target.kind is not None)
+        elif not (command.replace and source.inode == target.inode):  # else nothing is to be done: rename(2)
+            if not command.replace:
+                self._check_free(target)
+            if source.inode in target.chain or source.inode in namespace.mount_chain(target.rule.mount):
+                raise Refuse(Code.INVALID, "a directory cannot be moved into itself")
+            if target.kind is not None:
+                self._clear_target(who, source.kind, target)
+            namespace.drop_name(source.parent, source.name, who.uid if self._moves.finishes(source, target) else 0)
+            if source.rule != target.rule:
+                self._moves.carry(who, source, target)
+            self._put_name(target.parent, target.name, source.inode, source.kind)
+            if target.parent != source.parent:
+                namespace.changed(source.parent)
+            self._state.db.execute("UPDATE inodes SET ctime=? WHERE id=?", (self._state.now_s, source.inode))
+            namespace.fresh.renamed(who, source.inode, source.name, target.name)
+        self._record("rename", who, source.path, target=path_text(target.path))
+        return {}
+
+    def setstat(self, command: SetStat) -> dict[str, Any]:
+        """Sets attributes of a name, or of a file this session holds open."""
+        who = writer(self._state, command.session)
+        state = self._state
+        if command.file:
+            inode, (text, label, rights, _) = self._open_file(who, command.file), self._place_of_file(who, command)
+        else:
+            spot = self._namespace.find(who.user, command.path, follow=command.follow)
+            if spot.kind is None:
+                need(spot.rights, ATTRIBUTES)
+                raise not_found(command.path)
+            inode, text, rights = spot.inode, path_text(spot.path), spot.rights
+            label = self._namespace.view(who.user).label(spot.path)
+        if not rights & ATTRIBUTES and not self._is_part_of_upload(who, inode, rights, command):
+            need(rights, ATTRIBUTES)
+        kind, size = state.db.execute("SELECT kind, size FROM inodes WHERE id=?", (inode,)).fetchone()
+        if kind != DIRECTORY:
+            self._namespace.keeping.check(inode, finisher=who.uid)
+        check_attrs(command.attrs, uid=who.uid, gid=who.uid)
+        if command.attrs.size is not None and (kind != FILE or command.attrs.size != size):
+            raise Refuse(Code.INVALID, "a size is changed by opening the file to write")
+        columns = {**columns_of(command.attrs), "ctime": state.now_s}
+        if not rights & ATTRIBUTES:
+            columns.pop("mode", None)
+        state.db.execute(f"UPDATE inodes SET {', '.join(f'{column}=?' for column in columns)} WHERE id=?",
+                         (*columns.values(), inode))
+        self._audit.record("setstat", user=who.user, path=text, target=label, member=who.member, address=who.address,
+                           session=who.session)
+        return {}
+
+    # --- leaves --------------------------------------------------------------------------------------------------
+    def _is_part_of_upload(self, who: Who, inode: int, rights: int, command: SetStat) -> bool:
+        """Clients set times and modes after CLOSE, and on the directories that they make. The mode is then ignored."""
+        namespace = self._namespace
+        if not rights & WRITE:
+            return False
+        if namespace.maker(inode) == who.uid and (command.attrs.mtime is not None or (
+                namespace.fresh.is_on and namespace.content(inode) is None)):
+            return True
+        return namespace.fresh.is_sender(who.uid, inode, rights)
+
+    def _rename_partial(self, command: Rename, who: Who, source: tuple[int, bytes], target: tuple[int, bytes],
+                        is_target_published: bool) -> None:
+        # Only what this session is writing: others, of the same user too, rename published names alone.
+        uploads = self._uploads.of_session_at(who.session, *source, 0)
+        if not uploads:
+            raise not_found(command.source)
+        if source == target:
+            return
+        if is_target_published:
+            raise Refuse(Code.EXISTS, "an unfinished upload cannot take the place of a file; finish or remove it first")
+        if not command.replace:
+            self._uploads.check_unheld(*target)
+        partial = self._partials.get(who.uid, *source)
+        if partial is not None and partial.upload in uploads:
+            self._partials.move(who.uid, *source, *target)
+        self._uploads.rebind(uploads, *target)
+
+    def _clear_target(self, who: Who, kind: int, target: Spot) -> None:
+        if kind != DIRECTORY:
+            if target.kind == DIRECTORY:
+                raise Refuse(Code.IS_A_DIRECTORY, f"{text_of(target.name)} is a directory")
+            is_placeholder = kind == FILE and self._namespace.fresh.may_replace(who.uid, target.inode, target.rights)
+            self._namespace.unlink(target.parent, target.name, target.inode, finisher=who.uid if is_placeholder else 0)
+            return
+        if target.kind != DIRECTORY:
+            raise not_a_directory(target.name)
+        self._remove_directory(target.parent, target.name, target.inode)
+
+    def _remove_directory(self, parent: int, name: bytes, inode: int) -> None:
+        db = self._state.db
+        if db.execute("SELECT 1 FROM dentries WHERE parent = ? LIMIT 1", (inode,)).fetchone() is not None:
+            raise Refuse(Code.NOT_EMPTY, f"{text_of(name)} is not empty")
+        self._partials.drop_all(parent=inode)
+        self._namespace.drop_name(parent, name)
+        db.execute("DELETE FROM inodes WHERE id = ?", (inode,))
+
+    def _put_name(self, parent: int, name: bytes, inode: int, kind: int) -> None:
+        self._partials.drop_all(parent=parent, name=name)
+        self._namespace.add_name(parent, name, inode, kind)
+        self._namespace.changed(parent)
+
+    def _free_spot(self, who: Who, path: Path, rights: int) -> Spot:
+        spot = self._namespace.find(who.user, path, follow=False)
+        if not (spot.kind == DIRECTORY and spot.rights):  # `mkdir -p` wants to hear that it exists
+            need(spot.rights, rights)
+        if rights & WRITE:
+            self._namespace.profiles.of(who.user).check_name(spot.name)
+        self._check_free(spot)
+        self._namespace.directories.check(spot.tree)
+        return spot
+
+    def _check_free(self, spot: Spot) -> None:
+        if spot.kind is not None:
+            raise Refuse(Code.EXISTS, f"{text_of(spot.name)} exists")
+        self._uploads.check_unheld(spot.parent, spot.name)
+
+    def _place_of_file(self, who: Who, command: SetStat) -> Place:
+        """Where an open file stands now; a removed one is told of by the name it was opened by, if that is known."""
+        where = self._namespace.where(command.file, 0, b"")
+        if where is not None:
+            return self._namespace.place(who.user, *where)
+        row = self._state.db.execute("SELECT path FROM opens WHERE session = ? AND inode = ? "
+                                     "ORDER BY at DESC, id LIMIT 1",
+                                     (who.session, command.file)).fetchone()
+        if self._namespace.profiles.catalog.rows("SELECT count(*) FROM inodes WHERE id = ?", command.file) == [(0,)]:
+            raise Refuse(Code.NOT_FOUND, "the file is gone with its folder")
+        return Place(path_text(command.path) if row is None else str(row[0]), None, ATTRIBUTES, 0)
+
+    def _open_file(self, who: Who, file: int) -> int:
+        """The file, if this session has it open: else ids could be tried out across homes."""
+        row = self._state.db.execute(
+            "SELECT 1 FROM opens WHERE session = ?1 AND inode = ?2 UNION ALL "
+            "SELECT 1 FROM uploads WHERE session = ?1 AND file = ?2 LIMIT 1", (who.session, file)).fetchone()
+        if row is None:
+            raise Refuse(Code.NOT_FOUND, "the session does not have this file open")
+        return file
+
+    def _record(self, kind: str, who: Who, path: Path, *, target: str | None = None, size: int | None = None) -> None:
+        target = target or self._namespace.view(who.user).label(path)
+        self._audit.record(kind, user=who.user, path=path_text(path), target=target, member=who.member,
+                           address=who.address, session=who.session, size=size)

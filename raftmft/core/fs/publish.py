@@ -1,0 +1,148 @@
+"""Publish: an upload becomes the file, whole and at once (docs/contract.md, promises 1, 2 and 4)."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from raftmft.core.audit.log import AuditWriter, Subject
+from raftmft.core.commands import Publish
+from raftmft.core.fs.attributes import check_attrs, columns_of
+from raftmft.core.fs.namespace import DIRECTORY, FILE, Namespace, Place
+from raftmft.core.fs.partials import Partials
+from raftmft.core.fs.uploads import Upload, Uploads
+from raftmft.core.identity.access.permissions import Who, charge, writer
+from raftmft.core.identity.access.rights import ATTRIBUTES, OVERWRITE, WRITE, need
+from raftmft.core.names import text_of
+from raftmft.core.outcome import Code
+from raftmft.core.state import Refuse, State
+
+MAX_DIGEST_CHARS = 256
+
+
+class Publisher:
+    """Applies Publish. A rejected one leaves the upload live, so that its node can mend it or end it."""
+
+    def __init__(self, state: State, namespace: Namespace, partials: Partials, uploads: Uploads,
+                 audit: AuditWriter) -> None:
+        self._state, self._namespace, self._partials = state, namespace, partials
+        self._uploads, self._audit = uploads, audit
+
+    def publish(self, command: Publish) -> dict[str, Any]:
+        """By what the upload is bound to: a file id, or a directory and a name where there may be a file by now."""
+        who = writer(self._state, command.session)
+        upload = self._uploads.live(command.upload, who.session)
+        self.check(command, who)
+        return self.finish(command, who, upload)
+
+    def write(self, command: Publish, who: Who, upload: Upload) -> tuple[int, int, Place]:
+        """The content is the file's, or Refuse. Gives its id, mtime and place."""
+        if command.base not in (0, upload.base) and not (upload.append and upload.file):
+            raise Refuse(Code.INVALID, "only what is appended may go to another version than the one that was opened")
+        if upload.file:
+            parent, name = self._place_of_file(upload)
+            file: int | None = upload.file
+        else:
+            parent, name = upload.parent, upload.name
+            file = self._file_in_the_way(who, upload)
+        self._uploads.check_settled(parent, name)
+        place = self._namespace.place(who.user, parent, name)
+        self._namespace.profiles.of(who.user).check_size(command.manifest.size)
+        if file is None:
+            file, mtime = self._write_new(command, who, upload, place)
+        else:
+            mtime = self._write_over(command, who, upload, file, name, place)
+        self._namespace.fresh.published(who, file, name, place.rights)
+        return file, mtime, place
+
+    def finish(self, command: Publish, who: Who, upload: Upload, closed_at: int = 0) -> dict[str, Any]:
+        """Writes and records what has passed `check`: now, or at the Raft index `closed_at`, when it was held."""
+        file, mtime, place = self.write(command, who, upload)
+        self._uploads.forget(upload.id)
+        self._audit.record(
+            "publish", user=who.user, path=place.text, target=place.label,
+            member=who.member, address=who.address, session=who.session, size=command.manifest.size,
+            digest=command.digest, subject=Subject(file, closed_at))
+        value = {"file": file, "version": self._state.index, "mtime": mtime}
+        if command.goes_on:
+            self._uploads.go_on(upload, file, self._state.index)
+            value["mode"] = self._state.db.execute("SELECT mode FROM inodes WHERE id = ?", (file,)).fetchone()[0]
+        return value
+
+    def check(self, command: Publish, who: Who) -> None:
+        """Raises Refuse if the command is malformed, or of another placement."""
+        self._uploads.check_content(command.manifest, command.placement)
+        if command.manifest.depth > 1:
+            raise Refuse(Code.INVALID, "a manifest of depth 2 is for checkpoints only")
+        if len(command.digest) > MAX_DIGEST_CHARS:
+            raise Refuse(Code.INVALID, f"a digest has at most {MAX_DIGEST_CHARS} characters")
+        check_attrs(command.attrs, uid=who.uid, gid=who.uid)
+        if command.attrs.size is not None and command.attrs.size != command.manifest.size:
+            raise Refuse(Code.INVALID, "the size asked for is not the content's")
+
+    def _place_of_file(self, upload: Upload) -> tuple[int, bytes]:
+        where = self._namespace.where(upload.file, upload.parent, upload.name)
+        if where is None:
+            raise Refuse(Code.NOT_FOUND, "the file was removed while it was being written")
+        return where
+
+    def _file_in_the_way(self, who: Who, upload: Upload) -> int | None:
+        found = self._uploads.find(upload.parent, upload.name)
+        if found is None:
+            return None
+        file, kind = found
+        if kind == DIRECTORY:
+            raise Refuse(Code.IS_A_DIRECTORY, f"{text_of(upload.name)} became a directory meanwhile")
+        if upload.exclusive:
+            raise Refuse(Code.EXISTS, f"{text_of(upload.name)} was made by another session meanwhile")
+        if kind == FILE:
+            return file
+        # A link that was made meanwhile gives way, as to a rename: the last CLOSE wins, and nothing written is lost.
+        need(self._namespace.place(who.user, upload.parent, upload.name).rights, OVERWRITE)
+        self._namespace.unlink(upload.parent, upload.name, file)
+        return None
+
+    def _write_new(self, command: Publish, who: Who, upload: Upload, place: Place) -> tuple[int, int]:
+        manifest, state = command.manifest, self._state
+        partial = self._partials.get(who.uid, upload.parent, upload.name)
+        need(place.rights, WRITE)
+        self._namespace.room(who, place.tree).check(manifest.size - (partial.size if partial else 0), 1)
+        if partial is not None or place.label:
+            self._partials.drop_all(parent=upload.parent, name=upload.name)
+        now, file = state.now_s, state.index
+        columns = columns_of(command.attrs)
+        mtime = columns.get("mtime", now)
+        state.db.execute(
+            "INSERT INTO inodes VALUES (?,?,?,?,?,?,?,?,?,?,?,?,?,1,x'')",
+            (file, FILE, columns.get("mode", upload.mode), place.tree, who.uid, columns.get("atime", now), mtime, now,
+             manifest.size, manifest.depth, manifest.ids, command.digest, state.index))
+        self._namespace.add_name(upload.parent, upload.name, file, FILE)
+        self._namespace.changed(upload.parent)
+        charge(state, place.tree, files=1, file_bytes=manifest.size)
+        return file, mtime
+
+    def _write_over(self, command: Publish, who: Who, upload: Upload, file: int, name: bytes, place: Place) -> int:
+        manifest, state = command.manifest, self._state
+        old_size, old_version, mode, atime, maker = state.db.execute(
+            "SELECT size, version, mode, atime, gid FROM inodes WHERE id = ?", (file,)).fetchone()
+        # After an fsync, an upload goes on with the new file that it has made.
+        is_new = upload.file > upload.id and old_version == upload.base and maker == who.uid
+        fresh, is_synced = self._namespace.fresh, upload.id < upload.base == old_version
+        is_own = fresh.may_rewrite(who.uid, file, name, place.rights, is_being_written=True)
+        is_new = is_new or (is_synced and fresh.may_continue(who.uid, file, place.rights))
+        need(place.rights, WRITE if is_new or is_own else OVERWRITE)
+        if upload.file and not upload.truncate and old_version != (command.base or upload.base):
+            raise Refuse(Code.CONFLICT, f"{text_of(upload.name)} was changed by another session meanwhile")
+        self._namespace.room(who, place.tree).check(manifest.size - old_size)
+        self._namespace.keeping.replacing(file, goes_on=is_synced or (is_own and not old_size),
+                                          finisher=who.uid if is_own else 0, author=who.uid)
+        columns = columns_of(command.attrs)
+        if not is_new and not place.rights & ATTRIBUTES:
+            columns.pop("mode", None)
+        mtime = columns.get("mtime", state.now_s)
+        state.db.execute(
+            "UPDATE inodes SET mode=?, atime=?, mtime=?, ctime=?, size=?, depth=?, ids=?, digest=?, version=? "
+            "WHERE id=?",
+            (columns.get("mode", mode), columns.get("atime", atime), mtime, state.now_s, manifest.size,
+             manifest.depth, manifest.ids, command.digest, state.index, file))
+        charge(state, place.tree, file_bytes=manifest.size - old_size)
+        return mtime

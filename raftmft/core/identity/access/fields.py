@@ -1,0 +1,179 @@
+"""What can be said of a user, group or folder: one table of fields, and the changes that set them.
+
+Values here are canonical. The models in node/resources take their defaults from this table, and convert the spellings
+that people use. A directory's fields are defined only there.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable, Sequence
+from datetime import datetime
+from typing import Any, NamedTuple
+
+from raftmft.core.command import Path
+from raftmft.core.identity.access.hours import parse_hours
+from raftmft.core.identity.access.rights import rights_of
+from raftmft.core.identity.credentials.key_restrictions import parse_sources
+from raftmft.core.names import check_path, clipped
+from raftmft.core.outcome import Code
+from raftmft.core.state import Refuse
+
+USER, GROUP, FOLDER, DIRECTORY, OPTION = "user", "group", "folder", "directory", "option"
+SECTIONS = {FOLDER: "folders", GROUP: "groups", DIRECTORY: "directories", USER: "users"}
+"""Of a document; each kind may name those before it."""
+MAX_WHOLE, MAX_TEXT, MAX_GRANT_DEPTH = 1 << 62, 4096, 32
+MAX_ITEMS = {"keys": 64, "groups": 256, "grants": 2000, "managers": 256}
+GRANT = ("folder", "at", "path", "rights")
+SUBDIRECTORY, USER_PLACEHOLDER = "subdirectory", "{user}"
+"""An optional part of a grant: the directory of the folder that is mounted. It may contain the placeholder."""
+Fields = dict[str, Any]
+
+
+class Change(NamedTuple):
+    """`verb`: add or set, with the fields that are given; remove, with "force" if files may go; join or leave, with a
+    "group"; grant, with a grant; revoke, with those parts of a grant that say which.
+    """
+
+    verb: str
+    kind: str
+    name: str
+    fields: Fields
+
+
+class Term(NamedTuple):
+    """A field: who has it, its value when nothing is said, and what it means. `check` raises Refuse."""
+
+    kinds: tuple[str, ...]
+    default: Any
+    help: str
+    check: Callable[[Any], object] | None = None
+
+
+def path_of(text: str) -> Path:
+    """The names in "/a/b". Raises Refuse."""
+    path = () if text == "/" else tuple(text.encode().split(b"/")[1:])
+    if not text.startswith("/") or len(path) > MAX_GRANT_DEPTH:
+        raise Refuse(Code.INVALID, f"a grant's path begins with a slash and has at most {MAX_GRANT_DEPTH} names")
+    check_path(path)
+    return path
+
+
+def moment_ms(text: str) -> int:
+    """The time in "2027-03-01T18:00:00Z". Raises Refuse."""
+    try:
+        is_plain = re.fullmatch(r"\d{4}-\d\d-\d\dT([01]\d|2[0-3]):\d\d:\d\dZ", text, re.ASCII)
+        return int(datetime.fromisoformat(text if is_plain else "").timestamp()) * 1000
+    except ValueError:
+        raise Refuse(Code.INVALID, f"'{clipped(text, 32)}' is no time like 2027-03-01T18:00:00Z") from None
+
+
+def _check_grants(grants: list[Fields]) -> None:
+    folders: dict[str, str] = {}
+    subdirectories: dict[str, str] = {}
+    for grant in grants:
+        if grant.keys() - {SUBDIRECTORY} != set(GRANT) or not all(type(part) is str for part in grant.values()):
+            raise Refuse(Code.INVALID, f"a grant has the texts {', '.join(GRANT)}")
+        check_path(path_of(grant["at"]) + path_of(grant["path"]))
+        rights_of(grant["rights"])
+        if (other := folders.setdefault(grant["at"], grant["folder"])) != grant["folder"]:
+            raise Refuse(Code.CONFLICT, f"the folder {clipped(other, 64)} stands at {clipped(grant['at'])} already; "
+                                        "revoke it, or choose another place")
+        subdirectory = grant.get(SUBDIRECTORY, "/")
+        if SUBDIRECTORY in grant and (not path_of(subdirectory) or re.search(
+                "[{}]", subdirectory.replace(USER_PLACEHOLDER, ""))):
+            raise Refuse(Code.INVALID, "a subdirectory is a path like /partners/{user}, with no other placeholder")
+        if subdirectories.setdefault(grant["at"], subdirectory) != subdirectory:
+            raise Refuse(Code.CONFLICT, f"the grants at {clipped(grant['at'])} have different subdirectories; give all "
+                                        "the same one, or revoke them first")
+    if len({(grant["at"], grant["path"]) for grant in grants}) < len(grants):
+        raise Refuse(Code.INVALID, "two grants are for the same path; make one of them")
+
+
+_PEOPLE, _TREES = (USER, GROUP), (USER, FOLDER)
+TERMS = {
+    "note": Term((USER, GROUP, FOLDER), "", "a line for people"),
+    "enabled": Term((USER,), True, "whether the user may log in"),
+    "read_only": Term((USER,), False, "whether the user may change nothing"),
+    "expires": Term((USER,), "", "when the account ends", moment_ms),
+    "directory": Term((USER,), "", "the directory that vouches for the user"),
+    "password_hash": Term((USER,), "", "the password's hash"),
+    "must_change_password": Term((USER,), False, "whether the next login by password must choose another"),
+    "keys": Term((USER,), [], "OpenSSH public key lines"),
+    "groups": Term((USER,), [], "all groups that the user is in"),
+    "managers": Term((GROUP,), [], "who manages its users: an administrator's name, or token:NAME"),
+    "quota_bytes": Term(_TREES, 0, "most bytes stored"),
+    "max_files": Term(_TREES, 0, "most files stored"),
+    "max_directories": Term(_TREES, 0, "most directories and links; 0: the option quota.max_directories applies"),
+    "max_sessions": Term(_PEOPLE, 0, "most sessions at once in the whole cluster"),
+    "max_upload_bytes": Term(_PEOPLE, 0, "largest file that may be written"),
+    "upload_rate": Term(_PEOPLE, 0, "most bytes a second that are uploaded, in all sessions together"),
+    "download_rate": Term(_PEOPLE, 0, "most bytes a second that are downloaded, in all sessions together"),
+    "names": Term(_PEOPLE, "", "names that files may be given, like *.csv,!tmp*"),
+    "networks": Term(_PEOPLE, "", "from where logins count, like 192.0.2.0/24,!192.0.2.7", parse_sources),
+    "hours": Term(_PEOPLE, "", "when sessions may live, like Mon-Fri 08:00-18:00 Europe/Berlin", parse_hours),
+    "grants": Term(_PEOPLE, [], "folders, where they stand, and the rights in them", _check_grants),
+}
+DEFAULTS: dict[str, Fields] = {kind: {name: term.default for name, term in TERMS.items() if kind in term.kinds}
+                               for kind in SECTIONS}
+
+
+def check(kind: str, fields: Fields) -> None:
+    """Raises Refuse unless these are fields of the kind, each in its one form."""
+    for name, value in fields.items():
+        if name not in DEFAULTS[kind]:
+            raise Refuse(Code.INVALID, f"a {kind} has no '{clipped(name, 64)}'; known are {', '.join(DEFAULTS[kind])}")
+        term = TERMS[name]
+        if asked := _asked(name, type(term.default), value):
+            raise Refuse(Code.INVALID, f"{name} must be {asked}")
+        if value and term.check is not None:
+            term.check(value)
+
+
+def needs_level_7(fields: Fields) -> bool:
+    """Whether the fields of a change use something that feature level 7 brings."""
+    grants = [fields, *fields.get("grants", ())]
+    return (bool(fields.get("max_directories")) or any(SUBDIRECTORY in grant for grant in grants)
+            or ("template" in fields and needs_level_7(fields["template"])))
+
+
+def encode(changes: Sequence[Change]) -> bytes:
+    """As Arrange carries them."""
+    return json.dumps(changes, separators=(",", ":")).encode()
+
+
+def told(name: str, value: Any) -> str:
+    """A field's value for people. Secrets and keys are not repeated."""
+    if name in ("password_hash", "sealed_secret") and value:
+        return "(hidden)"
+    if name == "ca_certificate" and value:
+        return "(PEM)"
+    if name == "grants":
+        value = [grant_text(grant) for grant in value]
+    if isinstance(value, bool):
+        return "yes" if value else "no"
+    if isinstance(value, list) and all(type(item) is str for item in value):
+        value = len(value) if name == "keys" else ", ".join(value)
+    return (value if isinstance(value, str) else json.dumps(value)) if value else "none"
+
+
+def grant_text(grant: Fields) -> str:
+    """Like "inbox/acme at /in (drop-box)"."""
+    below = grant["path"].rstrip("/")
+    mounted = grant["folder"] + grant.get(SUBDIRECTORY, "")
+    return f"{mounted}{below} at {grant['at'].rstrip('/') + below or '/'} ({grant['rights']})"
+
+
+def _asked(name: str, wanted: type, value: Any) -> str:
+    """What the value must be, if it is not."""
+    fits = type(value) is wanted
+    if wanted is int:
+        return "" if fits and 0 <= value <= MAX_WHOLE else f"a whole number, 0 (no limit) to {MAX_WHOLE}"
+    if wanted is str:
+        return "" if fits and len(value) <= MAX_TEXT else f"text of at most {MAX_TEXT} characters"
+    if wanted is list:
+        each = dict if name == "grants" else str
+        fits = fits and len(value) <= MAX_ITEMS[name] and all(type(item) is each for item in value)
+        return "" if fits else f"a list of at most {MAX_ITEMS[name]} {'grants' if each is dict else 'texts'}"
+    return "" if fits else "true or false"

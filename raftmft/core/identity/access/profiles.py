@@ -1,0 +1,142 @@
+"""All that holds for one user, its groups included: the view, and the limits. All limits hold together.
+
+Every command of a session needs it, so it is kept in memory until something is arranged.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any, NamedTuple
+
+from raftmft.core.command import SEVENTH, Path
+from raftmft.core.identity.access.catalog import Catalog
+from raftmft.core.identity.access.fields import GROUP, USER, USER_PLACEHOLDER, Fields, moment_ms, path_of
+from raftmft.core.identity.access.patterns import name_fits
+from raftmft.core.identity.access.rights import rights_of
+from raftmft.core.identity.access.views import Mount, Rule, View
+from raftmft.core.identity.credentials.bans import parse_host
+from raftmft.core.identity.credentials.key_restrictions import admits, parse_sources
+from raftmft.core.names import text_of
+from raftmft.core.options import DOWNLOAD_KEY, UPLOAD_KEY, Options
+from raftmft.core.outcome import Code
+from raftmft.core.state import Refuse, State
+
+MAX_KEPT_RULES = 200_000
+
+
+class Rate(NamedTuple):
+    """Bytes a second that all sessions under one key share; 0 for no limit."""
+
+    key: str
+    upload: int
+    download: int
+
+
+class Profile:
+    """`own` and each of `groups` are as Catalog.terms gives them."""
+
+    def __init__(self, view: View, own: Fields, groups: dict[str, Fields]) -> None:
+        self.view, self.own, self.groups = view, own, groups
+        self.max_upload_bytes: int = min(self.each("max_upload_bytes"), default=0)
+        self._names = self.each("names")
+        self._networks = [parse_sources(text) for text in self.each("networks")]
+
+    def each(self, field: str) -> list[Any]:
+        """The limits of one kind that were set."""
+        return [terms[field] for terms in (self.own, *self.groups.values()) if terms.get(field)]
+
+    def shut_out(self, address: str, now_ms: int) -> str:
+        """Why the user may have no session from there at that time; "" if it may."""
+        if self.own.get("expires") and now_ms >= moment_ms(self.own["expires"]):
+            return "account expired"
+        return "" if all(admits(sources, parse_host(address)) for sources in self._networks) else "network not allowed"
+
+    def check_name(self, name: bytes) -> None:
+        """Raises Refuse(PERMISSION) unless a file may be given this name."""
+        if not all(name_fits(patterns, name) for patterns in self._names):
+            raise Refuse(Code.PERMISSION, f"the name {text_of(name)} is not allowed")
+
+    def check_size(self, size: int) -> None:
+        """Raises Refuse(LIMIT) unless a file of this size may be written."""
+        if 0 < self.max_upload_bytes < size:
+            raise Refuse(Code.LIMIT, f"File too large: at most {self.max_upload_bytes} bytes")
+
+
+class Profiles:
+    """Of all users."""
+
+    def __init__(self, state: State, catalog: Catalog, options: Options) -> None:
+        self._state, self.catalog, self._options = state, catalog, options
+        self._kept: dict[str, Profile] = {}
+        self._rules = 0
+        self._replaced: dict[str, Profile] = {}
+        self._has_subdirectories: bool | None = None
+
+    def get(self, user: str) -> Profile | None:
+        """None if there is no such user."""
+        profile = self._replaced.get(user) or self._kept.get(user)
+        if profile is None and (profile := self._read(user)) is not None:
+            if self._rules > MAX_KEPT_RULES:
+                self.forget()
+            self._kept[user] = profile
+            self._rules += len(profile.view.rules)
+        return profile
+
+    def of(self, user: str) -> Profile:
+        """Raises Refuse(NO_USER)."""
+        profile = self.get(user)
+        if profile is None:
+            raise Refuse(Code.NO_USER, "there is no such user")
+        return profile
+
+    def groups_of(self, user: str) -> list[str]:
+        """Returns the names of the user's groups; none for an unknown user."""
+        return list(self._replaced[user].groups) if user in self._replaced else self.catalog.groups_of(user)
+
+    def has_subdirectories(self) -> bool:
+        """Whether any grant mounts a subdirectory."""
+        if self._has_subdirectories is None:
+            self._has_subdirectories = self.catalog.level >= SEVENTH and bool(
+                self.catalog.rows("SELECT 1 FROM grants WHERE subdirectory != '' LIMIT 1"))
+        return self._has_subdirectories
+
+    @contextmanager
+    def replaced(self, user: str, profile: Profile) -> Iterator[None]:
+        """Within the block the user has this profile, whether it exists or not."""
+        before, self._replaced = self._replaced, {user: profile}
+        try:
+            yield
+        finally:
+            self._replaced = before
+
+    def rates(self, user: str) -> tuple[Rate, ...]:
+        """The limits of bandwidth that cover a user."""
+        rates = [Rate("all", self._options.get(UPLOAD_KEY), self._options.get(DOWNLOAD_KEY))]
+        if (profile := self.get(user)) is not None:
+            named = {f"{USER} {user}": profile.own} | {f"{GROUP} {name}": one for name, one in profile.groups.items()}
+            rates += [Rate(key, one.get("upload_rate", 0), one.get("download_rate", 0)) for key, one in named.items()]
+        return tuple(rate for rate in rates if rate.upload or rate.download)
+
+    def forget(self) -> None:
+        """Drops what is held in memory: after each change of a user or group, also one that is rolled back."""
+        self._kept.clear()
+        self._rules, self._has_subdirectories = 0, None
+
+    def _read(self, user: str) -> Profile | None:
+        row = self._state.db.execute("SELECT uid, home FROM users WHERE name = ?", (user,)).fetchone()
+        if row is None:
+            return None
+        groups = {name: self.catalog.terms(GROUP, name) for name in self.catalog.groups_of(user)}
+        rules = [Rule(Mount(path_of(at), tree, tree, folder, _for_user(subdirectory, user)),
+                      path_of(at) + path_of(path), rights_of(rights), (name,) if kind == GROUP else ())
+                 for kind, name in [(USER, user), *((GROUP, group) for group in groups)]
+                 for tree, folder, at, path, rights, subdirectory in self.catalog.rows(
+                     f"SELECT id, folder, at, path, rights, {self.catalog.subdirectory_column} FROM grants g "
+                     "JOIN folders f ON f.name = folder WHERE kind = ? AND g.name = ? ORDER BY at, path", kind, name)]
+        return Profile(View(row[0], row[1], rules), self.catalog.terms(USER, user), groups)
+
+
+def _for_user(subdirectory: str, user: str) -> Path:
+    """A user's name has no slash and does not begin with a dot, so it cannot lead out of the subdirectory."""
+    return tuple(subdirectory.replace(USER_PLACEHOLDER, user).encode().split(b"/")[1:])

@@ -1,0 +1,109 @@
+"""Wrong attempts to log in, counted for the whole cluster: passwords wait ever longer, then the address is banned.
+
+They are counted for each pair of address and user, so that a login forgives its own mistakes and no guesses at others.
+A user is slowed and never banned, or anybody could lock anybody out. Such a ban ends no session, and nothing is counted
+while it holds. An IPv6 client counts with its /64, in which it may choose any address.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+from typing import Any
+
+from raftmft.core.commands import BanAdd, BanRemove, ConfigSet
+from raftmft.core.identity.access.catalog import Catalog
+from raftmft.core.identity.credentials.bans import MAX_BANS, Bans, covers, parse_host, parse_network
+from raftmft.core.names import clipped
+from raftmft.core.options import ALWAYS_KEY, BAN_AFTER_KEY, BAN_KEY, WINDOW_KEY, Options
+from raftmft.core.state import State
+from raftmft.core.tenant_commands import Guessed
+
+ACTOR = "cluster:guessing"
+FREE_ATTEMPTS, FIRST_DELAY_MS, MAX_DOUBLINGS = 3, 250, 4
+MAX_BAN_MS = REMEMBERED_MS = 86_400_000
+MAX_ROWS = 50_000
+"""Of each table; those that would end first give way."""
+
+
+class Guessing:
+    """Applies Guessed; `delay_ms` is for the node that is about to check a password."""
+
+    def __init__(self, state: State, catalog: Catalog, options: Options, bans: Bans) -> None:
+        self._state, self._rows, self._options, self._bans = state, catalog.rows, options, bans
+
+    def network_of(self, address: str) -> str:
+        """As what a client is counted; "" if it is not."""
+        host, always = parse_host(address), self._options.get(ALWAYS_KEY)
+        if host is None or not self._options.get(BAN_AFTER_KEY) or any(covers(one, host) for one in always):
+            return ""
+        wide = ipaddress.ip_network((host, 32 if host.version == 4 else 64), strict=False)
+        return str(ipaddress.ip_network(host) if any(map(wide.overlaps, always)) else wide)
+
+    def delay_ms(self, address: str, user: str, now_ms: int) -> int:
+        """Whether the password is right or not."""
+        if not (network := self.network_of(address)):
+            return 0
+        count = max(self._count("network", network, now_ms), self._count("user", clipped(user, 64), now_ms))
+        return 0 if count < FREE_ATTEMPTS else FIRST_DELAY_MS << min(count - FREE_ATTEMPTS, MAX_DOUBLINGS)
+
+    def attempts(self, limit: int) -> list[tuple[str, str, int, int]]:
+        """(network, user, count, until_ms), the most first. The network is "" once it was banned for them."""
+        return self._rows("SELECT * FROM guesses WHERE until_ms > ? ORDER BY count DESC, network, user LIMIT ?",
+                          self._state.now_ms, limit)
+
+    # --- apply ---------------------------------------------------------------------------------------------------
+    def guessed(self, command: Guessed) -> dict[str, Any]:
+        """Counts, and bans."""
+        self.sweep()
+        now_ms = self._state.now_ms
+        for address, user in command.attempts:
+            if (network := self.network_of(address)) and self._bans.match(parse_host(address), now_ms) is None:
+                self._add(network, clipped(user, 64), 1)
+                if (count := self._count("network", network, now_ms)) >= self._options.get(BAN_AFTER_KEY):
+                    self._ban(network, count)
+        return {}
+
+    def forgive(self, address: str, user: str) -> None:
+        """The user has logged in from there."""
+        if network := self.network_of(address):
+            self._rows("DELETE FROM guesses WHERE network = ? AND user = ?", network, user)
+
+    def set_option(self, command: ConfigSet) -> dict[str, Any]:
+        """Applies ConfigSet. Who is to be let in always is let in at once."""
+        value = self._options.set(command)
+        if command.key == ALWAYS_KEY:
+            for ban in self._bans.list():
+                if ban.actor == ACTOR and any(map(parse_network(ban.network).overlaps, self._options.get(ALWAYS_KEY))):
+                    self._bans.remove(BanRemove(ban.network, command.actor))
+        return value
+
+    def sweep(self) -> bool:
+        """Forgets what is over."""
+        db = self._state.db
+        for table in ("guesses", "offenders"):
+            db.execute(f"DELETE FROM {table} WHERE until_ms <= ?", (self._state.now_ms,))
+            if (over := db.execute(f"SELECT count(*) FROM {table}").fetchone()[0] - MAX_ROWS) > 0:
+                db.execute(f"DELETE FROM {table} WHERE until_ms <= "
+                           f"(SELECT until_ms FROM {table} ORDER BY until_ms LIMIT 1 OFFSET ?)", (over - 1,))
+        return False
+
+    def _count(self, column: str, value: str, now_ms: int) -> int:
+        return sum(count or 0 for count, in self._rows(
+            f"SELECT sum(count) FROM guesses WHERE {column} = ? AND until_ms > ?", value, now_ms))
+
+    def _add(self, network: str, user: str, count: int) -> None:
+        self._state.db.execute(
+            "INSERT INTO guesses VALUES (?1,?2,?3,?4) ON CONFLICT (network, user) DO UPDATE SET count = count + ?3",
+            (network, user, count, self._state.now_ms + 1000 * self._options.get(WINDOW_KEY)))
+
+    def _ban(self, network: str, count: int) -> None:
+        db = self._state.db
+        if db.execute("SELECT count(*) FROM bans").fetchone()[0] >= MAX_BANS // 2:
+            return  # the other half is for people; the delays go on
+        before = sum(bans for bans, in self._rows("SELECT bans FROM offenders WHERE network = ?", network))
+        until_ms = self._state.now_ms + min(1000 * self._options.get(BAN_KEY) << min(before, 20), MAX_BAN_MS)
+        self._bans.add(BanAdd(network, until_ms, f"{count} wrong attempts to log in", ACTOR))
+        db.execute("INSERT OR REPLACE INTO offenders VALUES (?,?,?)", (network, before + 1, until_ms + REMEMBERED_MS))
+        for user, attempts in self._rows("SELECT user, count FROM guesses WHERE network = ?", network):
+            self._add("", user, attempts)  # the address begins anew after its ban; the users stay slow
+        db.execute("DELETE FROM guesses WHERE network = ?", (network,))

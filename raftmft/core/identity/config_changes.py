@@ -1,0 +1,230 @@
+"""Arrange: changes of users, groups, folders, directories and options, all or none, each with an audit record."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from raftmft.core.audit.log import AuditWriter
+from raftmft.core.commands import ConfigSet, UserRemove
+from raftmft.core.features import SEVENTH, not_yet
+from raftmft.core.fs.namespace import Namespace
+from raftmft.core.fs.tree_removal import TreeRemoval
+from raftmft.core.identity.access.catalog import COLUMNS
+from raftmft.core.identity.access.fields import (
+    DEFAULTS,
+    DIRECTORY,
+    FOLDER,
+    GRANT,
+    GROUP,
+    MAX_TEXT,
+    OPTION,
+    SECTIONS,
+    SUBDIRECTORY,
+    USER,
+    Change,
+    Fields,
+    check,
+    needs_level_7,
+    told,
+)
+from raftmft.core.identity.managers import Managers
+from raftmft.core.identity.staging import Staging
+from raftmft.core.identity.users import Users
+from raftmft.core.names import NAME_RULE, clipped, counted, user_name_problem
+from raftmft.core.outcome import Code
+from raftmft.core.state import Refuse, State
+from raftmft.core.tenant_commands import Arrange, PasswordChange
+
+_OF_ACCOUNT = {*COLUMNS, "keys"}
+
+
+class Arranging:
+    """Applies Arrange and PasswordChange. `set_option` applies ConfigSet."""
+
+    def __init__(self, state: State, namespace: Namespace, users: Users, managers: Managers, staging: Staging,
+                 removal: TreeRemoval, set_option: Callable[[ConfigSet], object], audit: AuditWriter) -> None:
+        self._state, self._namespace, self._users, self._managers = state, namespace, users, managers
+        self._staging, self._set_option, self._audit = staging, set_option, audit
+        self._catalog, self._removal = namespace.profiles.catalog, removal
+        self._ended: list[int] = []
+
+    def arrange(self, command: Arrange) -> dict[str, Any]:
+        """Of several changes, a refusal names the one that it is about."""
+        return {"sessions": self.apply(self._staging.take(command), command.actor)}
+
+    def apply(self, changes: Sequence[Change], actor: str, *, named: bool = False) -> list[int]:
+        """Returns the sessions that ended. With `named`, a refusal names its change even if that is the only one."""
+        part, self._ended = self._managers.part_of(actor), []
+        for change in changes:
+            try:
+                if part is not None:
+                    self._managers.check(part, change)
+                self._make(change, actor)
+            except Refuse as refusal:
+                about = f"{clipped(f'{change.kind} {change.name}')}: " if named or len(changes) > 1 else ""
+                raise type(refusal)(refusal.rejection.code, f"{about}{refusal}") from None
+            finally:
+                self._namespace.profiles.forget()
+        return self._ended
+
+    def names_removed(self, change: Change) -> int:
+        """Returns about how many names and kept versions the removal of a user or folder would delete."""
+        if change.kind not in (USER, FOLDER) or not self._catalog.has(change.kind, change.name):
+            return 0
+        tree = self._namespace.tree_of(self._root(change.kind, change.name))
+        policy = self._namespace.keeping.policies.get(tree)
+        return (self._catalog.stored(change.kind, change.name)[0] + self._namespace.directories.count(tree)
+                + (policy.kept_files if policy else 0))
+
+    def empty(self, change: Change, actor: str) -> tuple[bool, list[int]]:
+        """One step of emptying the tree that a change will remove, after the same checks. Nobody has access from the
+        first step on. Returns whether the tree is empty now, and the sessions that ended.
+        """
+        _, kind, name, fields = change
+        if (part := self._managers.part_of(actor)) is not None:
+            self._managers.check(part, change)
+        self._catalog.require(kind, name)
+        self._check_empty(kind, name, bool(fields.get("force")))
+        root, sessions = self._root(kind, name), []
+        self._namespace.keeping.check_removal(root)
+        if kind == USER:
+            sessions = self._users.write(name, {"enabled": False}, is_new=False)
+        else:
+            self._state.db.execute("DELETE FROM grants WHERE folder = ?", (name,))
+        self._namespace.profiles.forget()
+        # Each step has a record, because a concurrent change can stop the removal before its own is written.
+        files, is_empty = self._catalog.stored(kind, name)[0], self._removal.step(root)
+        self._audit.admin(f"{kind} remove {name} in progress: access is revoked, {self._catalog.stored(kind, name)[0]} "
+                          f"of {counted(files, 'file')} are left", actor=actor)
+        return is_empty, sessions
+
+    def change_password(self, command: PasswordChange) -> dict[str, Any]:
+        """Of two logins that choose one at once, the second is refused."""
+        user = self._users.get(command.user)
+        if user is None or user.credential != command.credential:
+            raise Refuse(Code.STALE_CREDENTIAL, "the user's password or keys changed meanwhile; log in again")
+        self._set(USER, user.name, {"password_hash": command.password_hash, "must_change_password": False})
+        self._namespace.profiles.forget()
+        self._audit.record("admin", user=user.name, target=f"user set {user.name}: password, at login",
+                           address=clipped(command.address))
+        return {"credential": user.credential + 1}
+
+    def _make(self, change: Change, actor: str) -> None:
+        verb, kind, name, fields = change
+        if kind == OPTION:
+            self._set_option(ConfigSet(name, str(fields.get("value", "")), actor))
+            return
+        if kind not in SECTIONS:
+            raise Refuse(Code.INVALID, "nothing is of this kind")
+        if verb == "add":
+            self._add(kind, name)
+        else:
+            self._catalog.require(kind, name)
+        if verb == "remove":
+            self._remove(kind, name, bool(fields.get("force")), actor)
+            return
+        self._set(kind, name, fields if verb in ("add", "set") else self._edited(change), is_new=verb == "add")
+        words = "; ".join([f"{field}={told(field, value)}" for field, value in fields.items()])
+        self._audit.admin(clipped(f"{kind} {verb} {name}{words and ': '}{words}", MAX_TEXT), actor=actor)
+
+    def _add(self, kind: str, name: str) -> None:
+        if user_name_problem(name) is not None:
+            raise Refuse(Code.BAD_NAME, f"a {kind} name has {NAME_RULE}")
+        if self._catalog.has(kind, name):
+            raise Refuse(Code.EXISTS, f"the {kind} {name} exists already")
+        if kind == USER:
+            self._users.add_bare(name)
+        elif kind == FOLDER:
+            self._state.db.execute("INSERT INTO folders VALUES (?,?,0,0,0)",
+                                   (self._namespace.add_root(is_home=False), name))
+
+    def _edited(self, change: Change) -> Fields:
+        """The list of groups or grants, as it is after the change of one of them."""
+        verb, kind, name, fields = change
+        if verb in ("join", "leave"):
+            group, groups = str(fields.get("group")), self._catalog.groups_of(name)
+            self._catalog.require(GROUP, group)
+            if verb == "leave" and group not in groups:
+                raise Refuse(Code.NOT_FOUND, f"{name} is not in the group {group}; see raftmft group show")
+            return {"groups": [one for one in groups if one != group] + [group] * (verb == "join")}
+        if verb not in ("grant", "revoke"):
+            raise Refuse(Code.INVALID, "there is no such change")
+        grants = self._catalog.grants(kind, name)
+        others = [grant for grant in grants if any(fields.get(key, grant[key]) != grant[key] for key in GRANT[:3])]
+        if verb == "revoke" and others == grants:
+            raise Refuse(Code.NOT_FOUND, f"the {kind} {name} has no such grant; see raftmft folder show")
+        if verb == "revoke":
+            return {"grants": others}
+        # A grant that only changes rights must not widen the mount to the whole folder.
+        for grant in grants:
+            if SUBDIRECTORY in grant and (grant["folder"], grant["at"]) == (fields.get("folder"), fields.get("at")):
+                fields = {SUBDIRECTORY: grant[SUBDIRECTORY]} | fields
+        return {"grants": [*others, fields]}
+
+    def _set(self, kind: str, name: str, fields: Fields, *, is_new: bool = False) -> None:
+        db, rest = self._state.db, dict(fields)
+        if kind != DIRECTORY:
+            check(kind, fields)
+            if self._catalog.level < SEVENTH and needs_level_7(fields):
+                raise Refuse(Code.CONFLICT, not_yet(SEVENTH, self._catalog.level))
+            if "groups" in rest:
+                self._set_groups(name, rest.pop("groups"))
+            if "grants" in rest:
+                self._set_grants(kind, name, rest.pop("grants"))
+        if kind == USER:
+            self._ended += self._users.write(name, fields, is_new=is_new)
+            rest = {field: value for field, value in rest.items() if field not in _OF_ACCOUNT}
+        if rest or kind != USER:
+            terms = rest if is_new else self._catalog.terms(kind, name) | rest
+            said = {field: value for field, value in terms.items() if value != DEFAULTS[kind].get(field)}
+            db.execute("INSERT OR REPLACE INTO terms VALUES (?,?,?)", (kind, name, json.dumps(said, sort_keys=True)))
+
+    def _set_groups(self, user: str, groups: list[str]) -> None:
+        self._state.db.execute("DELETE FROM memberships WHERE user = ?", (user,))
+        for group in groups:
+            self._catalog.require(GROUP, group)
+            self._state.db.execute("INSERT OR IGNORE INTO memberships VALUES (?,?)", (user, group))
+
+    def _set_grants(self, kind: str, name: str, grants: list[Fields]) -> None:
+        self._state.db.execute("DELETE FROM grants WHERE kind = ? AND name = ?", (kind, name))
+        for grant in grants:
+            self._catalog.require(FOLDER, grant["folder"])
+            columns = [column for column in (*GRANT, SUBDIRECTORY) if column in grant]
+            self._state.db.execute(f"INSERT INTO grants (kind, name, {', '.join(columns)}) "
+                                   f"VALUES (?,?{',?' * len(columns)})", (kind, name, *map(grant.get, columns)))
+
+    def _root(self, kind: str, name: str) -> int:
+        query = "SELECT home FROM users WHERE name = ?" if kind == USER else "SELECT id FROM folders WHERE name = ?"
+        return int(self._state.db.execute(query, (name,)).fetchone()[0])
+
+    def _check_empty(self, kind: str, name: str, force: bool) -> None:
+        if kind in (USER, FOLDER) and not force:
+            tree = self._namespace.tree_of(self._root(kind, name))
+            if files := self._catalog.stored(kind, name)[0]:
+                raise Refuse(Code.CONFLICT, not_empty(kind, name, files))
+            if files := self._namespace.keeping.restorable_count(tree):
+                raise Refuse(Code.CONFLICT, not_empty(kind, name, files, "recently expired file"))
+
+    def _remove(self, kind: str, name: str, force: bool, actor: str) -> None:
+        db = self._state.db
+        self._check_empty(kind, name, force)
+        if kind == USER:
+            self._ended += self._users.remove(UserRemove(name, actor))["sessions"]
+            return
+        if kind == FOLDER:
+            self._namespace.remove_tree(self._root(kind, name))
+            db.execute("DELETE FROM grants WHERE folder = ?", (name,))
+            db.execute("DELETE FROM folders WHERE name = ?", (name,))
+        if kind == GROUP:
+            db.execute("DELETE FROM memberships WHERE of_group = ?", (name,))
+        for table in ("grants", "terms"):
+            db.execute(f"DELETE FROM {table} WHERE kind = ? AND name = ?", (kind, name))
+        self._audit.admin(f"{kind} remove {name}", actor=actor)
+
+
+def not_empty(kind: str, name: str, files: int, noun: str = "file") -> str:
+    """The line for a removal that would take files along."""
+    return (f"the {kind} {name} has {counted(files, noun)}; to remove it all the same: raftmft {kind} remove "
+            f"{name}{' --force' if kind == FOLDER else ''}")

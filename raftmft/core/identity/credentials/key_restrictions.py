@@ -1,0 +1,141 @@
+"""From where and until when a key counts, written as in OpenSSH's authorized_keys (sshd(8)): options before the key.
+
+Taken are `from` and `expiry-time`, and those that say what holds for everybody here: no terminal, no forwarding, SFTP
+only. Anything else is refused by a line that names it, since an option that was passed over could be somebody's lock.
+"""
+
+from __future__ import annotations
+
+import fnmatch
+import re
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime
+
+from raftmft.core.identity.credentials.bans import MAX_UNTIL_MS, Address, covers, parse_network
+from raftmft.core.identity.credentials.public_keys import KEY_TYPES, MAX_LINE_CHARS, parse_key
+from raftmft.core.names import clipped
+from raftmft.core.outcome import Code
+from raftmft.core.state import Refuse
+
+MAX_SOURCES = 256
+MAX_WILD_CHARS = 64
+HOLD_ANYWAY = ("restrict", "no-pty", "no-port-forwarding", "no-agent-forwarding", "no-x11-forwarding", "no-user-rc")
+SFTP_ONLY = "internal-sftp"
+"""The one forced command that is what everybody gets."""
+_OPTION = re.compile(r'([A-Za-z0-9-]+)(?:="((?:[^"\\]|\\.)*)")?(,(?=.)|$)', re.ASCII | re.DOTALL)
+_WILD = re.compile(r"[0-9.*?]+|[0-9a-f:*?]+", re.ASCII)
+_TIME = re.compile(r"([0-9]{8}(?:[0-9]{4}(?:[0-9]{2})?)?)(?:Z|UTC)?", re.ASCII | re.IGNORECASE)
+
+
+@dataclass(frozen=True, slots=True)
+class Limits:
+    """`sources`: patterns as in `from`, () for anywhere; `expires_ms`: 0 for never."""
+
+    sources: tuple[str, ...] = ()
+    expires_ms: int = 0
+
+
+def parse_key_line(line: str) -> tuple[str, str, Limits]:
+    """The key as `parse_key` gives it (tidied line without options, fingerprint), and its limits. Raises Refuse."""
+    options, key = split_options(line) if len(line) <= MAX_LINE_CHARS else ("", line)
+    return *parse_key(key), parse_limits(options)
+
+
+def split_options(line: str) -> tuple[str, str]:
+    """The options that stand before the key's type, up to the first blank outside quotes, and the rest."""
+    line = line.strip(" \t\r\n")
+    if line.replace("\t", " ").partition(" ")[0] in KEY_TYPES:
+        return "", line
+    quoted = False
+    for at, character in enumerate(line):
+        if character == '"' and line[at - 1 : at] != "\\":
+            quoted = not quoted
+        elif character in " \t" and not quoted:
+            return line[:at], line[at:]
+    return "", line
+
+
+def parse_limits(options: str) -> Limits:
+    """What the options say. Raises Refuse(INVALID) with one line for what is wrong or not taken."""
+    given: dict[str, str | None] = {}
+    at = 0
+    while at < len(options):
+        match = _OPTION.match(options, at)
+        if match is None:
+            raise Refuse(Code.INVALID, f"the key's options are damaged at '{clipped(options[at:], 64)}'; write them "
+                                       'like from="10.0.0.0/8",expiry-time="20270301Z"')
+        name, value, at = match[1].lower(), match[2], match.end()
+        if name in given:
+            raise Refuse(Code.INVALID, f"{clipped(name, 64)} is given twice for the key")
+        given[name] = value if value is None else value.replace('\\"', '"')
+    limits = Limits()
+    for name, value in given.items():
+        if name == "from":
+            limits = replace(limits, sources=parse_sources(value or ""))
+        elif name == "expiry-time":
+            limits = replace(limits, expires_ms=_time(value or ""))
+        elif (name not in HOLD_ANYWAY or value is not None) and (name, value) != ("command", SFTP_ONLY):
+            raise Refuse(Code.INVALID, f"the key's option {clipped(name, 64)} is not taken here; known are from, "
+                                       f"expiry-time, {', '.join(HOLD_ANYWAY)}, command=\"{SFTP_ONLY}\"")
+    return limits
+
+
+def parse_sources(text: str) -> tuple[str, ...]:
+    """The patterns in "10.0.0.0/8,!10.1.2.3,192.0.2.*", in one form. Raises Refuse(INVALID)."""
+    patterns = tuple(dict.fromkeys(map(_source, text.split(","))))
+    if len(patterns) > MAX_SOURCES:
+        raise Refuse(Code.INVALID, f"a key has at most {MAX_SOURCES} sources; name whole networks")
+    if all(pattern.startswith("!") for pattern in patterns):
+        raise Refuse(Code.INVALID, "from only says from where the key does not count; add where it does, like *")
+    return patterns
+
+
+def admits(sources: tuple[str, ...], address: Address | None) -> bool:
+    """Whether the patterns take the address: one fits, and none with "!" does. As OpenSSH's addr_match_list."""
+    fitting = [pattern for pattern in sources if _fits(pattern.removeprefix("!"), address)]
+    return not sources or bool(fitting) and not any(pattern.startswith("!") for pattern in fitting)
+
+
+def with_limits(line: str, sources: str | None, expires_ms: int | None) -> str:
+    """The key line with these limits, None for none, before its own options. What is wrong with them, empty `sources`
+    too, is said when it is parsed.
+    """
+    given = []
+    if sources is not None:
+        given.append('from="' + sources.replace('"', '\\"') + '"')
+    if expires_ms is not None:
+        moment = datetime.fromtimestamp(min(max(expires_ms, 0), MAX_UNTIL_MS) // 1000, UTC)
+        given.append(f'expiry-time="{moment:%Y%m%d%H%M%S}Z"')
+    options, key = split_options(line)
+    return f"{','.join([*given, options] if options else given)} {key}".strip()
+
+
+def _source(text: str) -> str:
+    pattern = text.strip().lower()
+    sign, what = ("!", pattern[1:]) if pattern.startswith("!") else ("", pattern)
+    is_wild = "*" in what or "?" in what
+    if is_wild and len(what) <= MAX_WILD_CHARS and _WILD.fullmatch(what):
+        return sign + what
+    if is_wild or re.search("[g-z]", what):
+        raise Refuse(Code.INVALID, f"from: '{clipped(pattern, 64)}' is of host names, and those are not looked up; "
+                                   "give addresses, networks or patterns like 192.0.2.*")
+    try:
+        return sign + str(parse_network(what))
+    except ValueError as error:
+        raise Refuse(Code.INVALID, f"from: {error}") from None
+
+
+def _fits(pattern: str, address: Address | None) -> bool:
+    if "*" in pattern or "?" in pattern:
+        return address is not None and fnmatch.fnmatchcase(str(address), pattern)
+    return covers(parse_network(pattern), address)
+
+
+def _time(text: str) -> int:
+    match = _TIME.fullmatch(text)
+    try:
+        moment = datetime.strptime(match[1].ljust(14, "0") if match else "", "%Y%m%d%H%M%S").replace(tzinfo=UTC)
+    except ValueError:
+        raise Refuse(Code.INVALID, "expiry-time must be a time (UTC) like 20270301Z or 202703011830Z, not "
+                                   f"'{clipped(text, 64)}'") from None
+    return max(1, int(moment.timestamp()) * 1000)  # 0 would be never

@@ -1,0 +1,146 @@
+"""OpenSSH user certificates: what one says, and whether it lets a user in, but for its signature (PROTOCOL.certkeys).
+
+As sshd judges those of its TrustedUserCAKeys: a user certificate, of a signature that is not weak, that names the user
+among its principals (one that names nobody is good for nobody), within its time, from where it says, and without a
+critical option that is not understood. The worker checks the signature, and proofs.py that the authority is one of the
+cluster's.
+"""
+
+from __future__ import annotations
+
+import struct
+from dataclasses import dataclass
+
+from raftmft.core.identity.credentials.bans import Address, covers, parse_network
+from raftmft.core.identity.credentials.key_restrictions import MAX_SOURCES, SFTP_ONLY
+from raftmft.core.identity.credentials.public_keys import KEY_TYPES, blob_problem
+from raftmft.core.names import clipped, text_of
+
+USER = 1
+SUFFIX = b"-cert-v01@openssh.com"
+AUTHORITY_SIGNATURES = frozenset({
+    b"ssh-ed25519", b"sk-ssh-ed25519@openssh.com", b"ecdsa-sha2-nistp256", b"ecdsa-sha2-nistp384",
+    b"ecdsa-sha2-nistp521", b"sk-ecdsa-sha2-nistp256@openssh.com", b"rsa-sha2-256", b"rsa-sha2-512"})
+"""As sshd's CASignatureAlgorithms: no SHA-1."""
+
+
+@dataclass(frozen=True, slots=True)
+class Certificate:
+    """`key` and `authority` are blobs of plain public keys; `signature` is over `signed`, the blob up to it. Times are
+    seconds; options are the critical ones; `algorithm` is the signature's.
+    """
+
+    key: bytes
+    serial: int
+    kind: int
+    key_id: bytes
+    principals: tuple[bytes, ...]
+    after_s: int
+    before_s: int
+    options: tuple[tuple[bytes, bytes], ...]
+    authority: bytes
+    signed: bytes
+    signature: bytes
+    algorithm: bytes
+
+
+def is_certificate(blob: bytes) -> bool:
+    """Whether a client that shows this blob shows a certificate, and not a plain key."""
+    return blob[4 : 4 + int.from_bytes(blob[:4], "big")].endswith(SUFFIX)
+
+
+def parse_certificate(blob: bytes) -> Certificate:
+    """What the certificate says. ValueError, with one line, if it is damaged or of a key that would not be taken."""
+    fields = _Fields(blob)
+    name = fields.text()
+    kind = name.removesuffix(SUFFIX) + (b"@openssh.com" if name.startswith(b"sk-") else b"")
+    count = KEY_TYPES.get(kind.decode("ascii", "replace"))
+    if count is None or not name.endswith(SUFFIX):
+        raise ValueError("a certificate of an unknown type")
+    fields.text()  # the nonce
+    key = b"".join(map(_packed, (kind, *(fields.text() for _ in range(count - 1)))))
+    if blob_problem(kind.decode(), key) is not None:
+        raise ValueError("a certificate of a weak or damaged key")
+    serial, role, key_id = fields.number(8), fields.number(4), fields.text()
+    principals = tuple(_Fields(fields.text()).all())
+    after_s, before_s = fields.number(8), fields.number(8)
+    options = _Fields(fields.text()).all()
+    fields.text(), fields.text()  # extensions, of which none changes anything here, and what is reserved
+    authority = fields.text()
+    signed = blob[: fields.at]
+    signature = fields.text()
+    if fields.at != len(blob) or len(options) % 2:
+        raise ValueError("a damaged certificate")
+    return Certificate(key, serial, role, key_id, principals, after_s, before_s,
+                       tuple(zip(options[::2], options[1::2], strict=True)), authority, signed, signature,
+                       _Fields(signature).text())
+
+
+def problem_of(certificate: Certificate, user: str, address: Address | None) -> str | None:
+    """Why it does not let this user in from there, whatever the time; None if it does."""
+    if certificate.kind != USER:
+        return "a certificate that is not of a user"
+    if certificate.algorithm not in AUTHORITY_SIGNATURES:
+        return "a certificate with a weak signature"
+    if not certificate.principals:
+        return "a certificate without principals"
+    if user.encode() not in certificate.principals:
+        return "a certificate for other principals"
+    if len(dict(certificate.options)) < len(certificate.options):
+        return "a certificate with an option twice"
+    for name, data in certificate.options:
+        if name == b"source-address":
+            if not _comes_from(data, address):
+                return "a certificate for other addresses"
+        elif name != b"force-command" or data != _packed(SFTP_ONLY.encode()):
+            return f"a certificate with the option {clipped(text_of(name), 30)}"
+    return None
+
+
+def time_problem_of(certificate: Certificate, now_ms: int) -> str | None:
+    """Why it does not count at this time; None if it does."""
+    if now_ms // 1000 < certificate.after_s:
+        return "a certificate that is not valid yet"
+    return "an expired certificate" if now_ms // 1000 >= certificate.before_s else None
+
+
+def _comes_from(data: bytes, address: Address | None) -> bool:
+    """As OpenSSH's addr_match_cidr_list: one damaged network makes it refuse all."""
+    try:
+        (networks,) = _Fields(data).all()
+        parsed = [parse_network(text) for text in networks.decode("ascii").split(",", MAX_SOURCES)]
+    except ValueError:
+        return False
+    return any(covers(network, address) for network in parsed)
+
+
+def _packed(data: bytes) -> bytes:
+    return struct.pack(">I", len(data)) + data
+
+
+class _Fields:
+    """Reads SSH's wire form (RFC 4251, 5). ValueError where it ends too early."""
+
+    def __init__(self, data: bytes) -> None:
+        self._data, self.at = data, 0
+
+    def number(self, size: int) -> int:
+        """An unsigned integer of so many bytes."""
+        return int.from_bytes(self._take(size), "big")
+
+    def text(self) -> bytes:
+        """A string."""
+        return self._take(self.number(4))
+
+    def all(self) -> list[bytes]:
+        """All strings up to the end."""
+        found = []
+        while self.at < len(self._data):
+            found.append(self.text())
+        return found
+
+    def _take(self, size: int) -> bytes:
+        if size > len(self._data) - self.at:
+            raise ValueError("a damaged certificate")
+        self.at += size
+        return self._data[self.at - size : self.at]

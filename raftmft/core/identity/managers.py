@@ -1,0 +1,74 @@
+"""Administrators of a part. The role `manager` may do nothing but look after the users of the groups that name it.
+
+A user is theirs only if all of its groups are, and it has no grants of its own: else a new password would open
+other folders to them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from raftmft.core.commands import SessionKill
+from raftmft.core.identity.access.catalog import Catalog, missing
+from raftmft.core.identity.access.fields import GROUP, USER, Change
+from raftmft.core.identity.access.permissions import session_of
+from raftmft.core.identity.admins.tokens import MANAGER
+from raftmft.core.outcome import Code
+from raftmft.core.state import Refuse, State
+
+Handler = Callable[[Any], dict[str, Any]]
+_ACTORS = (("admin:", "admins", ""), ("admin token ", "admin_tokens", "token:"))
+"""How an actor is called in commands, where its role stands, and how a group calls it."""
+
+
+class Managers:
+    """Judges by the actor that a command names."""
+
+    def __init__(self, state: State, catalog: Catalog) -> None:
+        self._state, self._catalog = state, catalog
+
+    def part_of(self, actor: str) -> set[str] | None:
+        """The groups of a manager; None for somebody who has another role. Who was removed meanwhile has none."""
+        for prefix, table, called in _ACTORS:
+            if actor.startswith(prefix):
+                name = actor.removeprefix(prefix)
+                for role, in self._catalog.rows(f"SELECT (SELECT role FROM {table} WHERE name = ?)", name):
+                    if role in (MANAGER, None):
+                        return {group for group in self._catalog.names(GROUP)
+                                if role and called + name in self._catalog.terms(GROUP, group).get("managers", ())}
+        return None
+
+    def has(self, part: set[str] | None, user: str) -> bool:
+        """Whether the user belongs to the part."""
+        return part is None or (_within(part, self._catalog.groups_of(user)) and not self._catalog.grants(USER, user))
+
+    def guarded(self, handler: Handler) -> Handler:
+        """The handler of a command about one user or session, to which other parts' users do not exist."""
+        def guard(command: Any) -> dict[str, Any]:
+            if (part := self.part_of(command.actor)) is not None:
+                if not isinstance(command, SessionKill):
+                    self._require(part, command.name)
+                elif not self.has(part, session_of(self._state, command.session).user):
+                    raise Refuse(Code.NO_SESSION, "there is no such session")
+            return handler(command)
+        return guard
+
+    def check(self, part: set[str], change: Change) -> None:
+        """Raises Refuse unless a manager of the part may make the change."""
+        verb, kind, name, fields = change
+        if kind != USER or verb not in ("add", "set", "remove") or fields.keys() & {"grants", "directory"}:
+            raise Refuse(Code.PERMISSION, "this needs the role operator: a manager adds, changes and removes users")
+        if verb != "add":
+            self._require(part, name)
+        if (verb == "add" or "groups" in fields) and not _within(part, fields.get("groups", [])):
+            raise Refuse(Code.PERMISSION, "a manager's users are in its groups, and in no others: give some of "
+                                          f"{', '.join(sorted(part)) or 'yours, once a group names you'}")
+
+    def _require(self, part: set[str], user: str) -> None:
+        if not self.has(part, user):
+            raise Refuse(Code.NO_USER, missing(USER, user))
+
+
+def _within(part: set[str], groups: list[str]) -> bool:
+    return bool(groups) and part.issuperset(groups)

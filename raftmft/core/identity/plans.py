@@ -1,0 +1,171 @@
+"""Plans: lists of configuration changes that are too much work for one log entry. Feature level 7.
+
+Nothing else is applied while an entry is, on any member. So a large `raftmft apply`, or the removal of a large tree, is
+cut into steps of bounded work, and other entries come between them. Three things keep it all or nothing:
+
+- The proposing node first rehearses the whole plan on a copy of the configuration (rehearsal.py).
+- PlanStart stores all steps in the replicated state. If that node then dies, the leader finishes them.
+- One plan is in progress at a time.
+
+Only a change that someone else makes in between can still have a step refused. The plan then stops, since later steps
+may rely on that one, and the audit log and the refusal say how far it came.
+
+A step is one line of JSON: [CHANGES, a list of Change], [COMMANDS, a list of [class name, fields]], or
+[EMPTY, the Change that will remove a tree], which is repeated until that tree is empty.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any
+
+from raftmft.core import commands as c
+from raftmft.core.admin_commands import ProviderSet
+from raftmft.core.audit.log import AuditWriter
+from raftmft.core.command import SEVENTH, Command
+from raftmft.core.evidence_commands import SyslogSet
+from raftmft.core.identity.access.fields import Change
+from raftmft.core.identity.config_changes import Arranging
+from raftmft.core.identity.staging import KEPT_MS, Staging
+from raftmft.core.outcome import Code
+from raftmft.core.retention_commands import RetentionSet
+from raftmft.core.rule_commands import RuleSet
+from raftmft.core.safety_commands import PlanStart, PlanStep
+from raftmft.core.settings import Settings
+from raftmft.core.state import Refuse, State
+
+CHANGES, COMMANDS, EMPTY = "changes", "commands", "empty"
+MAX_STEP_COST = 200
+"""A small change costs 1, which is about a quarter of a millisecond."""
+BYTES_PER_COST, NAMES_PER_COST = 500, 25
+STOPPED = ". Because of this concurrent change, only a part was done: "
+"""In the refusal of a plan that has begun, between the cause and how far the plan came."""
+Step = Change | Command
+Handler = Callable[[Any], dict[str, Any]]
+_COMMANDS = {kind.__name__: kind for kind in (
+    RuleSet, RetentionSet, ProviderSet, SyslogSet, c.UserTotp, c.UserCaAdd, c.UserCaRemove, c.UserCaRevoke, c.BanAdd,
+    c.BanRemove)}
+_ALONE = (RuleSet, RetentionSet, ProviderSet, SyslogSet)
+"""These use the Raft index of their entry as an id."""
+
+
+def encode(steps: Sequence[Step], names_removed: Callable[[Change], int]) -> list[bytes]:
+    """Groups `steps` into lines of bounded work. `names_removed` gives the size of the tree that a change removes."""
+    lines: list[bytes] = []
+    batch: list[str] = []
+    batch_kind, batch_cost = "", 0
+    for kind, text, cost in [*_weighed(steps, names_removed), ("", "", 0)]:
+        if batch and (kind != batch_kind or batch_cost + cost > MAX_STEP_COST):
+            lines.append(f'["{batch_kind}",[{",".join(batch)}]]'.encode())
+            batch, batch_cost = [], 0
+        batch.append(text)
+        batch_kind, batch_cost = kind, batch_cost + cost
+    return lines
+
+
+def _weighed(steps: Sequence[Step], names_removed: Callable[[Change], int]) -> Iterator[tuple[str, str, int]]:
+    for step in steps:
+        if isinstance(step, Change):
+            kind, text, cost = CHANGES, json.dumps(step, separators=(",", ":")), names_removed(step) // NAMES_PER_COST
+            if cost > MAX_STEP_COST:
+                yield EMPTY, text, cost
+                cost = 0
+        else:
+            assert dataclasses.is_dataclass(step) and type(step).__name__ in _COMMANDS, "it cannot be part of a plan"
+            text = json.dumps([type(step).__name__, dataclasses.asdict(step)], default=lambda data: {"hex": data.hex()})
+            kind, cost = COMMANDS, MAX_STEP_COST if isinstance(step, _ALONE) else 0
+        yield kind, text, 1 + cost + len(text) // BYTES_PER_COST
+
+
+def _decoded(value: Any) -> Any:
+    if isinstance(value, dict):
+        return bytes.fromhex(value["hex"])
+    return tuple(map(_decoded, value)) if isinstance(value, list) else value
+
+
+class Plans:
+    """Applies PlanStart and PlanStep. `handlers` are the machine's."""
+
+    def __init__(self, state: State, settings: Settings, staging: Staging, arranging: Arranging,
+                 handlers: Mapping[Any, Handler], audit: AuditWriter) -> None:
+        self._state, self._settings, self._staging, self._arranging = state, settings, staging, arranging
+        self._handlers, self._audit = handlers, audit
+
+    def in_progress(self) -> str | None:
+        """Returns the plan that has steps left, if there is one."""
+        if self._settings.level < SEVENTH:
+            return None
+        row = self._state.db.execute("SELECT plan FROM plans WHERE done < steps AND code = ''").fetchone()
+        return None if row is None else str(row[0])
+
+    def start(self, command: PlanStart) -> dict[str, Any]:
+        """Stores the steps, and applies none yet."""
+        if self.in_progress() is not None:
+            raise Refuse(Code.BUSY, "another large change is in progress, and none was made; try again")
+        lines = self._staging.join(command.plan, command.parts, command.rest).split(b"\n")
+        self._state.db.executemany("INSERT INTO plan_steps VALUES (?,?)", enumerate(lines))
+        self._state.db.execute("INSERT INTO plans VALUES (?,?,?,0,0,'','',?)",
+                               (command.plan, command.actor, len(lines), self._state.now_ms))
+        return {}
+
+    def step(self, command: PlanStep) -> dict[str, Any]:
+        """Once a plan has ended, this repeats its result."""
+        db = self._state.db
+        row = db.execute("SELECT actor, steps, done, entries, code, error FROM plans WHERE plan = ?",
+                         (command.plan,)).fetchone()
+        if row is None:
+            raise Refuse(Code.NOT_FOUND, "the result of these changes is no longer known; see raftmft audit query")
+        actor, steps, done, entries, code, error = row
+        if code:
+            raise Refuse(Code(code), error)
+        if done == steps:
+            return {"finished": True, "sessions": []}
+        try:
+            if command.give_up:
+                raise Refuse(Code.INTERNAL, "a step failed with an internal error; see the nodes' logs")
+            is_done, sessions = self._apply(db.execute("SELECT data FROM plan_steps WHERE step = ?",
+                                                       (done,)).fetchone()[0], actor, steps > 1)
+        except Refuse as refusal:
+            raise self._stopping(command.plan, actor, refusal, done, steps, entries > 0) from None
+        db.execute("DELETE FROM plan_steps WHERE step < ?", (done + is_done,))
+        db.execute("UPDATE plans SET done = ?, entries = entries + 1, touched_ms = ? WHERE plan = ?",
+                   (done + is_done, self._state.now_ms, command.plan))
+        return {"finished": done + is_done == steps, "sessions": sessions}
+
+    def sweep(self) -> bool:
+        """Forgets the results of plans that ended some time ago."""
+        self._state.db.execute("DELETE FROM plans WHERE (done = steps OR code != '') AND touched_ms < ?",
+                               (self._state.now_ms - KEPT_MS,))
+        return False
+
+    def _apply(self, line: bytes, actor: str, is_one_of_many: bool) -> tuple[bool, list[int]]:
+        kind, items = json.loads(line)
+        if kind == EMPTY:
+            return self._arranging.empty(Change(*items[0]), actor)
+        if kind == CHANGES:
+            return True, self._arranging.apply([Change(*item) for item in items], actor, named=is_one_of_many)
+        sessions: list[int] = []
+        for name, fields in items:
+            command = _COMMANDS[name](**{field: _decoded(value) for field, value in fields.items()})
+            try:
+                sessions += self._handlers[type(command)](command).get("sessions", ())
+            except Refuse as refusal:
+                subject = fields.get("name") or fields.get("path") or fields.get("network")
+                raise Refuse(refusal.rejection.code, f"{subject}: {refusal}" if subject else str(refusal)) from None
+        return True, sessions
+
+    def _stopping(self, plan: str, actor: str, cause: Refuse, done: int, steps: int, has_begun: bool) -> Refuse:
+        """The refusal of a step. Its clean-up stops the plan, after the step was rolled back."""
+        def stop() -> None:
+            self._state.db.execute("DELETE FROM plan_steps")
+            self._state.db.execute("UPDATE plans SET code = ?, error = ?, touched_ms = ? WHERE plan = ?",
+                                   (str(code), str(refusal), self._state.now_ms, plan))
+            self._audit.admin(f"changes stopped in step {done + 1} of {steps}: {cause}", actor=actor)
+
+        code = cause.rejection.code
+        refusal = Refuse(code, f"{cause}{STOPPED}it stopped in step {done + 1} of {steps}; run the command again"
+                         if has_begun else str(cause))
+        refusal.cleanup = stop
+        return refusal

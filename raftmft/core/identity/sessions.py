@@ -1,0 +1,208 @@
+"""Sessions of the whole cluster. A session's id is the Raft index of its Login.
+
+It ends by Logout, by its member's death or restart (`expire`), or with its user. Its uploads end with it and leave
+their prefixes as partials; its open reads stay until their ends are reported (opens.py).
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Any
+
+from raftmft.core.audit.log import AuditWriter
+from raftmft.core.commands import BanAdd, Login, LoginRefused, Logout, SessionKill, TotpTry
+from raftmft.core.fs.opens import Opens
+from raftmft.core.fs.uploads import Uploads
+from raftmft.core.identity.access.permissions import Who, session_of
+from raftmft.core.identity.access.profiles import Profiles
+from raftmft.core.identity.brute_force import Guessing
+from raftmft.core.identity.credentials.bans import Bans, covers, parse_host
+from raftmft.core.identity.credentials.key_authorization import Proofs
+from raftmft.core.identity.credentials.totp import Totp
+from raftmft.core.names import clipped
+from raftmft.core.options import SESSIONS_KEY, Options
+from raftmft.core.outcome import Code
+from raftmft.core.state import Refuse, State
+
+MAX_REFUSALS = 1000
+_ROW = """SELECT s.id, s.member, s.epoch, u.name, s.address, s.method, s.started_ms
+    FROM sessions s JOIN users u ON u.uid = s.uid"""
+_OF_GROUP = "CROSS JOIN users USING (uid) CROSS JOIN memberships ON user = name WHERE of_group = ?"
+Ids = list[int]
+
+
+@dataclass(frozen=True, slots=True)
+class SessionRow:
+    """A live session."""
+
+    id: int
+    member: str
+    epoch: int
+    user: str
+    address: str
+    method: str
+    started_ms: int
+
+
+class Sessions:
+    """Who is logged in, anywhere."""
+
+    def __init__(self, state: State, uploads: Uploads, opens: Opens, bans: Bans, totp: Totp,
+                 profiles: Profiles, options: Options, guessing: Guessing, audit: AuditWriter) -> None:
+        self._profiles, self._options, self._guessing = profiles, options, guessing
+        self._state, self._uploads, self._opens, self._bans, self._audit = state, uploads, opens, bans, audit
+        self._totp, self.proofs = totp, Proofs(state)
+
+    def get(self, session: int) -> SessionRow | None:
+        """A live session, or None."""
+        row = self._state.db.execute(f"{_ROW} WHERE s.id = ?", (session,)).fetchone()
+        return None if row is None else SessionRow(*row)
+
+    def page(self, *, user: str | None = None, contains: str = "", after: int = 0, limit: int = -1) -> list[SessionRow]:
+        """Live sessions after the id `after`, whose user, address or member's name contains a text."""
+        return [SessionRow(*row) for row in self._state.db.execute(
+            f"{_ROW} LEFT JOIN members m ON m.id = s.member WHERE s.id > ? AND u.name = coalesce(?, u.name) AND "
+            "instr(lower(u.name || ' ' || s.address || ' ' || coalesce(m.name, '')), lower(?)) ORDER BY s.id LIMIT ?",
+            (after, user, contains, limit))]
+
+    def list(self, member: str | None = None) -> list[SessionRow]:
+        """Live sessions, oldest first, of one member if given."""
+        where, values = ("", ()) if member is None else (" WHERE s.member = ?", (member,))
+        return [SessionRow(*row) for row in self._state.db.execute(f"{_ROW}{where} ORDER BY s.id", values)]
+
+    def count(self, member: str | None = None) -> int:
+        """How many sessions live, on one member if given."""
+        where, values = ("", ()) if member is None else (" WHERE member = ?", (member,))
+        return int(self._state.db.execute(f"SELECT count(*) FROM sessions{where}", values).fetchone()[0])
+
+    def count_of(self, uid: int) -> int:
+        """How many sessions of a user live, anywhere."""
+        return int(self._state.db.execute("SELECT count(*) FROM sessions WHERE uid = ?", (uid,)).fetchone()[0])
+
+    def crowd(self, user: str) -> tuple[str, set[str]]:
+        """Which limit leaves the user no further session, or ""; and the members whose sessions count in it."""
+        profile, db = self._profiles.get(user), self._state.db
+        if profile is None:
+            return "", set()
+        uid = profile.view.uid
+        (own,) = db.execute("SELECT max_sessions FROM users WHERE uid = ?", (uid,)).fetchone()
+        limits = [("the user", own, "WHERE uid = ?", uid),
+                  *((f"the group {name}", terms.get("max_sessions"), _OF_GROUP, name)
+                    for name, terms in profile.groups.items()),
+                  ("the cluster", self._options.get(SESSIONS_KEY), "WHERE id > ?", 0)]
+        for whose, most, which, value in limits:
+            if most:
+                counts = dict(db.execute(f"SELECT member, count(*) FROM sessions {which} GROUP BY member", (value,)))
+                if sum(counts.values()) >= most:
+                    return f"{whose} has its {most} sessions already; end one first", set(counts)
+        return "", set()
+
+    # --- apply ---------------------------------------------------------------------------------------------------
+    def login(self, command: Login) -> dict[str, Any]:
+        """Begins a session of a user who proved who it is, within the cluster-wide limit."""
+        state = self._state
+        uid, read_only = self._admitted(command)
+        address, method = clipped(command.address), clipped(command.method, 64)
+        told = method
+        if command.key is not None:
+            verdict = self.proofs.judge(uid, command.user, command.key, command.address)
+            if verdict.problem:
+                raise Refuse(Code.PERMISSION, verdict.problem)
+            told = clipped(f"{method} {verdict.told}")
+        self._totp.use(uid, command.step)
+        self._guessing.forgive(command.address, command.user)
+        state.db.execute("INSERT INTO sessions VALUES (?,?,?,?,?,?,?)",
+                         (state.index, command.member, command.epoch, uid, address, method, state.now_ms))
+        self._audit.record("login", user=command.user, member=command.member, address=address, session=state.index,
+                           target=told)
+        return {"session": state.index, "read_only": read_only, "uid": uid}
+
+    def attempt(self, command: TotpTry) -> dict[str, Any]:
+        """Whoever could log in by a right one-time code may have one looked at."""
+        return self._totp.attempt(self._admitted(command)[0], command.credential)
+
+    def _admitted(self, command: Login | TotpTry) -> tuple[int, bool]:
+        """(uid, read_only) of a user whose credential was proven and who may have one more session."""
+        state = self._state
+        member = state.db.execute("SELECT epoch FROM members WHERE id = ?", (command.member,)).fetchone()
+        if member is None or member[0] != command.epoch or command.epoch == 0:
+            raise Refuse(Code.STALE_EPOCH, "the node was taken for dead or restarted meanwhile; connect again")
+        if self._bans.match(parse_host(command.address), state.now_ms) is not None:
+            raise Refuse(Code.PERMISSION, "address banned")
+        user = state.db.execute("SELECT uid, enabled, credential, read_only FROM users WHERE name = ?",
+                                (command.user,)).fetchone()
+        if user is None:
+            raise Refuse(Code.NO_USER, "there is no such user")
+        uid, enabled, credential, read_only = user
+        if not enabled:
+            raise Refuse(Code.DISABLED, "the user is disabled")
+        if credential != command.credential:
+            raise Refuse(Code.STALE_CREDENTIAL, "the user's password or keys changed meanwhile; log in again")
+        if why := self._profiles.of(command.user).shut_out(command.address, state.now_ms):
+            raise Refuse(Code.PERMISSION, why)
+        if why := self.crowd(command.user)[0]:
+            raise Refuse(Code.LIMIT, why)
+        return uid, bool(read_only)
+
+    def login_refused(self, command: LoginRefused) -> dict[str, Any]:
+        """Audits refused logins, already folded by the member."""
+        if len(command.refusals) > MAX_REFUSALS:
+            raise Refuse(Code.INVALID, f"at most {MAX_REFUSALS} refused logins at once")
+        for address, user, reason, count in command.refusals:
+            outcome = clipped(reason) if count <= 1 else f"{clipped(reason)}, {count} times"
+            self._audit.record("login_refused", user=clipped(user), member=command.member, address=clipped(address),
+                               outcome=outcome)
+        return {}
+
+    def logout(self, command: Logout) -> dict[str, Any]:
+        """Ends a session whose member lives."""
+        who = session_of(self._state, command.session)
+        kind = "session_killed" if command.reason == "killed" else "logout"
+        self._leave(who, kind, clipped(command.reason) or "closed")
+        return {}
+
+    def ban(self, command: BanAdd) -> dict[str, Any]:
+        """Bans addresses and ends the sessions that come from them. About 5 us for each live session."""
+        network = self._bans.add(command)
+        rows = self._state.db.execute("SELECT id, address FROM sessions ORDER BY id").fetchall()
+        ended = [session for session, address in rows if covers(network, parse_host(address))]
+        for session in ended:
+            self._leave(session_of(self._state, session), "session_killed", "address banned")
+        return {"network": str(network), "sessions": ended}
+
+    def kill(self, command: SessionKill) -> dict[str, Any]:
+        """Ends a session for an operator. The member that serves it disconnects the client when it applies this."""
+        who = session_of(self._state, command.session)
+        by = clipped(command.actor)
+        self._leave(who, "session_killed", f"killed by {by}" if by else "killed")
+        return {"user": who.user, "member": who.member}
+
+    # --- for other handlers --------------------------------------------------------------------------------------
+    def expire(self, member: str, below_epoch: int, why: str) -> None:
+        """Ends the member's sessions of epochs below, and its reads as "finish unknown": the process is gone."""
+        rows = self._state.db.execute(
+            "SELECT id FROM sessions WHERE member = ? AND epoch < ? ORDER BY id", (member, below_epoch)).fetchall()
+        for (session,) in rows:
+            self._end(session_of(self._state, session), "session_expired", why)
+        self._opens.member_gone(member)
+
+    def may_read(self, member: str) -> None:
+        """The member has an epoch from this entry on, and may have sessions again."""
+        self._opens.member_begins(member)
+
+    def end_all_of(self, uid: int, why: str) -> Ids:
+        """Ends all sessions of a user; their ids."""
+        rows = self._state.db.execute("SELECT id FROM sessions WHERE uid = ? ORDER BY id", (uid,)).fetchall()
+        for (session,) in rows:
+            self._leave(session_of(self._state, session), "session_killed", why)
+        return [row[0] for row in rows]
+
+    def _leave(self, who: Who, kind: str, outcome: str) -> None:
+        self._opens.leave(who.session)
+        self._end(who, kind, outcome)
+
+    def _end(self, who: Who, kind: str, outcome: str) -> None:
+        self._uploads.end_session(who)
+        self._state.db.execute("DELETE FROM sessions WHERE id = ?", (who.session,))
+        self._audit.record(kind, user=who.user, member=who.member, address=who.address, session=who.session,
+                           outcome=outcome)

@@ -1,0 +1,63 @@
+"""Lists of changes that are longer than a command may be: they come in parts, which mean nothing until the last."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+from raftmft.core.identity.access.fields import Change
+from raftmft.core.outcome import Code
+from raftmft.core.state import Refuse, State
+from raftmft.core.tenant_commands import Arrange, Stage
+
+PART_BYTES, MAX_PARTS = 256 << 10, 128
+MAX_CHANGES = 15_000
+"""Of one Arrange, or of one plan (plans.py)."""
+TOO_MANY = f"one step makes at most {MAX_CHANGES} changes; apply the file in parts"
+KEPT_MS = 600_000
+
+
+class Staging:
+    """Applies Stage."""
+
+    def __init__(self, state: State) -> None:
+        self._state = state
+
+    def stage(self, command: Stage) -> dict[str, Any]:
+        """Keeps a part, or drops all."""
+        db = self._state.db
+        if not command.data:
+            db.execute("DELETE FROM staged WHERE plan = ?", (command.plan,))
+        elif db.execute("SELECT count(*) FROM staged").fetchone()[0] >= MAX_PARTS:
+            raise Refuse(Code.LIMIT, "too many changes are under way; try again in ten minutes, or with fewer")
+        else:
+            db.execute("INSERT OR REPLACE INTO staged VALUES (?,?,?,?)",
+                       (command.plan, command.part, self._state.now_ms, command.data))
+        return {}
+
+    def join(self, plan: str, count: int, rest: bytes) -> bytes:
+        """Returns the `count` parts of a plan followed by `rest`, and drops the parts. Raises Refuse."""
+        parts = [data for data, in self._state.db.execute(
+            "SELECT data FROM staged WHERE plan = ? ORDER BY part", (plan,))]
+        if len(parts) != count:
+            raise Refuse(Code.CONFLICT, "the changes took too long to arrive, and none was made; try again")
+        self.stage(Stage(plan))
+        return b"".join([*parts, rest])
+
+    def take(self, command: Arrange) -> list[Change]:
+        """The command's changes. Raises Refuse."""
+        data = self.join(command.plan, command.parts, command.rest)
+        try:
+            changes = [Change(*change) for change in json.loads(data)]
+            if any(tuple(map(type, change)) != (str, str, str, dict) for change in changes):
+                raise TypeError
+        except (ValueError, TypeError):
+            raise Refuse(Code.INVALID, "this is no list of changes") from None
+        if len(changes) > MAX_CHANGES:
+            raise Refuse(Code.LIMIT, TOO_MANY)
+        return changes
+
+    def sweep(self) -> bool:
+        """Drops what a member left when it died."""
+        self._state.db.execute("DELETE FROM staged WHERE since_ms < ?", (self._state.now_ms - KEPT_MS,))
+        return False

@@ -1,0 +1,59 @@
+"""Creates the directories that grants with a `subdirectory` mount, such as one for each user. Feature level 7.
+
+A missing one looks empty. It is created at login, and by the first command that puts something into it, so a grant
+works at once in live sessions too. A symbolic link in its place is never followed: whoever can write to the whole
+folder could lead one partner into the directory of another.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from typing import Any
+
+from raftmft.core.audit.log import AuditWriter
+from raftmft.core.commands import BeginUpload, Link, Login, Mkdir, Rename, Symlink
+from raftmft.core.fs.namespace import VIRTUAL, Namespace
+from raftmft.core.identity.access.permissions import Who, session_of
+from raftmft.core.identity.access.views import Mount, View
+from raftmft.core.names import path_text
+from raftmft.core.retention.trash import Shelves
+from raftmft.core.screening_commands import ScreenedRename
+from raftmft.core.state import Refuse, State
+
+MAX_CREATED_AT_LOGIN = 32
+Handler = Callable[[Any], dict[str, Any]]
+_NEW_NAME = {BeginUpload: "path", Mkdir: "path", Symlink: "path", Link: "target", Rename: "target",
+             ScreenedRename: "target"}
+"""The commands that create a name, and the field that has it."""
+
+
+class Subdirectories:
+    """`inner`: the handlers that `handlers` take the place of."""
+
+    def __init__(self, state: State, namespace: Namespace, shelves: Shelves, audit: AuditWriter,
+                 inner: Mapping[Any, Handler]) -> None:
+        self._state, self._namespace, self._shelves = state, namespace, shelves
+        self._audit, self._inner = audit, dict(inner)
+        self.handlers: dict[Any, Handler] = {**dict.fromkeys(_NEW_NAME, self._before_write), Login: self._login}
+
+    def _before_write(self, command: Any) -> dict[str, Any]:
+        if self._namespace.profiles.has_subdirectories():
+            who = session_of(self._state, command.session)
+            self._create(who, self._namespace.view(who.user).rule(getattr(command, _NEW_NAME[type(command)])).mount)
+        return self._inner[type(command)](command)
+
+    def _login(self, command: Login) -> dict[str, Any]:
+        value = self._inner[Login](command)
+        if self._namespace.profiles.has_subdirectories():
+            who = session_of(self._state, self._state.index)
+            mounts = [mount for mount in self._namespace.view(who.user).mounts.values() if mount.below]
+            for mount in mounts[:MAX_CREATED_AT_LOGIN]:
+                with suppress(Refuse):  # a file is in the way: the user can still use everything else
+                    self._create(who, mount)
+        return value
+
+    def _create(self, who: Who, mount: Mount) -> None:
+        if mount.below and self._namespace.mount_chain(mount)[-1] == VIRTUAL:
+            self._shelves.make_directories(View(mount.tree, mount.root), mount.below, 0)
+            self._audit.admin(f"directory /:{mount.folder}{path_text(mount.below)} created for {who.user}")

@@ -1,0 +1,149 @@
+"""Stands in front of the commands that change names: none leads round an inspection, and a held file takes from its
+uploader what clients do after a CLOSE.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from raftmft.core.commands import Link, Remove, Rename, Rmdir, SetStat, Symlink
+from raftmft.core.fs.attributes import check_attrs, columns_of
+from raftmft.core.fs.moves import Moves
+from raftmft.core.fs.namespace import DIRECTORY, FILE, Namespace, Spot
+from raftmft.core.fs.uploads import Uploads
+from raftmft.core.identity.access.permissions import Who, writer
+from raftmft.core.identity.access.rights import ATTRIBUTES, DELETE, WRITE, need
+from raftmft.core.inspection.pending import HeldFile
+from raftmft.core.inspection.scope import Case
+from raftmft.core.inspection.verdicts import Handler, Screening, Value, uninspected
+from raftmft.core.names import path_text, text_of
+from raftmft.core.outcome import Code
+from raftmft.core.screening_commands import ScreenedRename, Verdict
+from raftmft.core.state import Refuse, State
+
+_NO_LINK = "files of this name are inspected, and a link cannot be; upload or rename the file"
+_HOLDS = "a file in the directory waits for its inspection; try again later"
+
+
+class Guards:
+    """`inner`: the handlers that `handlers` take the place of."""
+
+    def __init__(self, state: State, namespace: Namespace, uploads: Uploads, screening: Screening,
+                 inner: Mapping[Any, Handler]) -> None:
+        self._state, self._namespace, self._uploads, self._screening = state, namespace, uploads, screening
+        self._scope, self._held, self._inner = screening.scope, screening.held, dict(inner)
+        self._moves = Moves(state, namespace)
+        self.handlers: dict[Any, Handler] = {
+            Rename: self._rename, ScreenedRename: self._screened, Link: self._link, Symlink: self._symlink,
+            SetStat: self._setstat, Remove: self._remove, Rmdir: self._rmdir}
+
+    def case_of_rename(self, command: Rename) -> Case | None:
+        """For the node, after it was refused as uninspected."""
+        try:
+            return self._scope.of_move(*self._ends(command))
+        except Refuse:
+            return None
+
+    def _screened(self, command: ScreenedRename) -> Value:
+        return self._rename(Rename(command.session, command.source, command.target, command.replace), command)
+
+    def _rename(self, command: Rename, screened: ScreenedRename | None = None) -> Value:
+        if not (command.source and command.target) or (not self._scope.is_on and self._held.is_empty()):
+            return self._inner[Rename](command)
+        who, source, target = self._ends(command)
+        if (row := self._held.own(who.user, command.source, follow=False)) is not None and source.kind is None:
+            return self._rename_held(row, who, source._replace(inode=row.id, kind=FILE), target, command.replace)
+        self._moves.check(who, source, target, replace=command.replace)
+        for spot in (source, target):
+            self._uploads.check_settled(spot.parent, spot.name)
+        leaving = self._scope.below(source.inode) if source.kind == DIRECTORY and source.rule != target.rule else []
+        if any(map(self._held.at, [target.inode, *(one[0] for one in leaving if one[2] == DIRECTORY)])):
+            raise Refuse(Code.CONFLICT, _HOLDS)
+        case = self._scope.of_move(who, source, target)
+        if case.rules:
+            if source.kind != FILE:
+                raise Refuse(Code.CONFLICT, "files are inspected there; move them one by one"
+                             if source.kind == DIRECTORY else _NO_LINK)
+            verdict = screened.verdict if screened is not None and screened.version == case.version else Verdict()
+            if verdict.rule:
+                return self._screening.refuse(who, case, verdict)
+            if case.without(verdict.passed).rules:
+                raise uninspected()
+            self._screening.accept(who, case)
+        return self._inner[Rename](command)
+
+    def _rename_held(self, row: HeldFile, who: Who, source: Spot, target: Spot, replace: bool) -> Value:
+        self._moves.check(who, source, target, replace=replace)
+        if replace and (target.parent, target.name) == (row.parent, row.name):
+            return {}
+        if target.kind is not None and not replace:
+            raise Refuse(Code.EXISTS, f"{text_of(target.name)} exists")
+        self._uploads.check_unheld(target.parent, target.name)
+        if source.rule != target.rule:
+            self._moves.carry(who, source, target)
+        self._screening.record(who, self._screening.case_of_held(row), "renamed while held", path_text(target.path))
+        self._state.db.execute("UPDATE held SET parent = ?, name = ? WHERE id = ?",
+                               (target.parent, target.name, row.id))
+        self._held.record_uploader(row.id, who.user, target.parent, target.name)
+        self._namespace.fresh.renamed(who, row.id, row.name, target.name)
+        self._screening.check_release(row.id)
+        return {}
+
+    def _link(self, command: Link) -> Value:
+        value = self._inner[Link](command)
+        if self._scope.is_on and self._scope.of_move(*self._ends(command)).rules:
+            raise Refuse(Code.CONFLICT, _NO_LINK)
+        return value
+
+    def _symlink(self, command: Symlink) -> Value:
+        value = self._inner[Symlink](command)
+        if self._scope.is_on:
+            who = writer(self._state, command.session)
+            if self._scope.of_symlink(who, self._namespace.find(who.user, command.path, follow=False)):
+                raise Refuse(Code.CONFLICT, _NO_LINK)
+        return value
+
+    def _setstat(self, command: SetStat) -> Value:
+        if command.file or (own := self._own(command, follow=command.follow)) is None:
+            return self._inner[SetStat](command)
+        (who, row, spot), columns = own, columns_of(command.attrs)
+        if not spot.rights & ATTRIBUTES:  # as in name_changes.py
+            need(spot.rights, ATTRIBUTES if command.attrs.mtime is None and not self._namespace.fresh.is_on else WRITE)
+            columns.pop("mode", None)
+        check_attrs(command.attrs, uid=who.uid, gid=who.uid)
+        if command.attrs.size not in (None, row.size):
+            raise Refuse(Code.INVALID, "a size is changed by opening the file to write")
+        self._held.set(row.id, ctime=self._state.now_s, **columns)
+        self._screening.record(who, self._screening.case_of_held(row), "attributes set while held")
+        return {}
+
+    def _remove(self, command: Remove) -> Value:
+        if (own := self._own(command, follow=False)) is not None:
+            who, row, spot = own
+            if not self._namespace.fresh.may_remove(who.uid, row.id, row.name, spot.rights):
+                need(spot.rights, DELETE)
+            self._screening.drop(row, "removed while held")
+            if spot.kind is None:
+                return {"uploads": []}
+        return self._inner[Remove](command)
+
+    def _rmdir(self, command: Rmdir) -> Value:
+        if not self._held.is_empty():
+            spot = self._namespace.find(writer(self._state, command.session).user, command.path, follow=False)
+            if spot.rights & DELETE and self._held.at(spot.inode):
+                raise Refuse(Code.CONFLICT, _HOLDS)
+        return self._inner[Rmdir](command)
+
+    def _own(self, command: SetStat | Remove, *, follow: bool) -> tuple[Who, HeldFile, Spot] | None:
+        if self._held.is_empty():
+            return None
+        who = writer(self._state, command.session)
+        row = self._held.own(who.user, command.path, follow=follow)
+        return None if row is None else (who, row, self._namespace.find(who.user, command.path, follow=follow))
+
+    def _ends(self, command: Rename | Link) -> tuple[Who, Spot, Spot]:
+        who = writer(self._state, command.session)
+        source, target = (self._namespace.find(who.user, path, follow=False)
+                          for path in (command.source, command.target))
+        return who, source, target

@@ -1,0 +1,184 @@
+"""Files that were closed and wait for their verdict.
+
+Each is an inode with a version and no name: so it is kept, repaired and counted as a published file is. Its row says
+which name it is to have, and keeps all others from that name.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from contextlib import AbstractContextManager
+from typing import Any, NamedTuple
+
+from raftmft.core.command import FIFTH, SEVENTH, Attrs, Path
+from raftmft.core.commands import Publish
+from raftmft.core.fs.attributes import columns_of
+from raftmft.core.fs.namespace import FILE, Entry, Namespace, entry_of
+from raftmft.core.fs.uploads import Upload
+from raftmft.core.identity.access.permissions import Who, charge
+from raftmft.core.inspection import uploaders
+from raftmft.core.manifest import Manifest
+from raftmft.core.settings import Settings
+from raftmft.core.state import Refuse, State
+
+MAX_HELD = 10_000
+"""With so many held, clients wait for their verdicts."""
+_SELECT = ("SELECT id, parent, name, session, member, address, gid, user, passed, since_ms, error, uid, mode, atime, "
+           "mtime, size, depth, ids, digest FROM held JOIN inodes USING (id)")
+
+
+class HeldFile(NamedTuple):
+    """`passed`: the versions of the rules that accepted it at its CLOSE, in JSON. `error`: why it is still held."""
+
+    id: int
+    parent: int
+    name: bytes
+    session: int
+    member: str
+    address: str
+    uid: int
+    user: str
+    passed: str
+    since_ms: int
+    error: str
+    tree: int
+    mode: int
+    atime: int
+    mtime: int
+    size: int
+    depth: int
+    ids: bytes
+    digest: str
+
+    @property
+    def who(self) -> Who:
+        """As at its CLOSE."""
+        return Who(self.session, self.member, self.address, self.uid, self.user, 0, 1)
+
+    @property
+    def upload(self) -> Upload:
+        """One that would publish it."""
+        return Upload(self.id, self.session, self.uid, self.parent, self.name, 0, 0, 1, 0, 0, self.mode)
+
+    @property
+    def publish(self) -> Publish:
+        """The command for that."""
+        return Publish(self.session, self.id, Manifest(self.size, self.depth, self.ids), 0, self.digest,
+                       Attrs(mode=self.mode, atime=self.atime, mtime=self.mtime))
+
+    @property
+    def entry(self) -> Entry:
+        """What its uploader's STAT is told."""
+        return entry_of((self.id, FILE, self.mode, 0, 0, self.atime, self.mtime, self.size, 1, self.id), self.uid)
+
+
+class Held:
+    """`is_stirred`: one was added since a node last cleared that. `on_drop` is called with the session of each that
+    stops being held.
+    """
+
+    def __init__(self, state: State, settings: Settings, namespace: Namespace) -> None:
+        self._state, self._settings, self._namespace = state, settings, namespace
+        self.is_stirred = False
+        self.on_drop: Callable[[int], None] = lambda session: None
+
+    def count(self) -> int:
+        """How many there are."""
+        return sum(int(row[0]) for row in self._rows("SELECT count(*) FROM held"))
+
+    def is_empty(self) -> bool:
+        """Cheaper than `count`."""
+        return not self._rows("SELECT 1 FROM held LIMIT 1")
+
+    def owners(self) -> dict[int, str]:
+        """The member that each came through, oldest first."""
+        return dict(self._rows("SELECT id, member FROM held ORDER BY id"))
+
+    def page(self, limit: int) -> list[HeldFile]:
+        """Oldest first."""
+        return [HeldFile(*row) for row in self._rows(f"{_SELECT} ORDER BY id LIMIT ?", limit)]
+
+    def get(self, number: int) -> HeldFile | None:
+        """None after its verdict."""
+        return self._one("id = ?", number)
+
+    def at(self, parent: int, name: bytes | None = None) -> HeldFile | None:
+        """The one that has this name, or any in the directory."""
+        return self._one("parent = ?", parent) if name is None else self._one("parent = ? AND name = ?", parent, name)
+
+    def own(self, user: str, path: Path, *, follow: bool = True) -> HeldFile | None:
+        """The user's own, where a path leads."""
+        if self.is_empty():
+            return None
+        try:
+            spot = self._namespace.find(user, path, follow=follow)
+        except Refuse:
+            return None
+        row = self.at(spot.parent, spot.name)
+        return row if row is not None and row.uid == self._namespace.view(user).uid else None
+
+    def is_orphan(self, row: HeldFile) -> bool:
+        """Whether its home or folder was removed; or its user, unless it has a record of that user."""
+        if self._uploader(row):
+            return not self._rows("SELECT 1 FROM inodes WHERE id = ?", row.parent)
+        return not self._rows("SELECT 1 FROM users u, inodes i WHERE u.uid = ? AND i.id = ?", row.uid, row.parent)
+
+    def as_uploader(self, row: HeldFile) -> AbstractContextManager[None]:
+        """The context in which the file is judged and published: see uploaders.py."""
+        return uploaders.as_uploader(self._namespace, self._uploader(row), row.user, row.uid, row.parent)
+
+    # --- apply ---------------------------------------------------------------------------------------------------
+    def add(self, who: Who, where: tuple[int, bytes], mode: int, command: Publish, passed: tuple[int, ...]) -> None:
+        """Its id is the entry's index."""
+        state = self._state
+        number = self.add_inode(self._namespace.tree_of(where[0]), who.uid, mode, command.manifest, command.digest)
+        self.set(number, nlink=0, **columns_of(command.attrs))
+        state.db.execute("INSERT INTO held (id, parent, name, session, member, address, user, passed, since_ms, error) "
+                         "VALUES (?,?,?,?,?,?,?,?,?,'')", (number, *where, who.session, who.member, who.address,
+                                                           who.user, json.dumps(passed), state.now_ms))
+        self.record_uploader(number, who.user, *where)
+        self.is_stirred = True
+
+    def record_uploader(self, number: int, user: str, parent: int, name: bytes) -> None:
+        """Stores the groups and the mount that the user has now."""
+        if self._settings.level >= SEVENTH:
+            self._rows("UPDATE held SET uploader = ? WHERE id = ?",
+                       uploaders.describe(self._namespace, user, parent, name), number)
+
+    def removing_user(self, user: str, uid: int) -> None:
+        """Records the uploader of this user's files that have been held since before feature level 7."""
+        if self._settings.level >= SEVENTH:
+            for number, parent, name in self._rows(
+                    "SELECT id, parent, name FROM held JOIN inodes USING (id) WHERE uploader = '' AND gid = ? "
+                    "AND parent IN (SELECT id FROM inodes)", uid):
+                self.record_uploader(number, user, parent, name)
+
+    def add_inode(self, tree: int, maker: int, mode: int, content: Manifest, digest: str) -> int:
+        """A file that counts in the tree's quota."""
+        number = self._namespace.add_inode(FILE, mode, tree, maker)
+        self.set(number, size=content.size, depth=content.depth, ids=content.ids, digest=digest, version=number)
+        charge(self._state, tree, files=1, file_bytes=content.size)
+        return number
+
+    def set(self, number: int, **columns: Any) -> None:
+        """Changes its inode."""
+        self._state.db.execute(f"UPDATE inodes SET {', '.join(f'{column} = ?' for column in columns)} WHERE id = ?",
+                               (*columns.values(), number))
+
+    def drop(self, row: HeldFile) -> None:
+        """It is gone, and its quota is free."""
+        for table in ("held", "inodes"):
+            self._state.db.execute(f"DELETE FROM {table} WHERE id = ?", (row.id,))
+        charge(self._state, row.tree, files=-1, file_bytes=-row.size)
+        self.on_drop(row.session)
+
+    def _uploader(self, row: HeldFile) -> str:
+        rows = self._rows("SELECT uploader FROM held WHERE id = ?", row.id) if self._settings.level >= SEVENTH else []
+        return str(rows[0][0]) if rows else ""
+
+    def _one(self, where: str, *values: Any) -> HeldFile | None:
+        return next((HeldFile(*row) for row in self._rows(f"{_SELECT} WHERE {where} LIMIT 1", *values)), None)
+
+    def _rows(self, query: str, *values: Any) -> list[Any]:
+        return self._state.db.execute(query, values).fetchall() if self._settings.level >= FIFTH else []

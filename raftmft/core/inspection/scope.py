@@ -1,0 +1,103 @@
+"""Which rules want to see which content."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from typing import NamedTuple
+
+from raftmft.core.fs.moves import MAX_MOVED
+from raftmft.core.fs.namespace import DIRECTORY, FILE, LINK, Namespace, Spot
+from raftmft.core.fs.uploads import Upload
+from raftmft.core.identity.access.permissions import Who
+from raftmft.core.manifest import Manifest
+from raftmft.core.names import path_text, text_of
+from raftmft.core.rules.registry import Book, Facts, Rule
+from raftmft.core.rules.triggers import INSPECT
+from raftmft.core.rules.uploads import for_any_file
+from raftmft.core.state import State
+
+MAX_NAMES = 256
+"""A file with more names than this is taken to fit every pattern."""
+_BELOW = """WITH RECURSIVE below(id, name) AS (SELECT ?, x'' UNION ALL SELECT d.inode, d.name FROM below
+    JOIN dentries d ON d.parent = below.id LIMIT ?) SELECT id, name, kind, size FROM below JOIN inodes USING (id)"""
+
+
+class Case(NamedTuple):
+    """Content, and the rules that have yet to accept it. `version` is the file's, if it is published already."""
+
+    rules: list[Rule]
+    facts: Facts
+    content: Manifest
+    version: int = 0
+
+    def without(self, passed: Collection[int]) -> Case:
+        """What is left after the rules of these versions."""
+        return self._replace(rules=[rule for rule in self.rules if rule.version not in passed])
+
+
+class Scope:
+    """Reads only. A rule's conditions know a file's tree and last name, and not the directories between."""
+
+    def __init__(self, state: State, namespace: Namespace, book: Book) -> None:
+        self._state, self._namespace, self._book = state, namespace, book
+
+    @property
+    def is_on(self) -> bool:
+        """Whether any rule inspects."""
+        return bool(self._book.on(INSPECT))
+
+    def of_upload(self, who: Who, upload: Upload, content: Manifest, digest: str) -> Case:
+        """What is written under one name of a file shows under all of them."""
+        parent, name = self._namespace.where(upload.file, upload.parent, upload.name) or (upload.parent, upload.name)
+        place = self._namespace.place(who.user, parent, name)
+        facts = {**self._facts(who, place.text, content.size, place.label), "digest": digest}
+        file = upload.file or (self._namespace.lookup(parent, name) or (0,))[0]
+        rows = self._state.db.execute("SELECT name FROM dentries WHERE inode = ? LIMIT ?", (file, MAX_NAMES + 1))
+        names = [text_of(one) for one, in rows]
+        if len(names) > MAX_NAMES:
+            return Case(self._fitting(facts, "names"), facts, content)
+        found = {rule.name: rule for one in {facts["name"], *names} for rule in self._fitting({**facts, "name": one})}
+        return Case([found[one] for one in sorted(found)], facts, content)
+
+    def of_move(self, who: Who, source: Spot, target: Spot) -> Case:
+        """Of a new name for what is there: the rules that fit it and did not fit the old one."""
+        version, content, digest = self._namespace.content(source.inode) or (0, Manifest(0), "")
+        before, after = (self._facts(who, path_text(spot.path), content.size) for spot in (source, target))
+        rules = self._gained(source.kind, before, after)
+        if source.kind == DIRECTORY and source.tree != target.tree:
+            among = [rule for rule in self._book.on(INSPECT) if not self._book.unmet(for_any_file(rule), after)]
+            for _, name, kind, size in self.below(source.inode) if among else ():
+                own = {"name": text_of(name), "size": size}
+                if rules := self._gained(kind, before | own, after | own, among):
+                    break
+        return Case(rules, {**after, "before": before["path"], "digest": digest}, content, version)
+
+    def of_delivery(self, facts: Facts, content: Manifest, source: Facts | None = None, version: int = 0) -> Case:
+        """Of what a rule delivers. Content that is copied or moved from `source` is not shown again to an inspection
+        rule that applied there when this `version` of it was published.
+        """
+        rules = [rule for rule in self._fitting(facts)
+                 if source is None or rule.version > version or self._book.unmet(rule, source)]
+        return Case(rules, facts, content)
+
+    def of_symlink(self, who: Who, spot: Spot) -> list[Rule]:
+        """A link may come to lead to any content, of any size."""
+        return self._gained(LINK, {}, self._facts(who, path_text(spot.path), 0))
+
+    def below(self, directory: int) -> list[tuple[int, bytes, int, int]]:
+        """(inode, name, kind, size) of it and all in it, as far as one rename can take that to another tree."""
+        return self._state.db.execute(_BELOW, (directory, MAX_MOVED + 1)).fetchall()
+
+    def _gained(self, kind: int | None, before: Facts, after: Facts, among: Sequence[Rule] = ()) -> list[Rule]:
+        if kind == LINK:
+            return self._fitting(after, "min_bytes", "max_bytes", among=among)
+        if kind != FILE:
+            return []
+        return [rule for rule in self._fitting(after, among=among) if self._book.unmet(rule, before)]
+
+    def _fitting(self, facts: Facts, *ignored: str, among: Sequence[Rule] = ()) -> list[Rule]:
+        return [rule for rule in among or self._book.on(INSPECT)
+                if not self._book.unmet(rule._replace(spec=rule.spec | dict.fromkeys(ignored)), facts)]
+
+    def _facts(self, who: Who, path: str, size: int, label: str | None = None) -> Facts:
+        return self._book.facts(user=who.user, address=who.address, path=path, size=size, file=label or "")

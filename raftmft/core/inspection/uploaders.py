@@ -1,0 +1,51 @@
+"""What a held file remembers of its uploader. Feature level 7.
+
+The upload was acknowledged, so it must outlive its user, as published files in a folder do. And it must not escape an
+inspection rule for a group because the user or the group was removed while it waited. So each held file records its
+uploader's groups and mount, and is judged and published as if these still existed.
+"""
+
+from __future__ import annotations
+
+import json
+from contextlib import AbstractContextManager, nullcontext
+
+from raftmft.core.fs.namespace import VIRTUAL, Namespace
+from raftmft.core.identity.access.fields import Fields
+from raftmft.core.identity.access.profiles import Profile
+from raftmft.core.identity.access.rights import ALL
+from raftmft.core.identity.access.views import Mount, Rule, View
+from raftmft.core.names import bytes_of, path_text
+
+
+def describe(namespace: Namespace, user: str, parent: int, name: bytes) -> str:
+    """Returns the JSON to store with a file that this user has put at this name."""
+    profile = namespace.profiles.of(user)
+    mount = profile.view.rule(_names(namespace.place(user, parent, name).text)).mount
+    return json.dumps({"groups": sorted(profile.groups), "at": path_text(mount.at), "below": path_text(mount.below)})
+
+
+def as_uploader(namespace: Namespace, stored: str, user: str, uid: int, parent: int) -> AbstractContextManager[None]:
+    """Within the block, `user` is in the stored groups too. A user who was removed can write to the folder."""
+    if not stored:
+        return nullcontext()
+    uploader, profile = json.loads(stored), namespace.profiles.get(user)
+    if profile is None or profile.view.uid != uid:  # a new user of the same name is someone else
+        profile = Profile(_view_of_removed(namespace, uploader, uid, parent), {}, {})
+    groups: dict[str, Fields] = {group: {} for group in uploader["groups"]} | profile.groups
+    return namespace.profiles.replaced(user, Profile(profile.view, profile.own, groups))
+
+
+def _view_of_removed(namespace: Namespace, uploader: dict[str, str], uid: int, parent: int) -> View:
+    for tree, folder in namespace.profiles.catalog.rows(
+            "SELECT id, name FROM folders WHERE id = (SELECT uid FROM inodes WHERE id = ?)", parent):
+        # The directory may have been moved out of the part that was mounted.
+        for at, below in ((_names(uploader["at"]), _names(uploader["below"])), ((folder.encode(),), ())):
+            view = View(uid, VIRTUAL, [Rule(Mount(at, tree, tree, folder, below), at, ALL)])
+            if namespace.place(view, parent, b"").rights:
+                return view
+    return View(uid, VIRTUAL)
+
+
+def _names(text: str) -> tuple[bytes, ...]:
+    return tuple(name for name in bytes_of(text).split(b"/") if name)

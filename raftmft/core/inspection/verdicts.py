@@ -1,0 +1,241 @@
+"""What becomes of an upload: published, held back, refused, or put into quarantine.
+
+A refusal is recorded, so it is no Rejection: the command's value has "refused", with the line for the client.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Any
+
+from raftmft.core.audit.log import AuditWriter
+from raftmft.core.commands import Publish
+from raftmft.core.fs.namespace import FILE, FILE_MODE, Namespace
+from raftmft.core.fs.partials import Partials
+from raftmft.core.fs.publish import Publisher
+from raftmft.core.fs.uploads import Upload, Uploads
+from raftmft.core.identity.access.fields import FOLDER
+from raftmft.core.identity.access.permissions import Who, writer
+from raftmft.core.identity.access.rights import WRITE
+from raftmft.core.inspection.pending import MAX_HELD, Held, HeldFile
+from raftmft.core.inspection.scope import Case, Scope
+from raftmft.core.names import MAX_NAME_BYTES, bytes_of, clipped, text_of
+from raftmft.core.outcome import Code
+from raftmft.core.rules.registry import Book
+from raftmft.core.rules.triggers import INSPECT
+from raftmft.core.screening_commands import HeldDecide, HeldVerdict, ScreenedPublish, Verdict
+from raftmft.core.settings import Settings
+from raftmft.core.state import Refuse, State
+
+Value = dict[str, Any]
+Handler = Callable[[Any], Value]
+IN_DOUBT = "the file could not be inspected, and is not accepted; try again later"
+
+
+def uninspected() -> Refuse:
+    """The node asks for the case again when it hears this."""
+    return Refuse(Code.UNINSPECTED, "the rules of inspection or the file changed meanwhile; try again")
+
+
+class Screening:
+    """`publish` is the handler of Publish that this stands in front of."""
+
+    def __init__(self, state: State, settings: Settings, namespace: Namespace, partials: Partials, uploads: Uploads,
+                 publisher: Publisher, publish: Handler, book: Book, audit: AuditWriter) -> None:
+        self._state, self._namespace, self._partials, self._uploads = state, namespace, partials, uploads
+        self._publisher, self._publish, self._book, self._audit = publisher, publish, book, audit
+        self._settings = settings
+        self.scope, self.held = Scope(state, namespace, book), Held(state, settings, namespace)
+        self.handlers: dict[Any, Handler] = {Publish: self._plain, ScreenedPublish: self._screened,
+                                             HeldVerdict: self._judged, HeldDecide: self._decided}
+
+    # --- cases, for the node -------------------------------------------------------------------------------------
+    def case_of_publish(self, command: Publish) -> Case | None:
+        """With the rules that the client must wait for; None if no rule fits, or the command is void anyway."""
+        if not self.scope.is_on:
+            return None
+        try:
+            _, upload, case = self._look(command)
+        except Refuse:
+            return None
+        return self._awaited(command, upload, case) if case.rules else None
+
+    def case_of_held(self, row: HeldFile) -> Case:
+        """By the rules as they are now."""
+        content = row.publish.manifest
+        if self.held.is_orphan(row):
+            return Case([], {"path": text_of(row.name), "file": "", "folder": "", "digest": row.digest}, content)
+        with self.held.as_uploader(row):
+            return self.scope.of_upload(row.who, row.upload, content, row.digest).without(json.loads(row.passed))
+
+    def _look(self, command: Publish) -> tuple[Who, Upload, Case]:
+        who = writer(self._state, command.session)
+        upload = self._uploads.live(command.upload, who.session)
+        return who, upload, self.scope.of_upload(who, upload, command.manifest, command.digest)
+
+    def _awaited(self, command: Publish, upload: Upload, case: Case) -> Case:
+        """Only a whole new content can be held: an fsync and a change in place stand on the version that is there."""
+        if command.goes_on or (upload.file and not upload.truncate) or self.held.count() >= MAX_HELD:
+            return case
+        return case._replace(rules=[rule for rule in case.rules if not rule.spec.get("hold")])
+
+    # --- at CLOSE ------------------------------------------------------------------------------------------------
+    def _plain(self, command: Publish) -> Value:
+        if self.scope.is_on and self._look(command)[2].rules:
+            raise uninspected()
+        return self._publish(command)
+
+    def _screened(self, screened: ScreenedPublish) -> Value:
+        command = Publish(screened.session, screened.upload, screened.manifest, screened.placement, screened.digest,
+                          screened.attrs, screened.base, screened.goes_on)
+        (who, upload, case), verdict = self._look(command), screened.verdict
+        self._publisher.check(command, who)
+        if verdict.rule:
+            self._end(upload)
+            return self.refuse(who, case, verdict)
+        left = case.without(verdict.passed)
+        if not left.rules:
+            self.accept(who, case)
+            return self._publish(command)
+        if self._awaited(command, upload, left).rules:
+            raise uninspected()
+        with self._attempt(keep=False):  # what would keep it from being published, the client is to hear now
+            self._publisher.write(command, who, upload)
+        parent, name = self._namespace.where(upload.file, upload.parent, upload.name) or (upload.parent, upload.name)
+        self._end(upload)
+        self._namespace.room(who, self._namespace.tree_of(parent)).check(command.manifest.size)
+        self.held.add(who, (parent, name), upload.mode, command, verdict.passed)
+        self._namespace.fresh.published(who, self._state.index, name, WRITE)
+        self.record(who, case, f"held as {self._state.index} for {', '.join(rule.name for rule in left.rules)}")
+        return {}
+
+    def _end(self, upload: Upload) -> None:
+        if self._partials.release(upload.id) is not None:
+            self._partials.drop(upload.uid, upload.parent, upload.name)
+        self._uploads.revoke(upload.id)
+
+    # --- of held files -------------------------------------------------------------------------------------------
+    def _judged(self, command: HeldVerdict) -> Value:
+        """A held file was acknowledged: if it cannot go where its verdict sends it, it stays."""
+        row, verdict = self._known(command.held), command.verdict
+        case, error = self.case_of_held(row), ""
+        if self.held.is_orphan(row):
+            self.drop(row, "dropped: its user or folder was removed")
+        elif verdict.is_doubt:
+            error = verdict.text
+        elif not verdict.rule and case.without(verdict.passed).rules:
+            raise uninspected()
+        else:
+            try:
+                with self._attempt(keep=True):
+                    if verdict.rule:
+                        self.held.drop(row)
+                        self._put_away(row.who, case, verdict)
+                    else:
+                        self.accept(row.who, case)
+                        self._release(row)
+            except Refuse as refusal:
+                error = refusal.rejection.text
+        if error and error != row.error:
+            self._state.db.execute("UPDATE held SET error = ? WHERE id = ?", (error, row.id))
+            self.record(row.who, case, f"still held: {error}")
+        return {}
+
+    def _decided(self, command: HeldDecide) -> Value:
+        row = self._known(command.held)
+        self._audit.admin(f"inspection {'release' if command.release else 'drop'} {row.id}", actor=command.actor)
+        if not command.release:
+            self.drop(row, f"dropped by {command.actor}")
+        elif self.held.is_orphan(row):
+            raise Refuse(Code.CONFLICT, "its user or folder was removed; drop it")
+        else:
+            self.record(row.who, self.case_of_held(row), f"released without a verdict by {command.actor}")
+            self._release(row)
+        return {"id": row.id}
+
+    def check_release(self, number: int) -> None:
+        """Raises Refuse if it could not be published now."""
+        with self._attempt(keep=False):
+            self.held.drop(row := self._known(number))
+            self._publisher.write(row.publish, row.who, row.upload)
+
+    def drop(self, row: HeldFile, why: str) -> None:
+        """With its record."""
+        self.record(row.who, self.case_of_held(row), why)
+        self.held.drop(row)
+
+    def _release(self, row: HeldFile) -> None:
+        with self.held.as_uploader(row):
+            self.held.drop(row)
+            self._publisher.finish(row.publish, row.who, row.upload, row.id)
+
+    def _known(self, number: int) -> HeldFile:
+        if (row := self.held.get(number)) is None:
+            raise Refuse(Code.NOT_FOUND, f"no file is held as {number}; see raftmft inspection list")
+        return row
+
+    # --- leaves --------------------------------------------------------------------------------------------------
+    def accept(self, who: Who, case: Case) -> None:
+        """Records that all its rules did."""
+        names = ", ".join(rule.name for rule in case.rules)
+        self.record(who, case, f"accepted by {names}" if names else "accepted: no rule fits it any more")
+
+    def refuse(self, who: Who, case: Case, verdict: Verdict) -> Value:
+        """For a client that waits. It is not told what is wrong with an inspector."""
+        if verdict.is_doubt:
+            self.record(who, case, f"not inspected by {verdict.text}")
+            return {"refused": IN_DOUBT}
+        try:
+            self._put_away(who, case, verdict)
+        except Refuse as refusal:
+            self.record(who, case, f"refused by {verdict.text} ({refusal.rejection.text})")
+        return {"refused": f"the file is refused: {clipped(verdict.reason)}"}
+
+    def record(self, who: Who, case: Case, outcome: str, target: str | None = None) -> None:
+        """One audit record."""
+        facts = case.facts
+        self._audit.record(INSPECT, user=who.user, path=facts["path"], member=who.member, address=who.address,
+                           target=target or (facts["file"] if facts["folder"] else None), session=who.session,
+                           size=case.content.size, digest=facts["digest"], outcome=clipped(outcome, 512))
+
+    def _put_away(self, who: Who, case: Case, verdict: Verdict) -> None:
+        """Raises Refuse, with nothing changed, if the rule's quarantine does not take it."""
+        rule, namespace = self._book.all.get(verdict.rule), self._namespace
+        if not (folder := rule and rule.spec.get("quarantine")):
+            self.record(who, case, f"refused by {verdict.text}")
+            return
+        name = (f"{self._state.index}-{who.user}-".encode() + bytes_of(case.facts["name"]))[:MAX_NAME_BYTES]
+        try:
+            namespace.profiles.catalog.require(FOLDER, str(folder))
+            (root,) = self._state.db.execute("SELECT id FROM folders WHERE name = ?", (str(folder),)).fetchone()
+            namespace.room(who, root).check(case.content.size, 1)
+            if namespace.lookup(root, name) is not None:
+                raise Refuse(Code.EXISTS, f"{text_of(name)} exists")
+        except Refuse as refusal:
+            raise Refuse(Code.CONFLICT, f"the quarantine does not take it: {refusal.rejection.text}") from None
+        self._partials.drop_all(parent=root, name=name)
+        namespace.add_name(root, name, self.held.add_inode(root, 0, FILE_MODE, case.content, case.facts["digest"]),
+                           FILE)
+        namespace.changed(root)
+        self.record(who, case, f"quarantined by {verdict.text}", f"/:{folder}/{text_of(name)}")
+
+    @contextmanager
+    def _attempt(self, *, keep: bool) -> Iterator[None]:
+        """What the block changes is undone if it refuses, and without `keep` in any case."""
+        db, mark = self._state.db, self._state.mark()
+
+        def undo() -> None:
+            db.execute("ROLLBACK TO attempt")
+            self._state.rewind(mark)
+            self._settings.forget()
+
+        db.execute("SAVEPOINT attempt")  # it ends with that of the entry
+        try:
+            yield
+        except Refuse:
+            undo()
+            raise
+        if not keep:
+            undo()

@@ -1,0 +1,527 @@
+"""The replicated state machine: committed entries in, outcomes out, the same on every member.
+
+`apply_batch` is deterministic (no clock, no randomness: the time comes with the entries) and total. A handler that
+refuses gives a Rejection; one that fails for any reason of its own gives Rejection(INTERNAL) on every member, loudly.
+In both cases its savepoint is rolled back. Only trouble of this host (I/O, memory, a damaged file) propagates: then
+the transaction is rolled back, the machine takes no more entries, and the node must stop.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import sqlite3
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from raftmft.core import arrival_commands as a
+from raftmft.core import commands as c
+from raftmft.core import features
+from raftmft.core import rule_commands as r
+from raftmft.core.audit.archive import Custody
+from raftmft.core.audit.log import AuditLog, AuditWriter
+from raftmft.core.evidence_commands import AuditPack
+from raftmft.core.features import Features
+from raftmft.core.fs.browser import Inspection
+from raftmft.core.fs.copy_data import Copies
+from raftmft.core.fs.directory_limits import DirectoryLimits
+from raftmft.core.fs.fresh_uploads import FreshUploads
+from raftmft.core.fs.home_content import References
+from raftmft.core.fs.name_changes import Tree
+from raftmft.core.fs.namespace import Namespace
+from raftmft.core.fs.opens import Opens
+from raftmft.core.fs.partials import Partials
+from raftmft.core.fs.publish import Publisher
+from raftmft.core.fs.tree_removal import TreeRemoval
+from raftmft.core.fs.uploads import Uploads
+from raftmft.core.identity.access.catalog import Catalog
+from raftmft.core.identity.access.profiles import Profiles
+from raftmft.core.identity.admins.accounts import Admins
+from raftmft.core.identity.admins.sign_ins import SignIns
+from raftmft.core.identity.admins.tokens import AdminTokens
+from raftmft.core.identity.brute_force import Guessing
+from raftmft.core.identity.config_changes import Arranging
+from raftmft.core.identity.credentials.bans import Bans
+from raftmft.core.identity.credentials.host_keys import ALGORITHMS_KEY, HostKeys
+from raftmft.core.identity.credentials.totp import Totp
+from raftmft.core.identity.credentials.user_cas import UserCas
+from raftmft.core.identity.managers import Managers
+from raftmft.core.identity.plans import Plans
+from raftmft.core.identity.rehearsal import copy_configuration
+from raftmft.core.identity.sessions import Sessions
+from raftmft.core.identity.staging import Staging
+from raftmft.core.identity.subdirectories import Subdirectories
+from raftmft.core.identity.users import Users
+from raftmft.core.inspection.guards import Guards
+from raftmft.core.inspection.verdicts import Screening
+from raftmft.core.machine import database
+from raftmft.core.machine.database import discard, open_reader
+from raftmft.core.machine.divergence import POINT_EVERY
+from raftmft.core.machine.outcome_cache import Dedup
+from raftmft.core.members.admission import Admission
+from raftmft.core.members.certificates import Certificates
+from raftmft.core.members.recovery import Refounding
+from raftmft.core.members.registry import Members
+from raftmft.core.members.rejoin import Returning
+from raftmft.core.members.upgrade import Upgrading
+from raftmft.core.members.writers import Writers
+from raftmft.core.options import Options
+from raftmft.core.outcome import Code, Outcome, Rejection
+from raftmft.core.retention.enforcement.gate import Keeping, Protected
+from raftmft.core.retention.enforcement.policies import Policies
+from raftmft.core.retention.management import Retention
+from raftmft.core.rules.actions.files import FileActions
+from raftmft.core.rules.actions.senders import Senders
+from raftmft.core.rules.actions.targets import Targets
+from raftmft.core.rules.actions.tombstones import Tombstones
+from raftmft.core.rules.events import Events
+from raftmft.core.rules.move_budget import MoveBudget
+from raftmft.core.rules.registry import Book
+from raftmft.core.rules.triggers import Triggers
+from raftmft.core.safety_commands import PlanStart, PlanStep
+from raftmft.core.screening_commands import MemberWrites
+from raftmft.core.settings import Settings
+from raftmft.core.state import Mark, Refuse, State
+from raftmft.core.tenant_commands import Arrange, Guessed, PasswordChange, Stage
+from raftmft.errors import ProgramTooOld, RaftmftError
+
+log = logging.getLogger(__name__)
+
+MAX_TIME_MS = 1 << 53
+"""A stamp beyond this (the year 287,000) is cut: it would not fit the database."""
+_ENDS_EPOCH = (c.MemberBoot, c.ExpireMember, c.MemberRemove, c.MemberReturn)
+SWEEP_EVERY_MS = 60_000
+"""How often, in state time, partials and unreported reads are looked through for what is due."""
+
+
+@dataclass(slots=True)
+class Entry:
+    """One committed entry of the Raft log: its index, the leader's stamp in ms, and the command."""
+
+    index: int
+    stamp_ms: int
+    envelope: c.Envelope
+
+
+class Machine:
+    """The state of one member. One thread uses it: reads happen between batches."""
+
+    def __init__(self, path: str, *, encode_outcome: Callable[[Outcome], bytes],
+                 decode_outcome: Callable[[bytes], Outcome], known: Features | None = None) -> None:
+        """Opens the state at `path`, or makes an empty one; `known`: the feature levels that the program knows. Raises
+        CorruptFile, ProgramTooOld.
+        """
+        self.path = path
+        self._encode, self._decode = encode_outcome, decode_outcome
+        self._known = known or features.CURRENT
+        self._db = database.open_state(path, self._known)
+        self._failed = False
+        self.on_point: Callable[[int, bytes], None] | None = None
+        """Called with (point, chain); it must neither block nor raise."""
+        self._state = state = State(self._db)
+        self._dedup = Dedup(self._db)
+        audit = AuditWriter(state)
+        self.audit = AuditLog(self._db)
+        self.settings = Settings(state)
+        self.admin_tokens = AdminTokens(state, self.settings, audit)
+        self.options = Options(state, self.settings, audit)
+        self.admins = Admins(state, self.settings, audit)
+        self.sign_ins = SignIns(state, self.settings, self.options, self.admins, audit)
+        self.host_keys = HostKeys(state, self.settings, lambda: self.options.get(ALGORITHMS_KEY), audit)
+        self.catalog = Catalog(state, self.settings)
+        self.profiles = Profiles(state, self.catalog, self.options)
+        self.managers = Managers(state, self.catalog)
+        self.namespace = Namespace(state, self.profiles, Keeping(state, Policies(state, self.settings), audit),
+                                   FreshUploads(state, self.settings, self.options),
+                                   DirectoryLimits(state, self.settings, self.options, self.catalog))
+        self.tombstones = Tombstones(state, self.namespace)
+        self.inspection = Inspection(state, self.namespace)
+        self.references = References(self._db)
+        self.partials = Partials(state, self.namespace, audit)
+        self.uploads = Uploads(state, self.settings, self.namespace, self.partials, audit)
+        self.opens = Opens(state, self.options, self.namespace, audit)
+        self.retention = Retention(state, self.namespace, self.inspection, self.partials, self.uploads, audit)
+        self.bans = Bans(state, audit)
+        self.guessing = Guessing(state, self.catalog, self.options, self.bans)
+        self.totp = Totp(state, self.settings, audit)
+        self.sessions = Sessions(state, self.uploads, self.opens, self.bans, self.totp, self.profiles, self.options,
+                                 self.guessing, audit)
+        self.certificates = Certificates(state, self.settings, audit)
+        self.members = Members(state, self.settings, self.sessions, self.certificates, audit)
+        self.writers = Writers(state, self.settings)
+        self.admission = Admission(state, self.members, self.certificates, audit)
+        self.users = Users(state, self.namespace, self.partials, self.sessions, audit)
+        self._staging = Staging(state)
+        self.arranging = Arranging(state, self.namespace, self.users, self.managers, self._staging,
+                                   TreeRemoval(state, self.namespace, self.partials), self.guessing.set_option, audit)
+        self.user_cas = UserCas(state, audit)
+        self.custody = Custody(state, self.settings, self.uploads, audit)
+        self.rules = Book(state, self.settings, self.profiles, audit)
+        self.events = Events(state, self.settings, self.options, self.members, self.rules, audit)
+        self.triggers = Triggers(state, self.namespace, self.rules, self.events)
+        audit.listener = self.triggers.recorded
+        upgrading = Upgrading(state, self.settings, self.members, self._known, self.options,
+                              self.namespace.directories, audit)
+        publisher = Publisher(state, self.namespace, self.partials, self.uploads, audit)
+        tree = Tree(state, self.namespace, self.partials, self.uploads, audit)
+        copies = Copies(state, self.namespace, self.partials, self.uploads, audit)
+        self._handlers: dict[type[c.Command], Callable[[Any], dict[str, Any]]] = {
+            c.NoOp: _nothing,
+            c.Bootstrap: self.members.bootstrap,
+            c.Refound: Refounding(state, self.settings, self.members, audit).refound,
+            c.MemberBoot: self.members.boot,
+            c.ExpireMember: self.members.expire,
+            MemberWrites: self.writers.add,
+            c.MemberAdmit: self.admission.admit,
+            c.MemberReturn: Returning(state, self.settings, self.members, self.certificates, audit).take_back,
+            c.MemberReady: self.members.ready,
+            c.MemberSet: self.members.set,
+            c.MemberZone: self.members.set_zone,
+            c.MemberRemove: self.members.remove,
+            c.KeyRotate: self.certificates.rotate,
+            c.HostKeyChange: self.host_keys.change,
+            c.FeatureRaise: upgrading.raise_level,
+            c.TokenCreate: self.admission.create_token,
+            c.CertAdd: self.certificates.add_command,
+            c.CertRetire: self.certificates.retire,
+            c.CertRevoke: self.certificates.revoke,
+            c.UserAdd: self.users.add,
+            c.UserSet: self.users.set,
+            c.UserRemove: self.users.remove,
+            c.UserKeyAdd: self.users.add_key,
+            c.UserKeyRemove: self.users.remove_key,
+            c.UserCaAdd: self.user_cas.add,
+            c.UserCaRemove: self.user_cas.remove,
+            c.UserCaRevoke: self.user_cas.revoke,
+            **self.totp.handlers,
+            **self.retention.handlers,
+            c.TotpTry: self.sessions.attempt,
+            c.Login: self.sessions.login,
+            c.LoginRefused: self.sessions.login_refused,
+            c.Logout: self.sessions.logout,
+            c.SessionKill: self.sessions.kill,
+            c.OpenRead: self.opens.open,
+            c.ReadEnd: self.opens.read_end,
+            c.RecordOpens: self.opens.record,
+            a.ReadReport: self.opens.report,
+            a.TombstonesExpire: self.tombstones.expire,
+            c.BeginUpload: self.triggers.beginning(self.uploads.begin),
+            c.Checkpoint: self.uploads.checkpoint,
+            c.Publish: self.triggers.publishing(publisher.publish),
+            c.EndUpload: self.triggers.ending(self.uploads.end),
+            c.Mkdir: tree.mkdir,
+            c.Rmdir: tree.rmdir,
+            c.Remove: tree.remove,
+            c.Rename: tree.rename,
+            c.SetStat: tree.setstat,
+            c.Symlink: tree.symlink,
+            c.Link: tree.link,
+            c.CopyData: copies.copy,
+            c.ConfigSet: self.guessing.set_option,
+            c.BanAdd: self.sessions.ban,
+            c.BanRemove: self.bans.remove,
+            c.AdminTokenAdd: self.admin_tokens.add,
+            c.AdminTokenRemove: self.admin_tokens.remove,
+            **self.admins.handlers,
+            **self.custody.handlers,
+            **self.sign_ins.handlers,
+            r.RuleSet: self.rules.set,
+            r.Happened: self.triggers.happened,
+            r.EventStep: self.events.step,
+            r.EventsTake: self.events.take,
+            r.EventRetry: self.events.retry,
+            a.EventProgress: self.events.save_progress,
+            Arrange: self.arranging.arrange,
+            Stage: self._staging.stage,
+            PasswordChange: self.arranging.change_password,
+            Guessed: self.guessing.guessed,
+        }
+        for kind in (c.UserAdd, c.UserSet, c.UserRemove, c.UserKeyAdd, c.UserKeyRemove, c.UserTotp, c.SessionKill):
+            self._handlers[kind] = self.managers.guarded(self._handlers[kind])
+        self.screening = Screening(state, self.settings, self.namespace, self.partials, self.uploads, publisher,
+                                   self._handlers[c.Publish], self.rules, audit)
+        self.guards = Guards(state, self.namespace, self.uploads, self.screening, self._handlers)
+        self._handlers |= self.screening.handlers | self.guards.handlers
+        self.screening.held.on_drop = self.events.held_file_left
+        self.users.on_remove = self.screening.held.removing_user
+        self.senders = Senders(state, self.namespace, self.tombstones, self.uploads, self.opens, self.events,
+                               self.screening, audit, self._handlers)
+        targets = Targets(state, self.namespace, self.partials, self.uploads, audit)
+        self.file_actions = FileActions(state, self.namespace, targets, self.uploads, self.tombstones, self.rules,
+                                        self.events, self.triggers, self.screening, audit)
+        self._handlers |= self.senders.handlers
+        self._handlers |= {r.EventFile: self.file_actions.apply_level_5, a.EventAction: self.file_actions.apply}
+        self._handlers |= MoveBudget(state, self.settings, self.namespace, self.rules, self._handlers).handlers
+        self._handlers |= Subdirectories(state, self.namespace, self.retention.shelves, audit, self._handlers).handlers
+        self.plans = Plans(state, self.settings, self._staging, self.arranging, self._handlers, audit)
+        self._handlers |= {PlanStart: self.plans.start, PlanStep: self.plans.step}
+
+    # --- read side -----------------------------------------------------------------------------------------------
+    @property
+    def applied(self) -> int:
+        """The Raft index of the last entry whose batch is committed to the database."""
+        return self._state.applied
+
+    @property
+    def now_ms(self) -> int:
+        """The state's time: the latest stamp applied. It never goes back."""
+        return self._state.now_ms
+
+    @property
+    def is_bootstrapped(self) -> bool:
+        """True once the cluster was made; then `settings` has its name, keys and number of copies."""
+        return self.settings.is_bootstrapped
+
+    def digest(self) -> str:
+        """SHA-256 (hex) of the whole state: equal on all members at equal `applied`. See schema.digest for its cost."""
+        return database.digest(self._db, self._known)
+
+    def copy_to(self, path: str) -> int:
+        """A whole copy of the state as of one moment, in a new file at `path`; the Raft index it is of. For a thread:
+        batches go on being applied meanwhile. The copy is not synced.
+        """
+        return database.copy(self.path, path)
+
+    def check(self, path: str) -> None:
+        """Raises what `load` would raise because of what the file holds; nothing is changed."""
+        database.check_format(path, self._known)
+
+    def load(self, path: str) -> None:
+        """Takes the state in the file at `path`, made by `copy_to` on any member, in place of the present one. The file
+        is moved. Raises CorruptFile if it is no state, OSError: then the machine must not be used any more; and as
+        `check` does.
+        """
+        self.check(path)
+        self._failed = True  # until it ends well
+        self._db.close()
+        database.discard(self.path)  # with the old file's side files, which would be taken for the new one's
+        os.rename(path, self.path)
+        self._db = database.open_state(self.path, self._known)
+        self._reload()
+        self._failed = False
+
+    def load_configuration(self, reader: sqlite3.Connection) -> None:
+        """Makes this machine, which is in memory, a copy of another one's configuration (rehearsal.py)."""
+        copy_configuration(reader, self._db)
+        self._reload()
+
+    def abandon(self) -> None:
+        """Closes the database without syncing it: for a machine in memory."""
+        self._db.close()
+
+    def _reload(self) -> None:
+        """Another state stands in the database than before."""
+        self._state.reopen(self._db)
+        self._dedup = Dedup(self._db)
+        self.audit = AuditLog(self._db)
+        self.references = References(self._db)
+        self.profiles.forget()
+        self.rules.forget()
+        self._forget()
+
+    def close(self) -> None:
+        """Closes the file. When this returns, all that was applied is on disk, and the node may call its stop clean.
+
+        Raises RaftmftError if a batch failed earlier, OSError if a sync fails: then the next start must `discard`.
+        """
+        if self._failed:
+            self._db.close()
+            raise RaftmftError(f"the state {self.path} failed earlier; discard it at the next start")
+        database.close_synced(self._db, self.path)
+
+    # --- apply ---------------------------------------------------------------------------------------------------
+    def apply_batch(self, entries: Sequence[Entry]) -> list[Outcome]:
+        """Applies committed entries, in index order, in one transaction; one outcome for each entry given. Before the
+        first entry beyond a point (core/machine/divergence.py) that transaction ends, `on_point` is called, and another
+        begins.
+
+        The caller bounds the batch (an entry costs about 50 us). An entry at or below `applied` is skipped: it gives
+        its stored outcome if there is one, else Rejection(STALE_COMMAND). When this returns, the batch is committed
+        to the database (not synced). If it raises, nothing of the transaction is, and the node must stop: ProgramTooOld
+        if an entry raises the feature level above what the program knows.
+        """
+        known, first = self._state.index // POINT_EVERY, 0
+        if not entries or entries[-1].index // POINT_EVERY == known:
+            return self._transact(entries)
+        outcomes: list[Outcome] = []
+        for at, entry in enumerate(entries):
+            if (passed := entry.index // POINT_EVERY) > known:
+                outcomes += self._transact(entries[first:at])
+                known, first = passed, at
+                if self.on_point is not None:
+                    self.on_point(passed * POINT_EVERY, self._state.chain)
+        return outcomes + self._transact(entries[first:])
+
+    def _transact(self, entries: Sequence[Entry]) -> list[Outcome]:
+        if self._failed:
+            raise RaftmftError(f"the state {self.path} failed earlier; stop the node")
+        state, db = self._state, self._db
+        try:
+            db.execute("BEGIN")
+            outcomes = [self._apply(entry) if entry.index > state.index else self._skipped(entry)
+                        for entry in entries]
+            self._dedup.save()
+            state.save()
+            db.execute("COMMIT")
+        except BaseException as error:
+            self._failed = True
+            self._roll_back()
+            if isinstance(error, sqlite3.OperationalError):
+                raise RaftmftError(f"{self.path} cannot be written ({error}): look after the disk and its free space; "
+                                   "the node goes on when it is started again") from error
+            raise
+        state.applied = state.index
+        return outcomes
+
+    def _apply(self, entry: Entry) -> Outcome:
+        state = self._state
+        level = self._known.level_of(type(entry.envelope.command))
+        if level > self.settings.level:
+            # A member of an older version cannot even decode it, so that it must not leave a trace: no index, no time.
+            return Outcome(entry.index, {}, Rejection(
+                Code.CONFLICT, features.not_yet(level, self.settings.level)))
+        if type(entry.envelope.command) is AuditPack:
+            state.save_audit()  # on a member that catches up, what is packed may be of this very batch
+        state.index, state.stamp_ms = entry.index, min(entry.stamp_ms, MAX_TIME_MS)
+        if entry.stamp_ms > state.now_ms:
+            state.now_ms = min(entry.stamp_ms, MAX_TIME_MS)
+        if state.now_ms >= state.next_sweep_ms:
+            self._sweep()
+        envelope = entry.envelope
+        command, identity = envelope.command, envelope.id
+        kind = type(command)
+        # What makes the cluster or an epoch stands before any id can be valid, and is harmless to repeat.
+        if identity is None or kind is c.Bootstrap or kind is c.MemberBoot:
+            if kind is c.NoOp:
+                return Outcome(entry.index)
+            outcome, encoded = self._run(entry.index, command)
+        elif (known := self._dedup.look_up(identity, envelope.acked_below)) is None:
+            outcome, encoded = self._run(entry.index, command)
+            self._dedup.store(identity, encoded)
+        elif isinstance(known, Rejection):
+            outcome = Outcome(entry.index, {}, known)
+            encoded = self._encode(outcome)
+        else:
+            outcome, encoded = self._decode(known), known
+        state.extend_chain(encoded)
+        return outcome
+
+    def _run(self, index: int, command: c.Command) -> tuple[Outcome, bytes]:
+        """Applies one command in a savepoint; its outcome, and that encoded."""
+        kind = type(command)
+        if kind is c.NoOp:
+            outcome = Outcome(index)
+            return outcome, self._encode(outcome)
+        db = self._db
+        mark = self._state.mark()
+        epoch = self.members.epoch(command.member) if isinstance(command, _ENDS_EPOCH) else 0
+        db.execute("SAVEPOINT entry")
+        try:
+            outcome = Outcome(index, self._handlers[kind](command))
+            encoded = self._encode(outcome)
+        except Refuse as refusal:
+            outcome = Outcome(index, {}, refusal.rejection)
+            self._undo(mark)
+            if isinstance(refusal, Protected):
+                self.namespace.keeping.record_refusal(command, refusal)
+            if refusal.cleanup is not None:
+                self._contain("the clean-up", refusal.cleanup)
+            encoded = self._encode(outcome)
+        except Exception as error:
+            if _is_of_this_host(error):
+                raise
+            log.critical("entry %d (%s) failed inside the state machine and is rejected on every member; "
+                         "this is a bug, please report it", index, kind.__name__, exc_info=error,
+                         extra={"fields": {"index": index}})
+            outcome = Outcome(index, {}, Rejection(
+                Code.INTERNAL, f"internal error in entry {index}; see the nodes' logs"))
+            self._undo(mark)
+            encoded = self._encode(outcome)
+        else:
+            db.execute("RELEASE entry")
+            if isinstance(command, _ENDS_EPOCH) and epoch != self.members.epoch(command.member):
+                self._dedup.forget(command.member)
+            elif isinstance(command, c.MemberAdmit) and command.replaces:
+                self._dedup.forget(command.replaces)
+            elif kind is c.Refound:
+                self._dedup.forget_all()
+        return outcome, encoded
+
+    def _sweep(self) -> None:
+        """Removes what is due, a bounded number at once; goes on with the next entry if that was not all."""
+        def sweep() -> bool:
+            more = [self.partials.expire(), self.opens.sweep(), self.admission.sweep(), self.bans.sweep()]
+            if self.settings.level >= features.FOURTH:
+                more += [self.guessing.sweep(), self._staging.sweep(), self.events.sweep()]
+            if self.settings.level >= features.SIXTH:
+                more += [self.namespace.fresh.sweep(), self.opens.downloads.sweep()]
+            if self.settings.level >= features.SEVENTH:
+                more += [self.plans.sweep(), self.namespace.directories.scan()]
+            return any(more)
+
+        if not self._contain("the sweep", sweep):
+            self._state.next_sweep_ms = self._state.now_ms + SWEEP_EVERY_MS
+
+    def _contain(self, what: str, work: Callable[[], bool | None]) -> bool | None:
+        """Runs work that has no outcome in a savepoint of its own. If it fails, it is undone and None is returned."""
+        mark, index = self._state.mark(), self._state.index
+        self._db.execute("SAVEPOINT entry")
+        try:
+            result = work()
+        except Exception as error:
+            if _is_of_this_host(error):
+                raise
+            if not isinstance(error, Refuse):
+                log.critical("%s at entry %d failed; this is a bug, please report it", what, index, exc_info=error,
+                             extra={"fields": {"index": index}})
+            self._undo(mark)
+            return None
+        self._db.execute("RELEASE entry")
+        return result
+
+    def _undo(self, mark: Mark) -> None:
+        self._db.execute("ROLLBACK TO entry")
+        self._db.execute("RELEASE entry")
+        self._state.rewind(mark)
+        self._forget()
+
+    def _forget(self) -> None:
+        """Drops what its parts hold of the database in memory."""
+        self.settings.forget()
+        self.options.forget()
+        self.bans.forget()
+
+    def _skipped(self, entry: Entry) -> Outcome:
+        stored = self._dedup.peek(entry.envelope.id) if entry.envelope.id is not None else None
+        if stored is not None:
+            return self._decode(stored)
+        return Outcome(entry.index, {}, Rejection(
+            Code.STALE_COMMAND, f"entry {entry.index} was applied before; its outcome is not kept"))
+
+    def _roll_back(self) -> None:
+        try:
+            if self._db.in_transaction:
+                self._db.execute("ROLLBACK")
+        except sqlite3.Error:
+            # The first error is the one to tell of; the file is discarded at the next start in any case.
+            log.exception("the state %s cannot even be rolled back", self.path)
+
+
+def _nothing(_: c.NoOp) -> dict[str, Any]:
+    return {}
+
+
+def _is_of_this_host(error: Exception) -> bool:
+    """True for trouble that other members need not have: it must stop this node, not become part of the state.
+
+    sqlite3 raises OperationalError for I/O, full disks and locks, plain DatabaseError for damaged files, and
+    InternalError for its own; IntegrityError, DataError, ProgrammingError come of what was asked, alike everywhere.
+    """
+    if isinstance(error, sqlite3.DatabaseError):
+        return not isinstance(error, (sqlite3.IntegrityError, sqlite3.DataError, sqlite3.ProgrammingError,
+                                      sqlite3.NotSupportedError))
+    return isinstance(error, (OSError, MemoryError, ProgramTooOld))
+
+
+__all__ = ["SWEEP_EVERY_MS", "Entry", "Machine", "discard", "open_reader"]

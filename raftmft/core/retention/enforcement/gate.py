@@ -1,0 +1,253 @@
+"""What every change of a file passes: it is refused if the file is protected, and what it displaces is kept.
+
+Namespace calls this wherever a name comes or goes, so no handler can forget it. Only who changes an inode in place has
+to ask: `replacing` for content, `check` for attributes, `arrived` for what comes along with a directory.
+
+Displaced content is a row of `kept` under the version that it had. So it keeps its place in the walk by version that
+repair, check and a member's removal make, and is never out of the state that the sweep marks. The latest rows of a file
+are its *versions*, and follow it through renames. All others are *trash*. A file that comes to a path takes the latest
+trash of that path as its versions: most clients replace a file by another one, and do not overwrite it.
+
+From feature level 7 on, a file that is moved to another tree leaves trash too. So one version can be kept twice, and
+the second row gets a synthetic version. Each row records the *author* of its content, for retention/eviction.py.
+"""
+
+from __future__ import annotations
+
+import posixpath
+from collections.abc import Callable, Sequence
+
+from raftmft.core.audit.log import AuditWriter
+from raftmft.core.command import Command, Path
+from raftmft.core.identity.access.permissions import session_of
+from raftmft.core.names import MAX_PATH_BYTES, clipped, path_text
+from raftmft.core.outcome import Code
+from raftmft.core.retention.enforcement.policies import GRACE_MS, OFF, RESTORABLE_MS, Policies, Policy
+from raftmft.core.safety_commands import FIRST_SYNTHETIC_VERSION
+from raftmft.core.state import Refuse, State
+
+HELD = "it is under a legal hold, and stays as it is"
+WRITTEN = "this folder is write-once: what is in it stays as it is; use a new name"
+MAX_RECORDED = 1000
+"""If one move leaves more files in the trash, they get one audit record together."""
+_UP = "WITH RECURSIVE up(id) AS ({} UNION SELECT parent FROM up JOIN dentries ON inode = up.id) "
+_LATEST = "ORDER BY at DESC, version DESC"
+_CONTENT = "version, uid, gid, mode, mtime, digest, size, depth, ids"
+_TO_KEEP_AT_LEVEL_5 = f"SELECT 0, {_CONTENT} FROM inodes WHERE id = ?"
+_TO_KEEP = (f"SELECT EXISTS (SELECT 1 FROM kept k WHERE k.version = i.version), {_CONTENT}, author FROM inodes i "
+            "LEFT JOIN ages ON file = id WHERE id = ?")
+"""Whether the file's version is kept already, and the columns of a row in `kept` that come from the file."""
+_BEGIN_AGE = "INSERT OR REPLACE INTO ages (file, tree, since_ms, turn_ms)"
+
+
+class Protected(Refuse):
+    """A refusal that the audit log tells of."""
+
+    def __init__(self, code: Code, text: str, path: str | None = None) -> None:
+        super().__init__(code, text)
+        self.path = path
+
+
+class Keeping:
+    """Does nothing in a tree without a policy."""
+
+    def __init__(self, state: State, policies: Policies, audit: AuditWriter) -> None:
+        self._state, self.policies, self._audit, self._rows = state, policies, audit, policies.rows
+
+    # --- protection ----------------------------------------------------------------------------------------------
+    def check(self, inode: int, *, finisher: int = 0, goes_on: bool = False, discards: bool = False) -> None:
+        """Raises Protected unless a file or link may change. The upload that published it `goes_on`; and `finisher` is
+        the uid of a user who does what clients do after CLOSE. Neither changes what was there when a hold came.
+        Under a hold, not even a finisher `discards` content.
+        """
+        policy = self.policies.over(inode)
+        if policy is None or not (policy.holds or policy.write_once_s):
+            return
+        ((version, maker, names, size, since),) = self._rows(
+            "SELECT version, gid, nlink, size, since_ms FROM inodes LEFT JOIN ages ON file = id WHERE id = ?", inode)
+        age = None if since is None else self.policies.clock_ms() - since
+        is_own = goes_on or (0 < finisher == maker and age is not None and age < GRACE_MS)
+        if policy.holds and self.latest_hold(inode) > (version if is_own and not (discards and size) else 0):
+            raise self._refusal(policy, inode, HELD)
+        if policy.write_once_s and names and not is_own and (age is None or age < 1000 * policy.write_once_s):
+            raise self._refusal(policy, inode, WRITTEN)
+
+    def check_directory(self, inode: int) -> None:
+        """Raises Protected unless it may lose its name."""
+        if (policy := self.policies.over(inode)) is None:
+            return
+        above_holds = _UP.format("SELECT inode FROM holds WHERE tree = ?") + "SELECT 1 FROM up WHERE id = ?"
+        if policy.holds and (self.latest_hold(inode) or self._rows(above_holds, policy.tree, inode)):
+            raise self._refusal(policy, inode, HELD)
+        if policy.write_once_s and self._rows("SELECT 1 FROM dentries WHERE parent = ? LIMIT 1", inode):
+            raise self._refusal(policy, inode, WRITTEN)
+
+    def latest_hold(self, inode: int) -> int:
+        """The Raft index of the latest hold on it or above any of its names; 0 if there is none."""
+        query = _UP.format("SELECT ?") + "SELECT max(holds.id) FROM up JOIN holds ON inode = up.id"
+        return int(self._rows(query, inode)[0][0] or 0)
+
+    def record_refusal(self, command: Command, refusal: Protected) -> None:
+        """For the machine, once the command is rolled back."""
+        outcome = f"refused {type(command).__name__}: {refusal}"
+        if session := getattr(command, "session", 0):
+            who = session_of(self._state, session)
+            self._audit.record("retention", user=who.user, path=refusal.path, member=who.member, address=who.address,
+                               session=session, outcome=outcome)
+        else:
+            self._audit.record("retention", user=clipped(getattr(command, "actor", "")) or None, path=refusal.path,
+                               outcome=outcome)
+
+    # --- files that come and go ----------------------------------------------------------------------------------
+    def replacing(self, file: int, *, goes_on: bool = False, finisher: int = 0, author: int = 0) -> None:
+        """A file is about to get other content. What an upload's own fsync published is no version. `finisher` is a
+        sender who was allowed to reopen the file: the time that the upload took does not count against it.
+        """
+        if (policy := self.policies.over(file)) is None:
+            return
+        self.check(file, goes_on=goes_on or bool(finisher), discards=not goes_on)
+        if policy.trash_ms and not goes_on:
+            self._keep(policy, [(file, path_text(self.path_of(file)))], self.policies.clock_ms())
+            self.trim(policy, file)
+        self._begin_age(policy, file)
+        self.set_author(file, author)
+
+    def set_author(self, file: int, uid: int) -> None:
+        """Records who supplied the present content of a file in a tree with a policy."""
+        if self.policies.is_level_7:
+            self._rows("UPDATE ages SET author = ? WHERE file = ?", uid, file)
+
+    def removed(self, file: int, parent: int, name: bytes, *, restorable: bool = False) -> None:
+        """A file has lost this name, its last, and still has its content. A `restorable` one is kept even without a
+        trash: its time in the trash, and that of its versions, only begins after RESTORABLE_MS.
+        """
+        if (policy := self.policies.over(file)) is None:
+            return
+        files = [(file, path_text((*self.path_of(parent), name)))]
+        gone_ms = self.policies.clock_ms() + (RESTORABLE_MS if restorable else 0)
+        if policy.trash_ms or restorable:
+            self._keep(policy, files, gone_ms)
+        self._leave(files, gone_ms)
+
+    def leaving(self, tree: int, paths: Callable[[], Sequence[tuple[int, str]]]) -> None:
+        """Files are about to be moved to another tree, where they could be deleted without a trace. So for this tree it
+        is a removal. `paths` gives each file and its path here.
+        """
+        if not self.policies.is_level_7 or (policy := self.policies.get(tree)) is None or not policy.trash_ms:
+            return
+        files, now = paths(), self.policies.clock_ms()
+        self._keep(policy, files, now)
+        self._leave(files, now)
+
+    def named(self, file: int, parent: int, name: bytes) -> None:
+        """A file has got this name."""
+        policy = self.arrived(file, parent)
+        if policy is not None and policy.versions and policy.kept_files:
+            # Trash within its RESTORABLE_MS stays trash: as a version it would lose that protection.
+            self._rows("UPDATE kept SET file = ? WHERE version IN (SELECT version FROM kept WHERE tree = ? AND "
+                       f"path = ? AND +file = 0 AND gone_ms <= (SELECT clock_ms FROM retention) {_LATEST} LIMIT ?)",
+                       file, policy.tree, path_text((*self.path_of(parent), name)), policy.versions)
+            self.trim(policy, file)
+
+    def arrived(self, file: int, directory: int) -> Policy | None:
+        """A file is in the tree of this directory, whose policy is given. If it is new there, its age begins."""
+        policy, before = self.policies.over(directory), self._rows("SELECT tree FROM ages WHERE file = ?", file)
+        if policy is None or before != [(policy.tree,)]:
+            if before:
+                self._leave([(file, None)], self.policies.clock_ms())
+            if policy is not None:
+                self._begin_age(policy, file)
+        return policy
+
+    def arrived_all(self, files: Sequence[int], source: int, target: int) -> None:
+        """As `arrived`, for files that were moved from one tree to another."""
+        if self.policies.get(source) is not None and (
+                aged := self._state.for_ids("SELECT file, NULL FROM ages WHERE file IN ({ids})", files)):
+            self._leave(aged, self.policies.clock_ms())
+        if files and self.policies.get(target) is not None:
+            now = self.policies.clock_ms()
+            self._state.for_ids(f"{_BEGIN_AGE} SELECT id, ?, ?, ? FROM inodes WHERE id IN ({{ids}})", files,
+                                target, now, now)
+
+    def restorable_count(self, tree: int) -> int:
+        """Returns how many files and versions a new or shortened policy has deleted in the last RESTORABLE_MS."""
+        return sum(count for count, in self._rows("SELECT count(*) FROM kept WHERE tree = ? AND file = 0 AND gone_ms > "
+                                                  "(SELECT clock_ms FROM retention)", tree))
+
+    def removing_tree(self, root: int) -> None:
+        """A home or folder is about to go, with what it keeps. Raises as `check_removal`."""
+        self.check_removal(root)
+        if (policy := self.policies.over(root)) is not None:
+            for table in ("kept", "ages"):
+                self._rows(f"DELETE FROM {table} WHERE tree = ?", policy.tree)
+            self.policies.remove(policy.tree)
+
+    def discard_kept(self, tree: int, most: int) -> bool:
+        """Deletes up to `most` kept rows of a tree that is being removed. Returns whether none is left."""
+        rows = self._rows("SELECT version, size FROM kept WHERE tree = ? ORDER BY version LIMIT ?", tree, most)
+        self._state.db.executemany("DELETE FROM kept WHERE version = ?", [row[:1] for row in rows])
+        self.policies.count_kept(tree, -len(rows), -sum(size for _, size in rows))
+        return len(rows) < most
+
+    def check_removal(self, root: int) -> None:
+        """Raises Protected if a policy or hold forbids the removal of a home or folder."""
+        for path, in self._rows("SELECT p.path FROM policies p JOIN folders f ON p.archive = '/:' || f.name "
+                                "WHERE f.id = ? ORDER BY p.path LIMIT 1", root):
+            raise Protected(Code.CONFLICT, f"it is the archive of {path}; first change that by raftmft retention set")
+        if (policy := self.policies.over(root)) is None:
+            return
+        if policy.holds:
+            raise Protected(Code.CONFLICT, f"{policy.path} has a legal hold; see raftmft hold list", policy.path)
+        if policy.terms != OFF:
+            raise Protected(Code.CONFLICT, f"{policy.path} has a retention policy; first run raftmft retention remove "
+                                           f"{policy.path}", policy.path)
+
+    def trim(self, policy: Policy, file: int) -> None:
+        """Versions beyond the policy's number become trash."""
+        self._rows("UPDATE kept SET file = 0 WHERE version IN (SELECT version FROM kept WHERE file = ? AND file > 0 "
+                   f"{_LATEST} LIMIT -1 OFFSET ?)", file, policy.versions)
+
+    def path_of(self, inode: int) -> Path:
+        """In its tree, by its first name. One that is too long to be used is cut at its beginning, and is still so."""
+        names, size = [], 0
+        while size <= MAX_PATH_BYTES and (rows := self._rows(
+                "SELECT parent, name FROM dentries WHERE inode = ? ORDER BY parent, name LIMIT 1", inode)):
+            inode, name = rows[0]
+            names.append(name)
+            size += len(name) + 1
+        return tuple(reversed(names))
+
+    def _keep(self, policy: Policy, files: Sequence[tuple[int, str]], gone_ms: int) -> None:
+        state, rows, records = self._state, [], []
+        query, synthetic = _TO_KEEP if self.policies.is_level_7 else _TO_KEEP_AT_LEVEL_5, 0
+        for file, path in files:
+            is_taken, version, tree, *content = state.db.execute(query, (file,)).fetchone()
+            if is_taken:
+                last = synthetic or state.db.execute("SELECT max(version) FROM kept").fetchone()[0]
+                version = synthetic = max(last + 1, FIRST_SYNTHETIC_VERSION)
+            rows.append((version, tree, file, path, state.index, state.now_ms, gone_ms, *content))
+            digest, size = content[3:5]
+            records.append((path, size, digest, f"kept version {version}"))
+        if not rows:
+            return
+        state.db.executemany(f"INSERT INTO kept VALUES ({','.join('?' * len(rows[0]))})", rows)
+        total = sum(size for _, size, _, _ in records)
+        self.policies.count_kept(policy.tree, len(rows), total)
+        if len(records) > MAX_RECORDED:
+            directory = posixpath.dirname(posixpath.commonprefix([path for _, path in files]))
+            records = [(directory, total, None, f"kept {len(rows)} files")]
+        for path, size, digest, outcome in records:
+            self._audit.record("retention", path=policy.path + path, size=size, digest=digest, outcome=outcome)
+
+    def _leave(self, files: Sequence[tuple[int, str | None]], gone_ms: int) -> None:
+        state, paths = self._state, dict(files)
+        versions = state.for_ids("SELECT version, file FROM kept WHERE file > 0 AND file IN ({ids})", list(paths))
+        state.db.executemany("UPDATE kept SET file = 0, path = coalesce(?, path), gone_ms = ? WHERE version = ?",
+                             [(paths[file], gone_ms, version) for version, file in versions])
+        state.for_ids("DELETE FROM ages WHERE file IN ({ids})", list(paths))
+
+    def _begin_age(self, policy: Policy, file: int) -> None:
+        self._rows(f"{_BEGIN_AGE} VALUES (?1,?2,?3,?3)", file, policy.tree, self.policies.clock_ms())
+
+    def _refusal(self, policy: Policy, inode: int, text: str) -> Protected:
+        return Protected(Code.PERMISSION, text, policy.path + path_text(self.path_of(inode)))

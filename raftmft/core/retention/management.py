@@ -1,0 +1,146 @@
+"""What administrators order: policies and holds. One of them may protect more; to protect less takes two keepers."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from raftmft.core import retention_commands as c
+from raftmft.core.audit.log import AuditWriter
+from raftmft.core.command import Command
+from raftmft.core.fs.browser import Inspection
+from raftmft.core.fs.namespace import Namespace
+from raftmft.core.fs.partials import Partials
+from raftmft.core.fs.uploads import Uploads
+from raftmft.core.names import NAME_RULE, clipped, path_text, user_name_problem
+from raftmft.core.outcome import Code
+from raftmft.core.retention.enforcement.policies import FOREVER_S, MAX_VERSIONS, OFF, Policy, period_text
+from raftmft.core.retention.expiry import Expiry
+from raftmft.core.retention.keepers import Keepers
+from raftmft.core.retention.trash import Shelves
+from raftmft.core.safety_commands import TrashEvict
+from raftmft.core.state import Refuse, State
+
+MAX_POLICIES = 5000
+MAX_HOLDS = 1000
+
+
+class Retention:
+    """All of retention, as the machine has it."""
+
+    def __init__(self, state: State, namespace: Namespace, inspection: Inspection, partials: Partials,
+                 uploads: Uploads, audit: AuditWriter) -> None:
+        self._state, self._namespace, self._locate, self._audit = state, namespace, inspection.locate, audit
+        self.policies = namespace.keeping.policies
+        self._rows = self.policies.rows
+        self.keepers = Keepers(state, self.policies, audit)
+        self.shelves = Shelves(state, namespace, inspection, partials, uploads, audit)
+        self._expiry = expiry = Expiry(state, namespace, self.shelves, audit)
+        self.handlers: dict[type[Command], Callable[[Any], dict[str, Any]]] = {
+            c.RetentionSet: self._set, c.RetentionTick: expiry.tick, c.RetentionStep: expiry.step,
+            c.HoldAdd: self._hold, c.HoldRelease: self._release, c.KeepersSet: self.keepers.set,
+            c.RequestCancel: self.keepers.cancel, c.FileRestore: self.shelves.restore, TrashEvict: expiry.evict}
+
+    def is_in_use(self) -> bool:
+        """Whether any tree has a policy."""
+        return bool(self._rows("SELECT 1 FROM policies LIMIT 1"))
+
+    def holds(self) -> list[tuple[str, str, str, str, int]]:
+        """(name, path, reason, actor, time in ms), by name."""
+        return self._rows("SELECT name, path, reason, actor, time_ms FROM holds ORDER BY name")
+
+    def overdue(self) -> dict[int, int]:
+        """Tree -> how many files should have expired and were put off."""
+        return dict(self._rows("SELECT tree, count(*) FROM ages INDEXED BY ages_put_off WHERE turn_ms > since_ms "
+                               "GROUP BY tree"))
+
+    # --- apply ---------------------------------------------------------------------------------------------------
+    def _set(self, command: c.RetentionSet) -> dict[str, Any]:
+        old = self._policy(*self._whole(command.path))
+        given = {term: value for term in OFF if (value := getattr(command, term)) is not None}
+        if command.archive:
+            given["archive"] = self._archive(old.path, command.archive)
+        elif command.expire_s == 0:
+            given["archive"] = ""
+        new = old._replace(**given, scanned=0)
+        _check(new)
+        what = f"retention remove {new.path}" if new.terms == OFF else f"retention set {new.path}: " + "; ".join(
+            f"{term[:-2]}={period_text(value)}" if term.endswith("_s") else f"{term}={value}"
+            for term, value in new.terms.items() if value != old.terms[term] or value)
+        if new.write_once_s > old.write_once_s:
+            self.keepers.require()
+        if new.write_once_s >= old.write_once_s:
+            self._audit.admin(what, actor=command.actor)
+        elif not self.keepers.agree(new.path, what, command.actor):
+            return {"done": False}
+        if new.terms != old.terms:
+            self.keepers.forget(new.path)
+        self.policies.put(new)
+        self._expiry.changed(old, new)
+        return {"done": True}
+
+    def _hold(self, command: c.HoldAdd) -> dict[str, Any]:
+        name, reason = command.name, clipped(command.reason)
+        if user_name_problem(name) is not None:
+            raise Refuse(Code.BAD_NAME, f"a hold's name has {NAME_RULE}")
+        if self._rows("SELECT 1 FROM holds WHERE name = ?", name):
+            raise Refuse(Code.EXISTS, f"there is a hold {name} already; choose another name")
+        if self._rows("SELECT count(*) FROM holds")[0][0] >= MAX_HOLDS:
+            raise Refuse(Code.LIMIT, f"there are {MAX_HOLDS} holds already; hold directories in place of their files")
+        tree, view, names = self._locate(command.path)
+        spot = self._namespace.find(view, names)
+        path = tree + path_text(spot.path).rstrip("/")
+        if spot.kind is None:
+            raise Refuse(Code.NOT_FOUND, f"there is no {clipped(path)}; see raftmft file list")
+        self.keepers.require()
+        policy = self._policy(tree, view.uid)
+        self.policies.put(policy._replace(holds=policy.holds + 1))
+        self._rows("INSERT INTO holds VALUES (?,?,?,?,?,?,?,?)", self._state.index, name, view.uid, spot.inode, path,
+                   reason, clipped(command.actor), self._state.now_ms)
+        self._audit.admin(f"hold add {name} {path}{reason and ': '}{reason}", actor=command.actor)
+        return {}
+
+    def _release(self, command: c.HoldRelease) -> dict[str, Any]:
+        rows = self._rows("SELECT id, tree FROM holds WHERE name = ?", command.name)
+        if not rows:
+            raise Refuse(Code.NOT_FOUND, f"there is no hold {clipped(command.name, 64)}; see raftmft hold list")
+        hold, tree = rows[0]
+        if not self.keepers.agree(f"hold {hold}", f"hold release {command.name}", command.actor):
+            return {"done": False}
+        self._rows("DELETE FROM holds WHERE id = ?", hold)
+        self._rows("UPDATE policies SET holds = holds - 1, scanned = 0 WHERE tree = ?", tree)
+        return {"done": True}
+
+    def _policy(self, path: str, tree: int) -> Policy:
+        """The tree's, or an empty one."""
+        if (policy := self.policies.get(tree)) is not None:
+            return policy
+        if self._rows("SELECT count(*) FROM policies")[0][0] >= MAX_POLICIES:
+            raise Refuse(Code.LIMIT, f"{MAX_POLICIES} homes and folders have a policy or hold already; remove some")
+        return Policy(tree, path, self.policies.clock_ms() - self._state.stamp_ms)
+
+    def _whole(self, where: str) -> tuple[str, int]:
+        tree, view, names = self._locate(where)
+        if names:
+            raise Refuse(Code.INVALID, f"give a whole folder or home, like {tree}; for a part, mount a folder there")
+        return tree, view.uid
+
+    def _archive(self, source: str, where: str) -> str:
+        path, tree = self._whole(where)
+        if tree > 0:
+            raise Refuse(Code.INVALID, "an archive is a shared folder, like /:archive; see raftmft folder add")
+        onward, at = dict(self._rows("SELECT path, archive FROM policies")), path
+        while at and at != source:
+            at = onward.get(at, "")
+        if at:
+            raise Refuse(Code.INVALID, f"files would come back to {source} from there; choose another archive")
+        return path
+
+
+def _check(policy: Policy) -> None:
+    if not all(0 <= period <= FOREVER_S for period in (policy.expire_s, policy.trash_s, policy.write_once_s)):
+        raise Refuse(Code.INVALID, "a period is at most 1000 years")
+    if not 0 <= policy.versions <= MAX_VERSIONS or policy.max_kept_bytes < 0:
+        raise Refuse(Code.INVALID, f"0 to {MAX_VERSIONS} versions are kept, in 0 bytes or more")
+    if policy.archive and not policy.expire_s:
+        raise Refuse(Code.INVALID, "say when files go to the archive, like --archive-after 30d")

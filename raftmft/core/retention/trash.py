@@ -1,0 +1,154 @@
+"""Finds what is kept, and puts files where no session does: back by a restore, or into an archive."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from raftmft.core.audit.log import AuditWriter
+from raftmft.core.command import Path
+from raftmft.core.fs.browser import Inspection
+from raftmft.core.fs.namespace import DIRECTORY, DIRECTORY_MODE, FILE, Namespace, not_a_directory
+from raftmft.core.fs.partials import Partials
+from raftmft.core.fs.uploads import Uploads
+from raftmft.core.identity.access.permissions import Who, charge
+from raftmft.core.identity.access.views import View
+from raftmft.core.names import MAX_NAME_BYTES, check_path, clipped, path_text
+from raftmft.core.outcome import Code, Rejection
+from raftmft.core.retention.enforcement.policies import Policy
+from raftmft.core.retention_commands import FileRestore
+from raftmft.core.state import Refuse, State
+
+MAX_ARCHIVED_NAMES = 16
+FIRST_DIRECTORY = 1 << 52
+"""One entry may make many directories here, so their ids are counted from beyond all Raft indexes."""
+_SHOWN = ("version", "path", "file", "at", "time_ms", "size", "digest")
+
+
+class Shelves:
+    """Symbolic links are never followed: a user could lead a file elsewhere by one."""
+
+    def __init__(self, state: State, namespace: Namespace, inspection: Inspection, partials: Partials,
+                 uploads: Uploads, audit: AuditWriter) -> None:
+        self._state, self._namespace, self._locate, self._partials = state, namespace, inspection.locate, partials
+        self._uploads, self._audit, self._policies = uploads, audit, namespace.keeping.policies
+        self._rows = self._policies.rows
+
+    def kept(self, where: str, *, trash: bool, after: int, limit: int) -> list[dict[str, Any]] | Rejection:
+        """By version: all that is kept of one file, or the `trash` at and below a path. "replaced": something stands at
+        its path now.
+        """
+        try:
+            tree, view, names = self._locate(where)
+        except Refuse as refusal:
+            return refusal.rejection
+        below = path_text(names).rstrip("/") + "/"
+        which, values = (("tree = ? AND +file = 0 AND instr(path || '/', ?) = 1", (view.uid, below)) if trash
+                         else self._of_file(view, names))
+        rows = [dict(zip(_SHOWN, row, strict=True)) for row in self._rows(
+            f"SELECT {', '.join(_SHOWN)} FROM kept WHERE {which} AND version > ? ORDER BY version LIMIT ?",
+            *values, after, limit)]
+        return [{**row, "path": tree + row["path"],
+                 "replaced": bool(self.inode_at(*self._locate(tree + row["path"])[1:]))} for row in rows]
+
+    def inode_at(self, view: View, names: Path) -> int:
+        """0 if nothing is there."""
+        inode = view.home
+        for name in names:
+            inode, _ = self._namespace.lookup(inode, name) or (0, None)
+        return inode
+
+    # --- apply ---------------------------------------------------------------------------------------------------
+    def restore(self, command: FileRestore) -> dict[str, Any]:
+        """A new file with the old content, mode and time of modification. What is kept stays kept."""
+        state, namespace = self._state, self._namespace
+        tree, view, names = self._locate(command.path)
+        source, (which, values) = tree + path_text(names), self._of_file(view, names)
+        rows = self._rows(f"SELECT version, maker, mode, mtime, size, depth, ids, digest FROM kept WHERE {which} AND "
+                          "? IN (0, version) ORDER BY at DESC, version DESC LIMIT 1", *values, command.version)
+        if not rows:
+            raise Refuse(Code.NOT_FOUND, f"no {'such ' * bool(command.version)}version of {clipped(source)} is kept; "
+                                         "see raftmft file versions and raftmft file trash")
+        version, maker, mode, mtime, size, depth, ids, digest = rows[0]
+        tree, view, names = self._locate(command.to or command.path)
+        target, parent = tree + path_text(names), self._make_way(view, names, maker)
+        there = namespace.lookup(parent, names[-1]) if names else (parent, DIRECTORY)
+        if there is not None:
+            if there[1] == DIRECTORY:
+                raise Refuse(Code.IS_A_DIRECTORY, f"{clipped(target)} is a directory; give --to with a file's name")
+            if not command.overwrite:
+                raise Refuse(Code.EXISTS, f"{clipped(target)} exists; give --overwrite, or another path by --to")
+            namespace.unlink(parent, names[-1], there[0])
+        self._take_room(tree, view, size)
+        file = namespace.add_inode(FILE, mode, view.uid, maker)
+        self._rows("UPDATE inodes SET mtime = ?, size = ?, depth = ?, ids = ?, digest = ?, version = ? WHERE id = ?",
+                   mtime, size, depth, ids, digest, state.index, file)
+        self._put_name(parent, names[-1], file)
+        # A repair that is under way knows the content by its old version only.
+        self._rows("UPDATE kept SET gone_ms = max(gone_ms, ?) WHERE version = ?", self._policies.clock_ms(), version)
+        self._audit.record("retention", user=clipped(command.actor) or None, path=source, target=target, size=size,
+                           digest=digest, outcome=f"restored version {version}")
+        return {"path": target, "version": version}
+
+    def archive(self, policy: Policy, file: int) -> None:
+        """Moves a file with all its names to the same paths in the archive. It replaces nothing there."""
+        namespace = self._namespace
+        ((version, maker, size, digest, count),) = self._rows(
+            "SELECT version, gid, size, digest, nlink FROM inodes WHERE id = ?", file)
+        if count > MAX_ARCHIVED_NAMES:
+            raise Refuse(Code.LIMIT, f"it has more than {MAX_ARCHIVED_NAMES} names; remove some")
+        tree, view, _ = self._locate(policy.archive)
+        self._take_room(tree, view, size)
+        charge(self._state, policy.tree, files=-1, file_bytes=-size)
+        places = self._rows("SELECT parent, name FROM dentries WHERE inode = ? ORDER BY parent, name", file)
+        for parent, name in places:
+            namespace.drop_name(parent, name)
+            namespace.changed(parent)
+        self._rows("UPDATE inodes SET uid = ?, ctime = ? WHERE id = ?", view.uid, self._state.now_s, file)
+        for parent, name in places:
+            path, suffix = (*namespace.keeping.path_of(parent), name), b".%d" % version
+            directory = self._make_way(view, path, maker)
+            free = [one for one in (name, name[: MAX_NAME_BYTES - len(suffix)] + suffix)
+                    if namespace.lookup(directory, one) is None]
+            if not free:
+                raise Refuse(Code.EXISTS, "its name is taken in the archive")
+            self._put_name(directory, free[0], file)
+            self._audit.record("retention", path=policy.path + path_text(path), size=size, digest=digest,
+                               target=tree + path_text((*path[:-1], free[0])), outcome="archived")
+
+    def _of_file(self, view: View, names: Path) -> tuple[str, tuple[Any, ...]]:
+        return ("version IN (SELECT version FROM kept WHERE tree = ? AND path = ? UNION SELECT version FROM kept "
+                "WHERE file = ? AND file > 0)", (view.uid, path_text(names), self.inode_at(view, names)))
+
+    def _make_way(self, view: View, path: Path, maker: int) -> int:
+        """The directory of the path's last name, made if need be."""
+        check_path(path)
+        return self.make_directories(view, path[:-1], maker)
+
+    def make_directories(self, view: View, path: Path, maker: int) -> int:
+        """Returns the directory at a path of a tree, after creating it and those above it if necessary."""
+        check_path(path)
+        parent = view.home
+        for name in path:
+            inode, kind = self._namespace.lookup(parent, name) or (0, DIRECTORY)
+            if kind != DIRECTORY:
+                raise not_a_directory(name)
+            if not inode:
+                self._rows("UPDATE retention SET directories = directories + 1")
+                inode = FIRST_DIRECTORY + self._rows("SELECT directories FROM retention")[0][0]
+                self._namespace.add_inode(DIRECTORY, DIRECTORY_MODE, view.uid, maker, inode=inode)
+                self._put_name(parent, name, inode, DIRECTORY)
+            parent = inode
+        return parent
+
+    def _put_name(self, parent: int, name: bytes, inode: int, kind: int = FILE) -> None:
+        self._uploads.check_settled(parent, name)
+        if self._rows("SELECT 1 FROM uploads WHERE file = 0 AND parent = ? AND name = ? LIMIT 1", parent, name):
+            raise Refuse(Code.CONFLICT, "an upload to that name is under way; wait for its end")
+        self._partials.drop_all(parent=parent, name=name)
+        self._namespace.add_name(parent, name, inode, kind)
+        self._namespace.changed(parent)
+
+    def _take_room(self, tree: str, view: View, size: int) -> None:
+        owner = Who(0, "", "", max(view.uid, 0), tree[1:], read_only=0, enabled=1)
+        self._namespace.room(owner, view.uid).check(size, 1)
+        charge(self._state, view.uid, files=1, file_bytes=size)

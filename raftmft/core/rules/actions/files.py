@@ -1,0 +1,215 @@
+"""Actions on files in the cluster. Each is one entry together with the end of its turn, so it happens exactly once.
+
+They need no rights, and obey quotas and the target's inspection rules. A copy shares the chunks of the event's content.
+Move and delete follow the file through renames, and leave it alone if it has been overwritten: that upload has an event
+of its own. A move then delivers the event's content as a copy does. What they do is an event too, for the rules that
+did not lead to it.
+
+Below feature level 6 nothing is inspected here, a step has no result, and the move of an overwritten file fails.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from raftmft.core.arrival_commands import EventAction
+from raftmft.core.audit.log import AuditWriter
+from raftmft.core.fs.namespace import FILE, FILE_MODE, Namespace
+from raftmft.core.fs.uploads import Uploads
+from raftmft.core.identity.access.permissions import Who, charge
+from raftmft.core.inspection.scope import Case
+from raftmft.core.inspection.verdicts import Screening, uninspected
+from raftmft.core.names import path_text
+from raftmft.core.outcome import Code
+from raftmft.core.rule_commands import EventFile, EventStep
+from raftmft.core.rules.actions.targets import OVERWRITE, WAIT, Targets
+from raftmft.core.rules.actions.tombstones import Tombstones
+from raftmft.core.rules.events import Event, Events
+from raftmft.core.rules.registry import Book, Facts
+from raftmft.core.rules.triggers import DOWNLOAD, UPLOAD, Triggers
+from raftmft.core.state import Refuse, State
+
+NO_FILE = "the event has no file: it is of a directory, of a download in part, or the file had been replaced"
+MAX_CHAIN = 4
+"""Rules that may follow from one thing that a user did."""
+
+
+class FileActions:
+    """Applies EventAction and EventFile. Rejected(INVALID) is final; other refusals may be temporary."""
+
+    def __init__(self, state: State, namespace: Namespace, targets: Targets, uploads: Uploads, tombstones: Tombstones,
+                 book: Book, events: Events, triggers: Triggers, screening: Screening, audit: AuditWriter) -> None:
+        self._state, self._namespace, self._fresh, self._targets = state, namespace, namespace.fresh, targets
+        self._uploads, self._tombstones, self._screening = uploads, tombstones, screening
+        self._book, self._events, self._triggers, self._audit = book, events, triggers, audit
+
+    def case_of(self, command: EventAction) -> Case:
+        """The inspection that the action's target needs. Raises Refuse if the turn is over."""
+        return self._case(self._input(command), command)
+
+    def apply_level_5(self, command: EventFile) -> dict[str, Any]:
+        """Applies EventFile."""
+        return self.apply(EventAction(command.event, command.turn, command.verb, command.target,
+                                      OVERWRITE if command.overwrite else WAIT, 0, command.content, command.digest,
+                                      command.placement))
+
+    def apply(self, command: EventAction) -> dict[str, Any]:
+        """Applies EventAction."""
+        event = self._input(command)
+        if len(event.facts.get("chain", ())) >= MAX_CHAIN:
+            raise Refuse(Code.INVALID, f"{MAX_CHAIN} rules have passed this file on already")
+        if command.verb == "restore":
+            result = self._written(event, command)._replace(file=0, file_version=0)
+            self._events.set_file(result._replace(facts=self._facts_at(result, command.target)), command.result)
+            return {}
+        if command.verdict.rule:
+            refusal = self._screening.refuse(_actor(event), self._case(event, command), command.verdict)["refused"]
+            return self._events.step(EventStep(event.id, event.turn, f"{command.target}: {refusal}"))
+        if command.verb == "delete":
+            self._delete(event)
+        elif (target := self._targets.reach(event.rule, command.target)) is None:
+            return {"again": True}
+        elif command.verb in ("copy", "write"):
+            self._copy(event, command, *target)
+        else:
+            self._move(event, command, *target)
+        return self._events.step(EventStep(event.id, event.turn))
+
+    def _input(self, command: EventAction) -> Event:
+        """The event, with the file that the action works on."""
+        event = self._events.in_turn(command.event, command.turn)
+        if not event.file:
+            raise Refuse(Code.INVALID, NO_FILE)
+        if not command.result or command.verb == "restore":
+            return event
+        if (result := self._events.with_result(event, command.result)) is None:
+            raise Refuse(Code.INVALID, f"step {command.result} has no result")
+        return result
+
+    def _delete(self, event: Event) -> None:
+        if (source := self._source(event)) is not None:
+            facts = self._record(event, "remove", self._targets.text(*source))
+            self._detach(event, *source)
+            self._namespace.unlink(*source, event.file)
+            self._namespace.changed(source[0])
+            self._triggers.fire("delete", facts)
+
+    def _copy(self, event: Event, command: EventAction, parent: int, name: bytes) -> Event:
+        """Returns the event with the new file as its own."""
+        copy = self._written(event, command)
+        name = self._choose(copy, parent, name, command.exists)
+        self._targets.clear(parent, name, command.exists)
+        tree = self._targets.charge(parent, copy.content)
+        self._inspect(event, command)
+        file = self._namespace.add_inode(FILE, FILE_MODE, tree, 0)
+        self._state.db.execute("UPDATE inodes SET size=?, depth=?, ids=?, digest=?, version=id WHERE id=?",
+                               (copy.size, copy.depth, copy.ids, copy.facts["digest"], file))
+        self._place(copy, parent, name, file)
+        self._namespace.keeping.set_author(file, self._uid(event))
+        facts = self._record(copy, "copy", event.facts["file"], self._targets.text(parent, name))
+        self._triggers.fire(UPLOAD, facts, file)
+        copy = copy._replace(file=file, file_version=file, facts=_for_later_actions(facts))
+        if command.verb == "write" and self._fresh.is_on:
+            self._events.set_file(copy, event.step + 1)
+        return copy
+
+    def _move(self, event: Event, command: EventAction, parent: int, name: bytes) -> None:
+        namespace, targets, source = self._namespace, self._targets, self._source(event)
+        if source is None and not self._fresh.is_on:
+            raise Refuse(Code.INVALID, "the file was removed or overwritten meanwhile")
+        if source is None:
+            self._events.set_file(self._copy(event, command, parent, name), command.result)
+            return
+        if source == (parent, name):
+            return
+        name = self._choose(event, parent, name, command.exists)
+        facts = self._record(event, "rename", targets.text(*source), targets.text(parent, name))
+        targets.clear(parent, name, command.exists)
+        self._detach(event, *source)
+        namespace.drop_name(*source)  # while it is still under its own tree's retention
+        if leaves := (tree := namespace.tree_of(event.file)) != namespace.tree_of(parent):
+            if namespace.count_names(event.file) > 1 or self._uploads.is_written(event.file):
+                raise Refuse(Code.CONFLICT, "the file is being written, or has several names")
+            namespace.keeping.leaving(tree, lambda: [
+                (event.file, path_text((*namespace.keeping.path_of(source[0]), source[1])))])
+            charge(self._state, tree, files=-1, file_bytes=-event.size)
+            self._state.db.execute("UPDATE inodes SET uid = ? WHERE id = ?",
+                                   (targets.charge(parent, event.content), event.file))
+        self._inspect(event, command)
+        namespace.changed(source[0])
+        self._place(event, parent, name, event.file)
+        self._events.set_file(event._replace(facts=_for_later_actions(facts)), command.result)
+        self._triggers.fire(UPLOAD if leaves else "rename", facts, event.file)
+
+    def _source(self, event: Event) -> tuple[int, bytes] | None:
+        if not self._namespace.is_current(event.file, event.file_version):
+            return None
+        names = self._state.db.execute("SELECT parent, name FROM dentries WHERE inode = ? ORDER BY 1, 2", (event.file,))
+        return min(names.fetchall(), key=lambda one: self._targets.text(*one) != event.facts["file"], default=None)
+
+    def _detach(self, event: Event, parent: int, name: bytes) -> None:
+        """Before the file leaves its name: its sender gets a tombstone, and the next upload does not follow it."""
+        if self._fresh.is_on:
+            if event.facts["event"] != DOWNLOAD:
+                self._tombstones.add(event.file, parent, name)
+            self._fresh.forget(event.file)
+            if self._namespace.count_names(event.file) == 1:
+                self._uploads.detach(event.file, parent, name)
+
+    def _choose(self, event: Event, parent: int, name: bytes, exists: str) -> bytes:
+        """Content replaces the empty placeholder that the same user sent a moment earlier, whatever `exists` says."""
+        found = self._namespace.lookup(parent, name) if self._fresh.is_on and event.size else None
+        if found is not None and self._fresh.is_placeholder(found[0], uid := self._uid(event)):
+            self._namespace.unlink(parent, name, found[0], finisher=uid)
+        return self._targets.choose(parent, name, exists)
+
+    def _place(self, event: Event, parent: int, name: bytes, file: int) -> None:
+        self._targets.add_name(parent, name, file, FILE)
+        if self._fresh.is_on and not event.size and (uid := self._uid(event)):
+            self._fresh.delivered_empty(file, uid)
+
+    def _uid(self, event: Event) -> int:
+        profile = self._namespace.profiles.get(event.facts["user"])
+        return 0 if profile is None else profile.view.uid
+
+    def _written(self, event: Event, command: EventAction) -> Event:
+        """The event with the command's content, if that has any."""
+        if (content := command.content) is None:
+            return event
+        self._uploads.check_content(content, command.placement)
+        return event._replace(size=content.size, depth=content.depth, ids=content.ids,
+                              facts={**event.facts, "digest": command.digest})
+
+    def _case(self, event: Event, command: EventAction) -> Case:
+        content = command.content or event.content
+        facts = self._facts_at(event._replace(size=content.size), command.target)
+        if command.content is not None:
+            return self._screening.scope.of_delivery({**facts, "digest": command.digest}, content)
+        return self._screening.scope.of_delivery(facts, content, event.facts, event.file_version)
+
+    def _inspect(self, event: Event, command: EventAction) -> None:
+        """Called last, so that no inspector is asked about a file that cannot be delivered anyway."""
+        if self._fresh.is_on and (case := self._case(event, command)).rules:
+            if case.without(command.verdict.passed).rules:
+                raise uninspected()
+            self._screening.accept(_actor(event), case)
+
+    def _facts_at(self, event: Event, file: str) -> Facts:
+        return {**event.facts, **self._book.facts(user=event.facts["user"], address=event.facts["address"],
+                                                  size=event.size, path="/" + file.split("/", 2)[-1], file=file)}
+
+    def _record(self, event: Event, kind: str, file: str, target: str | None = None) -> Facts:
+        """Audits the action, and returns the facts of the event that it causes."""
+        self._audit.record(kind, user=f"rule:{event.rule}", path=file, target=target, member=event.member,
+                           size=event.size, digest=event.facts["digest"])
+        return {**self._facts_at(event, target or file), "before": file if target else "",
+                "chain": [*event.facts.get("chain", ()), event.rule]}
+
+
+def _for_later_actions(facts: Facts) -> Facts:
+    return {**facts, "chain": facts["chain"][:-1]}
+
+
+def _actor(event: Event) -> Who:
+    """The inspection of what a rule delivers is recorded for the user who caused the event."""
+    return Who(event.session, event.member, event.facts["address"], 0, event.facts["user"], 0, 1)

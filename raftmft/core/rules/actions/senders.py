@@ -1,0 +1,223 @@
+"""Wraps the handlers of a sender's last steps: answers them from tombstones, and cleans up after a refusal.
+
+A refused upload must not leave anything that its sender cannot see or remove. So a temporary file is removed when its
+final rename is refused, and a partial is dropped when its upload exceeds a quota or the size limit.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+from raftmft.core.arrival_commands import OpenChecksum
+from raftmft.core.audit.log import AuditWriter
+from raftmft.core.commands import BeginUpload, Checkpoint, Path, Publish, Remove, Rename, SetStat
+from raftmft.core.fs.attributes import check_attrs, columns_of
+from raftmft.core.fs.namespace import FILE, Namespace, Spot, not_found
+from raftmft.core.fs.opens import Opens
+from raftmft.core.fs.uploads import Uploads
+from raftmft.core.identity.access.permissions import Who, reader, writer
+from raftmft.core.identity.access.rights import DELETE, OVERWRITE, RENAME
+from raftmft.core.inspection.verdicts import Handler, Screening, Value
+from raftmft.core.names import clipped, path_text
+from raftmft.core.outcome import Code
+from raftmft.core.retention.enforcement.gate import Protected
+from raftmft.core.rules.actions.tombstones import Tombstone, Tombstones
+from raftmft.core.rules.events import Events
+from raftmft.core.screening_commands import ScreenedPublish, ScreenedRename
+from raftmft.core.state import Refuse, State
+
+_FINAL = (Code.EXISTS, Code.PERMISSION, Code.IS_A_DIRECTORY)
+"""Refusals of a rename that a sender without further rights can do nothing about."""
+
+
+class Senders:
+    """`handlers` replace those of `inner`, and differ from them only from feature level 6 on."""
+
+    def __init__(self, state: State, namespace: Namespace, tombstones: Tombstones, uploads: Uploads, opens: Opens,
+                 events: Events, screening: Screening, audit: AuditWriter, inner: Mapping[Any, Handler]) -> None:
+        self._state, self._namespace, self._fresh, self._tombstones = state, namespace, namespace.fresh, tombstones
+        self._uploads, self._opens, self._screening, self._audit = uploads, opens, screening, audit
+        self._events, self._inner = events, dict(inner)
+        self.handlers: dict[Any, Handler] = {
+            OpenChecksum: self._open_checksum, BeginUpload: self._begin, SetStat: self._setstat, Remove: self._remove,
+            Rename: self._rename, ScreenedRename: self._rename,
+            Checkpoint: self._store, Publish: self._store, ScreenedPublish: self._store}
+
+    def may_checksum(self, user: str, path: Path, now_ms: int) -> bool:
+        """For the node, after an open was refused: whether OpenChecksum is worth proposing."""
+        with suppress(Refuse):
+            spot = self._namespace.find(user, path)
+            if self._fresh.is_sender(self._namespace.view(user).uid, spot.inode, spot.rights):
+                return True
+        return self._tombstones.at(user, path, now_ms) is not None
+
+    # --- tombstones ------------------------------------------------------------------------------------------------
+    def _open_checksum(self, command: OpenChecksum) -> Value:
+        who = reader(self._state, command.session)
+        spot = self._namespace.find(who.user, command.path)
+        if self._fresh.is_sender(who.uid, spot.inode, spot.rights):
+            value = self._opens.describe(who, spot.inode)
+        elif (found := self._tombstone(who, command.path)) is not None:
+            tombstone = found[0]
+            value = {"file": tombstone.file, "version": tombstone.version, "size": tombstone.size,
+                     "depth": tombstone.depth, "ids": tombstone.ids, "digest": tombstone.digest,
+                     "attrs": tombstone.entry}
+        else:
+            raise not_found(command.path)
+        return self._opens.pin(who, path_text(spot.path), value, "ok, for a checksum") | {"checksum_only": True}
+
+    def _begin(self, command: BeginUpload) -> Value:
+        """A client that saw a tombstone may try to resume it, and the file would lack its beginning."""
+        value = self._inner[BeginUpload](command)
+        if not (command.truncate or value["file"] or value["partial"] or self._tombstones.is_empty()):
+            found = self._tombstone(writer(self._state, command.session), command.path)
+            if found is not None and found[0].size:
+                return value | {"taken_size": found[0].size}
+        return value
+
+    def _setstat(self, command: SetStat) -> Value:
+        if self._tombstones.is_empty():
+            return self._inner[SetStat](command)
+        who = writer(self._state, command.session)
+        if command.file:
+            tombstone = self._tombstones.of_file(who.uid, command.file)
+        else:
+            found = self._tombstone(who, command.path)
+            tombstone = found[0] if found is not None and self._is_vacant(found[1]) else None
+        if tombstone is None:
+            return self._inner[SetStat](command)
+        check_attrs(command.attrs, uid=who.uid, gid=who.uid)
+        if command.attrs.size not in (None, tombstone.size):
+            raise Refuse(Code.INVALID, "a size is changed by opening the file to write")
+        columns = columns_of(command.attrs)
+        self._tombstones.set(tombstone, columns)
+        self._set_times(who, tombstone, columns)
+        self._record("setstat", who, tombstone.parent, tombstone.name, "ok, after a rule took the file")
+        return {}
+
+    def _set_times(self, who: Who, tombstone: Tombstone, columns: dict[str, Any]) -> None:
+        """The moved file gets the times that it would have had if the sender had been faster than the rule."""
+        with suppress(Protected):
+            self._namespace.keeping.check(tombstone.file, finisher=who.uid)
+            self._state.db.execute(
+                "UPDATE inodes SET atime = coalesce(?, atime), mtime = coalesce(?, mtime) WHERE id = ? AND version = ?",
+                (columns.get("atime"), columns.get("mtime"), tombstone.file, tombstone.version))
+
+    def _remove(self, command: Remove) -> Value:
+        """A client that sends a name again sees the tombstone, and removes it before its final rename."""
+        if self._tombstones.is_empty():
+            return self._inner[Remove](command)
+        who = writer(self._state, command.session)
+        if (found := self._tombstone(who, command.path)) is None:
+            return self._inner[Remove](command)
+        tombstone = found[0]
+        self._tombstones.drop(tombstone)
+        try:
+            return self._inner[Remove](command)
+        except Refuse as refusal:
+            if refusal.rejection.code != Code.NOT_FOUND:
+                raise
+        self._record("remove", who, tombstone.parent, tombstone.name, "no effect: a rule had taken the file")
+        return {"uploads": []}
+
+    def _tombstone(self, who: Who, path: Path) -> tuple[Tombstone, Spot] | None:
+        return self._tombstones.at(who.user, path, self._state.stamp_ms)
+
+    def _is_vacant(self, spot: Spot) -> bool:
+        return spot.kind is None and self._screening.held.at(spot.parent, spot.name) is None
+
+    # --- refusals ------------------------------------------------------------------------------------------------
+    def _store(self, command: Checkpoint | Publish | ScreenedPublish) -> Value:
+        try:
+            return self._inner[type(command)](command)
+        except Refuse as refusal:
+            if self._fresh.is_on and refusal.rejection.code in (Code.QUOTA, Code.LIMIT):
+                refusal.cleanup = partial(self._uploads.discard, command.session, command.upload)
+            raise
+
+    def _rename(self, command: Rename | ScreenedRename) -> Value:
+        if not self._fresh.is_on:
+            return self._inner[type(command)](command)
+        placeholder = self._placeholder(command)
+        try:
+            value = self._inner[type(command)](command)
+        except Refuse as refusal:
+            if refusal.rejection.code in _FINAL:
+                refusal.cleanup = partial(self._after_refusal, command, refusal.rejection.code, str(refusal))
+            raise
+        who = writer(self._state, command.session)
+        if "refused" in value:
+            self._after_inspection(who, command, value["refused"])
+            return value
+        if (found := self._tombstone(who, command.source)) is not None:
+            self._tombstones.drop(found[0])
+        if placeholder and self._namespace.content(placeholder) is None:
+            self._events.withdraw(placeholder)
+        return value
+
+    def _placeholder(self, command: Rename | ScreenedRename) -> int:
+        """The sender's fresh empty file that the rename is to replace, or 0: some clients reserve a name that way."""
+        if not command.replace:
+            return 0
+        with suppress(Refuse):
+            who = writer(self._state, command.session)
+            target = self._namespace.find(who.user, command.target, follow=False)
+            if self._fresh.may_replace(who.uid, target.inode, target.rights):
+                return target.inode
+        return 0
+
+    def _after_inspection(self, who: Who, command: Rename | ScreenedRename, why: str) -> None:
+        """The rename was the end of an upload if the name is temporary, or if only its sender could ask for it."""
+        source = self._namespace.find(who.user, command.source, follow=False)
+        if self._fresh.is_sender(who.uid, source.inode, source.rights) and (
+                self._fresh.is_temporary(source.name) or not source.rights & RENAME):
+            with suppress(Protected):
+                self._discard(who, source, why)
+
+    def _after_refusal(self, command: Rename | ScreenedRename, code: Code, why: str) -> None:
+        """The file stays if the sender may delete or overwrite the target: clients then do so, and rename again."""
+        who = writer(self._state, command.session)
+        source = self._namespace.find(who.user, command.source, follow=False)
+        target = self._namespace.find(who.user, command.target, follow=False)
+        held = self._screening.held.own(who.user, command.source, follow=False)
+        file = source.inode or (held.id if held is not None else 0)
+        is_final = source.rule == target.rule and not self._fresh.is_temporary(target.name)
+        is_unlisted = (not source.rights & RENAME and _is_derived(source.name, target.name)
+                       and self._fresh.may_rename(who.uid, file, target.name, source.rights))
+        if not is_final or not (is_unlisted or self._fresh.may_remove(who.uid, file, source.name, source.rights)):
+            return
+        can_replace = code == Code.EXISTS and target.rights & (DELETE | OVERWRITE)
+        if (can_replace or source.rights & DELETE) and not self._is_protected(target):
+            return
+        if source.kind == FILE:
+            self._discard(who, source, why)
+        elif held is not None:
+            self._screening.drop(held, clipped(f"dropped, since its final rename was refused: {why}"))
+
+    def _is_protected(self, spot: Spot) -> bool:
+        try:
+            self._namespace.keeping.check(spot.inode)
+        except Protected:
+            return True
+        return False
+
+    def _discard(self, who: Who, source: Spot, why: str) -> None:
+        """Raises Protected, before anything changes, if retention keeps the file: write-once does under a real name."""
+        finisher = who.uid if self._fresh.is_temporary(source.name) else 0
+        size = self._namespace.unlink(source.parent, source.name, source.inode, finisher=finisher)
+        self._namespace.changed(source.parent)
+        self._record("remove", who, source.parent, source.name, clipped(f"its final rename was refused: {why}"), size)
+
+    def _record(self, kind: str, who: Who, parent: int, name: bytes, outcome: str, size: int | None = None) -> None:
+        place = self._namespace.place(who.user, parent, name)
+        self._audit.record(kind, user=who.user, path=place.text, target=place.label, member=who.member,
+                           address=who.address, session=who.session, size=size, outcome=outcome)
+
+
+def _is_derived(source: bytes, target: bytes) -> bool:
+    """Whether a name is another one with a prefix or suffix, like "tmp_a.csv": a temporary name that is not listed."""
+    return source != target and bool(re.search(rb"(?<![A-Za-z0-9])%b(?![A-Za-z0-9])" % re.escape(target), source))

@@ -1,0 +1,117 @@
+"""Where a rule puts a file: the directories on the way, a name that is taken, and the quota."""
+
+from __future__ import annotations
+
+from raftmft.core.audit.log import AuditWriter
+from raftmft.core.fs.namespace import DIRECTORY, DIRECTORY_MODE, Namespace
+from raftmft.core.fs.partials import Partials
+from raftmft.core.fs.uploads import Uploads
+from raftmft.core.identity.access.fields import FOLDER, USER
+from raftmft.core.identity.access.permissions import Room, charge
+from raftmft.core.identity.access.views import View
+from raftmft.core.manifest import Manifest
+from raftmft.core.names import MAX_NAME_BYTES, bytes_of, check_path, clipped
+from raftmft.core.outcome import Code
+from raftmft.core.state import Refuse, State
+
+WAIT, FAIL, OVERWRITE, NUMBER = EXISTS = ("wait", "fail", "overwrite", "number")
+"""If the target's name is taken: try again later, give the event up, replace the file, or add a number to the name."""
+
+
+class Targets:
+    """Paths are as administrators write them: "/:FOLDER/path" or "/USER/path"."""
+
+    def __init__(self, state: State, namespace: Namespace, partials: Partials, uploads: Uploads,
+                 audit: AuditWriter) -> None:
+        self._state, self._namespace, self._partials = state, namespace, partials
+        self._uploads, self._audit = uploads, audit
+
+    def reach(self, rule: str, target: str) -> tuple[int, bytes] | None:
+        """(directory, name); None after making one on the way. Links are not followed: users make them."""
+        called, _, rest = target.removeprefix("/").partition("/")
+        kind, called = (FOLDER, called[1:]) if called.startswith(":") else (USER, called)
+        self._namespace.profiles.catalog.require(kind, called)
+        try:
+            check_path(path := tuple(bytes_of(name) for name in rest.split("/")))
+        except (ValueError, Refuse):
+            raise Refuse(Code.INVALID, f"no file can be called {clipped(target)}") from None
+        (parent,) = self._state.db.execute("SELECT id FROM folders WHERE name = ?" if kind == FOLDER else
+                                           "SELECT home FROM users WHERE name = ?", (called,)).fetchone()
+        for name in path[:-1]:
+            inode, found = self._namespace.lookup(parent, name) or (0, None)
+            if found is None:
+                self._namespace.directories.check(self._namespace.tree_of(parent))
+                made = self._namespace.add_inode(DIRECTORY, DIRECTORY_MODE, self._namespace.tree_of(parent), 0)
+                self.add_name(parent, name, made, DIRECTORY)
+                self._audit.record("mkdir", user=f"rule:{rule}", path=self.text(parent, name))
+                return None
+            if found != DIRECTORY:
+                raise Refuse(Code.NOT_A_DIRECTORY, f"{self.text(parent, name)} is not a directory")
+            parent = inode
+        return parent, path[-1]
+
+    def choose(self, parent: int, name: bytes, exists: str) -> bytes:
+        """The name that the file will get: with NUMBER, a free one like "orders-2.csv"."""
+        if exists != NUMBER or self._is_free(parent, name):
+            return name
+        # Doubling and then bisecting finds the end of a run of n numbers in about 2 log n look-ups.
+        taken, free = 0, 1
+        while not self._is_free(parent, _numbered(name, free)):
+            taken, free = free, 2 * free
+        while free - taken > 1:
+            middle = (taken + free) // 2
+            taken, free = (taken, middle) if self._is_free(parent, _numbered(name, middle)) else (middle, free)
+        return _numbered(name, free)
+
+    def clear(self, parent: int, name: bytes, exists: str) -> None:
+        """Removes the file at a name if `exists` allows it. Raises Refuse: INVALID with FAIL, otherwise EXISTS."""
+        if (found := self._namespace.lookup(parent, name)) is None:
+            return
+        if found[1] == DIRECTORY or exists != OVERWRITE:
+            hint = ("remove it, or set exists=overwrite or exists=number" if self._namespace.fresh.is_on
+                    else "overwrite=yes replaces a file")
+            raise Refuse(Code.INVALID if exists == FAIL else Code.EXISTS, f"{self.text(parent, name)} exists; {hint}")
+        self._namespace.unlink(parent, name, found[0])
+
+    def add_name(self, parent: int, name: bytes, inode: int, kind: int) -> None:
+        """Gives an inode a free name. Raises Refuse if an upload or a held file has reserved it."""
+        self._uploads.check_unheld(parent, name)
+        self._partials.drop_all(parent=parent, name=name)
+        self._namespace.add_name(parent, name, inode, kind)
+        self._namespace.changed(parent)
+
+    def charge(self, parent: int, content: Manifest) -> int:
+        """Counts one more file in the quota of the directory's tree, which is returned. Raises Refuse(QUOTA)."""
+        catalog, (kind, called, view) = self._namespace.profiles.catalog, self._tree(parent)
+        terms, (files, size) = catalog.show(kind, called) or {}, catalog.stored(kind, called)
+        Room(terms["quota_bytes"], terms["max_files"], size, files).check(content.size, 1)
+        charge(self._state, view.uid, files=1, file_bytes=content.size)
+        return view.uid
+
+    def text(self, parent: int, name: bytes) -> str:
+        """The path of a name in a directory."""
+        kind, called, view = self._tree(parent)
+        return f"/{':' * (kind == FOLDER)}{called}{self._namespace.place(view, parent, name).text}"
+
+    def _tree(self, inode: int) -> tuple[str, str, View]:
+        tree = self._namespace.tree_of(inode)
+        called, root = self._state.db.execute("SELECT name, home FROM users WHERE uid = ?" if tree > 0 else
+                                              "SELECT name, id FROM folders WHERE id = ?", (tree,)).fetchone()
+        return USER if tree > 0 else FOLDER, called, View(tree, root)
+
+    def _is_free(self, parent: int, name: bytes) -> bool:
+        """A name that a client is uploading to is taken: its CLOSE would replace the delivered file."""
+        return self._state.db.execute(
+            "SELECT 1 FROM dentries WHERE parent = ?1 AND name = ?2 UNION ALL SELECT 1 FROM held WHERE parent = ?1 AND "
+            "name = ?2 UNION ALL SELECT 1 FROM uploads WHERE file = 0 AND parent = ?1 AND name = ?2",
+            (parent, name)).fetchone() is None
+
+
+def _numbered(name: bytes, number: int) -> bytes:
+    """The number goes before the last extension. A name that would become too long loses the end of its stem."""
+    dot = name.rfind(b".", max(1, len(name) - 32))
+    stem, extension = (name, b"") if dot < 0 else (name[:dot], name[dot:])
+    suffix = b"-%d%s" % (number, extension)
+    if len(stem) + len(suffix) > MAX_NAME_BYTES:
+        stem = stem[:MAX_NAME_BYTES - len(suffix)].decode("utf-8", "ignore").encode()
+    return stem + suffix

@@ -1,0 +1,81 @@
+"""Bounds the work of renaming a directory into another mount or rule. Feature level 7.
+
+Every name below it is matched against the user's name patterns and against each rule that applies at the target, and
+may be kept in the trash, all in one log entry. That work is estimated first, and a move that would stall the members is
+refused. The estimates are in nanoseconds of an ordinary server, and the same on every member.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from raftmft.core.command import SEVENTH
+from raftmft.core.commands import Rename
+from raftmft.core.fs.moves import MAX_MOVED, Moves
+from raftmft.core.fs.namespace import DIRECTORY, Namespace, Spot
+from raftmft.core.identity.access.patterns import compiled
+from raftmft.core.identity.access.permissions import Who, writer
+from raftmft.core.names import path_text
+from raftmft.core.outcome import Code
+from raftmft.core.rules.registry import Book
+from raftmft.core.rules.triggers import INSPECT, UPLOAD
+from raftmft.core.rules.uploads import for_any_file
+from raftmft.core.screening_commands import ScreenedRename
+from raftmft.core.settings import Settings
+from raftmft.core.state import Refuse, State
+
+MAX_WORK_NS = 450_000_000
+RULE_NS, KEEP_NS = 15_000, 30_000
+"""For one file: to apply one rule, without its name patterns; to keep it in the trash of the tree that it leaves."""
+ORDINARY_PATH_BYTES, PATH_BYTE_NS = 256, 100
+"""Both cost more for each byte of a longer path."""
+_BELOW = """WITH RECURSIVE below (id, kind, name_bytes, path_bytes) AS (SELECT ?, 0, 0, 0 UNION ALL
+    SELECT inode, d.kind, length(name), path_bytes + length(name) + 1 FROM below JOIN dentries d ON parent = id LIMIT ?)
+    SELECT kind, name_bytes, path_bytes FROM below"""
+Handler = Callable[[Any], dict[str, Any]]
+
+
+class MoveBudget:
+    """`inner`: the handlers that `handlers` take the place of."""
+
+    def __init__(self, state: State, settings: Settings, namespace: Namespace, book: Book,
+                 inner: Mapping[Any, Handler]) -> None:
+        self._state, self._settings, self._namespace, self._book = state, settings, namespace, book
+        self._moves, self._inner = Moves(state, namespace), dict(inner)
+        self.handlers: dict[Any, Handler] = dict.fromkeys((Rename, ScreenedRename), self._rename)
+
+    def _rename(self, command: Rename | ScreenedRename) -> dict[str, Any]:
+        if self._settings.level >= SEVENTH and command.source and command.target:
+            self._check(command)
+        return self._inner[type(command)](command)
+
+    def _check(self, command: Rename | ScreenedRename) -> None:
+        who = writer(self._state, command.session)
+        source = self._namespace.find(who.user, command.source, follow=False)
+        if source.kind != DIRECTORY:
+            return
+        target = self._namespace.find(who.user, command.target, follow=False)
+        if source.rule == target.rule:
+            return
+        self._moves.check(who, source, target, replace=command.replace)
+        rows = self._state.db.execute(_BELOW, (source.inode, MAX_MOVED + 1)).fetchall()
+        work_ns = self._work_ns(who, source, target, rows)
+        if work_ns > MAX_WORK_NS and 2 < len(rows) <= MAX_MOVED:
+            raise Refuse(Code.LIMIT, f"too many name patterns and rules apply to move {len(rows) - 1} names at once; "
+                                     f"move at most {max(1, len(rows) * MAX_WORK_NS // work_ns)} at a time")
+
+    def _work_ns(self, who: Who, source: Spot, target: Spot, rows: list[tuple[int, int, int]]) -> int:
+        lists, rules, is_kept = self._namespace.profiles.of(who.user).each("names"), [], False
+        if source.tree != target.tree:
+            facts = self._book.facts(user=who.user, address=who.address, path=path_text(target.path))
+            rules = [rule for trigger in (UPLOAD, INSPECT) for rule in self._book.on(trigger)
+                     if not self._book.unmet(for_any_file(rule), facts)]
+            lists += [rule.spec["names"] for rule in rules if rule.spec["names"]]
+            is_kept = (policy := self._namespace.keeping.policies.get(source.tree)) is not None and policy.trash_ms > 0
+        names = [name_bytes for kind, name_bytes, _ in rows if kind != DIRECTORY]
+        above = max(len(path_text(spot.path)) for spot in (source, target))
+        long_paths = sum(max(0, above + path_bytes - ORDINARY_PATH_BYTES) for _, _, path_bytes in rows)
+        return (len(names) * (len(rules) * RULE_NS + is_kept * KEEP_NS)
+                + long_paths * (len(rules) + is_kept) * PATH_BYTE_NS
+                + sum(compiled(patterns).work_ns(len(names), sum(names)) for patterns in lists))

@@ -1,0 +1,158 @@
+"""The rules, and which of them fit what has happened.
+
+Of a rule's `spec` the state machine reads `on`, `enabled`, the conditions, and how many `actions` there are. The rest
+is the node's business (node/rules/specs.py).
+"""
+
+from __future__ import annotations
+
+import json
+from typing import Any, NamedTuple
+
+from raftmft.core.audit.log import AuditWriter
+from raftmft.core.command import FIFTH, SEVENTH
+from raftmft.core.identity.access.catalog import missing
+from raftmft.core.identity.access.patterns import name_fits
+from raftmft.core.identity.access.profiles import Profiles
+from raftmft.core.identity.credentials.bans import parse_host
+from raftmft.core.identity.credentials.key_restrictions import admits, parse_sources
+from raftmft.core.names import NAME_RULE, bytes_of, clipped, user_name_problem
+from raftmft.core.outcome import Code
+from raftmft.core.rule_commands import RuleSet
+from raftmft.core.rules.changes import audit_records
+from raftmft.core.settings import Settings
+from raftmft.core.state import Refuse, State
+
+MAX_RULES = 1000
+READ_HERE: dict[str, Any] = {"on": [], "enabled": True, "users": [], "groups": [], "folders": [], "names": "",
+                             "min_bytes": 0, "max_bytes": 0, "networks": "", "actions": []}
+COUNTS = ("waiting", "failed", "done", "missed", "loops")
+"""Events in each state; those that found the queue full; those that were not made since the rule itself led to them."""
+Facts = dict[str, Any]
+
+
+class Rule(NamedTuple):
+    """`version` is the Raft index at which it was last set, `since_ms` the time of that."""
+
+    name: str
+    version: int
+    since_ms: int
+    spec: dict[str, Any]
+
+
+class Book:
+    """Kept in memory, since each audit record asks."""
+
+    def __init__(self, state: State, settings: Settings, profiles: Profiles, audit: AuditWriter) -> None:
+        self._settings = settings
+        self._state, self._profiles, self._rows, self._audit = state, profiles, profiles.catalog.rows, audit
+        self._rules: dict[str, Rule] | None = None
+
+    @property
+    def all(self) -> dict[str, Rule]:
+        """By name; none below their feature level."""
+        if self._rules is None:
+            rows = [] if self._settings.level < FIFTH else self._rows(
+                "SELECT name, version, since_ms, spec FROM rules JOIN rule_specs USING (version) ORDER BY name")
+            self._rules = {name: Rule(name, version, since, json.loads(spec)) for name, version, since, spec in rows}
+        return self._rules
+
+    def on(self, trigger: str) -> list[Rule]:
+        """Those that listen for a trigger."""
+        return [rule for rule in self.all.values() if rule.spec["enabled"] and trigger in rule.spec["on"]]
+
+    def matching(self, trigger: str, facts: Facts) -> list[Rule]:
+        """Those of them whose conditions hold."""
+        return [rule for rule in self.on(trigger) if not self.unmet(rule, facts)]
+
+    def unmet(self, rule: Rule, facts: Facts) -> str:
+        """The first condition that does not hold, or ""."""
+        spec = rule.spec
+        for condition, holds in (
+                ("users", lambda names: facts["user"] in names),
+                ("folders", lambda names: facts["folder"] in names),
+                ("groups", lambda names: not set(names).isdisjoint(self._profiles.groups_of(facts["user"]))),
+                ("names", lambda text: facts["name"] and name_fits(text, bytes_of(facts["name"]))),
+                ("min_bytes", lambda least: facts["size"] >= least),
+                ("max_bytes", lambda most: facts["size"] <= most),
+                ("networks", lambda text: admits(tuple(text.split(",")), parse_host(facts["address"])))):
+            if spec[condition] and not holds(spec[condition]):
+                return condition
+        return ""
+
+    def facts(self, *, user: str = "", address: str = "", path: str = "", size: int = 0, file: str = "") -> Facts:
+        """`path` is as the user sees it, and `file` as administrators do; it is found if it is not given."""
+        if path and not file:
+            profile = self._profiles.get(user)
+            file = (profile and profile.view.label(tuple(bytes_of(path).split(b"/")[1:]))) or f"/{user}{path}"
+        return {"user": user, "address": address, "path": path, "file": file, "name": path.rpartition("/")[2],
+                "folder": file.split("/")[1][1:] if file.startswith("/:") else "", "size": size}
+
+    def counts(self, name: str | None = None) -> dict[str, int]:
+        """Of one rule, or of all."""
+        rows = self._rows(f"SELECT {', '.join(COUNTS)} FROM rules WHERE name = coalesce(?, name)",
+                          name) if self.all else []
+        return {count: sum(row[at] for row in rows) for at, count in enumerate(COUNTS)}
+
+    def spec_of(self, version: int) -> dict[str, Any]:
+        """A rule as an event of that version follows it."""
+        return dict(json.loads(self._rows("SELECT spec FROM rule_specs WHERE version = ?", version)[0][0]))
+
+    def forget(self) -> None:
+        """Drops what is held in memory."""
+        self._rules = None
+
+    def set(self, command: RuleSet) -> dict[str, Any]:
+        """Applies RuleSet. A rule with events that are not done is not removed: nothing is lost unnoticed."""
+        state, name, before = self._state, command.name, self.all.get(command.name)
+        if before is None and (command.version or not command.spec):
+            raise Refuse(Code.NOT_FOUND, missing("rule", name))
+        if before is not None and before.version != command.version:
+            raise (Refuse(Code.CONFLICT, f"the rule {name} was changed meanwhile; try again") if command.version
+                   else Refuse(Code.EXISTS, f"the rule {name} exists already"))
+        if not command.spec:
+            self._remove(name)
+        elif user_name_problem(name) is not None:
+            raise Refuse(Code.BAD_NAME, f"a rule's name has {NAME_RULE}")
+        elif before is None and len(self.all) >= MAX_RULES:
+            raise Refuse(Code.LIMIT, f"there are {MAX_RULES} rules already; remove some")
+        else:
+            _check(command.spec)
+            state.db.execute("INSERT INTO rule_specs VALUES (?,?)", (state.index, command.spec))
+            state.db.execute("INSERT INTO rules (name, version, since_ms) VALUES (?1,?2,?3) ON CONFLICT (name) DO "
+                             "UPDATE SET version = ?2, since_ms = ?3", (name, state.index, state.stamp_ms))
+        state.db.execute("DELETE FROM rule_specs WHERE version NOT IN (SELECT version FROM rules) AND NOT EXISTS "
+                         "(SELECT 1 FROM events WHERE version = rule_specs.version)")
+        self._record(command, before)
+        self.forget()
+        return {}
+
+    def _record(self, command: RuleSet, before: Rule | None) -> None:
+        if self._settings.level >= SEVENTH:
+            after = json.loads(command.spec) if command.spec else None
+            records = audit_records(command.name, before.spec if before else None, after)
+        else:
+            verb = "remove" if not command.spec else "set" if before else "add"
+            records = [f"rule {verb} {command.name}"]
+        for text in records:
+            self._audit.admin(text, actor=command.actor)
+
+    def _remove(self, name: str) -> None:
+        counts = self.counts(name)
+        if left := counts["waiting"] + counts["failed"]:
+            raise Refuse(Code.CONFLICT, f"{left} of its events are not done; disable the rule and wait, or first run "
+                                        f"raftmft event drop --rule {clipped(name)} --waiting")
+        for table, column in (("rules", "name"), ("rule_marks", "rule"), ("events", "rule")):
+            self._state.db.execute(f"DELETE FROM {table} WHERE {column} = ?", (name,))
+
+
+def _check(text: str) -> None:
+    """A rule that could not be read would fail every upload."""
+    try:
+        spec = json.loads(text)
+        is_sound = spec["actions"] and all(type(spec[field]) is type(value) for field, value in READ_HERE.items())
+        ",".join([*spec["groups"], spec["names"]]).encode()
+    except (ValueError, TypeError, KeyError):
+        is_sound = False
+    if not is_sound or (spec["networks"] and ",".join(parse_sources(spec["networks"])) != spec["networks"]):
+        raise Refuse(Code.INVALID, "this is no rule")
