@@ -26,8 +26,8 @@ import asyncssh
 
 sys.path.insert(0, str(Path(__file__).parent.parent))
 from bench.transfer import cpu_of_tree
-from raftmft.sftp import packets as p
-from raftmft.sftp.attrs import FileAttrs
+from raftmft.files.attrs import FileAttrs
+from raftmft.protocols.ssh.sftp import packets as p
 from tests.e2e import memory
 from tests.e2e.harness import Cluster
 from tests.sftp.raw_client import PUT, RawSftp

@@ -19,8 +19,8 @@ from typing import Any
 
 sys.path.insert(0, str(Path(__file__).parent.parent))
 from raftmft.core.manifest import CHUNK_SIZE, ID_SIZE, IDS_PER_INDEX, INLINE_IDS, Manifest
-from raftmft.sftp.content import Content
-from raftmft.sftp.slots import UNCHANGED, SlotTable
+from raftmft.files.read.content import Content
+from raftmft.files.write.slots import UNCHANGED, SlotTable
 
 MIB = 1 << 20
 

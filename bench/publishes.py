@@ -34,7 +34,7 @@ import uvloop
 
 sys.path.insert(0, str(Path(__file__).parent.parent))
 from bench.transfer import TICK, Sshd, cpu_of_tree
-from raftmft.sftp import packets as p
+from raftmft.protocols.ssh.sftp import packets as p
 from tests.e2e.harness import Cluster
 from tests.sftp.raw_client import PUT, RawSftp, s
 

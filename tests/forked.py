@@ -37,7 +37,7 @@ from types import SimpleNamespace
 from typing import Any
 
 RAFTMFT = [sys.executable, "-m", "raftmft"]
-WORKER_MODULE = "raftmft.sftp.worker"
+WORKER_MODULE = "raftmft.worker.main"
 NOT_SHORT = {"node", "dev", "bench"}
 READ_AT_START = ("PYTHON", "LD_", "LC_", "LANG", "TZ", "MALLOC_")
 """Variables that a running interpreter does not read again. A process that needs other values is not forked."""

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 
 from raftmft.core.manifest import CHUNK_SIZE
 from raftmft.errors import RaftmftError
-from raftmft.sftp import packets, status
+from raftmft.protocols.ssh.sftp import packets, status
 
 PIECE, UNDER_WAY = 32 << 10, 64
 START_LIMIT_S, END_LIMIT_S = 30.0, 5.0

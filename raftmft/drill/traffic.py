@@ -18,7 +18,7 @@ from itertools import count
 
 from raftmft.bench.session import Refused, Session, SessionLost
 from raftmft.drill.linearizable import NEVER, Operation
-from raftmft.sftp.status import NO_SUCH_FILE
+from raftmft.protocols.ssh.sftp.status import NO_SUCH_FILE
 
 USUAL_RATE, MAX_SESSIONS, SESSION_LIMIT_S = 4, 40, 30.0
 FILES_EACH, REGISTERS = 4, 2

@@ -35,6 +35,6 @@ _TRANSFERS = {(histogram is _UPLOADS, result): histogram.labels(result)
 
 
 def transferred(told: Iterable[Any]) -> None:
-    """Takes what a worker reported (sftp/traffic.py). KeyError, TypeError, ValueError if it is nonsense."""
+    """Takes what a worker reported (files/traffic.py). KeyError, TypeError, ValueError if it is nonsense."""
     for is_upload, result, seconds in told:
         _TRANSFERS[is_upload, result].observe(min(max(0.0, seconds), 1e9))

@@ -1,8 +1,8 @@
 """One line in the log for each operation on names once its outcome is known: from SFTP operation to Raft index.
 
-The worker made the operation's id (sftp/opids.py) and sends it with its request; the entry's index comes from where the
-command is proposed (`committed`), in the same task. Nothing here decides anything, and nothing is formatted when the
-level is off. READ and WRITE are no operations on names: they never come here.
+The worker made the operation's id (files/operation_ids.py) and sends it with its request; the entry's index comes from
+where the command is proposed (`committed`), in the same task. Nothing here decides anything, and nothing is formatted
+when the level is off. READ and WRITE are no operations on names: they never come here.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Request [0, id, op, args], reply [1, id, status, value], notification [2, op, args]. Both sides may ask. `args` is a
 map with string keys; paths in it are lists of name bytes below the session's home. What a worker may ask its node
-stands in node/services/dispatch.py, what a node may ask its worker in sftp/worker.py. In `args`, "op" is the id of the
+stands in node/services/dispatch.py, what a node may ask its worker in worker/main.py. In `args`, "op" is the id of the
 client's operation that the request is for, for the node's log only.
 """
 

@@ -10,8 +10,8 @@ import struct
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from raftmft.sftp import packets as p
-from raftmft.sftp.attrs import FileAttrs, decode_attrs, encode_attrs
+from raftmft.files.attrs import FileAttrs, decode_attrs, encode_attrs
+from raftmft.protocols.ssh.sftp import packets as p
 from tests.sftp.raw_client import RawSftp, s
 
 READ, WRITE, APPEND, CREAT, TRUNC, EXCL = 1, 2, 4, 8, 16, 32

@@ -5,7 +5,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Callable, Sequence
 
-from raftmft.sftp import packets as p
+from raftmft.protocols.ssh.sftp import packets as p
 from tests.alike import asking as a
 from tests.alike.asking import APPEND, CREAT, EXCL, PUT, READ, WRITE, Ask, Of, by_handle, by_path
 from tests.sftp.raw_client import s

@@ -10,7 +10,7 @@ import subprocess
 from pathlib import Path
 from typing import Any
 
-from raftmft.sftp import packets as p
+from raftmft.protocols.ssh.sftp import packets as p
 from tests.alike import asking as a
 from tests.alike.asking import Ask, Reply, Side
 from tests.alike.reference import UID, Reference, end

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from raftmft.sftp import closing
-from raftmft.sftp import packets as p
-from raftmft.sftp.attrs import FileAttrs, encode_attrs
+from raftmft.files import closing
+from raftmft.files.attrs import FileAttrs, encode_attrs
+from raftmft.protocols.ssh.sftp import packets as p
 from tests.sftp.raw_client import PUT, RESUME, Status, s
 from tests.table.world import Client, TwoNodes
 

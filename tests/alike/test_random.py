@@ -13,7 +13,7 @@ import pytest
 from hypothesis import HealthCheck, Phase, given, settings
 from hypothesis import strategies as st
 
-from raftmft.sftp import packets as p
+from raftmft.protocols.ssh.sftp import packets as p
 from tests import tiers
 from tests.alike import asking as a
 from tests.alike.asking import APPEND, CREAT, EXCL, PUT, READ, TRUNC, WRITE, Ask, by_handle, by_path

@@ -11,7 +11,7 @@ from pathlib import Path
 import asyncssh
 import pytest
 
-from raftmft.sftp import packets as p
+from raftmft.protocols.ssh.sftp import packets as p
 from tests import tiers
 from tests.e2e.harness import SFTP, Cluster
 from tests.e2e.memory import processes, resident_mib

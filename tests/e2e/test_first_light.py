@@ -13,7 +13,7 @@ from pathlib import Path
 import asyncssh
 import pytest
 
-from raftmft.sftp import packets as p
+from raftmft.protocols.ssh.sftp import packets as p
 from tests import tiers
 from tests.e2e.harness import Cluster, wait_for
 from tests.e2e.templates import ForkedCluster

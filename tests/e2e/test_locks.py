@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from raftmft.sftp import packets as p
+from raftmft.protocols.ssh.sftp import packets as p
 from tests import tiers
 from tests.e2e.harness import Cluster, wait_for
 from tests.e2e.test_client_mounts import NO_CACHE, mounted, needs_fuse, needs_sshfs

@@ -9,7 +9,7 @@ from typing import Any
 import asyncssh
 import pytest
 
-from raftmft.sftp.ssh.server import MAX_PASSWORDS
+from raftmft.protocols.ssh.server import MAX_PASSWORDS
 from tests import tiers
 from tests.e2e.fixtures import Clusters
 from tests.e2e.harness import Cluster

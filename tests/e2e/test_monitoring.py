@@ -129,7 +129,7 @@ def test_a_trace_leads_from_the_request_through_the_node_to_raft(node, collector
 
 
 def test_what_is_not_used_is_not_imported():
-    names = subprocess.check_output([sys.executable, "-c", "import sys, raftmft.node.process, raftmft.sftp.worker\n"
+    names = subprocess.check_output([sys.executable, "-c", "import sys, raftmft.node.process, raftmft.worker.main\n"
                                      "print(*sys.modules)"], text=True).split()
     assert "trio" in names and not {"opentelemetry", "authlib", "requests", "segno"} & set(names)
 

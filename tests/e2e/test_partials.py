@@ -13,7 +13,7 @@ from contextlib import suppress
 import asyncssh
 import pytest
 
-from raftmft.sftp import packets as p
+from raftmft.protocols.ssh.sftp import packets as p
 from tests.e2e.harness import Cluster, wait_for
 from tests.e2e.injection import FAST_REPAIR
 from tests.e2e.test_real_clients import connect

@@ -19,8 +19,8 @@ from typing import Any
 import asyncssh
 import pytest
 
-from raftmft.sftp import packets as p
-from raftmft.sftp.attrs import FileAttrs
+from raftmft.files.attrs import FileAttrs
+from raftmft.protocols.ssh.sftp import packets as p
 from tests.e2e.harness import Cluster, wait_for
 from tests.e2e.metered_ssh import RUN, Meter, program_in
 from tests.e2e.test_failures import partial_size

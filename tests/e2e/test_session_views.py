@@ -18,8 +18,8 @@ from typing import Any
 import asyncssh
 import pytest
 
-from raftmft.sftp import packets as p
-from raftmft.sftp.attrs import FileAttrs
+from raftmft.files.attrs import FileAttrs
+from raftmft.protocols.ssh.sftp import packets as p
 from tests.e2e.harness import Cluster
 from tests.sftp.raw_client import PUT, RESUME, RW_CREAT, RawSftp, Status, s
 

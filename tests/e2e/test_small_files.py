@@ -14,7 +14,7 @@ import pytest
 
 from raftmft.core.machine.database import open_reader
 from raftmft.node.host.datadir import DataDir
-from raftmft.sftp import packets as p
+from raftmft.protocols.ssh.sftp import packets as p
 from tests import tiers
 from tests.e2e.harness import Cluster, wait_for
 from tests.sftp.raw_client import PUT, RawSftp

@@ -18,7 +18,7 @@ from typing import Any
 
 import asyncssh
 
-from raftmft.sftp import packets as p
+from raftmft.protocols.ssh.sftp import packets as p
 from tests.e2e.harness import Cluster, wait_for
 from tests.sftp.raw_client import RawSftp, Status, s
 

@@ -25,11 +25,11 @@ from raftmft.node.services.bandwidth import Bandwidth
 from raftmft.node.services.dispatch import Dispatch
 from raftmft.node.services.files import Files
 from raftmft.node.workers.link import Link
-from raftmft.sftp.link import Link as WorkerLink
 from raftmft.wire import frames
 from raftmft.wire import link as wire
 from raftmft.wire.commands import decode_envelope, encode_envelope
 from raftmft.wire.frames import FrameError
+from raftmft.worker.link import Link as WorkerLink
 from tests.core.machine_world import World
 from tests.fuzz.target import Target, chosen, comes_back, cut, for_choice, refused
 

@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 
 import asyncssh
 
-from raftmft.sftp import packets as p
+from raftmft.protocols.ssh.sftp import packets as p
 from raftmft.wire import joining, preface
 from tests.e2e.harness import Cluster, wait_for
 from tests.e2e.memory import processes, resident_mib

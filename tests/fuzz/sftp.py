@@ -15,16 +15,19 @@ from typing import Any
 from unittest import mock
 
 from raftmft.errors import NoQuorum
-from raftmft.sftp import copying, files, operations, slots, status, upload
-from raftmft.sftp import extended as x
-from raftmft.sftp import packets as p
-from raftmft.sftp.command_line import Command, parse_command
-from raftmft.sftp.engine import Engine
-from raftmft.sftp.files import Session
-from raftmft.sftp.names import BadPath
-from raftmft.sftp.operations import Buffers
-from raftmft.sftp.pacing import Pacer
-from raftmft.sftp.traffic import Traffic
+from raftmft.files import copying, handles
+from raftmft.files import session as operations
+from raftmft.files.handles import Session
+from raftmft.files.pacing import Pacer
+from raftmft.files.paths import BadPath
+from raftmft.files.session import Buffers
+from raftmft.files.traffic import Traffic
+from raftmft.files.write import slots, upload
+from raftmft.protocols.ssh.scp.command_line import Command, parse_command
+from raftmft.protocols.ssh.sftp import extended as x
+from raftmft.protocols.ssh.sftp import packets as p
+from raftmft.protocols.ssh.sftp import status
+from raftmft.protocols.ssh.sftp.engine import Engine
 from tests.fuzz.streams import ANSWER_LIMIT_S, SEPARATOR, Channel, Played, asked, check, examples, play, stream_of
 from tests.fuzz.target import Target, chosen, cut, for_choice
 from tests.table.world import TwoNodes
@@ -134,7 +137,7 @@ def seeds() -> Sequence[bytes]:
 
 
 SETTLED = [
-    mock.patch.object(files, "secrets", SimpleNamespace(token_bytes=bytes)),
+    mock.patch.object(handles, "secrets", SimpleNamespace(token_bytes=bytes)),
     mock.patch.object(upload, "time", SimpleNamespace(time=lambda: 1_700_000_000.0)),
     *(mock.patch.object(module, "MAX_FILE_SIZE", MAX_FILE_BYTES) for module in (slots, copying, operations))]
 """Handles and times are the same in every session; and no file is so large that to check it takes minutes."""

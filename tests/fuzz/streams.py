@@ -7,9 +7,9 @@ import struct
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from raftmft.sftp import engine as e
-from raftmft.sftp import packets as p
-from raftmft.sftp.engine import Engine
+from raftmft.protocols.ssh.sftp import engine as e
+from raftmft.protocols.ssh.sftp import packets as p
+from raftmft.protocols.ssh.sftp.engine import Engine
 from tests.sftp.raw_client import PUT, RW_CREAT, s
 
 INIT = b"\x01\x00\x00\x00\x03"

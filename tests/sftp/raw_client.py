@@ -5,8 +5,8 @@ from __future__ import annotations
 import struct
 from typing import Any
 
-from raftmft.sftp import packets as p
-from raftmft.sftp.attrs import FileAttrs, decode_attrs, encode_attrs
+from raftmft.files.attrs import FileAttrs, decode_attrs, encode_attrs
+from raftmft.protocols.ssh.sftp import packets as p
 
 RW_CREAT = p.FXF_READ | p.FXF_WRITE | p.FXF_CREAT
 PUT = p.FXF_WRITE | p.FXF_CREAT | p.FXF_TRUNC

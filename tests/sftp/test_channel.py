@@ -8,7 +8,7 @@ from typing import Any
 import asyncssh
 import pytest
 
-from raftmft.sftp.ssh.channel import PIECE_BYTES, WindowedChannel
+from raftmft.protocols.ssh.channel import PIECE_BYTES, WindowedChannel
 from tests import tiers
 
 WINDOW = 256 << 10

@@ -14,11 +14,11 @@ import pytest
 from blake3 import blake3
 
 from raftmft.core.manifest import CHUNK_SIZE
-from raftmft.sftp import packets as p
-from raftmft.sftp.attrs import FileAttrs
-from raftmft.sftp.checking import ALGORITHMS, LEAST_BLOCK, MAX_REPLY
-from raftmft.sftp.engine import MAX_ASIDE
-from raftmft.sftp.extended import OFFERED
+from raftmft.files.attrs import FileAttrs
+from raftmft.files.digests import ALGORITHMS, LEAST_BLOCK, MAX_REPLY
+from raftmft.protocols.ssh.sftp import packets as p
+from raftmft.protocols.ssh.sftp.engine import MAX_ASIDE
+from raftmft.protocols.ssh.sftp.extended import OFFERED
 from tests.sftp.fake_node import FakeNode, wait_for
 from tests.sftp.raw_client import PUT, RW_CREAT, RawSftp, s
 from tests.sftp.test_uploads import expect, run

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 
-from raftmft.sftp.chunkmemory import MAX_UNUSED, ChunkMemory
+from raftmft.files.read.chunk_memory import MAX_UNUSED, ChunkMemory
 
 
 def test_what_somebody_can_see_is_never_given_to_another() -> None:

@@ -9,8 +9,8 @@ from typing import Any
 import asyncssh
 import pytest
 
-from raftmft.sftp.ssh.dialogue import Dialogue
-from raftmft.sftp.ssh.server import MAX_PASSWORDS, Server
+from raftmft.protocols.ssh.keyboard_interactive import Dialogue
+from raftmft.protocols.ssh.server import MAX_PASSWORDS, Server
 from tests.sftp.fake_node import FakeNode
 
 ASKED = {"Password: ": False, "One-time code: ": False}

@@ -13,7 +13,7 @@ import asyncssh
 import pytest
 from asyncssh.encryption import GCMEncryption, get_encryption
 
-from raftmft.sftp.ssh.ciphers import in_place_of
+from raftmft.protocols.ssh.ciphers import in_place_of
 from tests.sftp.fake_node import CONNECTION_ENDED, FakeNode
 from tests.sftp.raw_client import RawSftp
 

@@ -10,8 +10,8 @@ import blake3
 import pytest
 
 from raftmft.core.manifest import IDS_PER_INDEX
-from raftmft.sftp import packets as p
-from raftmft.sftp.attrs import FileAttrs
+from raftmft.files.attrs import FileAttrs
+from raftmft.protocols.ssh.sftp import packets as p
 from tests.sftp.fake_node import FakeNode, wait_for
 from tests.sftp.raw_client import PUT, RW_CREAT, RawSftp, s
 from tests.sftp.test_uploads import expect, run

@@ -16,8 +16,8 @@ import pytest
 from asyncssh.constants import MSG_REQUEST_FAILURE, MSG_REQUEST_SUCCESS, MSG_SERVICE_ACCEPT, MSG_SERVICE_REQUEST
 from asyncssh.packet import String
 
-from raftmft.sftp import packets as p
-from raftmft.sftp.ssh.habits import MAX_SERVICE_REQUESTS, MAX_UNASKED_ANSWERS
+from raftmft.protocols.ssh.quirks import MAX_SERVICE_REQUESTS, MAX_UNASKED_ANSWERS
+from raftmft.protocols.ssh.sftp import packets as p
 from tests.e2e.clients.node import PACKAGES
 from tests.sftp.fake_node import FakeNode
 from tests.sftp.raw_client import RawSftp, s

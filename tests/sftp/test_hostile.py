@@ -20,17 +20,17 @@ from asyncssh.constants import (
 )
 from asyncssh.packet import Boolean, SSHPacket, String
 
-from raftmft.sftp import packets as p
-from raftmft.sftp.buffers import MAX_LISTINGS
-from raftmft.sftp.ssh.channel import EARLY_BYTES
-from raftmft.sftp.ssh.guard import (
+from raftmft.files.write.buffers import MAX_LISTINGS
+from raftmft.protocols.ssh.channel import EARLY_BYTES
+from raftmft.protocols.ssh.hardening import (
     LEAST_PACKET_BYTES,
     MAX_DEFERRED,
     MAX_LOGIN_REQUESTS,
     MAX_UNPARSED_BYTES,
     GuardedConnection,
 )
-from raftmft.sftp.ssh.server import MAX_CHANNELS, MAX_PASSWORDS
+from raftmft.protocols.ssh.server import MAX_CHANNELS, MAX_PASSWORDS
+from raftmft.protocols.ssh.sftp import packets as p
 from tests import tiers
 from tests.sftp.fake_node import CONNECTION_ENDED, FakeNode, File, wait_for
 from tests.sftp.raw_client import RawSftp, Status, s

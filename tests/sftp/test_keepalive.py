@@ -17,8 +17,8 @@ from pathlib import Path
 import asyncssh
 import pytest
 
-from raftmft.sftp import packets as p
-from raftmft.sftp.ssh.options import KEEPALIVES_MISSED
+from raftmft.protocols.ssh.options import KEEPALIVES_MISSED
+from raftmft.protocols.ssh.sftp import packets as p
 from tests import tiers
 from tests.sftp.fake_node import FakeNode, key_of, random_file, wait_for
 from tests.sftp.raw_client import RawSftp, s

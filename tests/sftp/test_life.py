@@ -15,8 +15,8 @@ from pathlib import Path
 
 import pytest
 
-from raftmft.sftp.checkpoint import TICK_S
-from raftmft.sftp.ssh.server import IDLE_S
+from raftmft.files.write.checkpoint import TICK_S
+from raftmft.protocols.ssh.server import IDLE_S
 from tests import tiers
 from tests.sftp.fake_node import CONNECTION_ENDED, FakeNode, key_of, random_file, wait_for
 from tests.sftp.raw_client import PUT, RawSftp
@@ -49,7 +49,7 @@ def test_it_ends_with_its_parent_even_if_the_link_lives(tmp_path: Path) -> None:
         "import socket, subprocess, sys, time\n"
         "link, there = socket.socketpair(); door, dthere = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)\n"
         f"keep = socket.socket(fileno={there.fileno()})\n"
-        "p = subprocess.Popen([sys.executable, '-m', 'raftmft.sftp.worker', '--link-fd', str(there.fileno()),"
+        "p = subprocess.Popen([sys.executable, '-m', 'raftmft.worker.main', '--link-fd', str(there.fileno()),"
         " '--door-fd', str(dthere.fileno())], pass_fds=(there.fileno(), dthere.fileno()))\n"
         "socket.send_fds(keep, [b'%d' % p.pid], [link.fileno()])\n"
         "time.sleep(120)\n")

@@ -12,7 +12,7 @@ from pathlib import Path
 import asyncssh
 import pytest
 
-from raftmft.sftp.ssh.server import MAX_PASSWORDS, assert_patched_names
+from raftmft.protocols.ssh.server import MAX_PASSWORDS, assert_patched_names
 from tests import tiers
 from tests.sftp.fake_node import CONNECTION_ENDED, FakeNode, wait_for
 from tests.sftp.raw_client import RawSftp

@@ -9,7 +9,7 @@ import asyncssh
 import pytest
 
 from raftmft.core.identity.credentials.host_keys import COMPAT, ECDSA, ED25519, FIPS, MODERN, RSA
-from raftmft.sftp.ssh.mismatch import ways
+from raftmft.protocols.ssh.mismatch import ways
 from tests.sftp.fake_node import FakeNode, wait_for
 
 JSCH = {"kex": ["ecdh-sha2-nistp256", "diffie-hellman-group14-sha1"],

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from raftmft.core.names import check_path
-from raftmft.sftp.names import BadPath, parse_path, path_bytes
+from raftmft.files.paths import BadPath, parse_path, path_bytes
 
 
 @pytest.mark.parametrize(("raw", "names", "is_directory"), [

@@ -16,10 +16,10 @@ import pytest
 
 from raftmft.core.manifest import CHUNK_SIZE, Manifest
 from raftmft.errors import RaftmftError
-from raftmft.sftp.buffers import Budget
-from raftmft.sftp.chunks import ChunkWriter
-from raftmft.sftp.content import ChunkReader
-from raftmft.sftp.upload import Upload
+from raftmft.files.read.content import ChunkReader
+from raftmft.files.write.buffers import Budget
+from raftmft.files.write.chunk_writer import ChunkWriter
+from raftmft.files.write.upload import Upload
 from raftmft.store.errors import StoreBroken, StoreFull
 from raftmft.store.segments import Location, SegmentReader, SegmentWriter
 

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from raftmft.coordination.bandwidth import LEASE_S
-from raftmft.sftp import packets as p
-from raftmft.sftp.pacing import Pacer
+from raftmft.files.pacing import Pacer
+from raftmft.protocols.ssh.sftp import packets as p
 from raftmft.wire import leases
 from raftmft.wire.leases import DOWN, LEASE, LIMITED, UP, WANT, Amount, Note
 from tests.sftp.fake_node import FakeNode, wait_for

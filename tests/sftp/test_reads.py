@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from raftmft.sftp import packets as p
-from raftmft.sftp.content import ChunkCache
+from raftmft.files.read.content import ChunkCache
+from raftmft.protocols.ssh.sftp import packets as p
 from raftmft.store.segments import Location, SegmentReader, SegmentWriter
 from tests.sftp.fake_node import FakeNode, wait_for
 from tests.sftp.raw_client import PUT, RawSftp

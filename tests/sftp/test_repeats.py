@@ -7,8 +7,8 @@ import os
 from blake3 import blake3
 
 from raftmft.core.manifest import CHUNK_SIZE
-from raftmft.sftp import packets as p
-from raftmft.sftp.repeats import LEAST_OFFERED, MAX_REPEATS, PATIENCE, PROBE_EVERY, Repeats
+from raftmft.files.write.dedup import LEAST_OFFERED, MAX_REPEATS, PATIENCE, PROBE_EVERY, Repeats
+from raftmft.protocols.ssh.sftp import packets as p
 from tests.sftp.fake_node import FakeNode
 from tests.sftp.raw_client import RawSftp
 from tests.sftp.test_uploads import run

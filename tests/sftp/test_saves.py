@@ -9,11 +9,11 @@ from pathlib import Path
 from typing import Any
 
 from raftmft.core.manifest import CHUNK_SIZE, EMPTY
-from raftmft.sftp.buffers import Budget
-from raftmft.sftp.chunks import ChunkWriter
-from raftmft.sftp.content import ChunkReader, Content
-from raftmft.sftp.saves import Saves
-from raftmft.sftp.slots import SlotTable
+from raftmft.files.read.content import ChunkReader, Content
+from raftmft.files.write.buffers import Budget
+from raftmft.files.write.chunk_writer import ChunkWriter
+from raftmft.files.write.saves import Saves
+from raftmft.files.write.slots import SlotTable
 
 WINDOW = 4
 

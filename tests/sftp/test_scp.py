@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from raftmft.sftp.byte_stream import MAX_UNREAD_BYTES, ByteStream, Gone
+from raftmft.protocols.ssh.scp.byte_stream import MAX_UNREAD_BYTES, ByteStream, Gone
 from tests.sftp.fake_node import FakeNode, key_of, random_file, wait_for
 
 LIMIT_S = 60

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from raftmft.sftp import packets as p
-from raftmft.sftp.attrs import FileAttrs
+from raftmft.files.attrs import FileAttrs
+from raftmft.protocols.ssh.sftp import packets as p
 from tests.sftp.fake_node import FakeNode, key_of
 from tests.sftp.raw_client import PUT, RW_CREAT, RawSftp
 from tests.sftp.test_uploads import expect, run

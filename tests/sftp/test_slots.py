@@ -21,9 +21,9 @@ from raftmft.core.manifest import (
     pack_ids,
     split_ids,
 )
-from raftmft.sftp.buffers import Prefix, Slot
-from raftmft.sftp.content import ChunkCache, Content
-from raftmft.sftp.slots import SlotTable
+from raftmft.files.read.content import ChunkCache, Content
+from raftmft.files.write.buffers import Prefix, Slot
+from raftmft.files.write.slots import SlotTable
 
 ZERO = blake3(bytes(CHUNK_SIZE)).digest()
 

@@ -14,7 +14,7 @@ from typing import Any
 import asyncssh
 import pytest
 
-from raftmft.sftp.ssh import negotiation
+from raftmft.protocols.ssh import negotiation
 from tests.sftp.fake_node import FakeNode
 from tests.sftp.raw_client import RawSftp
 

@@ -9,11 +9,11 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from raftmft.sftp import packets as p
-from raftmft.sftp import status
-from raftmft.sftp.attrs import FileAttrs, encode_attrs
-from raftmft.sftp.engine import MAX_QUEUED
-from raftmft.sftp.extended import OFFERED
+from raftmft.files.attrs import FileAttrs, encode_attrs
+from raftmft.protocols.ssh.sftp import packets as p
+from raftmft.protocols.ssh.sftp import status
+from raftmft.protocols.ssh.sftp.engine import MAX_QUEUED
+from raftmft.protocols.ssh.sftp.extended import OFFERED
 from tests import tiers
 from tests.fuzz.sftp import HOUSE, compare
 from tests.fuzz.streams import INIT, asked, check, examples, handle, request, stream_of

@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 
 from raftmft.core.manifest import EMPTY
-from raftmft.sftp import packets as p
-from raftmft.sftp.attrs import FileAttrs
+from raftmft.files.attrs import FileAttrs
+from raftmft.protocols.ssh.sftp import packets as p
 from tests import tiers
 from tests.sftp.fake_node import FakeNode, key_of, wait_for
 from tests.sftp.raw_client import PUT, RESUME, RW_CREAT, RawSftp, Status, s

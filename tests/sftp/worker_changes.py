@@ -10,8 +10,11 @@ from typing import Any
 
 from asyncssh.connection import SSHConnection
 
-from raftmft.sftp import checkpoint, closing, engine
-from raftmft.sftp.ssh import connections, server
+from raftmft.files import closing
+from raftmft.files.write import checkpoint
+from raftmft.protocols.ssh import server
+from raftmft.protocols.ssh.sftp import engine
+from raftmft.worker import connections
 
 HANG_LIMIT_S = 120.0
 CLOCK_POLL_S = 0.005

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from raftmft.core.manifest import CHUNK_SIZE
-from raftmft.sftp import packets as p
-from raftmft.sftp.attrs import FileAttrs
+from raftmft.files.attrs import FileAttrs
+from raftmft.protocols.ssh.sftp import packets as p
 from tests.sftp.raw_client import RawSftp, Status
 from tests.table import things as m
 

@@ -19,10 +19,11 @@ def set_size(size: int) -> None:
     manifest.IDS_PER_INDEX = size // manifest.ID_SIZE
     manifest.TAIL_IDS = min(manifest.TAIL_IDS, manifest.IDS_PER_INDEX // PAGES_PER_GROUP)
     manifest.MAX_FILE_SIZE = manifest.INLINE_IDS * manifest.IDS_PER_INDEX * size
-    from raftmft.sftp import closing, repeats, slots
+    from raftmft.files import closing
+    from raftmft.files.write import dedup, slots
 
     # No piece may touch more slots than a session has in memory: of the product's chunks, MAX_DATA touches two.
     closing.MAX_DATA = min(closing.MAX_DATA, size)
-    repeats.LEAST_OFFERED = min(repeats.LEAST_OFFERED, size // 2)
+    dedup.LEAST_OFFERED = min(dedup.LEAST_OFFERED, size // 2)
     slots.PAGE_SLOTS = min(slots.PAGE_SLOTS, manifest.IDS_PER_INDEX // PAGES_PER_GROUP)
     slots._PAGES_PER_GROUP = manifest.IDS_PER_INDEX // slots.PAGE_SLOTS

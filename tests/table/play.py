@@ -13,7 +13,7 @@ from enum import Enum
 from typing import Any
 
 from raftmft.core.manifest import CHUNK_SIZE
-from raftmft.sftp import packets as p
+from raftmft.protocols.ssh.sftp import packets as p
 from tests.sftp.raw_client import RawSftp, Status, s
 from tests.table import things as m
 from tests.table.answers import (

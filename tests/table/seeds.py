@@ -11,9 +11,10 @@ from pathlib import Path
 from unittest import mock
 
 from raftmft.core.manifest import CHUNK_SIZE
-from raftmft.sftp import checkpoint, closing
-from raftmft.sftp.extended import MAX_DATA
-from raftmft.sftp.ssh import connections
+from raftmft.files import closing
+from raftmft.files.write import checkpoint
+from raftmft.protocols.ssh.sftp.extended import MAX_DATA
+from raftmft.worker import connections
 from tests.table.model import Model
 from tests.table.play import Actor, Play, Synced
 from tests.table.things import Handle, Session

@@ -17,10 +17,10 @@ from pathlib import Path
 from unittest import mock
 
 from raftmft.core.manifest import CHUNK_SIZE
-from raftmft.sftp import checkpoint
-from raftmft.sftp import packets as p
-from raftmft.sftp.attrs import FileAttrs
-from raftmft.sftp.ssh import connections
+from raftmft.files.attrs import FileAttrs
+from raftmft.files.write import checkpoint
+from raftmft.protocols.ssh.sftp import packets as p
+from raftmft.worker import connections
 from tests.sftp.raw_client import Status, s
 from tests.table.seeds import EAGER, Report
 from tests.table.world import Client, TwoNodes

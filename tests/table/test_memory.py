@@ -1,4 +1,4 @@
-"""What a session that writes at random keeps in memory is bounded, whatever it has open (sftp/buffers.py)."""
+"""What a session that writes at random keeps in memory is bounded, whatever it has open (files/write/buffers.py)."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 
 from raftmft.core.manifest import CHUNK_SIZE
-from raftmft.sftp import packets as p
-from raftmft.sftp.attrs import FileAttrs
-from raftmft.sftp.buffers import LEAST_SLOTS, MAX_SLOTS, Budget, Slot, WorkerBudget
-from raftmft.sftp.upload import Upload
+from raftmft.files.attrs import FileAttrs
+from raftmft.files.write.buffers import LEAST_SLOTS, MAX_SLOTS, Budget, Slot, WorkerBudget
+from raftmft.files.write.upload import Upload
+from raftmft.protocols.ssh.sftp import packets as p
 from tests.table.world import Client, TwoNodes
 
 R_PLUS = p.FXF_READ | p.FXF_WRITE

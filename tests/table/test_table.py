@@ -19,10 +19,11 @@ from raftmft.core.fs.namespace import Namespace
 from raftmft.core.fs.partials import Partials
 from raftmft.core.fs.publish import Publisher
 from raftmft.core.fs.uploads import Uploads
+from raftmft.files import closing
+from raftmft.files import session as operations
+from raftmft.files.write.buffers import Prefix
+from raftmft.files.write.upload import Upload
 from raftmft.node.services.files import Files
-from raftmft.sftp import closing, operations
-from raftmft.sftp.buffers import Prefix
-from raftmft.sftp.upload import Upload
 from tests import tiers
 from tests.table.seeds import run_seed
 from tests.table.storm import run_storm

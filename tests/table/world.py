@@ -17,18 +17,18 @@ from typing import Any
 from raftmft.core import commands as c
 from raftmft.core.manifest import CHUNK_SIZE, ENCRYPTION_BYTES, Manifest, split_ids
 from raftmft.errors import RaftmftError
+from raftmft.files.handles import Session
+from raftmft.files.read.content import ChunkReader
+from raftmft.files.write.chunk_writer import ChunkWriter
 from raftmft.node.chunks.inuse import InUse
 from raftmft.node.errors import Rejected, value_of
 from raftmft.node.services.files import Files
-from raftmft.sftp.chunks import ChunkWriter
-from raftmft.sftp.content import ChunkReader
-from raftmft.sftp.engine import Engine
-from raftmft.sftp.files import Session
-from raftmft.sftp.link import Refused
-from raftmft.sftp.ssh.connections import Connections
-from raftmft.sftp.status import status_of
+from raftmft.protocols.ssh.sftp.engine import Engine
+from raftmft.protocols.ssh.sftp.status import status_of
 from raftmft.store.contentkeys import ContentKeys
 from raftmft.store.segments import Location, SegmentReader
+from raftmft.worker.connections import Connections
+from raftmft.worker.link import Refused
 from tests.core.machine_world import World
 from tests.sftp.raw_client import RawSftp, Status
 

@@ -237,7 +237,7 @@ class Workers:
         door_here, door_there = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         try:
             process = subprocess.Popen(
-                python_command(*_WARNINGS, "-m", "raftmft.sftp.worker", "--link-fd", str(link_there.fileno()),
+                python_command(*_WARNINGS, "-m", "raftmft.worker.main", "--link-fd", str(link_there.fileno()),
                                "--door-fd", str(door_there.fileno()), *self._options),
                 pass_fds=(link_there.fileno(), door_there.fileno()), stdin=subprocess.DEVNULL,
                 stderr=self._log_fd, env={**_ALLOCATOR, **os.environ})

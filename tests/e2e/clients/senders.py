@@ -18,7 +18,7 @@ from pathlib import Path
 
 import asyncssh
 
-from raftmft.sftp.attrs import FileAttrs
+from raftmft.files.attrs import FileAttrs
 from tests.e2e.clients.base import LIMIT_S, Client, Door, quoted, run
 from tests.e2e.clients.languages import Library
 from tests.e2e.clients.libraries import Asyncssh, Paramiko

@@ -35,7 +35,7 @@ TYPES = (ED25519, ECDSA, "ecdsa-sha2-nistp384", "ecdsa-sha2-nistp521", RSA)
 ALGORITHMS_KEY, MODERN, FIPS, COMPAT = "ssh.algorithms", "modern", "fips", "compat"
 SERVED: dict[str, tuple[str, ...]] = {
     MODERN: TYPES, FIPS: tuple(kind for kind in TYPES if kind != ED25519), COMPAT: TYPES}
-"""What `ssh.algorithms` may be -> the types of host keys used then. sftp/ssh/options.py has the algorithms."""
+"""What `ssh.algorithms` may be -> the types of host keys used then. protocols/ssh/options.py has the algorithms."""
 _NAMED_USERS = 3
 
 

@@ -3,7 +3,7 @@
 A node asks when a client offers a key, so that what does not count is refused as an unknown key is. `Sessions.login`
 has the last word, by the same rules, in the order and time of the log: so a limit, a revocation or the removal of an
 authority holds on every node as soon as it is acknowledged. That the client holds the key, and the authority signed, is
-the worker's to check (sftp/ssh/proofs.py).
+the worker's to check (protocols/ssh/public_keys.py).
 """
 
 from __future__ import annotations

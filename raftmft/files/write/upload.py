@@ -1,0 +1,451 @@
+"""A file open to write: bytes in, chunks out, and at the client's CLOSE a published file.
+
+Theory. A file is a row of 1 MiB slots. Written slots lie in memory until they are full, or must make room; then they
+are saved (saves.py). While the window of saves is full `write` waits, the engine stops, and the client is slowed by
+SSH's window.
+
+A WRITE is acknowledged when its bytes are taken in order in memory, as OpenSSH does. Whatever goes wrong afterwards
+*poisons* the upload: later WRITEs and the CLOSE fail with the reason. Checkpoints (checkpoint.py) run beside the
+writes; publishing waits for them. Only `publish` publishes, and only a client's CLOSE or fsync, or SETSTAT of a size,
+leads to it. After an fsync the upload `goes_on` from the version that it now is, and what was being filled stays in
+memory, so that a log that is synced line by line is not read back for each line.
+
+The digest published beside the manifest is the BLAKE3 of the whole file, in hex, if the file was written once from its
+start to its end, or is a copy of one that has it; else it is "", and the manifest alone says what the content is.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from typing import Any
+
+from raftmft.core.manifest import CHUNK_SIZE, Manifest, chunk_count
+from raftmft.core.outcome import Code
+from raftmft.errors import RaftmftError
+from raftmft.files import operation_ids
+from raftmft.files.attrs import MODE_BITS, FileAttrs
+from raftmft.files.paths import Path
+from raftmft.files.read.content import ChunkReader, Content, places_of
+from raftmft.files.write.buffers import Budget, Prefix, Slot
+from raftmft.files.write.checkpoint import Checkpoints
+from raftmft.files.write.chunk_writer import Buffer, ChunkWriter
+from raftmft.files.write.saves import Saves, SessionOver, StreamDigest
+from raftmft.files.write.slots import UNCHANGED, SlotTable, check_size
+from raftmft.logs.lines import fields
+from raftmft.store.contentkeys import Bytes
+from raftmft.worker.link import Link, Refused
+
+log = logging.getLogger(__name__)
+
+
+class Upload:
+    """One upload. Its methods are called by one session's engine, one at a time; checkpoints run beside them."""
+
+    def __init__(self, link: Link, writer: ChunkWriter, reader: ChunkReader, budget: Budget, session: int,
+                 begun: dict[str, Any], *, window: int, is_append: bool, is_truncated: bool, path: Path = ()) -> None:
+        """`begun` is the node's answer to fs.begin, `path` what was opened, for the log only: others may rename it."""
+        self._path, self.begun_by = list(path), operation_ids.present()
+        self.id, self.file = int(begun["upload"]), int(begun["file"])
+        self.mode, self.session = int(begun["mode"]), session
+        self.size, self.placement = int(begun["size"]), int(begun["placement"])
+        self._most = int(begun.get("most", 0))
+        self.attrs: dict[str, int] = {}
+        # A new name is published by any CLOSE, an existing file only if something changed.
+        self.is_changed = is_truncated or not self.file
+        self.is_removed = self._is_over = False
+        self.is_told_at_close = bool(begun.get("told_at_close"))
+        """Rules wait for its CLOSE: an fsync has published it, or it reopens an empty placeholder."""
+        self.is_too_large = False
+        """It is a new file that exceeds the user's limit, so that no resume could finish its partial."""
+        self._taken_size = int(begun.get("taken_size", 0))
+        """The size that STAT reported for a file that a rule has taken from this name; 0 after the first write."""
+        self.is_ended = False
+        """The writing handle is closed."""
+        self._readers = self.joins = 0
+        self._is_append = is_append
+        self.appends = is_append and bool(self.file)
+        # Where the bytes begin that were only ever appended; None once anything else was changed.
+        self.appended_from = self.size if self.appends and not is_truncated else None
+        self.version, self._copied_digest, self._window = int(begun["version"]), "", window
+        self._touched_s = time.time() if begun.get("mtime") is None else int(begun["mtime"])
+        self.link, self.writer, self._reader, self._budget = link, writer, reader, budget
+        self._base = Content(reader, Manifest(self.size, int(begun["depth"]), bytes(begun["ids"])),
+                             places_of(begun.get("locations") or []))
+        self.table = SlotTable(self._base)
+        self.prefix = Prefix(self.size)
+        self.slots: dict[int, Slot] = {}
+        self._digest = StreamDigest(is_possible=not self.size)
+        self._published: Manifest | None = None
+        self.saves = Saves(writer, self.table, budget, self.id, window, self._saved)
+        self.checkpoints = Checkpoints(self, is_kept=not self.file)
+
+    # --- writing ---------------------------------------------------------------------------------
+    def try_write(self, offset: int, data: memoryview) -> bool:
+        """Takes the bytes at once; False, with nothing taken, if that needs waiting. Raises the upload's failure."""
+        self.saves.check()
+        size = len(data)
+        if self._taken_size:
+            self._refuse_resume(offset)
+        if self.appends:
+            offset = self.size
+        end = offset + size
+        check_size(end)
+        if 0 < self._most < end:  # poisoned, or a CLOSE would publish the part that fitted
+            self.is_too_large = not self.file
+            self.saves.poison(RaftmftError(f"File too large: at most {self._most} bytes"))
+            self.saves.check()
+        if not size:
+            return True
+        first, last = offset // CHUNK_SIZE, (end - 1) // CHUNK_SIZE
+        slots, new = self.slots, 0
+        for number in range(first, last + 1):
+            if number not in slots:
+                if number in self.saves or self.table.is_stored(number):
+                    return False
+                new += 1
+        if (new and not self._budget.has_room(new)) or self.saves.is_full or self.checkpoints.is_behind():
+            return False
+        taken = 0
+        for number in range(first, last + 1):
+            position = max(0, offset - number * CHUNK_SIZE)
+            count = min(CHUNK_SIZE - position, size - taken)
+            slot = slots.get(number) or self._take_in(number, Slot(bytearray(), is_dirty=True))
+            slot.write(position, data[taken : taken + count])
+            taken += count
+            if position + count == CHUNK_SIZE and number not in self.saves:
+                self._save(number)
+        self.size = max(self.size, end)
+        self.is_changed = True
+        self._copied_digest = ""
+        self._touched_s = time.time()
+        self.prefix.add(offset, end)
+        self.checkpoints.written()
+        return True
+
+    def _refuse_resume(self, offset: int) -> None:
+        """The beginning that a resume relies on is gone, so the file would be published without it."""
+        is_resume, self._taken_size = offset == self._taken_size, 0
+        if is_resume:
+            self.saves.poison(RaftmftError("the file to resume was delivered already; upload it from its beginning"))
+            self.saves.check()
+
+    async def write(self, offset: int, data: memoryview) -> None:
+        """Takes the bytes, waiting for room, loaded slots and acknowledgements as need be. Raises the failure."""
+        if self._is_over:  # a copy goes on writing after its session, and may never have to wait
+            raise SessionOver("the session ended")
+        while not self.try_write(offset, data):
+            where = self.size if self.appends else offset
+            await self._make_way(where // CHUNK_SIZE, (where + len(data) - 1) // CHUNK_SIZE)
+
+    async def _make_way(self, first: int, last: int) -> None:
+        """Removes one obstacle to a write to these slots, or waits for something to change."""
+        if self._is_over:
+            raise SessionOver("the session ended")
+        if self.checkpoints.is_behind():
+            self.checkpoints.catch_up(is_idle=not self.saves.numbers)
+        elif not self.saves.is_full:
+            missing = [number for number in range(first, last + 1) if number not in self.slots]
+            if missing and not self._budget.has_room(len(missing)):
+                await self._budget.push_out()
+                return
+            for number in missing:
+                if number not in self.saves and self.table.is_stored(number):
+                    await self._load(number)
+                    return
+        await self.saves.changed.wait()
+
+    def let_go(self, number: int) -> bool:
+        """Stores a slot and takes it out of memory; False if that must wait for its copy, or if the upload failed."""
+        slot = self.slots.get(number)
+        if slot is None or not slot.is_dirty or self.saves.failure is not None:
+            if slot is not None:
+                self.saves.is_lossy |= slot.is_dirty
+                self._drop(number)
+            return True
+        if number in self.saves or self.saves.is_full:
+            return False
+        self._save(number)
+        return True
+
+    async def stored_more(self) -> None:
+        """Returns when the store of a slot got on."""
+        await self.saves.changed.wait()
+
+    async def truncate(self, size: int) -> None:
+        """The file now has `size` bytes; new ones are zeros. Raises the failure, or RaftmftError if it cannot."""
+        self.saves.check()
+        check_size(size)
+        self.is_changed, self._copied_digest, self.appended_from = True, "", None
+        if size < self.size:
+            await self.saves.acknowledged()
+            # At once: a checkpoint that runs meanwhile must see prefix and table agree.
+            for number in [n for n in self.slots if n >= chunk_count(size)]:
+                self._drop(number)
+            self.table.cut(chunk_count(size))
+            self.prefix.cut(size)
+            self.size = size
+            if size < self._digest.slots * CHUNK_SIZE:
+                self._digest.void()
+            if size % CHUNK_SIZE:
+                await self._cut_slot(*divmod(size, CHUNK_SIZE))
+        self.size = size
+        self._touched_s = time.time()
+        self.checkpoints.written()
+
+    # --- sharing chunks --------------------------------------------------------------------------
+    @property
+    def is_empty(self) -> bool:
+        """Whether nothing was written to it, and it continues from nothing."""
+        return not self.size and not self.slots and not self.saves.numbers
+
+    def adopt(self, content: Manifest, digest: str) -> None:
+        """The upload, which must be empty, has the content of a published version from now on. Raises the failure."""
+        self.saves.check()
+        assert self.is_empty
+        self._base.close()
+        self._base = Content(self._reader, content)
+        self.table.rebase(self._base)
+        self.size, self.prefix, self.is_changed = content.size, Prefix(content.size), True
+        self._digest.void()
+        self._copied_digest = digest
+        self._touched_s = time.time()
+        self.checkpoints.written()
+
+    async def share(self, number: int, chunk_id: bytes, length: int) -> None:
+        """A slot has a chunk of a published version for its content. Short ones must be the file's last.
+
+        Raises the failure.
+        """
+        check_size(number * CHUNK_SIZE + length)
+        self.saves.check()
+        while number in self.saves and not self._is_over:
+            await self.saves.changed.wait()
+            self.saves.check()
+        if self._is_over:
+            raise SessionOver("the session ended")
+        if number in self.slots:
+            self._drop(number)
+        self.table.set(number, chunk_id, length)
+        self._digest.void()
+        self._copied_digest = ""
+        self.size = max(self.size, number * CHUNK_SIZE + length)
+        self.is_changed = True
+        self._touched_s = time.time()
+        self.prefix.add(number * CHUNK_SIZE, number * CHUNK_SIZE + length)
+        self.checkpoints.written()
+
+    def over_base(self, base: dict[str, Any]) -> Upload:
+        """The same appending upload, with nothing appended, over another version of its file (`base`: see fs.base)."""
+        begun = {**base, "upload": self.id, "file": self.file, "mode": self.mode}
+        fresh = Upload(self.link, self.writer, self._reader, self._budget, self.session, begun,
+                       window=self._window, is_append=True, is_truncated=False, path=tuple(self._path))
+        fresh.attrs, fresh.is_changed = self.attrs, True
+        return fresh
+
+    def follow(self, other: Upload) -> None:
+        """The upload goes on from the version that `other`, made by `over_base`, was just published as."""
+        assert other._published is not None
+        for number in list(self.slots):
+            self._drop(number)
+        self._base.close()
+        self._base = Content(self._reader, other._published)
+        self.table.rebase(self._base)
+        self.size, self.prefix = other.size, Prefix(other.size)
+        self._digest.void()
+        self._copied_digest = ""
+        self.is_told_at_close = other.is_told_at_close
+        self._goes_on(other._published, other.file, other.version, other.mode, other._touched_s)
+
+    @property
+    def told(self) -> dict[str, Any]:
+        """What every request about this upload says of it; outside of any operation it is of the one that began it."""
+        return {"session": self.session, "upload": self.id, "path": self._path,
+                "op": operation_ids.present() or self.begun_by}
+
+    # --- looking ---------------------------------------------------------------------------------
+    async def read(self, offset: int, length: int) -> bytes:
+        """The upload's own bytes, unpublished ones included; empty at its end. RaftmftError if some were given up."""
+        if self.saves.is_lossy:
+            raise self.saves.failure or RaftmftError("the upload has failed, and some of its bytes are not kept")
+        end = min(self.size, offset + length)
+        pieces = []
+        while offset < end:
+            number, position = divmod(offset, CHUNK_SIZE)
+            count = min(CHUNK_SIZE - position, end - offset)
+            piece = bytes((await self.bytes_of(number))[position : position + count])
+            pieces.append(piece + bytes(count - len(piece)))
+            offset += count
+        return b"".join(pieces)
+
+    def present_attrs(self, uid: int) -> FileAttrs:
+        """What the writing session is told of its upload."""
+        now = int(self._touched_s)
+        kind = self.mode & ~MODE_BITS
+        return FileAttrs(size=self.size, uid=uid, gid=uid, mode=kind | self.attrs.get("mode", self.mode & MODE_BITS),
+                         atime=self.attrs.get("atime", now), mtime=self.attrs.get("mtime", now))
+
+    # --- ends ------------------------------------------------------------------------------------
+    async def publish(self, *, goes_on: bool = False) -> None:
+        """The file is whole and visible, or this raises why not (and the upload is still to be ended).
+
+        On return every chunk is durable here and on its write quorum, and the node has committed the manifest. If it
+        `goes_on` the upload continues the version that it now is.
+        """
+        await self.checkpoints.stop()
+        if goes_on:
+            await self.checkpoints.store_copies()
+        if self.is_removed:
+            raise Refused(Code.NOT_FOUND, "the file was removed while it was being written")
+        digest = await self._store_all(goes_on=goes_on)
+        zero_id = await self.table.zero_id(self.size, self._store_zeros)
+        self.table.lowest_change = UNCHANGED
+        manifest = await self.table.manifest(self.size, zero_id, self.store_index)
+        await asyncio.gather(self.writer.sync(), self.saves.acknowledged())
+        published = await self.link.request("fs.publish", {
+            **self.told, "size": manifest.size, "depth": manifest.depth, "ids": manifest.ids,
+            "placement": self.placement, "attrs": self.attrs,
+            "base": self.version if self.appended_from is not None else 0, "goes_on": goes_on,
+            "digest": self._copied_digest or digest.hex(chunk_count(self.size))})
+        if goes_on:
+            self._published, self.is_told_at_close = manifest, bool(published.get("told_at_close"))
+            self._goes_on(manifest, int(published["file"]), int(published["version"]),
+                          self.mode & ~MODE_BITS | int(published["mode"]), int(published["mtime"]))
+
+    def _goes_on(self, content: Manifest, file: int, version: int, mode: int, mtime: float) -> None:
+        """It is unchanged since it was published as this version, which has this content."""
+        self.file, self.version, self.mode, self._touched_s = file, version, mode, mtime
+        self.attrs, self.is_changed = {}, False
+        # What was stored and is no part of that version may be deleted from now on (node/chunks/inuse.py).
+        self.saves.forget_repeats()
+        self.table.forget_index_but(content.index_ids())
+        # A new file's offsets counted until now, and go on to if another handle may write at them.
+        self.appends = self._is_append and not self.joins
+        self.appended_from = self.size if self.appends else None
+
+    async def end(self, *, keep: bool) -> None:
+        """The upload ends unpublished; nothing is raised. The state machine ends it anyway with its session."""
+        try:
+            await self.link.request("fs.end", {**self.told, "keep": keep and not self.is_too_large})
+        except RaftmftError as trouble:
+            log.debug("upload %d is ended with its session: %s", self.id, trouble,
+                      extra=fields(upload=self.id, session=self.session, op=operation_ids.present()))
+
+    def release(self) -> None:
+        """As `end`, for one on a published file that has changed nothing: nobody need wait for that."""
+        self.link.notify("fs.release", self.told)
+
+    def reader_came(self) -> None:
+        """Another handle reads what is written here; it may outlive the writing one."""
+        self._readers += 1
+
+    def reader_left(self) -> None:
+        """It is closed."""
+        self._readers -= 1
+        if self.is_ended:
+            self.ended()
+
+    def ended(self) -> None:
+        """The writing handle is closed. Memory is let go of with the last reader, or when others need it."""
+        self.is_ended = True
+        if not self._readers:
+            self.close()
+
+    def close(self) -> None:
+        """Lets go of memory."""
+        for number in list(self.slots):
+            self._drop(number)
+        self._base.close()
+
+    def over(self) -> None:
+        """The session is over: a write that waits gives up."""
+        self._is_over = True
+        self.saves.changed.ring()
+        self._budget.changed.ring()
+
+    async def store_index(self, content: bytes) -> bytes:
+        """Stores an index chunk; gives its id."""
+        return await self.writer.store(self.id, content, is_index=True)
+
+    # --- leaves ----------------------------------------------------------------------------------
+    async def _store_zeros(self, zeros: bytes) -> bytes:
+        return await self.writer.store(self.id, zeros)
+
+    def _take_in(self, number: int, slot: Slot) -> Slot:
+        self.slots[number] = slot
+        self._budget.took(self, number)
+        return slot
+
+    def _drop(self, number: int) -> None:
+        del self.slots[number]
+        self._budget.gave(self, number)
+
+    def _save(self, number: int, *, is_last: bool = False) -> None:
+        """Begins to save a slot that has no save under way; it leaves memory."""
+        data = self.slots[number].buffer
+        self._drop(number)
+        self.saves.begin(number, data, self._digest.next_for(number, len(data), is_last=is_last))
+
+    def _saved(self, number: int) -> None:
+        slot = self.slots.get(number)
+        if (slot is not None and slot.is_dirty and len(slot.buffer) == CHUNK_SIZE and not self.saves.is_full
+                and self.saves.failure is None):
+            self._save(number)  # it became full while a copy of it was under way
+        self.checkpoints.stored()
+
+    async def _load(self, number: int) -> Slot:
+        """A stored slot comes back into memory, to be changed."""
+        data = await self._stored(number)
+        return self.slots.get(number) or self._take_in(number, Slot(bytearray(data), is_dirty=False))
+
+    async def _cut_slot(self, number: int, length: int) -> None:
+        """No bytes stand in a slot behind `length`, which might show up once the file grows. Trouble poisons."""
+        if number not in self.slots and self.table.length_of(number) <= length:
+            return
+        try:
+            slot = self.slots.get(number) or await self._load_with_room(number)
+        except RaftmftError as trouble:
+            self.saves.poison(trouble)
+            raise
+        slot.fit(min(length, len(slot.buffer)))
+
+    async def _load_with_room(self, number: int) -> Slot:
+        while not self._budget.has_room(1):
+            await self._budget.push_out()
+        return await self._load(number)
+
+    async def _stored(self, number: int) -> Bytes:
+        chunk_id, length = await self.table.stored(number)
+        return await self._reader.content(chunk_id, length) if length else b""
+
+    async def bytes_of(self, number: int) -> Buffer | memoryview:
+        """A slot's present bytes, wherever they are."""
+        slot = self.slots.get(number)
+        if slot is not None:
+            return slot.buffer
+        return self.saves.bytes_of(number) or await self._stored(number)
+
+    async def _store_all(self, *, goes_on: bool) -> StreamDigest:
+        """Every slot is in the store in its final length; the acknowledgements may be outstanding. Gives the digest of
+        all; if the upload `goes_on` its own one waits for what comes.
+        """
+        last = chunk_count(self.size) - 1
+        tail: bytearray | None = None
+        for number in sorted({*self.slots, *self.saves.numbers, *self.table.short}):
+            length = min(CHUNK_SIZE, self.size - number * CHUNK_SIZE)
+            slot, data = self.slots.get(number), self.saves.bytes_of(number)
+            have = self.table.length_of(number) if data is None else len(data)
+            if have == length and (slot is None or not slot.is_dirty):
+                if slot is not None and number == last:
+                    tail = slot.buffer  # a checkpoint stored it, and did not hash it
+                continue
+            await self.saves.turn(number)
+            slot = self.slots.get(number) or await self._load_with_room(number)
+            slot.fit(length)
+            self._save(number, is_last=number == last)
+        await self.saves.appended()
+        digest = self._digest.copy() if goes_on else self._digest
+        if tail is not None and (stream := digest.next_for(last, len(tail), is_last=True)) is not None:
+            stream.update(tail)
+        return digest

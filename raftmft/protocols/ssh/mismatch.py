@@ -1,0 +1,59 @@
+"""What is logged of a client that has no algorithm in common with this server: what it offers, and what would let it
+in.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterable, Iterator
+from itertools import chain
+
+from asyncssh.packet import SSHPacket
+
+from raftmft.core.identity.credentials.host_keys import ALGORITHMS_KEY, COMPAT, ECDSA, ED25519, MODERN, RSA
+from raftmft.core.names import clipped
+from raftmft.logs.lines import fields
+from raftmft.logs.rate_limit import LimitedLog
+from raftmft.protocols.ssh.options import PROFILES, Algorithms
+
+MAX_CHARS = 600
+"""Of what a client offers; all of an old one's names take less."""
+_KINDS = {"ed25519": ED25519, "ecdsa": ECDSA, "rsa": RSA}
+_RSA = ("rsa-sha2-256", "rsa-sha2-512", "ssh-rsa")
+
+_says = LimitedLog(logging.getLogger(__name__))
+
+
+def tell(address: str, version: str, kexinit: bytes, kinds: Iterable[str], signatures: Iterable[str]) -> None:
+    """Logs it, at a bounded rate. `kinds`: the types of the host keys in use; `signatures`: of the profile in force."""
+    packet = SSHPacket(kexinit)
+    packet.get_bytes(17)  # the message's number and a cookie
+    kex, keys, ciphers, _, macs, _ = ([name.decode("ascii", "replace") for name in packet.get_namelist()]
+                                      for _ in range(6))
+    offered = f"key exchange {','.join(kex)}; host keys {','.join(keys)}; ciphers {','.join(ciphers)}; " \
+              f"MACs {','.join(macs)}"
+    allowed = set(signatures)
+    present = next((name for name, profile in PROFILES.items() if allowed == {*profile.signatures}), MODERN)
+    way = next(ways(kex, keys, ciphers, macs, tuple(kinds), present), "")
+    _says.say("a client at %s (%s) has no algorithms in common with this server; %s. It offers %s", address,
+              clipped(version, 64), f"{way} would let it in" if way else "no setting would let it in",
+              clipped(offered, MAX_CHARS), extra=fields(address=address))
+
+
+def ways(kex: list[str], keys: list[str], ciphers: list[str], macs: list[str], kinds: tuple[str, ...],
+         present: str) -> Iterator[str]:
+    """The commands that would let in a client that offers these, those that give up least before others."""
+    adding = [(f"raftmft hostkey add {name}", (*kinds, kind)) for name, kind in _KINDS.items() if kind not in kinds]
+    for profile in dict.fromkeys((present, MODERN, COMPAT)):
+        setting = "" if profile == present else f"raftmft config set {ALGORITHMS_KEY} {profile}"
+        for command, with_it in [("", kinds), *adding]:
+            if _fits(PROFILES[profile], with_it, kex, keys, ciphers, macs):
+                yield " and ".join(filter(None, (command, setting)))
+
+
+def _fits(ours: Algorithms, kinds: Iterable[str], kex: list[str], keys: list[str], ciphers: list[str],
+          macs: list[str]) -> bool:
+    signing = chain.from_iterable(_RSA if kind == RSA else (kind,) for kind in kinds)
+    cipher = next((name for name in ciphers if name in ours.encryption), "")
+    return (not {*kex}.isdisjoint(ours.kex) and not {*keys}.isdisjoint({*signing}.intersection(ours.signatures))
+            and bool(cipher) and ("gcm" in cipher or not {*macs}.isdisjoint(ours.macs)))

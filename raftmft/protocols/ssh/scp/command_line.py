@@ -1,0 +1,172 @@
+"""The command line of a remote `scp`, read as the user's shell would read it where one is.
+
+Quotes and backslashes are undone, "~" is the home, and unquoted * ? [] are patterns that the caller expands
+(`expand`). What a shell would do more than that for (a second command, a pipe, a substitution) is no scp command.
+
+A word is kept as the pattern that it is: characters that mean themselves although they are special stand in brackets,
+as `glob.escape` writes them.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import AsyncIterator
+from fnmatch import translate
+from typing import NamedTuple
+
+from raftmft.files.handles import DOTS, Directory
+from raftmft.files.lookup import Lookup
+from raftmft.files.paths import BadPath
+from raftmft.protocols.ssh.sftp import status
+from raftmft.protocols.ssh.sftp.status import Answer
+from raftmft.worker.link import Refused
+
+MAX_EXPANDED_BYTES = 2 << 20
+"""What the paths of a command may take after patterns were expanded: as much as Linux lets a command have."""
+
+_PART = re.compile(r"""
+    (?P<space> [ \t]+ )
+  | ' (?P<single> [^']* ) '
+  | " (?P<double> (?: [^"\\`$] | \\. | \$(?!\() )* ) "
+  | \\ (?P<escaped> . )
+  | (?P<plain> [^ \t\n'"\\;&|<>()`]+ )
+""", re.VERBOSE | re.DOTALL)
+_ESCAPED_IN_QUOTES = re.compile(r'\\([$`"\\\n])')
+_LITERAL = re.compile(r"\[([*?[~])\]")
+_OPTIONS = re.compile(r"-[dfpqrtv]+")
+
+
+class TooMany(Exception):
+    """Patterns stand for more paths than a command can have."""
+
+
+class Command(NamedTuple):
+    """`scp -f` sends what `words` name, `scp -t` receives. `to_directory`: the target must be one."""
+
+    sends: bool
+    recursive: bool
+    keeps_times: bool
+    to_directory: bool
+    words: tuple[str, ...]
+
+
+def parse_command(line: str) -> Command | None:
+    """The scp command in a line; None if it is anything else, or if a shell would do anything besides."""
+    words = _words(line)
+    if not words or words.pop(0).rpartition("/")[2] != "scp":
+        return None
+    flags = set[str]()
+    while words and words[0].startswith("-") and words[0] != "-":
+        option = words.pop(0)
+        if option == "--":
+            break
+        if not _OPTIONS.fullmatch(option):
+            return None
+        flags |= set(option)
+    if ("f" in flags) == ("t" in flags) or not words:
+        return None
+    return Command("f" in flags, "r" in flags, "p" in flags, "d" in flags, tuple(words))
+
+
+async def expand(lookup: Lookup, word: str) -> list[bytes]:
+    """The paths that a word stands for, in order; the word itself if there are none, as in a shell. TooMany."""
+    found = [b""]
+    parts = _at_home(word).split("/")
+    for number, part in enumerate(parts):
+        slash = b"/" if number < len(parts) - 1 else b""
+        if _is_pattern(part):
+            found = await _matching(lookup, found, part, slash)
+        else:
+            found = [path + _bytes(_plain(part)) + slash for path in found]
+        if sum(map(len, found)) > MAX_EXPANDED_BYTES:
+            raise TooMany
+    if _is_pattern(word) and not _is_pattern(parts[-1]):
+        found = [path for path in found if await _is_there(lookup, path)]
+    return found or [_bytes(_plain(_at_home(word)))]
+
+
+async def names_in(lookup: Lookup, directory: Directory) -> AsyncIterator[bytes]:
+    """The names in a directory, without the dots."""
+    while True:
+        try:
+            rows = await lookup.read_directory(directory)
+        except Answer as answer:
+            if answer.code != status.EOF:
+                raise
+            return
+        for name, _, _ in rows:
+            if name not in DOTS:
+                yield name
+
+
+def _words(line: str) -> list[str]:
+    """A line's words as patterns; none if a shell would not only run one command."""
+    words: list[str] = []
+    word: str | None = None
+    position = 0
+    while position < len(line):
+        part = _PART.match(line, position)
+        if part is None:
+            return []
+        position, kind, text = part.end(), part.lastgroup, part[part.lastgroup or 0]
+        if kind == "space":
+            words += [] if word is None else [word]
+            word = None
+            continue
+        if kind == "double":
+            text = _ESCAPED_IN_QUOTES.sub(lambda found: found[1].strip("\n"), text)
+        elif text == "\n":
+            continue  # after a backslash: the line goes on
+        word = (word or "") + (text if kind == "plain" else _literal(text, is_first=not word))
+    return words if word is None else [*words, word]
+
+
+def _literal(text: str, *, is_first: bool) -> str:
+    text = re.sub(r"([*?[])", r"[\1]", text)
+    return "[~]" + text[1:] if is_first and text.startswith("~") else text
+
+
+def _plain(pattern: str) -> str:
+    return _LITERAL.sub(r"\1", pattern)
+
+
+def _is_pattern(part: str) -> bool:
+    return any(character in _LITERAL.sub("", part) for character in "*?[")
+
+
+def _at_home(word: str) -> str:
+    """Where a word leads that may begin by "~": relative paths begin at the home, which is "/"."""
+    return "/" + word[2:] if word == "~" or word.startswith("~/") else word
+
+
+async def _matching(lookup: Lookup, folders: list[bytes], pattern: str, slash: bytes) -> list[bytes]:
+    fits = re.compile(translate(pattern)).match
+    found: list[bytes] = []
+    size = 0
+    for folder in folders:
+        try:
+            directory = await lookup.open_directory(await lookup.lead(folder))
+            names = []
+            async for name in names_in(lookup, directory):
+                text = name.decode("utf-8", "surrogateescape")
+                if fits(text) and (pattern.startswith(".") or not text.startswith(".")):
+                    names.append(name)
+                    size += len(folder) + len(name) + 1
+                    if size > MAX_EXPANDED_BYTES:
+                        raise TooMany
+        except (Refused, Answer, BadPath):
+            continue  # no directory, and so nothing that matches
+        found += [folder + name + slash for name in sorted(names)]
+    return found
+
+
+async def _is_there(lookup: Lookup, path: bytes) -> bool:
+    try:
+        await lookup.stat(await lookup.lead(path))
+    except (Refused, Answer, BadPath):
+        return False
+    return True
+
+
+def _bytes(text: str) -> bytes:
+    return text.encode("utf-8", "surrogateescape")

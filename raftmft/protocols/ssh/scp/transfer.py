@@ -1,0 +1,396 @@
+"""The protocol of scp before OpenSSH 9, and of `scp -O`: one command a channel, over the operations of SFTP.
+
+Theory. Whoever sends writes a line for each thing, and the other side answers it: a zero byte, or \\x01 and a line of
+text for trouble that concerns this one thing, after which both go on. `C0644 5 name` is a file of five bytes, which
+follow, and a zero byte after them; `D0755 0 name` enters a directory and `E` leaves it; `T1 0 2 0` says when the next
+one was changed and read. There is no other specification than OpenSSH's scp.c, and its texts are used here, too.
+
+A file that comes is published by its last zero byte, and answered when it is. If the client goes before that it leaves
+a partial, as any upload does; if it says that the bytes are no good, nothing. Files are sent from one pinned version,
+so that no size lies. Where bytes cannot be read the channel ends short of them: padding, as scp.c sends, would look
+whole.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import re
+from collections.abc import AsyncIterator
+from errno import E2BIG, EACCES, EEXIST, EFBIG, EISDIR, ELOOP, ENOENT, ENOTDIR
+from typing import NamedTuple
+
+from raftmft.core.manifest import MAX_FILE_SIZE
+from raftmft.core.outcome import Code
+from raftmft.errors import RaftmftError
+from raftmft.files.attrs import MODE_BITS, FileAttrs
+from raftmft.files.handles import Directory, WriteHandle
+from raftmft.files.lookup import Lookup
+from raftmft.files.pacing import Pace
+from raftmft.files.paths import BadPath
+from raftmft.files.session import Operations
+from raftmft.files.traffic import Traffic
+from raftmft.logs.lines import fields
+from raftmft.protocols.ssh.scp.byte_stream import ByteStream, Gone
+from raftmft.protocols.ssh.scp.command_line import Command, TooMany, expand, names_in
+from raftmft.protocols.ssh.sftp import packets as p
+from raftmft.protocols.ssh.sftp import status
+from raftmft.protocols.ssh.sftp.engine import Channel
+from raftmft.worker.link import Refused
+
+log = logging.getLogger(__name__)
+
+MAX_LINE_BYTES = 8192
+BLOCK_BYTES = 256 << 10
+TURNS = 32
+"""After so many blocks without waiting the loop serves others."""
+LATEST_S = (1 << 32) - 1
+TROUBLE = (RaftmftError, BadPath, status.Answer)
+
+_ENTRY = re.compile(rb"([CD])([0-7]{3,6}) ([0-9]{1,19}) (.*)", re.DOTALL)
+_TIMES = re.compile(rb"T([0-9]{1,19}) [0-9]{1,6} ([0-9]{1,19}) [0-9]{1,6}")
+_REASONS = {Code.NOT_FOUND: ENOENT, Code.NOT_A_DIRECTORY: ENOTDIR, Code.IS_A_DIRECTORY: EISDIR, Code.EXISTS: EEXIST,
+            Code.LOOP: ELOOP, Code.PERMISSION: EACCES, Code.DISABLED: EACCES, Code.READ_ONLY: EACCES}
+_BY_STATUS = {status.NO_SUCH_FILE: ENOENT, status.PERMISSION_DENIED: EACCES}
+
+
+class Ended(Exception):
+    """Nothing more can come of this command; the client was told why."""
+
+
+class Level(NamedTuple):
+    """A directory that is being received, or the target; `attrs` are set when all that is in it has come."""
+
+    path: bytes
+    is_directory: bool
+    attrs: FileAttrs | None
+
+
+class Scp:
+    """Serves one command, in a task of its own. The channel tells `stream` what happens."""
+
+    def __init__(self, channel: Channel, is_clear: asyncio.Event, command: Command, operations: Operations,
+                 lookup: Lookup, user: bytes, traffic: Traffic, paces: tuple[Pace, Pace]) -> None:
+        self.stream = ByteStream(channel, is_clear)
+        self._channel, self._command, self._operations = channel, command, operations
+        self._lookup, self._user, self._traffic = lookup, user, traffic
+        self._up, self._down = paces
+        self._errors = 0
+        self.task = asyncio.get_running_loop().create_task(self._run())
+
+    @property
+    def heard_s(self) -> float:
+        """When bytes last came."""
+        return self.stream.heard_s
+
+    def feed(self, data: bytes) -> None:
+        """Bytes arrived."""
+        self.stream.feed(data)
+
+    def eof(self) -> None:
+        """The client sends no more."""
+        self.stream.eof()
+
+    def lost(self) -> None:
+        """The channel is gone."""
+        self.stream.lost()
+        self._operations.over()
+        self._up.close()
+        self._down.close()
+
+    def pause_writing(self) -> None:
+        """The client does not take what is sent."""
+        self.stream.pause_writing()
+
+    def resume_writing(self) -> None:
+        """It takes it again."""
+        self.stream.resume_writing()
+
+    async def _run(self) -> None:
+        is_done = False
+        try:
+            await (self._send() if self._command.sends else self._receive())
+            is_done = not self._errors
+        except (Gone, Ended):
+            pass
+        except Exception:
+            log.exception("an scp command failed", extra=fields(**self._operations.about))
+            self._say_beside("internal error; see the server's log")
+        finally:
+            await self._operations.end()
+            if not self.stream.is_lost:
+                self._channel.exit(0 if is_done else 1)
+
+    # --- sending ---------------------------------------------------------------------------------
+    async def _send(self) -> None:
+        await self._answer()
+        for path in await self._paths():
+            folders: list[tuple[bytes, AsyncIterator[bytes]]] = []
+            await self._send_one(path, folders)
+            while folders:
+                folder, names = folders[-1]
+                try:
+                    name = await anext(names, None)
+                except TROUBLE as trouble:
+                    await self._complain(folder, trouble)
+                    name = None
+                if name is not None:
+                    await self._send_one(folder.rstrip(b"/") + b"/" + name, folders)
+                    continue
+                folders.pop()
+                await self.stream.write(b"E\n")
+                await self._answer()
+
+    async def _send_one(self, path: bytes, folders: list[tuple[bytes, AsyncIterator[bytes]]]) -> None:
+        """Sends a file, or the beginning of a directory, which is then the last of `folders`."""
+        path = path.rstrip(b"/") or path[:1]
+        try:
+            handle, opened = await self._operations.open(p.Open(0, path, p.FXF_READ, FileAttrs()))
+        except TROUBLE as trouble:
+            await self._complain(path, trouble)
+            return
+        is_received = is_gone = False
+        try:
+            attrs = opened.upload.present_attrs(0) if isinstance(opened, WriteHandle) else opened.attrs
+            is_directory = isinstance(opened, Directory)
+            if is_directory and not self._command.recursive:
+                await self._complain(path, "not a regular file")
+                return
+            if self._command.keeps_times:
+                await self.stream.write(b"T%d 0 %d 0\n" % (attrs.mtime or 0, attrs.atime or 0))
+                if not await self._answer():
+                    return
+            size = 0 if is_directory else attrs.size or 0
+            await self.stream.write(b"%c%04o %d %s\n" % (
+                b"D" if is_directory else b"C", (attrs.mode or 0) & MODE_BITS, size, await self._name_of(path)))
+            if not await self._answer():
+                return
+            if isinstance(opened, Directory):
+                folders.append((path, names_in(self._lookup, opened)))
+                return
+            await self._send_bytes(path, handle, size)
+            await self.stream.write(b"\0")
+            is_received = await self._answer()
+        except Gone:
+            is_gone = True  # `_run` ends the read as a lost connection
+            raise
+        finally:
+            # Only the client's last answer says that it has the file, as a CLOSE does in SFTP.
+            if is_received:
+                await self._operations.serve(p.ByHandle(0, p.CLOSE, handle))
+            elif not is_gone:
+                await self._operations.drop(handle)
+
+    async def _send_bytes(self, path: bytes, handle: bytes, size: int) -> None:
+        offset = turns = 0
+        while offset < size:
+            request = p.Read(0, handle, offset, min(BLOCK_BYTES, size - offset))
+            try:
+                reply = self._operations.at_once(request) or await self._operations.serve(request)
+            except TROUBLE as trouble:
+                self._say_beside(f"{path.decode(errors='replace')}: {reason(trouble)}")
+                raise Ended from trouble
+            data = b"".join(reply[1:])  # behind the packet's head
+            async for piece in self._down.pieces(data):
+                await self.stream.write(data if len(piece) == len(data) else bytes(piece))
+                self._traffic.bytes_out += len(piece)
+            if self.stream.is_lost:
+                raise Gone
+            offset += len(data)
+            turns += 1
+            if turns % TURNS == 0:
+                await asyncio.sleep(0)
+
+    async def _name_of(self, path: bytes) -> bytes:
+        """What the client is to call it; of the home, which has no name here, the user's."""
+        name = path.rpartition(b"/")[2]
+        if name in (b"", b".", b".."):
+            name = ((await self._lookup.lead(path)) or (self._user,))[-1]
+        return on_a_line(name)
+
+    # --- receiving -------------------------------------------------------------------------------
+    async def _receive(self) -> None:
+        paths = await self._paths()
+        if len(paths) != 1:
+            await self._complain(b"", "ambiguous target")
+            raise Ended
+        is_directory, why = await self._look_at(paths[0])
+        if self._command.to_directory and not is_directory:
+            await self._complain(paths[0], why)
+            raise Ended
+        levels = [Level(paths[0], is_directory, None)]
+        times: FileAttrs | None = None
+        await self.stream.write(b"\0")
+        while levels and (line := await self.stream.line(MAX_LINE_BYTES)) is not None:
+            await asyncio.sleep(0)  # a client that waits for no answer would keep the loop
+            if line[:1] in (b"\x01", b"\x02"):
+                self._errors += 1
+                if line[0] == 2:
+                    raise Ended
+            elif line == b"E":
+                await self._leave(levels.pop())
+            elif found := _TIMES.fullmatch(line):
+                changed_s, read_s = int(found[1]), int(found[2])
+                times = FileAttrs(mtime=changed_s, atime=read_s) if max(changed_s, read_s) <= LATEST_S else None
+                await self.stream.write(b"\0")
+            elif entry := _ENTRY.fullmatch(line):
+                await self._receive_one(entry, levels, times or FileAttrs())
+                times = None
+            else:
+                await self._complain(b"protocol error", "expected control record")
+                raise Ended
+        if len(levels) > 1:
+            raise Gone
+
+    async def _receive_one(self, entry: re.Match[bytes], levels: list[Level], attrs: FileAttrs) -> None:
+        """Receives a file, or the beginning of a directory, which is then the last of `levels`."""
+        name, level, mode = entry[4], levels[-1], int(entry[2], 8) & MODE_BITS
+        if name in (b"", b".", b"..") or b"/" in name:
+            await self._complain(b"error: unexpected filename", name.decode("utf-8", "surrogateescape"))
+            raise Ended
+        path = level.path.rstrip(b"/") + b"/" + name if level.is_directory else level.path
+        if self._command.keeps_times:
+            attrs.mode = mode
+        if entry[1] == b"C":
+            await self._receive_file(path, int(entry[3]), mode, attrs)
+            return
+        if not self._command.recursive:
+            await self._complain(b"protocol error", "received directory without -r")
+            raise Ended
+        is_directory, why = await self._look_at(path)
+        try:
+            if not is_directory:
+                await self._operations.serve(p.SetAttrs(0, p.MKDIR, path, FileAttrs(mode=mode)))
+        except TROUBLE as trouble:
+            is_file = isinstance(trouble, Refused) and trouble.code == Code.EXISTS
+            await self._complain(path, why if is_file else trouble)
+            return
+        levels.append(Level(path, True, attrs))
+        await self.stream.write(b"\0")
+
+    async def _leave(self, level: Level) -> None:
+        if level.attrs is not None and level.attrs.settable():
+            try:
+                await self._operations.serve(p.SetAttrs(0, p.SETSTAT, level.path, level.attrs))
+            except TROUBLE as trouble:
+                await self._complain(level.path, trouble)
+                return
+        await self.stream.write(b"\0")
+
+    async def _receive_file(self, path: bytes, size: int, mode: int, attrs: FileAttrs) -> None:
+        if size > MAX_FILE_SIZE:
+            await self._complain(path, os.strerror(EFBIG))
+            return
+        flags = p.FXF_WRITE | p.FXF_CREAT | p.FXF_TRUNC
+        try:
+            handle, _ = await self._operations.open(p.Open(0, path, flags, FileAttrs(mode=mode)))
+        except TROUBLE as trouble:
+            await self._complain(path, trouble)
+            return
+        await self.stream.write(b"\0")
+        failure = await self._receive_bytes(handle, size)
+        is_good = False
+        try:
+            is_good = await self._answer()
+        except Gone:
+            is_good = True  # as far as it knows: what came is kept as a partial
+            raise
+        finally:
+            if not is_good:
+                await self._operations.drop(handle)
+        if not is_good:
+            await self._complain(path, "not kept, since it was not sent whole")
+            return
+        try:
+            if failure is None and attrs.settable():
+                await self._operations.serve(p.SetAttrs(0, p.FSETSTAT, handle, attrs))
+        except TROUBLE as trouble:
+            failure = trouble
+        try:
+            await self._operations.serve(p.ByHandle(0, p.CLOSE, handle))
+        except TROUBLE as trouble:
+            failure = failure or trouble
+        if failure is not None:
+            await self._complain(path, failure)
+        else:
+            await self.stream.write(b"\0")
+
+    async def _receive_bytes(self, handle: bytes, size: int) -> Exception | None:
+        """Takes a file's bytes; why some of them, and all after these, were not kept."""
+        failure: Exception | None = None
+        offset = 0
+        while offset < size:
+            data = await self.stream.some(min(BLOCK_BYTES, size - offset))
+            if not await self._up.pay(len(data)):
+                raise Gone
+            if failure is None:
+                request = p.Write(0, handle, offset, memoryview(data))
+                try:
+                    if self._operations.at_once(request) is None:
+                        await self._operations.serve(request)
+                except TROUBLE as trouble:
+                    failure = trouble
+            offset += len(data)
+            self._traffic.bytes_in += len(data)
+        return failure
+
+    # --- both ------------------------------------------------------------------------------------
+    async def _paths(self) -> list[bytes]:
+        paths: list[bytes] = []
+        try:
+            for word in self._command.words:
+                paths += await expand(self._lookup, word)
+        except TooMany as error:
+            await self._complain(b"", os.strerror(E2BIG))
+            raise Ended from error
+        except TROUBLE as trouble:
+            await self._complain(b"", trouble)
+            raise Ended from trouble
+        return paths
+
+    async def _look_at(self, path: bytes) -> tuple[bool, str]:
+        """Whether a directory is there, and if not, why."""
+        try:
+            attrs = await self._lookup.stat(await self._lookup.lead(path))
+        except TROUBLE as trouble:
+            return False, reason(trouble)
+        return (attrs.mode or 0) & 0o170000 == 0o040000, os.strerror(ENOTDIR)
+
+    async def _answer(self) -> bool:
+        """What the client says to what was sent, or of the file that it sent. Ended, Gone."""
+        (said,) = await self.stream.some(1)
+        if said == 0:
+            return True
+        self._errors += 1
+        await self.stream.line(MAX_LINE_BYTES)
+        if said != 1:
+            raise Ended
+        return False
+
+    async def _complain(self, path: bytes, why: str | Exception) -> None:
+        """Tells the client of trouble, after which it goes on with the next thing."""
+        self._errors += 1
+        text = why if isinstance(why, str) else reason(why)
+        line = (path + b": " if path else b"") + text.encode("utf-8", "surrogateescape")
+        await self.stream.write(b"\x01scp: " + on_a_line(line) + b"\n")
+
+    def _say_beside(self, text: str) -> None:
+        """Tells the user where the protocol has no room for it: on standard error."""
+        if not self.stream.is_lost and not self._channel.is_closing():
+            self._channel.write_stderr(f"scp: {text}\n".encode())
+
+
+def reason(trouble: Exception) -> str:
+    """Why something failed, in the words of a file system where it has some."""
+    if isinstance(trouble, Refused) and trouble.code in _REASONS:
+        return os.strerror(_REASONS[Code(trouble.code)])
+    if isinstance(trouble, BadPath):
+        return str(trouble)
+    code, text = status.status_of(trouble)
+    return os.strerror(_BY_STATUS[code]) if code in _BY_STATUS else text
+
+
+def on_a_line(text: bytes) -> bytes:
+    """A name or message without an end of the line in it, as OpenSSH spells one."""
+    return text.replace(b"\\", b"\\\\").replace(b"\n", b"\\^J") if b"\n" in text else text

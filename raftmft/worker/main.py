@@ -1,0 +1,270 @@
+"""The session worker process: `python -m raftmft.worker.main --link-fd N --door-fd M`, started by its node only.
+
+It takes accepted connections through the door (SEQPACKET, one descriptor a message), and the log file when that was
+opened again, which is its standard error from then on. It asks its node over the link. It never outlives its node: the
+kernel kills it when the node's starting thread dies, and it ends at the link's EOF. It ignores SIGTERM, SIGINT and
+SIGHUP, which are for the node. It ends at once, without any cleaning up, when the disk fails: what was not acknowledged
+is not promised.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import ctypes
+import gc
+import logging
+import os
+import signal
+import socket
+import struct
+import sys
+import time
+from typing import Any
+
+import uvloop
+
+from raftmft import traces
+from raftmft.errors import RaftmftError
+from raftmft.files.read.content import ChunkReader
+from raftmft.files.write.chunk_writer import ChunkWriter
+from raftmft.logs.lines import LineFormatter, fields, log_what_nobody_catches
+from raftmft.protocols.ssh.options import server_options
+from raftmft.protocols.ssh.passwords import take_passwords_as_sent
+from raftmft.protocols.ssh.server import Client, Connection, Server, assert_patched_names
+from raftmft.store import descriptors
+from raftmft.store.contentkeys import ContentKeys
+from raftmft.wire.frames import FrameError, unpack
+from raftmft.wire.refusal import refusal
+from raftmft.worker.connections import Connections
+from raftmft.worker.link import Link
+
+log = logging.getLogger("raftmft.worker.main")
+
+PR_SET_PDEATHSIG = 1
+MAX_DOOR_BYTES = 4096
+MAX_ARRIVALS_A_TURN = 16
+LAST_ARRIVALS_S = 0.02
+"""What the node put into the door just before it asked for a drain is served, too."""
+FULL_SAID_EVERY_S = 10.0
+TURNED_AWAY_S, MAX_TURNING = 2.0, 16
+"""So long a client may read why it is refused, and so many at once; further ones are closed at once."""
+EXIT_NODE_GONE, EXIT_DISK_FAILED, EXIT_REFUSED = 0, 3, 4
+
+
+class Worker:
+    """One process's wiring: link, store, connections."""
+
+    def __init__(self, link_socket: socket.socket, door: socket.socket) -> None:
+        self._link_socket, self._door = link_socket, door
+        self._link = Link(self._asked, lambda: _leave(EXIT_NODE_GONE))
+        self._connections: Connections | None = None
+        self._writer: ChunkWriter | None = None
+        self._keys = ContentKeys()
+        self._banner = ""
+        self._options: Any = None
+        self._full_said_s = float("-inf")
+        self._turning = 0
+
+    async def run(self) -> None:
+        """Serves until the process is ended."""
+        loop = asyncio.get_running_loop()
+        await loop.create_connection(lambda: self._link, sock=self._link_socket)
+        try:
+            hello = await self._link.request("hello", {"pid": os.getpid()})
+        except RaftmftError as trouble:
+            log.error("the node refused this worker: %s", trouble)
+            _leave(EXIT_REFUSED)
+        if hello.get("traces_endpoint"):
+            traces.start(hello["traces_endpoint"], "raftmft-worker", hello["name"])
+        writer = self._writer = ChunkWriter(
+            self._link, hello["store_dir"], hello["writer"], int(hello["segment_bytes"]), self._disk_failed, self._keys)
+        reader = ChunkReader(self._link, hello["store_dir"], self._keys)
+        self._connections = Connections(self._link, writer, reader, int(hello["window_chunks"]))
+        self._link.on_told = self._connections.pacer.told
+        self._banner = str(hello["banner_version"])
+        self._go_by(hello["settings"])
+        self._door.setblocking(False)
+        loop.add_reader(self._door.fileno(), self._arrivals)
+        await self._connections.tick()
+
+    def _go_by(self, settings: dict[str, Any]) -> None:
+        """Connections that begin from now on use these host keys and algorithms; others go on as they are. The keys of
+        stored content count at once.
+        """
+        connections = self._connections
+        assert connections is not None
+        self._keys.go_by(settings["content_keys"], encrypts=settings["encrypts"] is True)
+        self._options = server_options(settings, self._banner, lambda: Server(connections))
+
+    def _arrivals(self) -> None:
+        for _ in range(MAX_ARRIVALS_A_TURN):
+            try:
+                body, fds, _, _ = socket.recv_fds(self._door, MAX_DOOR_BYTES, 4)
+            except BlockingIOError:
+                return
+            except OSError as error:
+                log.error("the door is broken: %s", error)
+                asyncio.get_running_loop().remove_reader(self._door.fileno())
+                return
+            if not body and not fds:
+                asyncio.get_running_loop().remove_reader(self._door.fileno())
+                return
+            self._arrived(body, fds)
+
+    def _arrived(self, body: bytes, fds: list[int]) -> None:
+        assert self._connections is not None
+        for extra in fds[1:]:
+            os.close(extra)
+        try:
+            message = unpack(body)
+        except FrameError:
+            message = None  # said below
+        if not fds:  # the system gives none where no more files may be open
+            if isinstance(message, dict) and "connection" in message:
+                self._connections.ended(Client("", int(message["connection"]), 0))
+            return
+        if message == {"log": True}:
+            os.dup2(fds[0], 2)
+            os.close(fds[0])
+            log.info("lines go to the log file that was opened again")
+            return
+        connection = socket.socket(fileno=fds[0])
+        self._connections.handed_over += 1
+        try:
+            client = Client(str(message["address"]), int(message["connection"]), float(message["limit_s"]))
+        except (KeyError, TypeError, ValueError) as error:
+            log.error("a message at the door makes no sense (%s)", type(error).__name__)
+            connection.close()
+            return
+        if self._is_full(connection, client):
+            self._connections.ended(client)
+        elif self._connections.has_room():
+            self._connections.spawn(self._serve(connection, client))
+        else:
+            connection.close()
+            self._connections.ended(client)
+
+    def _is_full(self, connection: socket.socket, client: Client) -> bool:
+        """Whether the last open files are to be kept for the store. Then the client is told, and it ends."""
+        assert self._connections is not None
+        if not descriptors.are_few(connection.fileno()):
+            return False
+        now = time.monotonic()
+        if now - self._full_said_s > FULL_SAID_EVERY_S:
+            self._full_said_s = now
+            log.warning("this worker has hardly any open files left (raise ulimit -n, LimitNOFILE=): %s is refused",
+                        client.address, extra=fields(address=client.address))
+        self._connections.spawn(self._turn_away(connection))
+        return True
+
+    async def _turn_away(self, connection: socket.socket) -> None:
+        """Says why. What the client sends is read until it leaves, or a reset would take our words from it."""
+        connection.setblocking(False)
+        loop = asyncio.get_running_loop()
+        try:
+            async with asyncio.timeout(TURNED_AWAY_S if self._turning < MAX_TURNING else 0):
+                self._turning += 1
+                try:
+                    connection.send(refusal("too many connections: try again in a moment"))
+                    connection.shutdown(socket.SHUT_WR)
+                    while await loop.sock_recv(connection, 4096):
+                        pass
+                finally:
+                    self._turning -= 1
+        except (OSError, TimeoutError):
+            pass
+        connection.close()
+
+    async def _serve(self, connection: socket.socket, client: Client) -> None:
+        assert self._connections is not None
+        loop = asyncio.get_running_loop()
+        connection.setblocking(False)
+        try:
+            await loop.connect_accepted_socket(lambda: Connection(loop, self._options, client), connection)
+        except OSError as error:
+            log.debug("a connection from %s was gone before it began: %s", client.address, error,
+                      extra=fields(address=client.address))
+            connection.close()
+            self._connections.ended(client)
+
+    async def _asked(self, op: str, args: dict[str, Any]) -> Any:
+        if self._connections is None or self._writer is None:
+            raise RaftmftError("the worker is not ready")
+        if op == "session.kill":
+            await self._connections.kill(int(args["session"]), str(args.get("reason") or ""))
+        elif op == "upload.revoked":
+            self._connections.revoked(int(args["upload"]))
+        elif op == "settings":
+            self._go_by(args)
+        elif op == "store.roll":
+            await self._writer.tidy(finish=args["finish"] is True)
+        elif op == "conn.kill":
+            self._connections.kill_half_open([int(number) for number in args["connections"]], str(args.get("reason") or
+            ""))
+        elif op == "drain":
+            if self._door.fileno() >= 0:
+                await asyncio.sleep(LAST_ARRIVALS_S)
+                asyncio.get_running_loop().remove_reader(self._door.fileno())
+                self._door.close()
+            await self._connections.drain(float(args["timeout_s"]))
+        else:
+            raise RaftmftError(f"there is no operation {op[:40]!r}")
+        return {}
+
+    def _disk_failed(self, text: str) -> None:
+        log.critical("%s", text)
+        _leave(EXIT_DISK_FAILED)
+
+
+def die_with_parent(link_socket: socket.socket) -> bool:
+    """The kernel kills this process when the thread that started it dies. False if the starter is gone already.
+
+    The process that made the link's socketpair is this one's parent as long as it lives (SO_PEERCRED).
+    """
+    libc = ctypes.CDLL(None, use_errno=True)
+    if libc.prctl(PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0) != 0:
+        raise OSError(ctypes.get_errno(), "prctl(PR_SET_PDEATHSIG) failed")
+    (maker, _, _) = struct.unpack("iII", link_socket.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
+    return bool(os.getppid() == maker)
+
+
+def main(arguments: list[str] | None = None) -> int:
+    """Runs a worker; see the module."""
+    parser = argparse.ArgumentParser(prog="raftmft.worker.main", description="Started by `raftmft node` only.")
+    parser.add_argument("--link-fd", type=int, required=True)
+    parser.add_argument("--door-fd", type=int, required=True)
+    parser.add_argument("--log-level", default="info")
+    parser.add_argument("--log-format", default="text")
+    options = parser.parse_args(arguments)
+    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+        signal.signal(number, signal.SIG_IGN)
+    handler = logging.StreamHandler()
+    handler.setFormatter(LineFormatter(f"worker[{os.getpid()}]", as_json=options.log_format == "json"))
+    logging.basicConfig(level=options.log_level.upper(), handlers=[handler])
+    log_what_nobody_catches()
+    logging.getLogger("asyncssh").setLevel(logging.WARNING)
+    assert_patched_names()
+    take_passwords_as_sent()
+    try:
+        link, door = socket.socket(fileno=options.link_fd), socket.socket(fileno=options.door_fd)
+    except OSError as error:
+        print(f"raftmft.worker.main: not started by a node ({error.strerror})", file=sys.stderr)
+        return 2
+    for inherited in (link, door):
+        inherited.set_inheritable(False)
+    link.setblocking(False)
+    if not die_with_parent(link):
+        return EXIT_NODE_GONE
+    gc.freeze()  # what stands now stands until the end: no collection need walk through it
+    uvloop.run(Worker(link, door).run())
+    return 0
+
+
+def _leave(code: int) -> None:
+    logging.shutdown()
+    os._exit(code)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
