@@ -29,7 +29,7 @@ from raftmft.core.audit.query import Wanted
 from raftmft.core.evidence_commands import AuditPack
 from raftmft.core.manifest import Manifest
 from raftmft.core.options import KEEP_RECORDS_KEY, OPTIONS
-from raftmft.node.evidence.access import who_did
+from raftmft.node.audit.access import who_did
 from raftmft.raft.snapshots import SnapshotFolder
 from raftmft.store.disk import SegmentStore
 from tests.core.machine_world import HOUR_MS, World

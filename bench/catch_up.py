@@ -29,7 +29,7 @@ from raftmft.cli.dev import free_ports
 from raftmft.core import commands as c
 from raftmft.node.errors import value_of
 from raftmft.node.host.settings import Settings
-from raftmft.node.offline.genesis import FirstMember, make_cluster
+from raftmft.node.offline.bootstrap import FirstMember, make_cluster
 
 LAG_EVERY_S = 0.005
 

@@ -39,7 +39,7 @@ from raftmft.core.manifest import Manifest
 from raftmft.node.errors import value_of
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
-from raftmft.node.offline.genesis import FirstMember, bootstrap_command, make_cluster
+from raftmft.node.offline.bootstrap import FirstMember, bootstrap_command, make_cluster
 from raftmft.node.state import open_state
 from raftmft.raft.driver import RaftDriver
 from raftmft.raft.journal import Journal

@@ -21,7 +21,7 @@ from typing import Any
 import trio
 from blake3 import blake3
 
-from raftmft.cluster.holdings import Holdings
+from raftmft.cluster.local_chunks import Holdings
 from raftmft.node.chunks.scrubber import Scrubber
 from raftmft.store.disk import SegmentStore
 

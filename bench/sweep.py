@@ -22,7 +22,7 @@ from typing import Any
 
 from raftmft.core.machine import database
 from raftmft.core.manifest import CHUNK_SIZE
-from raftmft.node.chunks import restraint
+from raftmft.node.chunks import cpu_throttle
 from raftmft.node.chunks.marks import Marks
 from raftmft.node.chunks.sweep import Sweeper
 from raftmft.store import format
@@ -52,7 +52,7 @@ def fill(path: str, chunks: int, a_file: int) -> ChunkTable:
 
 def measure(chunks: int, a_file: int, folder: str) -> dict[str, Any]:
     """One pass."""
-    restraint.WORK_SHARE = 1.0
+    cpu_throttle.WORK_SHARE = 1.0
     path = str(Path(folder) / "state.db")
     table = fill(path, chunks, a_file)
     sweeper: Any = SimpleNamespace(

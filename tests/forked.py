@@ -246,7 +246,7 @@ def _run(request: Request, fds: list[int]) -> None:
         answer.sendall(str(os.getpid()).encode())
     _enter(request, fds)
     faulthandler.enable()
-    sys.modules["raftmft.node.host.again"]._ENVIRONMENT = request.env  # it was read at import
+    sys.modules["raftmft.node.host.restart"]._ENVIRONMENT = request.env  # it was read at import
     exec(request.prelude, {})
     if sys.argv[0] == WORKER_MODULE:
         sys.exit(sys.modules[WORKER_MODULE].main())

@@ -2,7 +2,7 @@
 
 import trio
 
-from raftmft.beat import beat
+from raftmft.wakeups import beat
 
 
 async def test_tasks_that_began_apart_wake_together(autojump_clock):

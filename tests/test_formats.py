@@ -28,7 +28,7 @@ from raftmft.node.chunks.scrubber import Mark, MarkFile
 from raftmft.node.host import datadir, jsonfile, spare
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
-from raftmft.node.offline.genesis import FirstMember, make_cluster
+from raftmft.node.offline.bootstrap import FirstMember, make_cluster
 from raftmft.node.state import close_state, open_state
 from raftmft.raft import segment, snapshots
 from raftmft.raft.configuration import Configuration

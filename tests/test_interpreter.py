@@ -66,7 +66,7 @@ def test_python_m_raftmft_ignores_libraries_in_the_current_directory(tmp_path: P
 
 def test_a_restart_in_place_ignores_the_current_directory(tmp_path: Path) -> None:
     set_traps(tmp_path, "raftmft/__init__.py", "signal.py")
-    program = ("import sys; from raftmft.node.host.again import start_again\n"
+    program = ("import sys; from raftmft.node.host.restart import start_again\n"
                "sys.orig_argv[1:] = '-m', 'raftmft', '--version'; start_again(0)")
     assert b"raftmft, version" in subprocess.check_output(python_command("-c", program), cwd=tmp_path)
 

@@ -21,10 +21,10 @@ from raftmft import traces
 from raftmft.cli import client, stateful_set
 from raftmft.core.identity.admins.accounts import Provider
 from raftmft.errors import RaftmftError
-from raftmft.node.actions import reach
+from raftmft.node.actions import allowed_addresses
+from raftmft.node.audit import syslog
 from raftmft.node.directory import ldap
 from raftmft.node.errors import Rejected
-from raftmft.node.evidence import syslog
 from raftmft.node.panel import provider
 from raftmft.node.resources import directories
 from raftmft.outbound import https
@@ -145,7 +145,7 @@ def connect(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> 
             return session.get(url, verify=str(ca)).json()
 
     clients: dict[str, Connect] = {
-        "actions": lambda ca, port: fetch(reach.tls_context(text(ca)), port),
+        "actions": lambda ca, port: fetch(allowed_addresses.tls_context(text(ca)), port),
         "ldap": lambda ca, port: fetch(ldap._context(directories._certificates(text(ca))), port),
         "syslog": lambda ca, port: fetch(syslog.tls_context(text(ca), b""), port),
         "cli": lambda ca, port: fetch(client._tls(str(ca)), port),
@@ -183,14 +183,14 @@ def test_a_ca_file_is_accepted_as_people_save_it(connect: Connect, cases: dict[s
 
 def test_a_certificate_that_is_commented_out_is_not_trusted(cases: dict[str, Case]) -> None:
     with serving(cases["root"].server) as port, pytest.raises(ssl.SSLCertVerificationError):
-        fetch(reach.tls_context(f"{cases['openssl'].ca}# {cases['root'].ca}"), port)
+        fetch(allowed_addresses.tls_context(f"{cases['openssl'].ca}# {cases['root'].ca}"), port)
 
 
 @pytest.mark.parametrize("ca", [" ", "Zürich", *(f"-----BEGIN CERTIFICATE-----\n{body}\n-----END CERTIFICATE-----\n"
                                                  for body in ("AAAA", "A"))])
 def test_a_text_without_a_certificate_does_not_fall_back_to_the_system(ca: str) -> None:
     with pytest.raises(ValueError, match="no certificate"):
-        reach.tls_context(ca)
+        allowed_addresses.tls_context(ca)
 
 
 def test_a_session_follows_a_replaced_ca_file(cases: dict[str, Case], tmp_path: Path) -> None:
@@ -224,6 +224,6 @@ def test_only_syslog_requires_close_notify(cases: dict[str, Case]) -> None:
             return b"".join(iter(stream.recv, b""))
 
     ca, server = cases["root"]
-    assert read_all(reach.tls_context(ca)).endswith(b"}")
+    assert read_all(allowed_addresses.tls_context(ca)).endswith(b"}")
     with pytest.raises(ssl.SSLError, match="EOF"):
         read_all(syslog.tls_context(ca, b""))

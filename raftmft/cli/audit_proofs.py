@@ -94,7 +94,7 @@ def _chain(client: Client | None, source: IO[bytes] | None, records: int) -> tup
 
 
 def _verified(source: IO[bytes], key_file: str) -> tuple[dict[str, Any], list[Record]]:
-    from raftmft.node.evidence.signing import verified
+    from raftmft.node.audit.signing import verified
 
     try:
         document = json.loads(source.read(MAX_PROOF_BYTES))

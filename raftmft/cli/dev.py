@@ -28,7 +28,7 @@ from raftmft.node.host import jsonfile
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings, load
 from raftmft.node.keys.sshkeys import make_ssh_key
-from raftmft.node.offline.genesis import FirstMember, make_cluster
+from raftmft.node.offline.bootstrap import FirstMember, make_cluster
 
 LOOPBACK = "127.0.0.1"
 START_LIMIT_S = 60.0

@@ -13,7 +13,7 @@ from raftmft.errors import ConfigError
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.preflight import check_host
 from raftmft.node.host.settings import Settings
-from raftmft.node.offline.genesis import FirstMember, make_cluster
+from raftmft.node.offline.bootstrap import FirstMember, make_cluster
 
 
 @click.command(epilog="Example: raftmft init --data-dir /var/lib/raftmft --cluster-name files --advertise 10.0.0.1")

@@ -12,7 +12,7 @@ from raftmft.cli.output import print_json, size_text, terminal_width
 from raftmft.cli.tables import table_lines, wrapped
 from raftmft.core.names import counted
 from raftmft.errors import NodeUnreachable, RaftmftError
-from raftmft.node.members import losses
+from raftmft.node.members import zone_tolerance
 
 EXIT = {"ok": 0, "degraded": 3, "no-quorum": 4}
 POLL_S, WATCH_EVERY_S = 0.2, 1.0
@@ -121,7 +121,7 @@ def _lines(document: dict[str, Any]) -> list[str]:
         f"leader {document['leader'] or '(none)'}, term {document['term']}, commit index {document['commit_index']}; "
         f"can lose {counted(lose['members'], 'member')}, {counted(lose['disks'], 'disk')}; "
         f"{counted(document['under_replicated'], 'copy', 'copies')} missing; {_level(document)}",
-        *_serving(members), *losses.told(document.get("zones", [])),
+        *_serving(members), *zone_tolerance.told(document.get("zones", [])),
         *([_space(document)] if "live_bytes" in document else [])]
     roles = table_lines(("name", "mode", "role", "state", "applied", "sessions", "load", "disk free", "version"), [
         (m["name"], m["mode"], m["role"], m["state"], m["applied_index"], m["sessions"], f"{m['load']:.2f}",

@@ -7,7 +7,7 @@ being read per connection; beyond that the connection is not read, and TCP holds
 
 What is held already is appended again, unless content may be shared by all users (`shares`): else whoever uploads could
 tell by the time and by the room on the disk what others have. A put of what its own user has is not even sent
-(node/chunks/hits.py).
+(node/chunks/dedup.py).
 
 A put that names further members is passed on to them at the same time (forwarding.py).
 """
@@ -21,7 +21,7 @@ from collections.abc import Awaitable, Callable
 import trio
 
 from raftmft.cluster.forwarding import Forwarding
-from raftmft.cluster.holdings import INLINE_BYTES, ChunkDamaged, Holdings
+from raftmft.cluster.local_chunks import INLINE_BYTES, ChunkDamaged, Holdings
 from raftmft.cluster.tls import TlsStream
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields

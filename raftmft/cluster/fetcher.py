@@ -14,7 +14,7 @@ import trio
 from blake3 import blake3
 
 from raftmft.cluster.hello import PeerRefused, PeerUnreachable
-from raftmft.cluster.holdings import ChunkDamaged, Holdings, Place
+from raftmft.cluster.local_chunks import ChunkDamaged, Holdings, Place
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.store.errors import StoreFull

@@ -22,10 +22,10 @@ from collections.abc import Callable, Mapping
 
 import trio
 
-from raftmft.beat import beat
 from raftmft.coordination.swim import Chance, Event, Kind, Load, Membership, MemberView, Outgoing, Timing
 from raftmft.logs.lines import fields
 from raftmft.text.addresses import address_text
+from raftmft.wakeups import beat
 from raftmft.wire.gossip import MAX_DATAGRAM, GossipCodec
 
 log = logging.getLogger(__name__)

@@ -29,7 +29,6 @@ from typing import Any
 
 import trio
 
-from raftmft.beat import beat, next_beat
 from raftmft.cluster.dialling import Turns
 from raftmft.cluster.hello import (
     DIAL_TIMEOUT_S,
@@ -44,6 +43,7 @@ from raftmft.cluster.tls import RETIRE_BYTES, TlsStream
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.text.addresses import address_text
+from raftmft.wakeups import beat, next_beat
 from raftmft.wire import peer
 from raftmft.wire.frames import NONSENSE, FrameError, FrameReader
 

@@ -15,7 +15,7 @@ from contextlib import contextmanager
 
 import trio
 
-from raftmft.cluster import hello, secret_door
+from raftmft.cluster import discovery, hello
 from raftmft.cluster.accepting import accept, keep_alive
 from raftmft.cluster.hello import HANDSHAKE_TIMEOUT_S, Directory, PeerRefused, Self
 from raftmft.cluster.joining import JoinDoor, Request
@@ -121,7 +121,7 @@ class PeerListener:
                     ours = False
                     await self._on_relay(sock)
                     return
-                if first == secret_door.MAGIC[:1] and self._on_secret is not None:
+                if first == discovery.MAGIC[:1] and self._on_secret is not None:
                     await self._on_secret(sock)
                     return
                 if first == joining.MAGIC[:1] and self._join_door is not None:

@@ -3,7 +3,7 @@
 It walks the references of every kind in the order of their position, a Raft index (core/fs/content_registry.py). The
 *marker*, a small file, records through which position everything is durably held, and under which placement. A member
 that was away continues from there. It starts over when the placement has changed, or the store has lost copies; then
-chunks with a single remaining copy are fetched first (rescue.py).
+chunks with a single remaining copy are fetched first (last_copies.py).
 
 A pass normally ends at a *horizon*, the index that had been applied SETTLE_S earlier, because newer copies are still on
 their way from the node that took the upload. But old content can move beyond the horizon before the walk has reached
@@ -36,10 +36,10 @@ import trio
 
 from raftmft.cluster.certificates import write_file
 from raftmft.cluster.fetcher import Fetcher
-from raftmft.cluster.holdings import Holdings, Place
-from raftmft.cluster.rescue import Copies, ManifestsSince, Rescue
-from raftmft.cluster.shortfall import Shortfall
-from raftmft.cluster.slices import LOOK_SLICE, Slices
+from raftmft.cluster.last_copies import Copies, ManifestsSince, Rescue
+from raftmft.cluster.local_chunks import Holdings, Place
+from raftmft.cluster.repair_backlog import Shortfall
+from raftmft.cluster.time_slices import LOOK_SLICE, Slices
 from raftmft.core.manifest import Manifest, distinct_ids
 from raftmft.core.names import counted
 from raftmft.errors import RaftmftError

@@ -26,24 +26,23 @@ from typing import Any
 import trio
 
 from raftmft import __version__
-from raftmft.beat import beat
 from raftmft.cluster import hello
 from raftmft.cluster.bulk import BulkPool
 from raftmft.cluster.bulk_server import BulkServer
 from raftmft.cluster.certificates import CLUSTER_KEY_SIZE, load_member
+from raftmft.cluster.discovery import SecretDoor
 from raftmft.cluster.fetcher import Fetcher
 from raftmft.cluster.forwarding import Forwarding
 from raftmft.cluster.gossip import Gossip
-from raftmft.cluster.holdings import Holdings
 from raftmft.cluster.joining import JoinDoor
 from raftmft.cluster.keyring import KeyRing
 from raftmft.cluster.links import PeerLinks
 from raftmft.cluster.listener import PeerListener
+from raftmft.cluster.local_chunks import Holdings
 from raftmft.cluster.relay import PrefaceGuard, RelayDoor, relay
 from raftmft.cluster.renewing import settle
 from raftmft.cluster.repairer import Marker, Repairer
 from raftmft.cluster.replicator import Replicator
-from raftmft.cluster.secret_door import SecretDoor
 from raftmft.coordination.swim import Load
 from raftmft.core.commands import ConfigSet
 from raftmft.core.features import SECOND
@@ -55,17 +54,18 @@ from raftmft.core.tenant_commands import Arrange
 from raftmft.errors import ConfigError, MemberRemoved, PromisesLost, RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.admin.tls import AdminTls
+from raftmft.node.audit.service import Clerk
 from raftmft.node.chunks.chunks import Chunks
 from raftmft.node.chunks.contents import Contents
 from raftmft.node.chunks.coverage import Coverage
+from raftmft.node.chunks.dedup import Hits
 from raftmft.node.chunks.health import Placing
-from raftmft.node.chunks.hits import Hits
-from raftmft.node.chunks.holders import Holders
 from raftmft.node.chunks.inuse import InUse
-from raftmft.node.chunks.naming import files_of, is_any_named
+from raftmft.node.chunks.locator import Holders
 from raftmft.node.chunks.presence import Presence
 from raftmft.node.chunks.ranges import Ranges
 from raftmft.node.chunks.reclaimer import Reclaimer
+from raftmft.node.chunks.references import files_of, is_any_named
 from raftmft.node.chunks.scrubber import Scrubber
 from raftmft.node.chunks.scrubs import Scrubs
 from raftmft.node.chunks.space import DiskSpace, Pace
@@ -75,14 +75,11 @@ from raftmft.node.chunks.survey import Survey
 from raftmft.node.chunks.sweep import Sweeper, contents_of
 from raftmft.node.directory.revocations import end_revoked_sessions
 from raftmft.node.doctor.doctor import Doctor
-from raftmft.node.door.doorrules import StateRules
-from raftmft.node.door.frontdoor import FrontDoor
 from raftmft.node.epoch import Epoch
-from raftmft.node.evidence.clerk import Clerk
-from raftmft.node.harms import harms
+from raftmft.node.fault_injection import harms
 from raftmft.node.host.clock import now_ms
 from raftmft.node.host.datadir import DataDir
-from raftmft.node.host.room import RoomWait
+from raftmft.node.host.full_disk import RoomWait
 from raftmft.node.host.settings import Settings
 from raftmft.node.host.sockets import Listeners
 from raftmft.node.host.spare import SpareKeeper
@@ -90,6 +87,8 @@ from raftmft.node.host.systemd import tell_start, tell_stop
 from raftmft.node.keys.clusterkeys import ClusterKeys
 from raftmft.node.keys.hostkeys import HostKeys
 from raftmft.node.keys.vault import Vault
+from raftmft.node.listener.client_listener import FrontDoor
+from raftmft.node.listener.policy import StateRules
 from raftmft.node.members.address import Address
 from raftmft.node.members.admitting import Admitting
 from raftmft.node.members.divergence import Divergence
@@ -98,28 +97,28 @@ from raftmft.node.members.handover import Handover
 from raftmft.node.members.inviting import Inviting
 from raftmft.node.members.leader import LeaderDuties
 from raftmft.node.members.quorum import QuorumWatch
+from raftmft.node.members.redundancy import Sparing
 from raftmft.node.members.renewal import Renewal
 from raftmft.node.members.roster import INTRODUCTION, Roster
-from raftmft.node.members.sparing import Sparing
 from raftmft.node.members.view import ClusterView
-from raftmft.node.offline.genesis import bootstrap_command
+from raftmft.node.offline.bootstrap import bootstrap_command
 from raftmft.node.panel.port import AdminPort
 from raftmft.node.retention import RetentionDuty
 from raftmft.node.rules.attempt import Services as ActionServices
 from raftmft.node.rules.delivery import Delivery
-from raftmft.node.rules.screener import Screener
-from raftmft.node.rules.watch import Watch
+from raftmft.node.rules.inspection import Screener
+from raftmft.node.rules.scheduler import Watch
 from raftmft.node.services.bandwidth import Bandwidth
 from raftmft.node.services.dispatch import Dispatch
 from raftmft.node.services.files import Files
 from raftmft.node.services.logins import Logins
 from raftmft.node.services.reads import Reads
 from raftmft.node.state import close_state, open_journal, open_state
-from raftmft.node.tenants.curfew import keep_curfew
 from raftmft.node.tenants.plans import PlanFinisher
-from raftmft.node.tenants.vacancy import Vacancy
-from raftmft.node.workers.briefing import Briefing
+from raftmft.node.tenants.session_limits import Vacancy
+from raftmft.node.tenants.session_policy import keep_curfew
 from raftmft.node.workers.evictions import Evictions
+from raftmft.node.workers.settings import Briefing
 from raftmft.node.workers.workers import Worker, Workers
 from raftmft.raft.driver import RaftDriver
 from raftmft.raft.replica import Replica
@@ -128,6 +127,7 @@ from raftmft.raft.snapshotter import Snapshotter
 from raftmft.store.disk import SegmentStore
 from raftmft.store.errors import StoreBroken
 from raftmft.text.addresses import address_text
+from raftmft.wakeups import beat
 from raftmft.wire.joining import JOIN, RENEW, RETURN, Admitted
 from raftmft.wire.preface import Preface
 

@@ -11,21 +11,21 @@ from collections.abc import AsyncIterator
 import trio
 
 from raftmft import traces
-from raftmft.cluster.secret_door import SecretDoor
+from raftmft.cluster.discovery import SecretDoor
 from raftmft.errors import MemberRemoved, PromisesLost, RaftmftError
 from raftmft.node.app import Node
 from raftmft.node.auto import environment
-from raftmft.node.auto.entering import enter
-from raftmft.node.host.again import start_again
+from raftmft.node.auto.enrollment import enter
 from raftmft.node.host.datadir import DataDir
+from raftmft.node.host.full_disk import RoomWait, explained
 from raftmft.node.host.logs import LogFile, set_up
 from raftmft.node.host.preflight import keep_capabilities, raise_file_limit
-from raftmft.node.host.room import RoomWait, explained
+from raftmft.node.host.restart import start_again
 from raftmft.node.host.settings import Settings, load
 from raftmft.node.host.sockets import Listeners, open_listeners
 from raftmft.node.host.spare import mend
 from raftmft.node.host.systemd import tell_start
-from raftmft.node.offline.comeback import Ticket, come_back, read_ticket, write_ticket
+from raftmft.node.offline.rejoin import Ticket, come_back, read_ticket, write_ticket
 
 log = logging.getLogger(__name__)
 

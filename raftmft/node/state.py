@@ -18,7 +18,7 @@ from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Outcome
 from raftmft.errors import CorruptFile, ProgramTooOld, PromisesLost
 from raftmft.logs.lines import fields
-from raftmft.node.host.aside import set_aside
+from raftmft.node.host.damaged_files import set_aside
 from raftmft.node.host.datadir import DAMAGED, STARTED, DataDir
 from raftmft.raft.journal import Journal
 from raftmft.raft.snapshots import Snapshot, SnapshotFolder

@@ -21,7 +21,6 @@ from typing import TypeVar
 
 import trio
 
-from raftmft.beat import beat
 from raftmft.core.commands import Envelope, NoOp
 from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.errors import NoQuorum, NotApplied, OutcomeUnknown
@@ -34,6 +33,7 @@ from raftmft.raft.proposals import Proposal, Stage
 from raftmft.raft.replica import RaftStatus, Replica, Work
 from raftmft.raft.syncing import SyncThread
 from raftmft.raft.transport import Outgoing
+from raftmft.wakeups import beat
 from raftmft.wire.commands import encode_envelope
 from raftmft.wire.frames import FrameError
 

@@ -16,12 +16,12 @@ from typing import Protocol, TypeVar
 
 import trio
 
-from raftmft.beat import beat
 from raftmft.errors import CorruptFile, ProgramTooOld, RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.raft.driver import RaftDriver
 from raftmft.raft.messages import SnapshotOffer
 from raftmft.raft.snapshots import Snapshot, SnapshotFolder, SnapshotWriter, digest, read_header
+from raftmft.wakeups import beat
 from raftmft.wire.frames import FrameError
 
 logger = logging.getLogger(__name__)

@@ -2,7 +2,7 @@
 
 The header stands in front of the stream that the client speaks. `HeaderReader` takes exactly the header: it may be
 shown bytes that reach beyond it (by MSG_PEEK), and says how many of them are the header's. It has no clock and no
-socket; who may send a header at all, and how long one may take, is judged by node/door/frontdoor.py.
+socket; who may send a header at all, and how long one may take, is judged by node/listener/client_listener.py.
 """
 
 from __future__ import annotations

@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 import pytest
 import trio
 
-from raftmft.node.actions import proxies, reach, webhook
+from raftmft.node.actions import allowed_addresses, proxies, webhook
 from raftmft.node.actions.base import Failed
 from tests.actions.test_webhook import receiver
 from tests.actions.world import CA_PEM, checked, do, job, serve, server_tls
@@ -100,7 +100,7 @@ async def test_a_refusal_names_the_proxy_and_the_cause(nursery: trio.Nursery, sc
 
 async def test_the_address_of_the_proxy_is_checked(nursery: trio.Nursery) -> None:
     address, heads = await proxy(nursery, refusal="403 No")
-    with pytest.raises(reach.Refused, match=f"^the proxy {address} is a loopback address"):
+    with pytest.raises(allowed_addresses.Refused, match=f"^the proxy {address} is a loopback address"):
         await do("webhook", job(allowed=""), url="http://hook.test/", proxy=f"http://u:sesame@{address}")
     assert not heads
 
@@ -110,7 +110,7 @@ async def test_a_refused_target_stays_refused_until_it_is_allowed(nursery: trio.
     upstream, got = await receiver(nursery)
     address, heads = await proxy(nursery, upstream)
     target = f"{host}:{urlsplit(upstream).port}"
-    with pytest.raises(reach.Refused, match="loopback.*rules.allowed_hosts"):
+    with pytest.raises(allowed_addresses.Refused, match="loopback.*rules.allowed_hosts"):
         await do("webhook", job(allowed=address), url=f"http://{target}/", proxy=f"http://{address}")
     assert not heads
     await do("webhook", job(allowed=f"{address},{target}"), url=f"http://{target}/", proxy=f"http://{address}")
@@ -119,7 +119,7 @@ async def test_a_refused_target_stays_refused_until_it_is_allowed(nursery: trio.
 
 async def test_a_name_goes_to_the_proxy_if_the_resolver_never_answers(monkeypatch: pytest.MonkeyPatch,
                                                                       autojump_clock: object) -> None:
-    monkeypatch.setattr(reach, "resolve", lambda *_: trio.sleep_forever())
+    monkeypatch.setattr(allowed_addresses, "resolve", lambda *_: trio.sleep_forever())
     start = trio.current_time()
     await proxies.check_target(job().machine, job().settings, "hook.test", 443)
     assert trio.current_time() - start == pytest.approx(proxies.MAX_LOOKUP_S)

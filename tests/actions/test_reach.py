@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from raftmft.node.actions import reach
+from raftmft.node.actions import allowed_addresses
 from raftmft.node.actions.base import Failed
 from raftmft.text.addresses import hosts_of
 from tests.actions.world import do, job, machine, serve
@@ -33,20 +33,20 @@ def answer_once(monkeypatch: pytest.MonkeyPatch, *addresses: str) -> None:
 def test_what_only_this_host_can_reach_is_refused() -> None:
     refused = ("127.0.0.1", "127.9.9.9", "::1", "::ffff:127.0.0.1", "0.0.0.0", "::", "169.254.1.1", "fe80::1%eth0",
                "64:ff9b::a9fe:101", "fd00:ec2::254", "224.0.0.1")
-    assert tuple(filter(reach.objection, (*refused, "10.0.0.1", "192.0.2.1", "2001:db8::1"))) == refused
+    assert tuple(filter(allowed_addresses.objection, (*refused, "10.0.0.1", "192.0.2.1", "2001:db8::1"))) == refused
 
 
 @pytest.mark.parametrize("allowed", ["", "hook.test:81", "127.0.0.1", "test"])
 async def test_a_name_is_judged_by_all_its_addresses(monkeypatch: pytest.MonkeyPatch, allowed: str) -> None:
     answer_once(monkeypatch, "192.0.2.1", "127.0.0.1")
     with pytest.raises(Failed, match="hook.test:80 is a loopback address.*rules.allowed_hosts"):
-        await reach.resolve(machine(allowed), SETTINGS, "hook.test", 80)
+        await allowed_addresses.resolve(machine(allowed), SETTINGS, "hook.test", 80)
 
 
 async def test_what_was_judged_is_dialled(nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch) -> None:
     port = await serve(nursery, lambda stream: stream.send_all(b"!"))
     answer_once(monkeypatch, "127.0.0.1")
-    async with await reach.connect(machine(f"HOOK.test:{port}"), SETTINGS, "hook.test.", port) as stream:
+    async with await allowed_addresses.connect(machine(f"HOOK.test:{port}"), SETTINGS, "hook.test.", port) as stream:
         assert await stream.receive_some() == b"!"
 
 
@@ -54,8 +54,8 @@ async def test_of_a_member_only_its_own_ports_are_refused() -> None:
     cluster = machine("", SimpleNamespace(host="192.0.2.7", sftp_port=22, peer_port=7401))
     for port in (22, 7401, SETTINGS.admin_port):
         with pytest.raises(Failed, match="member's own port"):
-            await reach.resolve(cluster, SETTINGS, "::ffff:192.0.2.7", port)
-    assert await reach.resolve(cluster, SETTINGS, "192.0.2.7", 443) == ["192.0.2.7"]
+            await allowed_addresses.resolve(cluster, SETTINGS, "::ffff:192.0.2.7", port)
+    assert await allowed_addresses.resolve(cluster, SETTINGS, "192.0.2.7", 443) == ["192.0.2.7"]
 
 
 def test_allowed_hosts_have_one_form() -> None:

@@ -18,7 +18,7 @@ from raftmft.coordination.swim import Load
 from raftmft.core.members.registry import MemberRow
 from raftmft.errors import NodeUnreachable, NoQuorum
 from raftmft.node.host.settings import FILE_NAME, Settings, render
-from raftmft.node.members.sparing import why_needed
+from raftmft.node.members.redundancy import why_needed
 from raftmft.node.members.status import Facts, describe
 from tests.core.machine_world import World
 from tests.kubernetes_api import Wanted, stateful_set_api

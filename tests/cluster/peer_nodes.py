@@ -18,9 +18,9 @@ from raftmft.cluster.certificates import CertificateFiles
 from raftmft.cluster.fetcher import Fetcher
 from raftmft.cluster.forwarding import Forwarding
 from raftmft.cluster.hello import Self
-from raftmft.cluster.holdings import ChunkDamaged, Holdings
 from raftmft.cluster.links import PeerLinks
 from raftmft.cluster.listener import PeerListener, open_port
+from raftmft.cluster.local_chunks import ChunkDamaged, Holdings
 from raftmft.cluster.replicator import Replicator
 from raftmft.store.index import ChunkIndex
 from raftmft.store.segments import SegmentReader, SegmentWriter

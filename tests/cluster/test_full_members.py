@@ -12,7 +12,7 @@ from blake3 import blake3
 
 from raftmft.cluster import fetcher, replicator
 from raftmft.cluster.fetcher import Fetcher
-from raftmft.cluster.holdings import Holdings
+from raftmft.cluster.local_chunks import Holdings
 from raftmft.cluster.replicator import NoSpaceLeft, Replicator
 from raftmft.store.disk import SegmentStore
 from raftmft.store.errors import StoreFull

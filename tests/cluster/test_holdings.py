@@ -10,7 +10,7 @@ import trio.testing
 from blake3 import blake3
 from peer_nodes import MemoryStorage, until
 
-from raftmft.cluster.holdings import INLINE_BYTES, ChunkDamaged, Holdings
+from raftmft.cluster.local_chunks import INLINE_BYTES, ChunkDamaged, Holdings
 from raftmft.errors import RaftmftError
 from tests.sim.steady import steady_clock  # noqa: F401
 

@@ -11,7 +11,7 @@ from peer_nodes import MemoryStorage, until
 
 from raftmft.cluster import repairer as repairer_module
 from raftmft.cluster.fetcher import Fetcher
-from raftmft.cluster.holdings import Holdings
+from raftmft.cluster.local_chunks import Holdings
 from raftmft.cluster.repairer import Marker, Repairer
 from raftmft.core.manifest import CHUNK_SIZE, Manifest
 from tests.sim.steady import steady_clock  # noqa: F401

@@ -8,8 +8,8 @@ import trio.testing
 from peer_nodes import until
 from test_repairer import World
 
-from raftmft.cluster import shortfall as shortfall_module
-from raftmft.cluster.shortfall import Shortfall
+from raftmft.cluster import repair_backlog as shortfall_module
+from raftmft.cluster.repair_backlog import Shortfall
 from raftmft.core.manifest import CHUNK_SIZE
 from tests.sim.steady import steady_clock  # noqa: F401
 

@@ -24,7 +24,7 @@ from raftmft.cli.client import Client
 from raftmft.cli.dev import free_ports
 from raftmft.core.features import LEVELS
 from raftmft.node.host.settings import Settings
-from raftmft.node.offline.genesis import FirstMember, make_cluster
+from raftmft.node.offline.bootstrap import FirstMember, make_cluster
 from tests import forked, tiers
 from tests.docs.fences import CHECKOUT, Block, Terminal, labelled_blocks, shell_blocks
 from tests.docs.forking import command_server

@@ -29,7 +29,7 @@ def answer_of(address: str) -> bytes:
 
 
 @pytest.mark.timed
-@pytest.mark.timings({READY_WITHIN: 1.0, "node.door.frontdoor.PATIENCE_S": 0.5})
+@pytest.mark.timings({READY_WITHIN: 1.0, "node.listener.client_listener.PATIENCE_S": 0.5})
 def test_a_host_that_boots_alone(cluster: ForkedCluster, tmp_path: Path) -> None:
     one, *others = cluster.names
     cluster.kill(*cluster.names)

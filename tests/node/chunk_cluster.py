@@ -20,7 +20,7 @@ from blake3 import blake3
 
 from raftmft.cluster.fetcher import Fetcher
 from raftmft.cluster.hello import PeerUnreachable
-from raftmft.cluster.holdings import ChunkDamaged, Holdings
+from raftmft.cluster.local_chunks import ChunkDamaged, Holdings
 from raftmft.cluster.repairer import Repairer
 from raftmft.core import commands as c
 from raftmft.core.features import LEVELS
@@ -32,9 +32,9 @@ from raftmft.core.members import placement
 from raftmft.errors import OutcomeUnknown, RaftmftError
 from raftmft.node.chunks.chunks import Chunks
 from raftmft.node.chunks.coverage import Coverage
-from raftmft.node.chunks.hits import Hits
-from raftmft.node.chunks.holders import Holders
+from raftmft.node.chunks.dedup import Hits
 from raftmft.node.chunks.inuse import InUse
+from raftmft.node.chunks.locator import Holders
 from raftmft.node.chunks.presence import Presence
 from raftmft.node.chunks.surplus import Surplus
 from raftmft.node.chunks.sweep import Sweeper

@@ -15,8 +15,8 @@ from raftmft.node.admin.config import ConfigApi
 from raftmft.node.admin.fields import Field
 from raftmft.node.admin.guard import LOCAL
 from raftmft.node.admin.users import UsersApi
+from raftmft.node.audit.reading import AuditReader
 from raftmft.node.errors import BadRequest, Rejected
-from raftmft.node.evidence.reading import AuditReader
 
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA me@here"
 

@@ -7,9 +7,9 @@ from dataclasses import asdict
 import pytest
 import trio
 
-from raftmft.cluster.secret_door import TROUBLE, SecretDoor, Standing
+from raftmft.cluster.discovery import TROUBLE, SecretDoor, Standing
 from raftmft.errors import ConfigError
-from raftmft.node.auto.entering import enter, why_not_found
+from raftmft.node.auto.enrollment import enter, why_not_found
 from raftmft.node.auto.environment import read
 from raftmft.node.host.datadir import DataDir
 from raftmft.wire.frames import FrameError

@@ -14,7 +14,7 @@ from raftmft.cluster.keyring import FIRST, KeyRing
 from raftmft.errors import ConfigError
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings, load
-from raftmft.node.offline.genesis import FirstMember, bootstrap_command, make_cluster
+from raftmft.node.offline.bootstrap import FirstMember, bootstrap_command, make_cluster
 
 
 def make(path: Path) -> DataDir:

@@ -17,13 +17,13 @@ from raftmft.errors import NoQuorum
 from raftmft.node.actions.base import PLACEHOLDERS, Failed, Kind
 from raftmft.node.actions.files import target_of
 from raftmft.node.admin.rules import RulesApi
-from raftmft.node.evidence.reading import AuditReader
+from raftmft.node.audit.reading import AuditReader
 from raftmft.node.keys.vault import Vault
 from raftmft.node.resources.rules import ACTIONS, KINDS
 from raftmft.node.rules import delivery
 from raftmft.node.rules.attempt import Services
 from raftmft.node.rules.inputs import input_steps
-from raftmft.node.rules.watch import Watch
+from raftmft.node.rules.scheduler import Watch
 
 RULES, DAY_MS = "/api/v1/rules", 86_400_000
 

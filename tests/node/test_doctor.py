@@ -12,7 +12,7 @@ from raftmft.node.chunks.space import Room
 from raftmft.node.doctor import doctor, host
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
-from raftmft.node.offline.genesis import FirstMember, make_cluster
+from raftmft.node.offline.bootstrap import FirstMember, make_cluster
 
 
 @pytest.mark.parametrize(("ahead_s", "clock"), [(0, "ok"), (-20, "warning"), (90, "problem")])

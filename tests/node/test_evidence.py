@@ -25,8 +25,8 @@ from raftmft.errors import RaftmftError
 from raftmft.node.admin.audit import AuditApi
 from raftmft.node.admin.documents import DocumentsApi
 from raftmft.node.admin.evidence import EvidenceApi
-from raftmft.node.evidence import syslog
-from raftmft.node.evidence.reading import AuditReader
+from raftmft.node.audit import syslog
+from raftmft.node.audit.reading import AuditReader
 from raftmft.node.keys.vault import Vault
 from raftmft.text.amounts import moment_of
 from tests.sim.steady import GUARD_S, steady_clock  # noqa: F401

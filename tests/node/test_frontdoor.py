@@ -17,8 +17,8 @@ import trio.testing
 
 from raftmft.core.identity.credentials.bans import Address, Network, covers, parse_network
 from raftmft.core.options import Startups
-from raftmft.node.door import early_drop, frontdoor, throttle
-from raftmft.node.door.frontdoor import FrontDoor, format_address
+from raftmft.node.listener import client_listener, early_drop, throttle
+from raftmft.node.listener.client_listener import FrontDoor, format_address
 from raftmft.wire.proxy_header import V2_SIGNATURE
 from tests.sim.steady import GUARD_S, steady_clock  # noqa: F401
 
@@ -167,7 +167,7 @@ async def test_a_relayed_client_keeps_the_time_it_has_used_and_is_not_cut_here()
         return bytes(await stream.receive_some(10))
 
     assert await knock(door, talk) == b""
-    assert 0 < left[0] <= 0.4 - 4 * frontdoor.LOOK_AGAIN_S and door.counts["slow"] == 0
+    assert 0 < left[0] <= 0.4 - 4 * client_listener.LOOK_AGAIN_S and door.counts["slow"] == 0
 
 
 async def test_a_relay_that_does_not_come_to_be_counts_in_the_limit() -> None:
@@ -207,15 +207,15 @@ async def test_an_election_is_waited_out(monkeypatch: Any) -> None:
 
 
 async def test_without_a_quorum_the_client_is_told_before_authentication(monkeypatch: Any) -> None:
-    monkeypatch.setattr(frontdoor, "PATIENCE_S", 0.1)
+    monkeypatch.setattr(client_listener, "PATIENCE_S", 0.1)
     door = make(FakeWorkers(), lambda _: None)
     answer = await knock(door, everything)
     assert answer.startswith(b"SSH-2.0-raftmft_") and b"no quorum" in answer and door.refused == 1
 
 
 async def test_a_client_that_never_reads_nor_closes_is_dropped(monkeypatch: Any) -> None:
-    monkeypatch.setattr(frontdoor, "PATIENCE_S", 0.1)
-    monkeypatch.setattr(frontdoor, "REFUSAL_LIMIT_S", 0.2)
+    monkeypatch.setattr(client_listener, "PATIENCE_S", 0.1)
+    monkeypatch.setattr(client_listener, "REFUSAL_LIMIT_S", 0.2)
     door = make(FakeWorkers(), lambda _: None)
 
     async def silent(stream: trio.SocketStream) -> bytes:
@@ -306,7 +306,7 @@ async def test_a_trusted_balancer_without_a_good_header_is_closed_unanswered(hea
 
 
 async def test_a_trusted_balancer_has_a_limit_for_its_header(monkeypatch: Any) -> None:
-    monkeypatch.setattr(frontdoor, "PROXY_LIMIT_S", 0.1)
+    monkeypatch.setattr(client_listener, "PROXY_LIMIT_S", 0.1)
     workers = FakeWorkers()
     door = make(workers, networks=(LOOPBACK,))
     assert await knock(door, saying(V2[:-1], b"")) == b""

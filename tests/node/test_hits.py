@@ -17,8 +17,8 @@ from raftmft.core.manifest import CHUNK_SIZE, IDS_PER_INDEX, Manifest
 from raftmft.core.members.placement import Storing
 from raftmft.errors import RaftmftError
 from raftmft.node.chunks.chunks import Chunks
-from raftmft.node.chunks.hits import MAX_IDS, OPERATION, Hits
-from raftmft.node.chunks.homes import SLICE, Homes
+from raftmft.node.chunks.dedup import MAX_IDS, OPERATION, Hits
+from raftmft.node.chunks.home_index import SLICE, Homes
 from raftmft.node.chunks.inuse import InUse
 from tests.core.machine_world import World, content
 
@@ -30,7 +30,7 @@ LOAD_LIMIT_S = 60.0
 @pytest.fixture(autouse=True)
 def patience(monkeypatch: pytest.MonkeyPatch) -> None:
     """A home's set is whole after `refresh`, on a slow machine too."""
-    monkeypatch.setattr("raftmft.node.chunks.homes.LOAD_LIMIT_S", LOAD_LIMIT_S)
+    monkeypatch.setattr("raftmft.node.chunks.home_index.LOAD_LIMIT_S", LOAD_LIMIT_S)
 
 
 def ids_of(size: int, seed: int) -> list[bytes]:
@@ -323,7 +323,7 @@ async def test_an_upload_waits_for_its_set_and_others_share_the_reading(
 
 async def test_manifests_are_read_in_pages_and_small_files_left_out(
         state: World, cluster: Cluster, nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raftmft.node.chunks.homes.PAGE", 3)
+    monkeypatch.setattr("raftmft.node.chunks.home_index.PAGE", 3)
     session = state.login("ann")
     for seed in range(1, 9):
         state.put(session, f"file{seed}", LEAST_OFFERED + 2 * MIB, seed=seed)

@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from raftmft.cluster.hello import PeerUnreachable
-from raftmft.node.chunks.holders import ASK_LIMIT_S, MAX_IDS, Holders
+from raftmft.node.chunks.locator import ASK_LIMIT_S, MAX_IDS, Holders
 
 IDS = [bytes([n]) * 32 for n in range(3)]
 

@@ -9,7 +9,7 @@ import pytest
 
 from raftmft.core.members.placement import Storing, owners
 from raftmft.core.members.registry import MemberRow
-from raftmft.node.members.losses import told, zones
+from raftmft.node.members.zone_tolerance import told, zones
 
 
 def members(places: str) -> list[MemberRow]:

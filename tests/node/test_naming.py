@@ -9,7 +9,7 @@ from api_world import World
 from raftmft.core import commands as c
 from raftmft.core.manifest import CHUNK_SIZE, Manifest
 from raftmft.errors import RaftmftError
-from raftmft.node.chunks.naming import files_of
+from raftmft.node.chunks.references import files_of
 
 IDS = [bytes([n]) * 32 for n in range(200)]
 

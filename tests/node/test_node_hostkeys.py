@@ -21,7 +21,7 @@ from raftmft.node.admin.hostkeys import HostKeysApi
 from raftmft.node.keys.hostkeys import LOOK_EVERY_S, HostKeys
 from raftmft.node.keys.sshkeys import join_keys, make_host_keys, make_ssh_key, read_ssh_key, split_keys
 from raftmft.node.keys.vault import HOST_KEY
-from raftmft.node.workers.briefing import Briefing
+from raftmft.node.workers.settings import Briefing
 
 CLUSTER_KEY = b"k" * 32
 PASSPHRASE = "open sesame"

@@ -17,8 +17,8 @@ from raftmft.node.actions.files import TARGET_OPTIONS
 from raftmft.node.admin.events import EventsApi
 from raftmft.node.admin.reuse import ReuseChecks
 from raftmft.node.admin.rules import RulesApi
+from raftmft.node.audit.reading import AuditReader
 from raftmft.node.chunks.presence import Presence
-from raftmft.node.evidence.reading import AuditReader
 from raftmft.node.keys.vault import Vault
 from raftmft.node.resources.rules import ACTIONS, KINDS
 from raftmft.node.rules import delivery, results

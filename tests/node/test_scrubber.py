@@ -11,7 +11,7 @@ import pytest
 import trio
 from blake3 import blake3
 
-from raftmft.cluster.holdings import Holdings
+from raftmft.cluster.local_chunks import Holdings
 from raftmft.node.chunks import scrubber as module
 from raftmft.node.chunks.scrubber import DAY_S, Mark, MarkFile, Round, Scrubber
 from raftmft.store.disk import SegmentStore

@@ -10,12 +10,12 @@ import trio
 
 from raftmft.cluster.keyring import KeyRing
 from raftmft.errors import ConfigError
-from raftmft.node.host import aside
-from raftmft.node.host.aside import set_aside
+from raftmft.node.host import damaged_files
+from raftmft.node.host.damaged_files import set_aside
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
 from raftmft.node.host.spare import Other, SpareKeeper, mend, read_spare, write_spare
-from raftmft.node.offline.genesis import FirstMember, make_cluster
+from raftmft.node.offline.bootstrap import FirstMember, make_cluster
 from tests.sim.steady import GUARD_S, steady_clock  # noqa: F401
 
 OTHERS = (Other("f" * 64, "10.0.0.2", 7400),)
@@ -101,8 +101,8 @@ def test_a_damaged_copy_is_none_and_damage_is_not_copied(member: DataDir) -> Non
 
 
 def test_what_is_kept_aside_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(aside, "MAX_ASIDE_BYTES", 100)
-    monkeypatch.setattr(aside, "MAX_ASIDE_FILES", 5)
+    monkeypatch.setattr(damaged_files, "MAX_ASIDE_BYTES", 100)
+    monkeypatch.setattr(damaged_files, "MAX_ASIDE_FILES", 5)
     folder = tmp_path / "damaged"
     for number in range(12):
         file = tmp_path / f"file{number}"

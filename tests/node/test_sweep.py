@@ -14,7 +14,7 @@ import pytest
 import trio
 import trio.testing
 
-from raftmft.cluster.holdings import Holdings
+from raftmft.cluster.local_chunks import Holdings
 from raftmft.core.commands import ConfigSet, MemberSet, Publish
 from raftmft.core.fs import content_registry
 from raftmft.core.manifest import Manifest

@@ -22,7 +22,7 @@ from raftmft.node.host.datadir import DataDir, Seed
 from raftmft.node.host.settings import Settings
 from raftmft.node.host.spare import Other
 from raftmft.node.members.admitting import Admitting
-from raftmft.node.offline.comeback import Ticket, come_back, read_ticket, write_ticket
+from raftmft.node.offline.rejoin import Ticket, come_back, read_ticket, write_ticket
 from raftmft.wire import joining
 from tests.node.test_renewal import CLUSTER, KEY, World, now_ms
 from tests.sim.steady import GUARD_S, steady_clock  # noqa: F401

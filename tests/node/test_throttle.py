@@ -9,8 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from raftmft.core.options import OPTIONS, Startups
-from raftmft.node.door import throttle
-from raftmft.node.door.throttle import AddressRates, drop_chance
+from raftmft.node.listener import throttle
+from raftmft.node.listener.throttle import AddressRates, drop_chance
 
 ONE, TWO = ipaddress.ip_address("192.0.2.1"), ipaddress.ip_address("192.0.2.2")
 

@@ -16,7 +16,6 @@ import pytest
 import trio
 from blake3 import blake3
 
-from raftmft.beat import beat
 from raftmft.cluster import gossip
 from raftmft.cluster.replicator import NotEnoughHolders, Replicator
 from raftmft.coordination.swim import Membership, Message, Outgoing
@@ -33,6 +32,7 @@ from raftmft.raft.journal import Journal
 from raftmft.raft.replica import Replica
 from raftmft.raft.timing import Timing
 from raftmft.store.disk import SegmentStore
+from raftmft.wakeups import beat
 from tests.core.machine_world import BOOTSTRAP, MEMBERS, open_machine
 from tests.node import chunk_cluster
 from tests.sim.disk import SimDisk

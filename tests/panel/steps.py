@@ -12,7 +12,7 @@ from tests.e2e.harness import Cluster
 
 PICTURES = Path(__file__).parents[2] / "docs" / "pictures"
 MAKES_PICTURES = bool(os.environ.get("RAFTMFT_PICTURES"))
-FAST_STATUS = {"node.panel.live.EVERY_S": 0.5, "node.panel.pulse.EVERY_S": 1}
+FAST_STATUS = {"node.panel.live.EVERY_S": 0.5, "node.panel.history.EVERY_S": 1}
 """Timings for tests that wait for the live status or the charts."""
 ONE_NODE = pytest.mark.parametrize("cluster", [1], indirect=True, ids=["one node"])
 """For tests that involve no other member."""

@@ -22,7 +22,7 @@ def faults(page):
       ({ id, nodes }) => [location.hash, id, nodes[0].html, nodes[0].failureSummary])""")
 
 
-@pytest.mark.timings({"node.panel.pulse.EVERY_S": 1})
+@pytest.mark.timings({"node.panel.history.EVERY_S": 1})
 def test_axe_finds_nothing_and_nothing_sticks_out_of_a_phone(stranger, cluster, ann, tmp_path):
     page = stranger
     for place in ("/", invite(cluster, "newcomer")):

@@ -50,7 +50,7 @@ def _no_chunks(_: bytes) -> bytes:
 
 class AuditLog:
     """The log's read side, over any connection to the state. Long reads, and all that may need packs, belong in a
-    thread and in one transaction (node/evidence/reading.py). They raise PackUnreadable.
+    thread and in one transaction (node/audit/reading.py). They raise PackUnreadable.
     """
 
     def __init__(self, db: sqlite3.Connection, read: ReadChunk = _no_chunks) -> None:

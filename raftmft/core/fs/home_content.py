@@ -1,5 +1,5 @@
 """Which published files of a home refer to which content. Reads only, for deduplication within a home
-(node/chunks/homes.py).
+(node/chunks/home_index.py).
 
 A *home* is what belongs to one user: every file in it has the user's uid.
 """

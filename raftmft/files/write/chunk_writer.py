@@ -2,7 +2,7 @@
 
 `append` encrypts a chunk (contentkeys.py), hashes it and puts it into this worker's own segment (page cache), in one
 worker thread, so that chunks are hashed in the order asked. `offer` asks the node whether the owners have a chunk
-already (node/chunks/hits.py), which is then neither appended nor put. `put` has the node copy it to other owners
+already (node/chunks/dedup.py), which is then neither appended nor put. `put` has the node copy it to other owners
 meanwhile. `sync` makes everything appended before the call durable; calls that come while a sync runs share the next
 one. A worker must not send publish or checkpoint before its own `sync` and every `put` of the content have returned.
 """

@@ -1,7 +1,7 @@
 """Which chunks of an upload need not be stored, since the same bytes are (deduplication, as the worker sees it).
 
 *Repeats* of a chunk that this upload has put and that was acknowledged cost nothing: blocks of zeros in an image. Of
-others the node is asked (`ChunkWriter.offer`, node/chunks/hits.py), before they are appended. That costs a turn of two
+others the node is asked (`ChunkWriter.offer`, node/chunks/dedup.py), before they are appended. That costs a turn of two
 loops, so it is asked only where it pays: not for small chunks, and once it was in vain for a while, only now and then,
 until it is not. Most uploads are of new bytes, and what differs from what is there mostly does so in long runs.
 

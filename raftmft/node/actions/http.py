@@ -19,7 +19,7 @@ import trio
 
 from raftmft.core.machine.state_machine import Machine
 from raftmft.errors import ConfigError
-from raftmft.node.actions import proxies, reach
+from raftmft.node.actions import allowed_addresses, proxies
 from raftmft.node.actions.base import Failed
 from raftmft.node.host.settings import Settings
 from raftmft.text.addresses import address_text, host_of
@@ -99,7 +99,7 @@ async def request(machine: Machine, settings: Settings, method: str, url: str, h
         head = h11.Request(method=method, target=target, headers=list(sent.items()))
     except (h11.LocalProtocolError, UnicodeError):
         raise Failed("a header holds what HTTP does not allow; set the rule anew", final=True) from None
-    context = await trio.to_thread.run_sync(reach.tls_context, ca) if has_tls else None
+    context = await trio.to_thread.run_sync(allowed_addresses.tls_context, ca) if has_tls else None
     plain = await _connect(machine, settings, host, port, proxy)
     stream: trio.abc.Stream = plain
     connection = h11.Connection(h11.CLIENT)
@@ -119,7 +119,7 @@ async def request(machine: Machine, settings: Settings, method: str, url: str, h
             await stream.send_all(end)
         answer = await _answer(stream, connection, most_bytes)
     except trio.BrokenResourceError as error:
-        raise Failed(f"{peer}: {reach.reason(error)}") from None
+        raise Failed(f"{peer}: {allowed_addresses.reason(error)}") from None
     except h11.RemoteProtocolError:
         raise Failed(f"{peer} gave no whole answer in HTTP; check the url and the receiver's log") from None
     finally:
@@ -132,10 +132,10 @@ async def request(machine: Machine, settings: Settings, method: str, url: str, h
 async def _connect(machine: Machine, settings: Settings, host: str, port: int,
                    proxy: proxies.Proxy | None) -> trio.SocketStream:
     if proxy is None:
-        return await reach.connect(machine, settings, host, port)
+        return await allowed_addresses.connect(machine, settings, host, port)
     await proxies.check_target(machine, settings, host, port)
     try:
-        return await reach.connect(machine, settings, proxy.host, proxy.port)
+        return await allowed_addresses.connect(machine, settings, proxy.host, proxy.port)
     except Failed as failure:
         raise type(failure)(f"the proxy {failure}") from None  # reach's messages begin with the address
 

@@ -13,7 +13,7 @@ from urllib.parse import SplitResult, quote
 import trio
 from blake3 import blake3
 
-from raftmft.node.actions import http, reach, scan_results
+from raftmft.node.actions import allowed_addresses, http, scan_results
 from raftmft.node.actions.base import Failed, Job, Options
 from raftmft.node.actions.scan_results import Body, Head, ScanResult
 
@@ -34,8 +34,10 @@ def check_url(url: str) -> SplitResult:
 async def scan(options: Options, job: Job) -> ScanResult:
     """Sends the file to the scanner. Raises Failed if there is no complete response."""
     parts = check_url(options["url"])
-    context = await trio.to_thread.run_sync(reach.tls_context, options["ca"]) if parts.scheme == "https" else None
-    plain = await reach.connect(job.machine, job.settings, parts.hostname or "", parts.port or PORTS[parts.scheme])
+    context = await trio.to_thread.run_sync(allowed_addresses.tls_context,
+                                            options["ca"]) if parts.scheme == "https" else None
+    plain = await allowed_addresses.connect(job.machine, job.settings, parts.hostname or "",
+                                            parts.port or PORTS[parts.scheme])
     exchange = _Exchange(plain if context is None else trio.SSLStream(
         plain, context, server_hostname=parts.hostname, https_compatible=True), job)
     try:
@@ -45,7 +47,7 @@ async def scan(options: Options, job: Job) -> ScanResult:
             nursery.cancel_scope.cancel()
     except ExceptionGroup as group:
         if isinstance(error := group.exceptions[0], ValueError | trio.BrokenResourceError):
-            raise Failed(f"{parts.netloc}: {reach.reason(error)}") from None
+            raise Failed(f"{parts.netloc}: {allowed_addresses.reason(error)}") from None
         raise error from None
     finally:
         plain.socket.close()

@@ -11,7 +11,7 @@ from contextlib import aclosing
 from dataclasses import replace
 from urllib.parse import urlsplit
 
-from raftmft.node.actions import command, http, icap, reach, scan_results, webhook
+from raftmft.node.actions import allowed_addresses, command, http, icap, scan_results, webhook
 from raftmft.node.actions.base import Facts, Failed, Job, Kind, Options
 from raftmft.node.actions.scan_results import Outcome
 
@@ -38,7 +38,7 @@ async def _command(options: Options, job: Job) -> None:
 
 
 def _check_http(options: Options) -> None:
-    reach.check_ca(options["ca"], http.check_url(options["url"]).scheme == "https")
+    allowed_addresses.check_ca(options["ca"], http.check_url(options["url"]).scheme == "https")
     webhook.headers_of(options["headers"])
     if "{{" in options["url"] + options["headers"]:
         raise ValueError("it takes no placeholders; the headers Raftmft-Name and Raftmft-User tell of the file")
@@ -58,7 +58,7 @@ async def _http(options: Options, job: Job) -> None:
 
 
 def _check_icap(options: Options) -> None:
-    reach.check_ca(options["ca"], icap.check_url(options["url"]).scheme == "https")
+    allowed_addresses.check_ca(options["ca"], icap.check_url(options["url"]).scheme == "https")
 
 
 async def _icap(options: Options, job: Job) -> None:

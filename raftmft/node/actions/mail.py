@@ -15,7 +15,7 @@ import trio
 
 from raftmft.core.names import clipped, one_line
 from raftmft.errors import RaftmftError
-from raftmft.node.actions import foreign, reach
+from raftmft.node.actions import allowed_addresses, asyncio_bridge
 from raftmft.node.actions.base import PLACEHOLDERS, Facts, Failed, Job, Kind, Options, check_template, fill
 from raftmft.node.actions.recipients import Recipients, is_permanent, reply_text
 
@@ -40,8 +40,8 @@ def _subject(options: Options, facts: Facts) -> str:
 def _check(options: Options) -> None:
     if options["tls"] not in _PORTS:
         raise ValueError("tls is starttls (port 587), implicit (port 465) or no")
-    reach.server_of(options["server"], _PORTS[options["tls"]])
-    reach.check_ca(options["ca"], options["tls"] != "no")
+    allowed_addresses.server_of(options["server"], _PORTS[options["tls"]])
+    allowed_addresses.check_ca(options["ca"], options["tls"] != "no")
     to = _recipients(options)
     if not 1 <= len(to) <= MAX_RECIPIENTS or not all(map(_ADDRESS.fullmatch, [options["from"], *to])):
         raise ValueError(f"from is a bare address like files@example.org, and to is 1 to {MAX_RECIPIENTS} of them with "
@@ -85,7 +85,8 @@ async def _send(options: Options, job: Job, host: str, port: int, recipients: Re
     tls = options["tls"]
     client = Client(
         hostname=host, port=port, use_tls=tls == "implicit", start_tls=tls == "starttls", timeout=None,
-        tls_context=None if tls == "no" else reach.tls_context(options["ca"]), username=options["user"] or None,
+        tls_context=None if tls == "no" else allowed_addresses.tls_context(options["ca"]),
+        username=options["user"] or None,
         password=options["password"].rstrip("\r\n") or None, local_hostname=options["from"].split("@")[1])
     try:
         await client.connect()
@@ -126,12 +127,12 @@ async def _save(job: Job, progress: str) -> bool:
 
 
 async def _perform(options: Options, job: Job) -> None:
-    host, port = reach.server_of(options["server"], _PORTS[options["tls"]])
+    host, port = allowed_addresses.server_of(options["server"], _PORTS[options["tls"]])
     recipients = Recipients(_recipients(options), job.progress)
     session_error, is_final = "", False
     if recipients.pending():
         try:
-            await foreign.run(job, "aiosmtplib", host, partial(_send, options, job, host, port, recipients))
+            await asyncio_bridge.run(job, "aiosmtplib", host, partial(_send, options, job, host, port, recipients))
         except Failed as failure:
             session_error, is_final = str(failure), failure.final
     if not recipients.pending() and not recipients.refused:

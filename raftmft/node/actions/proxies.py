@@ -20,7 +20,7 @@ import trio
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.options import HOSTS_KEY
 from raftmft.errors import ConfigError
-from raftmft.node.actions import reach
+from raftmft.node.actions import allowed_addresses
 from raftmft.node.actions.base import Failed
 from raftmft.node.host.settings import Settings
 from raftmft.text.addresses import address_of, address_text
@@ -79,16 +79,16 @@ async def check_target(machine: Machine, settings: Settings, host: str, port: in
     """Raises reach.Refused if rules must not reach this target, even through a proxy."""
     with trio.move_on_after(math.inf if _is_address(host) else MAX_LOOKUP_S):
         try:
-            await reach.resolve(machine, settings, host, port)
+            await allowed_addresses.resolve(machine, settings, host, port)
             return
-        except reach.Refused:
+        except allowed_addresses.Refused:
             raise
         except Failed:
             pass  # the name has no address on this host
     name = host.lower().rstrip(".")
     target = address_text(name, port)
     if _LOCAL_NAME.fullmatch(name) and {name, target}.isdisjoint(machine.options.get(HOSTS_KEY)):
-        raise reach.Refused(f"the proxy could resolve {target} to a loopback or metadata address; if that is intended, "
+        raise allowed_addresses.Refused(f"the proxy could resolve {target} to a loopback or metadata address; if that is intended, "
                             f"add it to {HOSTS_KEY} with raftmft config set")
 
 

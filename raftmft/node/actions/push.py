@@ -15,7 +15,7 @@ import trio
 from raftmft.core.names import bytes_of, text_of
 from raftmft.errors import RaftmftError
 from raftmft.interpreter import python_command
-from raftmft.node.actions import reach, running
+from raftmft.node.actions import allowed_addresses, running
 from raftmft.node.actions.base import Facts, Failed, Job, Kind, Options, check_template, fill, is_yes
 from raftmft.text.amounts import duration_of
 
@@ -40,7 +40,7 @@ def _target(template: str, facts: Facts) -> bytes:
 
 
 def _check(options: Options) -> None:
-    reach.server_of(options["server"], 22)
+    allowed_addresses.server_of(options["server"], 22)
     for name in ("overwrite", "temporary", "ssh_rsa"):
         is_yes(options, name)
     check_template(to := options["to"])
@@ -122,12 +122,12 @@ def _hashed(text: str) -> str:
 
 async def _order(options: Options, job: Job) -> bytes:
     """Returns the Order of outbound/sftp/link.py as JSON."""
-    host, port = reach.server_of(options["server"], 22)
+    host, port = allowed_addresses.server_of(options["server"], 22)
     target = _target(options["to"], job.facts).hex()
     is_temporary = is_yes(options, "temporary")
     scope = _hashed(json.dumps([job.key, host, port, options["user"], target, is_temporary]))
     return json.dumps({
-        "addresses": await reach.resolve(job.machine, job.settings, host, port), "port": port,
+        "addresses": await allowed_addresses.resolve(job.machine, job.settings, host, port), "port": port,
         "pins": _PIN.findall(options["host_key"]), "ssh_rsa": is_yes(options, "ssh_rsa"),
         "target": target, "overwrite": is_yes(options, "overwrite"),
         "temporary": f".raftmft-{_hashed(f'{job.key} {job.settings.name}')}.part" if is_temporary else "",

@@ -10,7 +10,7 @@ from typing import Any
 from urllib.parse import quote
 
 from raftmft.core.names import clipped
-from raftmft.node.actions import bodies, foreign, reach
+from raftmft.node.actions import allowed_addresses, asyncio_bridge, bodies
 from raftmft.node.actions.base import Facts, Failed, Job, Kind, Options, check_template, fill, is_yes
 from raftmft.text.addresses import address_text
 
@@ -23,7 +23,7 @@ _COMMON = {"server": None, "tls": "yes", "ca": "", **bodies.OPTIONS}
 
 
 def _check(options: Options) -> None:
-    reach.check_ca(options["ca"], is_yes(options, "tls"))
+    allowed_addresses.check_ca(options["ca"], is_yes(options, "tls"))
     bodies.check(options)
     if bool(options["user"]) != bool(options["password"]):
         raise ValueError("give user and password together")
@@ -44,7 +44,7 @@ def _routing_key(options: Options, facts: Facts) -> str:
 
 
 def _amqp_server(options: Options) -> str:
-    return address_text(*reach.server_of(options["server"], 5671 if is_yes(options, "tls") else 5672))
+    return address_text(*allowed_addresses.server_of(options["server"], 5671 if is_yes(options, "tls") else 5672))
 
 
 def _check_amqp(options: Options) -> None:
@@ -88,7 +88,7 @@ async def _amqp(options: Options, job: Job) -> None:
         import aiormq
 
         connection = aiormq.Connection(f"{'amqps' if has_tls else 'amqp'}://{user}:{password}@{server}/{vhost}",
-                                       context=reach.tls_context(options["ca"]) if has_tls else None)
+                                       context=allowed_addresses.tls_context(options["ca"]) if has_tls else None)
         try:
             await _amqp_login(connection, server, options["user"])
             channel = await connection.channel(publisher_confirms=True, on_return_raises=True)
@@ -106,11 +106,11 @@ async def _amqp(options: Options, job: Job) -> None:
         finally:
             await _leave(connection.close())
 
-    await foreign.run(job, "aiormq", server, publish)
+    await asyncio_bridge.run(job, "aiormq", server, publish)
 
 
 def _brokers(options: Options) -> list[str]:
-    return [address_text(*reach.server_of(part, 9092)) for part in options["server"].split(",")]
+    return [address_text(*allowed_addresses.server_of(part, 9092)) for part in options["server"].split(",")]
 
 
 def _check_kafka(options: Options) -> None:
@@ -138,7 +138,7 @@ async def _kafka(options: Options, job: Job) -> None:
         client_options = {
             "client_id": "raftmft", "request_timeout_ms": MAX_REQUEST_MS,
             "security_protocol": ("SASL_" if options["user"] else "") + ("SSL" if has_tls else "PLAINTEXT"),
-            "ssl_context": reach.tls_context(options["ca"]) if has_tls else None,
+            "ssl_context": allowed_addresses.tls_context(options["ca"]) if has_tls else None,
             "sasl_mechanism": options["mechanism"].upper(), "sasl_plain_username": options["user"],
             "sasl_plain_password": options["password"].rstrip("\r\n")}
         producer = aiokafka.AIOKafkaProducer(bootstrap_servers=_brokers(options), acks="all", **client_options)
@@ -156,7 +156,7 @@ async def _kafka(options: Options, job: Job) -> None:
         finally:
             await _leave(producer.stop())
 
-    await foreign.run(job, "aiokafka", options["server"], publish)
+    await asyncio_bridge.run(job, "aiokafka", options["server"], publish)
 
 
 KINDS = {

@@ -1,7 +1,7 @@
 """Runs a program: no shell, a clean environment, bounded output, and nothing of its process group left afterwards.
 
 `run_allowed` is for programs that a rule names, `run` for those that this code names. The caller limits the time by
-cancelling, which kills the process group. Between node and program stands `keeper.py`.
+cancelling, which kills the process group. Between node and program stands `supervisor.py`.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from raftmft.node.host.settings import COMMAND_USER, FILE_NAME, Settings
 
 MAX_OUTPUT_BYTES = 1 << 20
 MAX_END_S = 5.0
-KEEPER = python_command("-I", "-S", str(Path(__file__).with_name("keeper.py")))
+KEEPER = python_command("-I", "-S", str(Path(__file__).with_name("supervisor.py")))
 KEEPER_SOCKET = "/run/raftmft-command.sock"
 _ENVIRONMENT = {"PATH": "/usr/local/bin:/usr/bin:/bin", "LANG": "C.UTF-8"}
 Sink = Callable[[bytes], Awaitable[object]]

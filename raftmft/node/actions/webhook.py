@@ -10,7 +10,7 @@ import time
 from functools import partial
 from urllib.parse import quote, urlsplit
 
-from raftmft.node.actions import bodies, http, proxies, reach
+from raftmft.node.actions import allowed_addresses, bodies, http, proxies
 from raftmft.node.actions.base import Facts, Failed, Job, Kind, Options, check_template, fill
 
 SECRET_BYTES = 32
@@ -61,7 +61,7 @@ def _check(options: Options) -> None:
     _signing_key(options["secret"].strip())
     proxies.parse(options["proxy"])
     bodies.check(options)
-    reach.check_ca(options["ca"], options["url"].lower().startswith("https:"))
+    allowed_addresses.check_ca(options["ca"], options["url"].lower().startswith("https:"))
 
 
 def _warnings(options: Options) -> list[str]:

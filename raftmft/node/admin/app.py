@@ -18,7 +18,9 @@ from raftmft.node.admin.bans import BansApi
 from raftmft.node.admin.certs import CertsApi
 from raftmft.node.admin.check import CheckApi
 from raftmft.node.admin.cluster import NodeApi
+from raftmft.node.admin.collectors import measure
 from raftmft.node.admin.config import ConfigApi
+from raftmft.node.admin.context import Parts
 from raftmft.node.admin.directories import DirectoriesApi
 from raftmft.node.admin.doctor import doctor_operation
 from raftmft.node.admin.documents import DocumentsApi
@@ -28,16 +30,14 @@ from raftmft.node.admin.evidence import EvidenceApi
 from raftmft.node.admin.files import FilesApi
 from raftmft.node.admin.hostkeys import HostKeysApi
 from raftmft.node.admin.impact import ImpactApi
+from raftmft.node.admin.inspection import ScreeningApi
 from raftmft.node.admin.join_tokens import JoiningApi
-from raftmft.node.admin.measures import measure
 from raftmft.node.admin.members import MembersApi
 from raftmft.node.admin.metrics import Metrics
 from raftmft.node.admin.openapi import with_document
-from raftmft.node.admin.parts import Parts
 from raftmft.node.admin.retention import RetentionApi
 from raftmft.node.admin.reuse import ReuseChecks
 from raftmft.node.admin.rules import RulesApi
-from raftmft.node.admin.screening import ScreeningApi
 from raftmft.node.admin.scrub import ScrubApi
 from raftmft.node.admin.sessions import SessionsApi
 from raftmft.node.admin.sharing import SharingApi

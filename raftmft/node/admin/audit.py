@@ -9,8 +9,8 @@ from raftmft.core.audit.log import KINDS, MAX_QUERY_RECORDS, AuditLog, rooted
 from raftmft.core.audit.query import Wanted
 from raftmft.node.admin.api import V1, Call, Operation
 from raftmft.node.admin.fields import Field
+from raftmft.node.audit.reading import AuditReader
 from raftmft.node.epoch import Epoch
-from raftmft.node.evidence.reading import AuditReader
 from raftmft.node.state import ReplicatedState
 
 _TEXT = (str, None)

@@ -19,12 +19,12 @@ from raftmft.errors import ConfigError
 from raftmft.node.admin.api import V1, Call, Operation
 from raftmft.node.admin.audit import RECORD, TIMES
 from raftmft.node.admin.fields import Field, fields_of, read_resource
+from raftmft.node.audit.access import NEVER, NOTHING, account_of, who_did, who_may
+from raftmft.node.audit.reading import AuditReader
+from raftmft.node.audit.signing import SIGNED, public_line, sign
+from raftmft.node.audit.syslog import IDENTITY, tls_context
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import BadRequest, Rejected
-from raftmft.node.evidence.access import NEVER, NOTHING, account_of, who_did, who_may
-from raftmft.node.evidence.reading import AuditReader
-from raftmft.node.evidence.signing import SIGNED, public_line, sign
-from raftmft.node.evidence.syslog import IDENTITY, tls_context
 from raftmft.node.host.clock import now_ms
 from raftmft.node.keys.vault import Vault
 from raftmft.node.resources.syslog import MAX_PEM_CHARS, Syslog

@@ -15,7 +15,7 @@ from raftmft.node.epoch import Epoch
 from raftmft.node.errors import BadRequest, Rejected
 from raftmft.node.members.copies import WITNESS, Copies, count_copies
 from raftmft.node.members.handover import COPYING, DEAD, STUCK, Handover
-from raftmft.node.members.sparing import Sparing
+from raftmft.node.members.redundancy import Sparing
 from raftmft.node.state import ReplicatedState
 
 SETTABLE = (*MODES, UNDRAIN)

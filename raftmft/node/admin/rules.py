@@ -19,9 +19,9 @@ from raftmft.node.actions.files import target_of
 from raftmft.node.admin.api import OPERATOR, V1, Call, Operation
 from raftmft.node.admin.audit import iso
 from raftmft.node.admin.fields import SECRETS, Field, fields_of
+from raftmft.node.audit.reading import AuditReader
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import BadRequest, Rejected
-from raftmft.node.evidence.reading import AuditReader
 from raftmft.node.host.clock import now_ms
 from raftmft.node.host.settings import Settings
 from raftmft.node.keys.vault import Vault

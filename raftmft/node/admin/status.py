@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
-from raftmft.node.admin.parts import Parts
+from raftmft.node.admin.context import Parts
 from raftmft.node.members.status import describe
 from raftmft.node.rules.problems import RuleChecker
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass, fields, replace
 from pathlib import Path
 from typing import Any
 
-from raftmft.cluster.secret_door import SecretDoor
+from raftmft.cluster.discovery import SecretDoor
 from raftmft.core.members.registry import MAX_MEMBERS
 from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.errors import ConfigError

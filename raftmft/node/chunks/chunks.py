@@ -2,7 +2,7 @@
 
 A worker appends a chunk to its own segment and says so (`chunk.put`) before its fdatasync; the node copies it to the
 other owners meanwhile and answers when enough of them hold it durably. The worker's own copy counts through the fact
-that it sends publish or checkpoint only after its fdatasync. Before it appends a chunk it may offer it: hits.py.
+that it sends publish or checkpoint only after its fdatasync. Before it appends a chunk it may offer it: dedup.py.
 
 While this disk is full, chunks come and go over the worker's link instead, and others keep them (`pass_on`, `fetch`).
 """
@@ -27,7 +27,7 @@ from raftmft.core.names import counted
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.chunks.coverage import Coverage
-from raftmft.node.chunks.hits import Hits
+from raftmft.node.chunks.dedup import Hits
 from raftmft.node.chunks.inuse import InUse
 from raftmft.node.chunks.presence import Presence
 from raftmft.node.workers.workers import Worker

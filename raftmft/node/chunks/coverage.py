@@ -15,8 +15,8 @@ from typing import Any
 import trio
 
 from raftmft.cluster.fetcher import Fetcher
-from raftmft.cluster.holdings import Holdings
 from raftmft.cluster.links import PeerLinks
+from raftmft.cluster.local_chunks import Holdings
 from raftmft.cluster.replicator import Replicator
 from raftmft.core.manifest import ID_SIZE, Manifest, distinct_ids
 from raftmft.core.members import placement

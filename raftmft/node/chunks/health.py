@@ -19,7 +19,7 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.core.manifest import CHUNK_SIZE, Manifest, distinct_ids
 from raftmft.core.members import placement
 from raftmft.errors import RaftmftError
-from raftmft.node.chunks.holders import MAX_IDS
+from raftmft.node.chunks.locator import MAX_IDS
 
 WhoHolds = Callable[[Sequence[bytes], Sequence[str]], Awaitable[dict[str, list[bool] | None]]]
 ReadIndex = Callable[[bytes], Awaitable[bytes | bytearray]]

@@ -15,7 +15,7 @@ from raftmft.core.manifest import Manifest, distinct_ids
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
 from raftmft.node.chunks.health import ReadIndex, WhoHolds
-from raftmft.node.chunks.holders import MAX_IDS
+from raftmft.node.chunks.locator import MAX_IDS
 from raftmft.node.errors import Rejected
 
 MAX_ROUNDS = 2

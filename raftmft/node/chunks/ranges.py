@@ -24,7 +24,7 @@ from raftmft.cluster.repairer import Repairer
 from raftmft.core.manifest import ID_SIZE, split_ids
 from raftmft.core.members import placement
 from raftmft.errors import RaftmftError
-from raftmft.node.chunks.restraint import Restraint
+from raftmft.node.chunks.cpu_throttle import Restraint
 from raftmft.store.table import ChunkTable
 
 log = logging.getLogger(__name__)

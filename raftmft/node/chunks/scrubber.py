@@ -24,7 +24,7 @@ import msgpack
 import trio
 
 from raftmft.cluster.certificates import write_file
-from raftmft.cluster.holdings import Holdings
+from raftmft.cluster.local_chunks import Holdings
 from raftmft.cluster.repairer import Repairer
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields

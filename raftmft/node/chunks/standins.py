@@ -12,12 +12,12 @@ from collections.abc import Callable, Collection
 
 import trio
 
-from raftmft.beat import beat
 from raftmft.cluster.fetcher import Fetcher
-from raftmft.cluster.holdings import Holdings
+from raftmft.cluster.last_copies import Copies, ManifestsSince
+from raftmft.cluster.local_chunks import Holdings
 from raftmft.cluster.repairer import Marker, Repairer
-from raftmft.cluster.rescue import Copies, ManifestsSince
 from raftmft.core.members import placement
+from raftmft.wakeups import beat
 
 LOOK_EVERY_S = 5.0
 

@@ -17,15 +17,15 @@ from typing import Any
 
 import trio
 
-from raftmft.cluster.holdings import ChunkDamaged, Holdings
 from raftmft.cluster.links import PeerLinks
+from raftmft.cluster.local_chunks import ChunkDamaged, Holdings
 from raftmft.core.fs.content_registry import all_contents
 from raftmft.core.machine.database import open_reader
 from raftmft.core.manifest import ID_SIZE, Manifest
 from raftmft.core.members import placement
 from raftmft.errors import RaftmftError
+from raftmft.node.chunks.cpu_throttle import Restraint
 from raftmft.node.chunks.inuse import key_of, keys_of
-from raftmft.node.chunks.restraint import Restraint
 from raftmft.store.disk import SegmentStore
 from raftmft.store.format import Location
 

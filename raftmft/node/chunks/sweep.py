@@ -4,7 +4,8 @@ A *pass* takes these steps. Time is never a reason.
 
 1. From now on, what entries of the log name is noted (`Names`).
 2. All ids that the replicated state names as of one moment are marked: files, partials, sources of copies.
-3. Copies here that are not marked are *condemned*: whoever looks such a chunk up here saves it (cluster/holdings.py).
+3. Copies here that are not marked are *condemned*: whoever looks such a chunk up here saves it
+(cluster/local_chunks.py).
 4. Behind a barrier, every member with live sessions is asked which of them its clients have in hand (inuse.py):
    versions that are open and were replaced, and what uploads have stored so far. Those are saved. No answer ends the
    pass.
@@ -30,8 +31,8 @@ from typing import Any
 
 import trio
 
-from raftmft.cluster.holdings import Holdings
 from raftmft.cluster.links import PeerLinks
+from raftmft.cluster.local_chunks import Holdings
 from raftmft.core import commands as c
 from raftmft.core.evidence_commands import SyslogSent
 from raftmft.core.features import SECOND
@@ -43,9 +44,9 @@ from raftmft.core.outcome import Outcome
 from raftmft.core.retention_commands import RetentionTick
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
+from raftmft.node.chunks.cpu_throttle import WORK_SHARE, Restraint
 from raftmft.node.chunks.inuse import MAX_KEYS, OPERATION, InUse, key_of, keys_of, pack_keys, unpack_keys
 from raftmft.node.chunks.marks import Marks
-from raftmft.node.chunks.restraint import WORK_SHARE, Restraint
 from raftmft.node.chunks.surplus import Surplus
 from raftmft.node.epoch import Epoch
 from raftmft.node.state import ReplicatedState

@@ -10,11 +10,11 @@ from __future__ import annotations
 import logging
 from collections.abc import Iterable
 
-from raftmft.beat import beat
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.directory.accounts import Directories
 from raftmft.node.workers.workers import Workers
+from raftmft.wakeups import beat
 
 log = logging.getLogger(__name__)
 

@@ -14,9 +14,9 @@ from raftmft.core.identity.credentials.bans import MAX_REASON_CHARS
 from raftmft.core.identity.credentials.public_keys import parse_key
 from raftmft.core.names import clipped, counted
 from raftmft.errors import ConfigError
+from raftmft.node.audit.syslog import IDENTITY, tls_context
 from raftmft.node.documents.export import provider_fields, receiver_fields
 from raftmft.node.documents.plan import Phase, Plan, about, differences, filled
-from raftmft.node.evidence.syslog import IDENTITY, tls_context
 from raftmft.node.resources import access
 from raftmft.node.resources.common.references import Reference
 from raftmft.node.resources.common.spelling import new_name

@@ -5,7 +5,7 @@ keys/          ca.crt node.crt node.key cluster.key (0700; files 0600)
 raft/          journal.*: the Raft log, term and vote; snapshot.*
 state/         the state machine's SQLite file
 chunks/        segments                       admin.sock, admin.token (0600), node.pid, lock
-damaged/       files that were found damaged and replaced: host/aside.py
+damaged/       files that were found damaged and replaced: host/damaged_files.py
 """
 
 from __future__ import annotations
@@ -147,12 +147,12 @@ class DataDir:
 
     @property
     def return_ticket(self) -> Path:
-        """Stands while this member, damaged, has itself admitted anew: offline/comeback.py."""
+        """Stands while this member, damaged, has itself admitted anew: offline/rejoin.py."""
         return self.keys / "return"
 
     @property
     def damaged(self) -> Path:
-        """The folder of damaged files: host/aside.py."""
+        """The folder of damaged files: host/damaged_files.py."""
         return self.path / DAMAGED
 
     @property

@@ -3,7 +3,7 @@
 seed.json, the certificates and the member's private key are a few KB that nothing can make again, and they do not
 change for weeks. So a running node keeps a copy of them in one file with a checksum, and a start takes from there what
 is damaged. Beside them it tells where the other members are, and by which certificates they are known: a member whose
-state is lost needs that to come back (offline/comeback.py).
+state is lost needs that to come back (offline/rejoin.py).
 
     file   "RMFTSPAR" | u32 version | u32 crc32 of the body | msgpack body: [seed, ca, certificate, key, others]
 
@@ -30,7 +30,7 @@ from raftmft.cluster.keyring import KeyRing, KeysLost
 from raftmft.cluster.renewing import settle
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
-from raftmft.node.host.aside import set_aside
+from raftmft.node.host.damaged_files import set_aside
 from raftmft.node.host.datadir import DataDir, SeedDamaged
 from raftmft.wire.frames import FrameError, unpack
 

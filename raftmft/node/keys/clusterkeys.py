@@ -15,7 +15,6 @@ from typing import Any
 
 import trio
 
-from raftmft.beat import beat
 from raftmft.cluster.certificates import CLUSTER_KEY_SIZE, seal, unseal
 from raftmft.cluster.keyring import KeyRing
 from raftmft.cluster.links import PeerLinks, PeerUnreachable, RequestFailed, RequestLost
@@ -30,6 +29,7 @@ from raftmft.node.host.datadir import Seed
 from raftmft.node.keys.sshkeys import split_keys
 from raftmft.node.keys.vault import AUTHORITY_KEY, HOST_KEY, first, sealed_anew
 from raftmft.node.state import ReplicatedState
+from raftmft.wakeups import beat
 
 log = logging.getLogger(__name__)
 

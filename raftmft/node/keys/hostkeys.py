@@ -1,6 +1,6 @@
 """Changing the SSH host keys: whoever does it holds all private keys, and seals those that are left.
 
-The leader ends a rotation when its overlap is over. Nodes take the keys from the state (node/workers/briefing.py).
+The leader ends a rotation when its overlap is over. Nodes take the keys from the state (node/workers/settings.py).
 
 A cluster is made with keys of several types. The entry that begins it names one of them; the others are sealed beside
 it and in use from the start, and the leader has the state list them.
@@ -13,7 +13,6 @@ from collections.abc import Callable, Mapping, Sequence
 
 import trio
 
-from raftmft.beat import beat
 from raftmft.cluster.certificates import seal
 from raftmft.cluster.keyring import KeyMissing
 from raftmft.core.commands import HostKeyChange
@@ -37,6 +36,7 @@ from raftmft.node.keys.sshkeys import SSHKey, join_keys, make_ssh_key
 from raftmft.node.keys.vault import HOST_KEY
 from raftmft.node.state import ReplicatedState
 from raftmft.raft.driver import RaftDriver
+from raftmft.wakeups import beat
 
 log = logging.getLogger(__name__)
 

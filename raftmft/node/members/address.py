@@ -12,7 +12,6 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 
-from raftmft.beat import beat
 from raftmft.core.commands import MemberSet, MemberZone
 from raftmft.core.features import SECOND
 from raftmft.errors import RaftmftError
@@ -21,6 +20,7 @@ from raftmft.node.epoch import Epoch
 from raftmft.node.host.settings import Settings
 from raftmft.node.members.roster import Roster
 from raftmft.text.addresses import address_text
+from raftmft.wakeups import beat
 
 log = logging.getLogger(__name__)
 

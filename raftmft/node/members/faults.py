@@ -14,7 +14,7 @@ import trio
 
 from raftmft.cluster.links import PeerLinks
 from raftmft.errors import RaftmftError
-from raftmft.node.members.sparing import why_needed
+from raftmft.node.members.redundancy import why_needed
 from raftmft.node.members.status import Facts, describe
 
 log = logging.getLogger(__name__)

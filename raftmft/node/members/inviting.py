@@ -10,7 +10,7 @@ from dataclasses import replace
 import trio
 
 from raftmft.cluster.certificates import CertificateFiles, fingerprint_of_pem
-from raftmft.cluster.secret_door import LIMIT_S, Standing
+from raftmft.cluster.discovery import LIMIT_S, Standing
 from raftmft.core.commands import TokenCreate
 from raftmft.errors import RaftmftError
 from raftmft.node.epoch import Epoch

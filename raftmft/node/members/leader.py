@@ -16,13 +16,13 @@ from collections.abc import Callable, Mapping
 
 import trio
 
-from raftmft.beat import beat
 from raftmft.core import features
 from raftmft.core.commands import Bootstrap, Envelope, ExpireMember, FeatureRaise, MemberReady
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.state import ReplicatedState
 from raftmft.raft.driver import RaftDriver
+from raftmft.wakeups import beat
 
 log = logging.getLogger(__name__)
 

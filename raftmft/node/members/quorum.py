@@ -9,8 +9,8 @@ from collections.abc import Awaitable, Callable
 
 import trio
 
-from raftmft.beat import beat
 from raftmft.node.epoch import Epoch
+from raftmft.wakeups import beat
 
 log = logging.getLogger(__name__)
 

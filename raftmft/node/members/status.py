@@ -21,7 +21,7 @@ from raftmft.core.features import FIRST
 from raftmft.core.members.registry import MemberRow
 from raftmft.core.names import counted
 from raftmft.node.chunks.space import files_bytes, percent_full, told
-from raftmft.node.members import losses
+from raftmft.node.members import zone_tolerance
 from raftmft.node.members.copies import count_copies
 
 MAX_RULES_NAMED = 5
@@ -113,7 +113,7 @@ def describe(facts: Facts) -> dict[str, Any]:
         "can_lose": {"members": max(0, len([m for m in voting if m not in dead]) - majority) if facts.has_quorum else 0,
                      "disks": disks},
         "under_replicated": under_replicated, "feature_level": facts.level,
-        "zones": losses.zones(facts.members, facts.voters, facts.states, replicas, missing),
+        "zones": zone_tolerance.zones(facts.members, facts.voters, facts.states, replicas, missing),
         "live_bytes": sum(_load(facts, m, "live_mib") for m in storing) << 20,
         "reclaimable_bytes": sum(_load(facts, m, "reclaimable_mib") for m in storing) << 20,
         "room_bytes": files_bytes([_room(facts, m) for m in here], min(replicas, len(here))),

@@ -42,7 +42,7 @@ from raftmft.node.host.datadir import DataDir, Seed
 from raftmft.node.host.settings import Settings
 from raftmft.node.keys.sshkeys import join_keys, make_host_keys
 from raftmft.node.keys.vault import AUTHORITY_KEY, HOST_KEY, sealed_anew
-from raftmft.node.offline.genesis import write_member
+from raftmft.node.offline.bootstrap import write_member
 from raftmft.raft import offline
 from raftmft.raft.configuration import Configuration
 from raftmft.raft.journal import Journal

@@ -20,7 +20,7 @@ from raftmft.errors import RaftmftError
 from raftmft.node.host.clock import now_ms
 from raftmft.node.host.datadir import DataDir, Seed
 from raftmft.node.host.settings import Settings
-from raftmft.node.offline.genesis import write_member
+from raftmft.node.offline.bootstrap import write_member
 from raftmft.wire.joining import Admitted, JoinRequest
 from raftmft.wire.token import JoinToken
 

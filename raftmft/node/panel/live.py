@@ -16,10 +16,10 @@ from starlette.types import Receive, Scope, Send
 from raftmft.core.members.certificates import LISTED
 from raftmft.node.admin.api import MANAGER, TOO_OFTEN, Call, Operation, error
 from raftmft.node.admin.audit import iso
-from raftmft.node.admin.parts import Parts
+from raftmft.node.admin.context import Parts
 from raftmft.node.admin.status import status_of
 from raftmft.node.host.clock import now_ms
-from raftmft.node.panel.pulse import Pulse
+from raftmft.node.panel.history import Pulse
 from raftmft.node.panel.tickets import Tickets
 
 EVERY_S = 2.0

@@ -11,19 +11,19 @@ from raftmft.core.command import THIRD
 from raftmft.node.admin import server
 from raftmft.node.admin.api import ANYBODY, MANAGER, Call, Operation, build
 from raftmft.node.admin.app import admin_api
+from raftmft.node.admin.context import Parts
 from raftmft.node.admin.fields import Field
 from raftmft.node.admin.guard import Guard
-from raftmft.node.admin.parts import Parts
 from raftmft.node.admin.tokens import Tokens
 from raftmft.node.errors import BadRequest
 from raftmft.node.host.sockets import Listeners
 from raftmft.node.panel import pages
 from raftmft.node.panel.attempts import Attempts
 from raftmft.node.panel.downloads import Downloads
+from raftmft.node.panel.history import Pulse
 from raftmft.node.panel.live import Live
 from raftmft.node.panel.oidc import Oidc
 from raftmft.node.panel.passwords import Passwords
-from raftmft.node.panel.pulse import Pulse
 from raftmft.node.panel.tickets import Tickets
 from raftmft.node.resources.access import is_private_way
 from raftmft.text.amounts import duration_of, size_of

@@ -29,7 +29,7 @@ from raftmft.node.host.settings import Settings
 from raftmft.node.keys.vault import Vault
 from raftmft.node.rules import results, specs
 from raftmft.node.rules.facts import told
-from raftmft.node.rules.screener import Screener
+from raftmft.node.rules.inspection import Screener
 from raftmft.text.amounts import duration_of
 
 

@@ -19,7 +19,7 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import clipped
 from raftmft.core.options import HOSTS_KEY
 from raftmft.core.rules.triggers import INSPECT
-from raftmft.node.actions import command, reach
+from raftmft.node.actions import allowed_addresses, command
 from raftmft.node.host.settings import FILE_NAME, Settings
 from raftmft.node.members.status import BrokenRule
 from raftmft.node.rules import references, specs
@@ -79,7 +79,7 @@ class RuleChecker:
                 yield f"{clipped(program)} is not in commands in the {FILE_NAME} of {self._settings.name}"
         for host, port in _servers(options):
             with suppress(ValueError):  # any other name would have to be resolved
-                objection = reach.objection(_LOOPBACK if host == "localhost" else host)
+                objection = allowed_addresses.objection(_LOOPBACK if host == "localhost" else host)
                 if objection and not self._is_allowed(host, port):
                     yield f"{address_text(host, port) if port else host} is {objection} and not in {HOSTS_KEY}"
 
@@ -97,7 +97,7 @@ def _servers(options: Mapping[str, str]) -> Iterator[tuple[str, int]]:
             url = urlsplit(options["url"])
             yield _spelled(url.hostname or ""), url.port or _URL_PORTS.get(url.scheme, 0)
         for server in filter(None, options.get("server", "").split(",")):
-            host, port = reach.server_of(server, 0)
+            host, port = allowed_addresses.server_of(server, 0)
             yield _spelled(host), port
 
 

@@ -26,7 +26,7 @@ from raftmft.node.chunks.chunks import Chunks
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected
 from raftmft.node.host.clock import now_ms
-from raftmft.node.rules.screener import Screener
+from raftmft.node.rules.inspection import Screener
 from raftmft.node.services.batches import Batcher
 from raftmft.node.services.digests import Digests
 from raftmft.node.services.reads import End, Reads

@@ -40,11 +40,11 @@ from raftmft.node.host.clock import now_ms
 from raftmft.node.keys.hashes import fits
 from raftmft.node.keys.vault import Vault
 from raftmft.node.services.batches import Batcher
-from raftmft.node.services.guesses import BY_DIRECTORY, Guesses
+from raftmft.node.services.failed_logins import BY_DIRECTORY, Guesses
 from raftmft.node.services.totp import DIGITS, Codes
 from raftmft.node.state import ReplicatedState
-from raftmft.node.tenants.curfew import shut_out
 from raftmft.node.tenants.proposing import arrange
+from raftmft.node.tenants.session_policy import shut_out
 
 log = logging.getLogger(__name__)
 

@@ -19,7 +19,6 @@ from typing import Any, NamedTuple
 
 import trio
 
-from raftmft.beat import beat
 from raftmft.core.arrival_commands import ReadReport
 from raftmft.core.commands import OpenRead, Path, ReadEnd, RecordOpens
 from raftmft.core.features import SIXTH
@@ -32,6 +31,7 @@ from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected
 from raftmft.node.services.batches import Batcher
 from raftmft.node.state import ReplicatedState
+from raftmft.wakeups import beat
 
 log = logging.getLogger(__name__)
 

@@ -1,7 +1,7 @@
 """Days and hours: "Mon-Fri 08:00-18:00, Sat 22:00-02:00 Europe/Berlin". Without a zone they are UTC.
 
 A span that ends before it begins runs into the next day. Hosts need not agree on what a zone means, so `apply` only
-checks the text: the node that serves a session goes by it (node/tenants/curfew.py).
+checks the text: the node that serves a session goes by it (node/tenants/session_policy.py).
 """
 
 from __future__ import annotations

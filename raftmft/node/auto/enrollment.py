@@ -20,15 +20,15 @@ import trio
 
 from raftmft.cluster.accepting import accept
 from raftmft.cluster.certificates import write_file
+from raftmft.cluster.discovery import TROUBLE, Standing
 from raftmft.cluster.limited_log import LimitedLog
 from raftmft.cluster.listener import MAX_HANDSHAKES, open_port
-from raftmft.cluster.secret_door import TROUBLE, Standing
 from raftmft.errors import ConfigError, RaftmftError
 from raftmft.node.auto.environment import Auto
 from raftmft.node.host.datadir import LOST_FOUND, DataDir
 from raftmft.node.host.preflight import check_host
 from raftmft.node.host.settings import FILE_NAME, render
-from raftmft.node.offline.genesis import FirstMember, make_cluster
+from raftmft.node.offline.bootstrap import FirstMember, make_cluster
 from raftmft.node.offline.joining import join_cluster
 from raftmft.wire.frames import FrameError
 from raftmft.wire.token import decode_token

@@ -13,8 +13,8 @@ from dataclasses import dataclass
 
 import trio
 
-from raftmft.cluster.rescue import ManifestsSince
-from raftmft.cluster.slices import LOOK_SLICE, Slices
+from raftmft.cluster.last_copies import ManifestsSince
+from raftmft.cluster.time_slices import LOOK_SLICE, Slices
 from raftmft.core.manifest import Manifest, distinct_ids
 from raftmft.errors import RaftmftError
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from raftmft.core.members.certificates import LISTED
-from raftmft.node.admin.parts import Parts
+from raftmft.node.admin.context import Parts
 from raftmft.node.admin.status import status_of
 
 

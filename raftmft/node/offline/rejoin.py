@@ -50,7 +50,7 @@ from raftmft.core import features
 from raftmft.core.members.rejoin import NOT_LISTED
 from raftmft.errors import MemberRemoved, PromisesLost, RaftmftError
 from raftmft.logs.lines import fields
-from raftmft.node.host.aside import set_aside
+from raftmft.node.host.damaged_files import set_aside
 from raftmft.node.host.datadir import DataDir, sync_folder
 from raftmft.node.host.settings import Settings
 from raftmft.node.host.spare import Other, read_spare

@@ -4,9 +4,9 @@ A worker offers a chunk (`chunk.offer`) before it appends it. It is a *hit* if t
 write quorum of its owners says, each after a sync that began after it was asked (Holdings.touch), that it holds it
 durably: the same waits and as many answers as for bytes. Else it is a miss, and the worker stores and puts it as any.
 
-With dedup.scope home, a user may know of a chunk if the user's own home has a published file with it now (homes.py);
-for others no owner is asked. So nothing of another home can be told by time, and since what is put is appended even
-where it is held (bulk_server.py), nor by room on the disks. With dedup.scope cluster, everybody may.
+With dedup.scope home, a user may know of a chunk if the user's own home has a published file with it now
+(home_index.py); for others no owner is asked. So nothing of another home can be told by time, and since what is put is
+appended even where it is held (bulk_server.py), nor by room on the disks. With dedup.scope cluster, everybody may.
 
 Should too few owners have it, or not say so, the bytes are stored anew; so a hit never counts on a copy that is lost.
 """
@@ -19,11 +19,11 @@ from typing import Any
 
 import trio
 
-from raftmft.cluster.holdings import Holdings
 from raftmft.cluster.links import PeerLinks
+from raftmft.cluster.local_chunks import Holdings
 from raftmft.core.manifest import ID_SIZE
 from raftmft.errors import RaftmftError
-from raftmft.node.chunks.homes import Homes, ReadIndex
+from raftmft.node.chunks.home_index import Homes, ReadIndex
 from raftmft.node.state import ReplicatedState
 
 OPERATION = "chunks.touch"

@@ -16,7 +16,7 @@ from typing import Any
 
 import trio
 
-from raftmft.node.actions import reach
+from raftmft.node.actions import allowed_addresses
 from raftmft.node.actions.base import Failed, Job
 from raftmft.text.addresses import address_text
 
@@ -57,21 +57,21 @@ class _Loop(asyncio.SelectorEventLoop):
         if how.get("ssl"):
             how["server_hostname"] = host
         try:
-            addresses = trio.from_thread.run(reach.resolve, self.job.machine, self.job.settings, host, port)
+            addresses = trio.from_thread.run(allowed_addresses.resolve, self.job.machine, self.job.settings, host, port)
         except Failed as failure:
             self.trouble = str(failure)
-            if isinstance(failure, reach.Refused):
+            if isinstance(failure, allowed_addresses.Refused):
                 self.refusal = self.trouble
             raise ConnectionError from None
         for address in addresses:
             try:
                 plain = self._socket(address)
-                async with asyncio.timeout(None if address == addresses[-1] else reach.NEXT_ADDRESS_S):
+                async with asyncio.timeout(None if address == addresses[-1] else allowed_addresses.NEXT_ADDRESS_S):
                     await self.sock_connect(plain, (address, port))
                 transport, protocol = await super().create_connection(factory, sock=plain, **how)
             except OSError as error:
                 number = isinstance(error, ConnectionError) and error.errno
-                self.trouble = f"{address_text(host, port)}: {os.strerror(number) if number else reach.reason(error)}"
+                self.trouble = f"{address_text(host, port)}: {os.strerror(number) if number else allowed_addresses.reason(error)}"
             else:
                 self.transports.append(transport)
                 self.trouble = ""
@@ -120,7 +120,7 @@ async def run(job: Job, library: str, where: str, errand: Errand) -> None:
             raise Failed(f"{job.settings.name} lacks {library}; install raftmft there with the extra [queues]"
                          ) from None
         except (Exception, asyncio.CancelledError) as error:  # what a server sends may make a library raise anything
-            raise Failed(loop.refusal or loop.trouble or f"{where}: {reach.reason(error)}") from None
+            raise Failed(loop.refusal or loop.trouble or f"{where}: {allowed_addresses.reason(error)}") from None
         finally:
             loop.close()
             for made in loop.sockets:

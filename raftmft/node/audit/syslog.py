@@ -32,9 +32,9 @@ from raftmft.core.names import clipped
 from raftmft.core.safety_commands import PlanStep
 from raftmft.errors import ConfigError, RaftmftError
 from raftmft.logs.lines import fields
+from raftmft.node.audit.reading import AuditReader
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected
-from raftmft.node.evidence.reading import AuditReader
 from raftmft.node.host.memory_file import memory_file
 from raftmft.node.keys.vault import Vault
 from raftmft.node.state import ReplicatedState

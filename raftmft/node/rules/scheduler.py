@@ -11,7 +11,6 @@ from datetime import UTC, datetime
 
 import trio
 
-from raftmft.beat import beat
 from raftmft.core.arrival_commands import TombstonesExpire
 from raftmft.core.identity.access.fields import moment_ms
 from raftmft.core.machine.state_machine import Machine
@@ -23,6 +22,7 @@ from raftmft.node.epoch import Epoch
 from raftmft.node.host.clock import now_ms
 from raftmft.node.resources.rules import runs
 from raftmft.raft.driver import RaftDriver
+from raftmft.wakeups import beat
 
 LOOK_EVERY_S, ENDS_EVERY_S = 1.0, 30.0
 TOMBSTONES_LATE_MS = 5000

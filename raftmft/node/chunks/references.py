@@ -11,9 +11,9 @@ import trio
 from raftmft.core.fs.content_registry import Positioned, all_contents, all_positions
 from raftmft.core.machine.database import open_reader
 from raftmft.errors import RaftmftError
+from raftmft.node.chunks.cpu_throttle import Restraint
 from raftmft.node.chunks.health import ReadIndex
 from raftmft.node.chunks.inuse import key_of, keys_of
-from raftmft.node.chunks.restraint import Restraint
 from raftmft.node.state import ReplicatedState
 
 LIMIT_S = 20.0

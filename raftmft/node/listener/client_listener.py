@@ -26,11 +26,11 @@ from raftmft.cluster.accepting import accept
 from raftmft.cluster.limited_log import LimitedLog
 from raftmft.core.identity.credentials.bans import Address, Network, covers, parse_host
 from raftmft.logs.lines import fields
-from raftmft.node.door import early_drop
-from raftmft.node.door.doorrules import DoorRules
-from raftmft.node.door.origins import Origins
-from raftmft.node.door.throttle import AddressRates, drop_chance
 from raftmft.node.host import filters
+from raftmft.node.listener import early_drop
+from raftmft.node.listener.origins import Origins
+from raftmft.node.listener.policy import DoorRules
+from raftmft.node.listener.throttle import AddressRates, drop_chance
 from raftmft.node.workers.workers import Worker, Workers
 from raftmft.store import descriptors
 from raftmft.wire.frames import FrameError

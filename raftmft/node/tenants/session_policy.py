@@ -7,12 +7,12 @@ from datetime import datetime
 from functools import lru_cache
 from zoneinfo import ZoneInfo
 
-from raftmft.beat import beat
 from raftmft.core.identity.access.hours import parse_hours
 from raftmft.core.machine.state_machine import Machine
 from raftmft.logs.lines import fields
 from raftmft.node.host.clock import now_ms
 from raftmft.node.workers.workers import Workers
+from raftmft.wakeups import beat
 
 log = logging.getLogger(__name__)
 

@@ -11,9 +11,9 @@ import trio
 
 from raftmft.cluster.gossip import Gossip
 from raftmft.cluster.listener import PeerListener
-from raftmft.node.admin.parts import Parts
+from raftmft.node.admin.context import Parts
 from raftmft.node.host import filters
-from raftmft.node.host.again import start_again
+from raftmft.node.host.restart import start_again
 from raftmft.node.host.sockets import Listeners
 from raftmft.node.members import faults
 from raftmft.node.members.roster import Roster

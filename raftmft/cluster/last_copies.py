@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Sequence
 
 import trio
 
-from raftmft.cluster.slices import LOOK_SLICE, Slices
+from raftmft.cluster.time_slices import LOOK_SLICE, Slices
 from raftmft.core.manifest import Manifest, distinct_ids
 from raftmft.errors import RaftmftError
 

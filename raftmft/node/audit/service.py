@@ -6,11 +6,11 @@ from collections.abc import Callable
 
 import trio
 
+from raftmft.node.audit.packer import Packer
+from raftmft.node.audit.reading import AuditReader, Fetch
+from raftmft.node.audit.syslog import Sender
 from raftmft.node.chunks.contents import Contents
 from raftmft.node.epoch import Epoch
-from raftmft.node.evidence.packer import Packer
-from raftmft.node.evidence.reading import AuditReader, Fetch
-from raftmft.node.evidence.syslog import Sender
 from raftmft.node.keys.vault import Vault
 from raftmft.node.state import ReplicatedState
 

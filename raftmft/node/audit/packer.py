@@ -14,11 +14,11 @@ from raftmft.core.command import FIFTH
 from raftmft.core.evidence_commands import AuditPack
 from raftmft.core.options import KEEP_RECORDS_KEY
 from raftmft.errors import RaftmftError
+from raftmft.node.audit.reading import AuditReader
 from raftmft.node.chunks.contents import Contents
-from raftmft.node.chunks.restraint import WORK_SHARE
+from raftmft.node.chunks.cpu_throttle import WORK_SHARE
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected
-from raftmft.node.evidence.reading import AuditReader
 from raftmft.node.state import ReplicatedState
 
 log = logging.getLogger(__name__)
