@@ -106,7 +106,8 @@ def test_content_of_every_kind_survives_while_members_are_replaced(tmp_path, see
 @pytest.mark.parametrize("kind", content_registry.KINDS, ids=lambda kind: kind.name)
 def test_each_kind_in_the_registry_is_needed(tmp_path, monkeypatch, kind, only_in_walks):
     """Without it the sweep deletes the content. If only the walks lack it, the content leaves with its members."""
-    others, walk = tuple(one for one in content_registry.KINDS if one is not kind), content_registry.ContentIndex.manifests_since
+    others = tuple(one for one in content_registry.KINDS if one is not kind)
+    walk = content_registry.ContentIndex.manifests_since
 
     def walk_without_it(*args):
         with monkeypatch.context() as patch:

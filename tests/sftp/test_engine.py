@@ -100,7 +100,8 @@ def test_hundreds_of_files_may_be_open(node: FakeNode) -> None:
 
 def test_open_handles_are_bounded(tmp_path: Path) -> None:
     """Of a session, and of a worker: there a session may always have some."""
-    node = FakeNode(tmp_path, changes="from raftmft.sftp import buffers, files; files.MAX_HANDLES = 20; "
+    node = FakeNode(tmp_path, changes="from raftmft.files import handles; handles.MAX_HANDLES = 20; "
+                                      "from raftmft.files.write import buffers; "
                                       "buffers.WORKER_HANDLES, buffers.LEAST_HANDLES = 25, 10")
 
     async def opened(sftp: RawSftp, count: int) -> None:

@@ -13,7 +13,7 @@ PAGES_PER_GROUP = 4
 
 def set_size(size: int) -> None:
     """A chunk has `size` bytes from now on, and an index chunk as many ids as fit in it."""
-    late = [name for name in sys.modules if name.startswith(("raftmft.sftp", "raftmft.store", "raftmft.node"))]
+    late = [name for name in sys.modules if name.startswith(("raftmft.files", "raftmft.store", "raftmft.node"))]
     assert not late or size == manifest.CHUNK_SIZE, f"too late: {late[0]} is imported already"
     manifest.CHUNK_SIZE = size
     manifest.IDS_PER_INDEX = size // manifest.ID_SIZE

@@ -71,7 +71,8 @@ class _Loop(asyncio.SelectorEventLoop):
                 transport, protocol = await super().create_connection(factory, sock=plain, **how)
             except OSError as error:
                 number = isinstance(error, ConnectionError) and error.errno
-                self.trouble = f"{address_text(host, port)}: {os.strerror(number) if number else allowed_addresses.reason(error)}"
+                reason = os.strerror(number) if number else allowed_addresses.reason(error)
+                self.trouble = f"{address_text(host, port)}: {reason}"
             else:
                 self.transports.append(transport)
                 self.trouble = ""

@@ -88,8 +88,9 @@ async def check_target(machine: Machine, settings: Settings, host: str, port: in
     name = host.lower().rstrip(".")
     target = address_text(name, port)
     if _LOCAL_NAME.fullmatch(name) and {name, target}.isdisjoint(machine.options.get(HOSTS_KEY)):
-        raise allowed_addresses.Refused(f"the proxy could resolve {target} to a loopback or metadata address; if that is intended, "
-                            f"add it to {HOSTS_KEY} with raftmft config set")
+        raise allowed_addresses.Refused(
+            f"the proxy could resolve {target} to a loopback or metadata address; if that is intended, "
+            f"add it to {HOSTS_KEY} with raftmft config set")
 
 
 def _is_address(host: str) -> bool:
