@@ -14,7 +14,7 @@ from raftmft.cli.client import Client, NotFound, node_options
 from raftmft.cli.output import print_json, progress, terminal_width
 from raftmft.cli.tables import wrapped
 from raftmft.cli.yaml_file import MAX_FILE_BYTES, json_text, read_document, yaml_text
-from raftmft.core.names import counted, one_line
+from raftmft.text.display import counted, one_line
 
 LIMIT_S = 180.0
 OLD_NODE = ("rules, retention policies, second factors, certificate authorities, bans and more: this node runs an "

@@ -16,8 +16,8 @@ from raftmft.cli.output import print_json, print_table, progress
 from raftmft.cli.people import WHOLE_DAY, Moment
 from raftmft.cli.suggestions import CommandGroup
 from raftmft.core.audit.log import KINDS, MAX_QUERY_RECORDS
-from raftmft.core.names import counted
 from raftmft.errors import NoQuorum
+from raftmft.text.display import counted
 
 POLL_S = 0.5
 COLUMNS = ("index", "time", "kind", "user", "path", "target", "member", "address", "size", "outcome")

@@ -14,8 +14,8 @@ from raftmft.cli.people import public_key
 from raftmft.core.audit.formats import iso, json_line
 from raftmft.core.audit.merkle import MerkleTree
 from raftmft.core.audit.query import Record
-from raftmft.core.names import counted
 from raftmft.errors import RaftmftError
+from raftmft.text.display import counted
 
 MAX_PROOF_BYTES = 128 << 20
 """One index may have 10,000 records."""

@@ -15,11 +15,11 @@ import click
 from raftmft.cli.client import Client, node_options, output_option
 from raftmft.cli.output import print_json, progress, size_text
 from raftmft.cli.suggestions import CommandGroup
-from raftmft.core.names import counted
 from raftmft.errors import ConfigError, RaftmftError
 from raftmft.node.admin.audit import iso
 from raftmft.node.offline.backups import examine
 from raftmft.raft.snapshots import MAX_BACKUP_BLOCKS, SnapshotFolder, SnapshotWriter, digest, read_header
+from raftmft.text.display import counted
 from raftmft.wire.frames import FrameError
 
 CREATE_LIMIT_S = 6 * 3600.0

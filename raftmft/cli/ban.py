@@ -12,7 +12,7 @@ from raftmft.cli.impact import Preview, previewed
 from raftmft.cli.output import print_json, print_table
 from raftmft.cli.people import NETWORK, Duration
 from raftmft.cli.suggestions import CommandGroup
-from raftmft.core.names import counted
+from raftmft.text.display import counted
 
 
 @click.group(cls=CommandGroup, epilog="Example: raftmft ban add 192.0.2.7 --ttl 12h")

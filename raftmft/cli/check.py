@@ -9,7 +9,7 @@ import click
 from raftmft.cli.client import Client, node_options
 from raftmft.cli.output import print_json, print_table, progress, size_text
 from raftmft.cli.suggestions import CommandGroup
-from raftmft.core.names import counted
+from raftmft.text.display import counted
 
 FAILED = 1
 MOST_SHOWN = 1000

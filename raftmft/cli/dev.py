@@ -21,7 +21,6 @@ import click
 from raftmft.cli.client import Client, NotFound
 from raftmft.cluster.certificates import write_file
 from raftmft.core.identity.credentials.host_keys import CURRENT, ED25519, PREVIOUS
-from raftmft.core.names import counted
 from raftmft.errors import ConfigError, RaftmftError
 from raftmft.interpreter import python_command
 from raftmft.node.host import jsonfile
@@ -29,6 +28,7 @@ from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings, load
 from raftmft.node.keys.sshkeys import make_ssh_key
 from raftmft.node.offline.bootstrap import FirstMember, make_cluster
+from raftmft.text.display import counted
 
 LOOPBACK = "127.0.0.1"
 START_LIMIT_S = 60.0

@@ -13,7 +13,7 @@ from raftmft.cli.impact import Preview, previewed
 from raftmft.cli.output import print_json, print_table, say
 from raftmft.cli.people import Duration, new_password, read_text
 from raftmft.cli.suggestions import CommandGroup
-from raftmft.core.names import counted
+from raftmft.text.display import counted
 
 PATH = "/api/v1/directories"
 _FIELDS = (

@@ -15,9 +15,9 @@ from raftmft.cli.client import Client
 from raftmft.cli.dev import LOOPBACK, free_ports
 from raftmft.cli.status import wait_for
 from raftmft.cli.target import Target, write_known_hosts
-from raftmft.core.names import counted
 from raftmft.errors import RaftmftError
 from raftmft.interpreter import python_command
+from raftmft.text.display import counted
 
 RAFTMFT = python_command("-m", "raftmft")
 PORT_OPTIONS = "--sftp-port", "--peer-port", "--gossip-port", "--admin-port"

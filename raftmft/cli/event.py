@@ -12,7 +12,7 @@ from raftmft.cli.output import print_json, print_table, say
 from raftmft.cli.rule import subject
 from raftmft.cli.suggestions import CommandGroup
 from raftmft.cli.terms import given, print_terms
-from raftmft.core.names import counted
+from raftmft.text.display import counted
 
 _ID = click.IntRange(min=1)
 LIMIT_S = 120.0

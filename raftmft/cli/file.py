@@ -12,7 +12,7 @@ from raftmft.cli.client import Client, Conflict, NotFound, node_options
 from raftmft.cli.impact import Preview, previewed
 from raftmft.cli.output import print_json, print_table, say, size_text
 from raftmft.cli.suggestions import CommandGroup
-from raftmft.core.names import counted
+from raftmft.text.display import counted
 
 
 @click.group(cls=CommandGroup, epilog="Example: raftmft file show /acme/reports/may.csv")

@@ -9,10 +9,11 @@ from typing import Any, TypeVar
 
 import click
 
-from raftmft.core.names import NAME_RULE, clipped, user_name_problem
+from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.errors import ConfigError
 from raftmft.node.host.settings import FILE_NAME, Settings, load, parse, render
 from raftmft.text.addresses import host_of, is_ipv6
+from raftmft.text.display import clipped
 
 F = TypeVar("F", bound=Callable[..., Any])
 PORT = click.IntRange(1, 65535)

@@ -17,8 +17,8 @@ import click
 
 from raftmft.cli.client import Client, NotFound
 from raftmft.cli.output import print_json
-from raftmft.core.names import one_line
 from raftmft.errors import NodeUnreachable, NoQuorum, RaftmftError
+from raftmft.text.display import one_line
 
 ROUTE = "/api/v1/impact"
 LIMIT_S = 120.0

@@ -8,12 +8,13 @@ import click
 
 from raftmft.cli.host_options import host_options
 from raftmft.cli.output import how_to_run, print_json
-from raftmft.core.names import NAME_RULE, clipped, user_name_problem
+from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.errors import ConfigError
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.preflight import check_host
 from raftmft.node.host.settings import Settings
 from raftmft.node.offline.bootstrap import FirstMember, make_cluster
+from raftmft.text.display import clipped
 
 
 @click.command(epilog="Example: raftmft init --data-dir /var/lib/raftmft --cluster-name files --advertise 10.0.0.1")

@@ -15,8 +15,8 @@ import click
 
 from raftmft.cli.client import Client
 from raftmft.cli.output import progress, size_text
-from raftmft.core.names import counted
 from raftmft.errors import RaftmftError
+from raftmft.text.display import counted
 
 POLL_S = 0.2
 TELL_EVERY_S = 10.0

@@ -12,9 +12,9 @@ from raftmft.cli.client import output_option
 from raftmft.cli.output import how_to_run, print_json, size_text
 from raftmft.cli.people import passphrase
 from raftmft.cluster.keyring import RingKey
-from raftmft.core.names import counted
 from raftmft.errors import ConfigError, RaftmftError
 from raftmft.node.offline.recovery import Stopped, stopped
+from raftmft.text.display import counted
 
 
 @click.command(epilog="Example: raftmft recover --data-dir /var/lib/raftmft --dry-run")

@@ -10,11 +10,11 @@ from raftmft.cli.host_options import host_options
 from raftmft.cli.output import how_to_run, print_json, progress
 from raftmft.cli.people import passphrase
 from raftmft.cluster.keyexport import read_export
-from raftmft.core.names import counted
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.preflight import check_host
 from raftmft.node.host.settings import Settings
 from raftmft.node.offline import backups
+from raftmft.text.display import counted
 
 
 @click.command(epilog="Example: raftmft restore files.backup --key-export k.export --passphrase-file pass --data-dir "

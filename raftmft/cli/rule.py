@@ -16,9 +16,9 @@ from raftmft.cli.people import Size
 from raftmft.cli.references import option_text
 from raftmft.cli.suggestions import CommandGroup
 from raftmft.cli.terms import given, print_terms
-from raftmft.core.names import one_line
 from raftmft.core.rules.triggers import TRIGGERS
 from raftmft.node.resources.common.references import in_option
+from raftmft.text.display import one_line
 
 _OPTIONS = (
     click.option("--on", multiple=True, type=click.Choice(TRIGGERS), metavar="TRIGGER",

@@ -9,8 +9,8 @@ import click
 
 from raftmft.cli.client import Client, node_options
 from raftmft.cli.output import print_json, print_table, progress, size_text
-from raftmft.core.names import counted
 from raftmft.errors import RaftmftError
+from raftmft.text.display import counted
 
 FAILED, POLL_S, MAX_SILENT_S = 1, 0.25, 30.0
 

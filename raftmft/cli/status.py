@@ -10,9 +10,9 @@ import click
 from raftmft.cli.client import Client, node_options
 from raftmft.cli.output import print_json, size_text, terminal_width
 from raftmft.cli.tables import table_lines, wrapped
-from raftmft.core.names import counted
 from raftmft.errors import NodeUnreachable, RaftmftError
 from raftmft.node.members import zone_tolerance
+from raftmft.text.display import counted
 
 EXIT = {"ok": 0, "degraded": 3, "no-quorum": 4}
 POLL_S, WATCH_EVERY_S = 0.2, 1.0

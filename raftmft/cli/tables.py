@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from raftmft.core.names import one_line
+from raftmft.text.display import one_line
 
 GAP, INDENT = "  ", "    "
 _WORD = re.compile(r"(\(?[0-9.]{1,20} [^ ]{1,8}|[^ ]*) ")

@@ -12,8 +12,8 @@ from raftmft.cli.output import size_text, terminal_width
 from raftmft.cli.people import Read, Size
 from raftmft.cli.tables import wrapped
 from raftmft.core.identity.access.fields import DEFAULTS, SECTIONS, TERMS, Fields, told
-from raftmft.core.names import one_line
 from raftmft.node.resources.common import spelling
+from raftmft.text.display import one_line
 
 
 class _Rate(Size):

@@ -14,7 +14,7 @@ from typing import Any
 import click
 import yaml
 
-from raftmft.core.names import clipped
+from raftmft.text.display import clipped
 from raftmft.text.encodings import text_of_bytes
 
 MAX_FILE_BYTES = 24 << 20

@@ -41,9 +41,9 @@ from raftmft.cluster.local_chunks import Holdings, Place
 from raftmft.cluster.repair_backlog import Shortfall
 from raftmft.cluster.time_slices import LOOK_SLICE, Slices
 from raftmft.core.manifest import Manifest, distinct_ids
-from raftmft.core.names import counted
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
+from raftmft.text.display import counted
 
 PERIOD_S = 30.0
 SETTLE_S = 2.0

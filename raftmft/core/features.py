@@ -39,6 +39,9 @@ from raftmft.core.command import THIRD as THIRD
 from raftmft.core.command import Command
 from raftmft.core.tenant_commands import LAYOUT, TABLES, TENANT_COMMANDS
 
+LEVEL = "feature_level"
+"""The key in the table `settings` of the feature level in force."""
+
 
 @dataclass(frozen=True, slots=True)
 class Level:

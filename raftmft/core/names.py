@@ -7,6 +7,7 @@ import re
 from raftmft.core.commands import Path
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse
+from raftmft.text.display import one_line
 
 MAX_NAME_BYTES = 255
 MAX_PATH_BYTES = 4096
@@ -20,11 +21,6 @@ _NAMES_NO_ENTRY = (b".", b"..")
 _UNPRINTABLE = ((0x00, 0x1F), (0x7F, 0xA0), (0xAD, 0xAD), (0x200B, 0x200F), (0x2028, 0x202F), (0x205F, 0x206F),
                 (0xD800, 0xDFFF), (0xE000, 0xF8FF), (0xFDD0, 0xFDEF), (0xFEFF, 0xFEFF), (0xFFF0, 0xFFFB),
                 (0xFFFE, 0xFFFF), (0xE0000, 0x10FFFF))
-
-_ESCAPES = {code: f"\\u{code:04x}" for code in (
-    *range(0x00, 0x20), *range(0x7F, 0xA0), 0x200E, 0x200F, *range(0x2028, 0x202F), *range(0x2066, 0x206A))}
-
-
 _ESCAPED = re.compile(r"\\(?:\\|x[89a-f][0-9a-f]|u[0-9a-f]{4}|)")
 
 
@@ -63,12 +59,6 @@ def bytes_of(text: str) -> bytes:
     return _ESCAPED.sub(one, text).encode("utf-8", "surrogateescape")
 
 
-def one_line(text: str) -> str:
-    """The text without what moves a terminal's cursor or turns its direction: such characters become escapes."""
-    # isprintable() depends on the Python at hand, but in none does it hold for any of _ESCAPES.
-    return text if text.isprintable() else text.translate(_ESCAPES)
-
-
 def path_text(path: Path) -> str:
     """The path as its user sees it, from the root that the home is: "/a/b"; "/" for the home."""
     return "/" + "/".join([text_of(name) for name in path])
@@ -87,14 +77,3 @@ def user_name_problem(name: str) -> str | None:
         if character in "/\\:" or any(first <= code <= last for first, last in _UNPRINTABLE):
             return USER_NAME_RULE
     return None
-
-
-def counted(count: int, noun: str, plural: str = "") -> str:
-    """How many there are: "1 member", "3 members"."""
-    return f"{count} {noun if count == 1 else plural or noun + 's'}"
-
-
-def clipped(text: str, most: int = 256) -> str:
-    """The text in one line, cut to `most` characters: for strings that strangers choose."""
-    text = one_line(text)
-    return text if len(text) <= most else text[: most - 1] + "\u2026"

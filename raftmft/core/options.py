@@ -23,13 +23,13 @@ from raftmft.core.identity.credentials.host_keys import (
     check_users,
     listed,
 )
-from raftmft.core.names import clipped
 from raftmft.core.outcome import Code
 from raftmft.core.settings import MAX_REPLICAS, Settings
 from raftmft.core.state import Refuse, State
 from raftmft.text import temporary_names
 from raftmft.text.addresses import hosts_of
 from raftmft.text.amounts import size_of
+from raftmft.text.display import clipped
 
 MAX_VALUE_CHARS = 4096
 MAX_NETWORKS = 256

@@ -5,8 +5,7 @@ from __future__ import annotations
 from typing import TypeVar
 
 from raftmft.core.commands import Bootstrap
-from raftmft.core.features import FIRST
-from raftmft.core.machine.database import LEVEL
+from raftmft.core.features import FIRST, LEVEL
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse, State
 

@@ -8,9 +8,9 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import Any
 
-from raftmft.core.names import counted
 from raftmft.drill.linearizable import Undecided, violation
 from raftmft.drill.traffic import Record
+from raftmft.text.display import counted
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,0 +1,1 @@
+"""Log formatting and rate limiting, for the node and its workers."""

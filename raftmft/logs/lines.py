@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 from types import TracebackType
 from typing import Any
 
-from raftmft.core.names import clipped, one_line
+from raftmft.text.display import clipped, one_line
 
 log = logging.getLogger(__name__)
 

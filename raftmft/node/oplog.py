@@ -14,10 +14,11 @@ from typing import Any
 
 import trio
 
-from raftmft.core.names import clipped, path_text
+from raftmft.core.names import path_text
 from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.logs.lines import MAX_USER_CHARS
 from raftmft.node.errors import Rejected
+from raftmft.text.display import clipped
 from raftmft.wire.frames import NONSENSE
 
 log = logging.getLogger("raftmft.operations")

@@ -1,0 +1,1 @@
+"""Clients of other servers, and the TLS settings that they share."""

@@ -1,0 +1,1 @@
+"""The protocols that clients speak. Each one imports files/, and none imports another."""

@@ -12,7 +12,7 @@ import re
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 
-from raftmft.core.names import counted
+from raftmft.text.display import counted
 
 MAX_CHARS = 64
 """Of a value; longer ones are not looked at."""

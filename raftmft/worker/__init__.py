@@ -1,1 +1,1 @@
-"""asyncio: the session worker. Terminates SSH and SFTP, writes and reads chunks, asks its node over the link."""
+"""The worker process (asyncio): it serves client connections for its node."""

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from raftmft.cli.output import how_to_run
-from raftmft.core.names import counted
+from raftmft.text.display import counted
 
 
 def test_one_thing_is_singular() -> None:

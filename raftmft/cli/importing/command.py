@@ -8,7 +8,7 @@ import click
 
 from raftmft.cli.client import Client, node_options
 from raftmft.cli.output import print_json
-from raftmft.core.names import counted
+from raftmft.text.display import counted
 
 _FILE = click.Path(exists=True, dir_okay=False)
 

@@ -17,8 +17,8 @@ from raftmft.cli.importing import schema
 from raftmft.cli.importing.findings import DAY_S, Fields
 from raftmft.cli.importing.placeholders import UnresolvedPath, filled, values_of
 from raftmft.cli.importing.schema import is_set, shaped, unknown_fields
-from raftmft.core.names import clipped
 from raftmft.errors import ConfigError
+from raftmft.text.display import clipped
 
 PRIMARY, SECONDARY, MEMBERSHIP = 1, 2, 3
 LIKE_SECONDS = range(10**9, 4 * 10**9)

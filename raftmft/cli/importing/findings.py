@@ -16,12 +16,12 @@ from typing import Any
 from raftmft.core.identity.credentials.key_restrictions import parse_limits, split_options
 from raftmft.core.identity.credentials.public_keys import parse_key
 from raftmft.core.identity.credentials.saslprep import composed
-from raftmft.core.names import clipped, counted, one_line
 from raftmft.core.state import Refuse
 from raftmft.errors import ConfigError
 from raftmft.node.keys import hashes
 from raftmft.node.resources.common.spelling import new_name
 from raftmft.node.resources.tenants import User
+from raftmft.text.display import clipped, counted, one_line
 
 MAX_FILE_BYTES = 64 << 20
 MAX_MISTAKES_SHOWN = 20

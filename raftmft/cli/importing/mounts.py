@@ -21,8 +21,8 @@ from raftmft.cli.importing import schema
 from raftmft.cli.importing.dump import EffectiveUser
 from raftmft.cli.importing.findings import Account, Fields, Findings, note_of
 from raftmft.cli.importing.placeholders import PLACEHOLDER, USERNAME, UnresolvedPath, filled
-from raftmft.core.names import clipped
 from raftmft.node.resources.common.spelling import new_name, tidy_path
+from raftmft.text.display import clipped
 
 _NEEDS = {"list": {"list"}, "read": {"download"}, "write": {"upload"}, "overwrite": {"overwrite"},
           "rename": {"rename_files", "rename_dirs"}, "delete": {"delete_files", "delete_dirs"},

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 
 from raftmft.cli.importing.findings import Account, Fields
 from raftmft.cli.importing.mounts import Area, closest
-from raftmft.core.names import clipped
+from raftmft.text.display import clipped
 
 ALLOWED_FIRST_VERSION = 16
 """Dumps of an earlier version come from a server that checked denied patterns first."""

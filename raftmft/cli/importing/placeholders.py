@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 
 from raftmft.cli.importing.findings import Fields
-from raftmft.core.names import clipped
+from raftmft.text.display import clipped
 
 USERNAME = "%username%"
 PLACEHOLDER = re.compile(r"%[A-Za-z][A-Za-z0-9_]{2,}%")

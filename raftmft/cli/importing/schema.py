@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from raftmft.cli.importing.findings import Fields
-from raftmft.core.names import clipped
+from raftmft.text.display import clipped
 
 MAX_NUMBER = 1 << 63
 HARMLESS = None

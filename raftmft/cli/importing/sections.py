@@ -9,7 +9,7 @@ from raftmft.cli.importing import schema
 from raftmft.cli.importing.dump import EffectiveUser
 from raftmft.cli.importing.findings import Fields
 from raftmft.cli.importing.schema import is_set, shaped, unknown_fields
-from raftmft.core.names import clipped
+from raftmft.text.display import clipped
 
 ALLOW_LIST, ALLOW_MODE, SSH_BIT = 1, 1, 1
 LIST_TYPES = range(1, 5)

@@ -12,9 +12,9 @@ from raftmft.cli.importing.findings import DAY_S, Account, Fields, Findings, exp
 from raftmft.cli.importing.mounts import Mounts
 from raftmft.cli.importing.patterns import names_of
 from raftmft.cli.importing.sections import Sections
-from raftmft.core.names import clipped
 from raftmft.node.resources.common.spelling import new_name
 from raftmft.node.resources.tenants import User
+from raftmft.text.display import clipped
 
 KIB = 1024
 ALLOWED_IP_FIRST_VERSION = 14

@@ -10,9 +10,9 @@ from pathlib import Path
 
 from raftmft.cli.importing.findings import DAY_S, MAX_FILE_BYTES, Account, Findings, expiry_of, note_of
 from raftmft.cli.people import read_text
-from raftmft.core.names import clipped, counted
 from raftmft.errors import ConfigError
 from raftmft.node.resources.common.spelling import new_name
+from raftmft.text.display import clipped, counted
 
 FIRST_UID = 1000
 SYSTEM_IDS = range(60_578, 65_536)

@@ -9,7 +9,7 @@ from raftmft.core.audit.log import AuditLog, AuditWriter
 from raftmft.core.audit.packs import fitting
 from raftmft.core.command import FIFTH, Command
 from raftmft.core.evidence_commands import AuditKeySet, AuditPack, SyslogSent, SyslogSet
-from raftmft.core.fs.uploads import Uploads
+from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
@@ -30,8 +30,9 @@ class Receiver(NamedTuple):
 class Custody:
     """Packing and sending leave no audit records: each would be the reason for the next one."""
 
-    def __init__(self, state: State, settings: Settings, uploads: Uploads, audit: AuditWriter) -> None:
-        self._state, self._settings, self._uploads, self._audit = state, settings, uploads, audit
+    def __init__(self, state: State, settings: Settings, check_content: Callable[[Manifest, int], None],
+                 audit: AuditWriter) -> None:
+        self._state, self._settings, self._check_content, self._audit = state, settings, check_content, audit
         self.handlers: dict[type[Command], Callable[[Any], dict[str, Any]]] = {
             AuditPack: self._pack, AuditKeySet: self._set_key, SyslogSet: self._set_receiver, SyslogSent: self._sent}
 
@@ -52,7 +53,7 @@ class Custody:
 
     def _pack(self, command: AuditPack) -> dict[str, Any]:
         state, content, records = self._state, command.content, command.records
-        self._uploads.check_content(content, command.placement)
+        self._check_content(content, command.placement)
         if records < 1 or content.depth or content.chunk_count != 1 or not command.bloom:
             raise Refuse(Code.INVALID, "a pack is one chunk of records, with a filter")
         start, previous = AuditLog(state.db).packed()

@@ -19,9 +19,9 @@ from typing import Any, NamedTuple
 from raftmft.core.audit.merkle import root_of
 from raftmft.core.audit.packs import Pack, PackUnreadable, ReadChunk, listed, may_hold, unpack
 from raftmft.core.audit.query import END, Record, Wanted
-from raftmft.core.names import clipped
 from raftmft.core.state import State
 from raftmft.errors import RaftmftError
+from raftmft.text.display import clipped
 
 FIELDS = ("index", "time", "kind", "user", "path", "target", "member", "address", "session", "size", "digest",
           "outcome")

@@ -1,0 +1,1 @@
+"""The file system: names, uploads, downloads and references to content."""

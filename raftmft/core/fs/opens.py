@@ -27,10 +27,11 @@ from raftmft.core.fs.namespace import FILE, Namespace, entry_of, not_found
 from raftmft.core.fs.ranges import Range
 from raftmft.core.identity.access.permissions import Who, reader
 from raftmft.core.identity.access.rights import READ, need
-from raftmft.core.names import bytes_of, clipped, path_text, text_of
+from raftmft.core.names import bytes_of, path_text, text_of
 from raftmft.core.options import Options
 from raftmft.core.outcome import Code, Rejection
 from raftmft.core.state import Refuse, State
+from raftmft.text.display import clipped
 
 MAX_OPENS_PER_SESSION = 2048
 MAX_READ_ENDS = 10_000

@@ -1,0 +1,1 @@
+"""Users, groups and folders, their sessions, and changes to their configuration."""

@@ -13,10 +13,10 @@ from typing import Any
 from raftmft.core.commands import BanAdd, BanRemove, ConfigSet
 from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.identity.credentials.bans import MAX_BANS, Bans, covers, parse_host, parse_network
-from raftmft.core.names import clipped
 from raftmft.core.options import ALWAYS_KEY, BAN_AFTER_KEY, BAN_KEY, WINDOW_KEY, Options
 from raftmft.core.state import State
 from raftmft.core.tenant_commands import Guessed
+from raftmft.text.display import clipped
 
 ACTOR = "cluster:guessing"
 FREE_ATTEMPTS, FIRST_DELAY_MS, MAX_DOUBLINGS = 3, 250, 4

@@ -32,10 +32,11 @@ from raftmft.core.identity.access.fields import (
 from raftmft.core.identity.managers import Managers
 from raftmft.core.identity.staging import Staging
 from raftmft.core.identity.users import Users
-from raftmft.core.names import NAME_RULE, clipped, counted, user_name_problem
+from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse, State
 from raftmft.core.tenant_commands import Arrange, PasswordChange
+from raftmft.text.display import clipped, counted
 
 _OF_ACCOUNT = {*COLUMNS, "keys"}
 

@@ -19,10 +19,10 @@ from raftmft.core.identity.brute_force import Guessing
 from raftmft.core.identity.credentials.bans import Bans, covers, parse_host
 from raftmft.core.identity.credentials.key_authorization import Proofs
 from raftmft.core.identity.credentials.totp import Totp
-from raftmft.core.names import clipped
 from raftmft.core.options import SESSIONS_KEY, Options
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse, State
+from raftmft.text.display import clipped
 
 MAX_REFUSALS = 1000
 _ROW = """SELECT s.id, s.member, s.epoch, u.name, s.address, s.method, s.started_ms

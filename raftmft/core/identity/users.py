@@ -18,9 +18,10 @@ from raftmft.core.identity.access.catalog import COLUMNS
 from raftmft.core.identity.access.fields import USER, Fields
 from raftmft.core.identity.credentials.key_restrictions import Limits, parse_key_line
 from raftmft.core.identity.sessions import Ids, Sessions
-from raftmft.core.names import clipped, user_name_problem
+from raftmft.core.names import user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse, State
+from raftmft.text.display import clipped
 
 FIRST_CREDENTIAL = 1
 MAX_KEYS = 64

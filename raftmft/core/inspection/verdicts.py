@@ -21,13 +21,14 @@ from raftmft.core.identity.access.permissions import Who, writer
 from raftmft.core.identity.access.rights import WRITE
 from raftmft.core.inspection.pending import MAX_HELD, Held, HeldFile
 from raftmft.core.inspection.scope import Case, Scope
-from raftmft.core.names import MAX_NAME_BYTES, bytes_of, clipped, text_of
+from raftmft.core.names import MAX_NAME_BYTES, bytes_of, text_of
 from raftmft.core.outcome import Code
 from raftmft.core.rules.registry import Book
 from raftmft.core.rules.triggers import INSPECT
 from raftmft.core.screening_commands import HeldDecide, HeldVerdict, ScreenedPublish, Verdict
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
+from raftmft.text.display import clipped
 
 Value = dict[str, Any]
 Handler = Callable[[Any], Value]

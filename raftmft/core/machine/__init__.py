@@ -1,0 +1,1 @@
+"""Applies log entries: dispatch, transactions, exactly-once handling and the SQLite database."""

@@ -18,15 +18,13 @@ import sqlite3
 from contextlib import closing
 
 from raftmft.core import features
-from raftmft.core.features import FIRST, Features
+from raftmft.core.features import FIRST, LEVEL, Features
 from raftmft.errors import CorruptFile, ProgramTooOld
 
 APPLICATION_ID = 0x724D4654  # "rMFT" in the SQLite header
 FORMAT_VERSION = 7
 MAX_FREE_PAGES = 1024
 """With more, and most of the file unused, a copy leaves them out."""
-LEVEL = "feature_level"
-"""The key in `settings` of the feature level in force: the tables are those of _DDL and of the levels up to it."""
 
 _DDL = (
     """CREATE TABLE clock (

@@ -15,8 +15,8 @@ from __future__ import annotations
 import sqlite3
 
 from raftmft.core.commands import CommandId
-from raftmft.core.names import clipped
 from raftmft.core.outcome import Code, Rejection
+from raftmft.text.display import clipped
 
 MAX_KEPT = 8192
 

@@ -156,7 +156,7 @@ class Machine:
         self.arranging = Arranging(state, self.namespace, self.users, self.managers, self._staging,
                                    TreeRemoval(state, self.namespace, self.partials), self.guessing.set_option, audit)
         self.user_cas = UserCas(state, audit)
-        self.custody = Custody(state, self.settings, self.uploads, audit)
+        self.custody = Custody(state, self.settings, self.uploads.check_content, audit)
         self.rules = Book(state, self.settings, self.profiles, audit)
         self.events = Events(state, self.settings, self.options, self.members, self.rules, audit)
         self.triggers = Triggers(state, self.namespace, self.rules, self.events)

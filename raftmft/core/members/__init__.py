@@ -1,0 +1,1 @@
+"""Cluster membership: admission, certificates, placement of chunks and feature levels."""

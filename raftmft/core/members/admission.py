@@ -13,9 +13,9 @@ from raftmft.core.audit.log import AuditWriter
 from raftmft.core.commands import MemberAdmit, MemberRemove, TokenCreate
 from raftmft.core.members.certificates import Certificates
 from raftmft.core.members.registry import Members
-from raftmft.core.names import clipped
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse, State
+from raftmft.text.display import clipped
 
 JOIN_MODES = ("active", "standby", "witness")
 MAX_TTL_MS = 30 * 24 * 3600 * 1000

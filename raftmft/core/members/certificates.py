@@ -12,10 +12,10 @@ from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.commands import CertAdd, CertRetire, CertRevoke, KeyRotate
-from raftmft.core.names import clipped
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
+from raftmft.text.display import clipped
 
 LISTED, RETIRED, REVOKED = "listed", "retired", "revoked"
 FINGERPRINT_CHARS = 64

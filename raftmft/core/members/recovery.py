@@ -14,10 +14,10 @@ from raftmft.core.audit.log import AuditWriter
 from raftmft.core.commands import Refound
 from raftmft.core.members.certificates import MAX_TIME_MS
 from raftmft.core.members.registry import Members, check_spec
-from raftmft.core.names import clipped
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
+from raftmft.text.display import clipped
 
 HOWS = ("recover", "restore")
 

@@ -23,10 +23,11 @@ from raftmft.core.commands import (
 from raftmft.core.features import SECOND, too_old
 from raftmft.core.identity.sessions import Sessions
 from raftmft.core.members.certificates import Certificates
-from raftmft.core.names import NAME_RULE, clipped, user_name_problem
+from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
+from raftmft.text.display import clipped
 
 MODES = ("active", "standby", "witness", "draining", "leaving")
 STORELESS = ("witness", "leaving")

@@ -6,13 +6,13 @@ import sqlite3
 from dataclasses import dataclass
 
 from raftmft.core.command import FIFTH, SEVENTH
-from raftmft.core.names import counted
 from raftmft.core.retention import eviction
 from raftmft.core.retention.enforcement.policies import MAX_GAP_MS, OFF, RESTORABLE_MS, Policies, Policy
 from raftmft.core.retention_commands import RetentionSet
 from raftmft.core.settings import Settings
 from raftmft.core.state import State
 from raftmft.text.amounts import size_text
+from raftmft.text.display import counted
 
 _EXPIRING = """WITH RECURSIVE protected (id) AS (
         SELECT inode FROM holds WHERE tree = :tree UNION SELECT inode FROM protected JOIN dentries ON parent = id)

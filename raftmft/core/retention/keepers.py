@@ -11,12 +11,12 @@ import hashlib
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.names import clipped
 from raftmft.core.outcome import Code
 from raftmft.core.retention.enforcement.gate import Protected
 from raftmft.core.retention.enforcement.policies import Policies
 from raftmft.core.retention_commands import KeepersSet, RequestCancel
 from raftmft.core.state import Refuse, State
+from raftmft.text.display import clipped
 
 MAX_KEEPERS = 16
 REQUEST_LIMIT_MS = 7 * 86_400_000

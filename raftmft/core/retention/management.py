@@ -12,7 +12,7 @@ from raftmft.core.fs.browser import Inspection
 from raftmft.core.fs.namespace import Namespace
 from raftmft.core.fs.partials import Partials
 from raftmft.core.fs.uploads import Uploads
-from raftmft.core.names import NAME_RULE, clipped, path_text, user_name_problem
+from raftmft.core.names import NAME_RULE, path_text, user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.core.retention.enforcement.policies import FOREVER_S, MAX_VERSIONS, OFF, Policy, period_text
 from raftmft.core.retention.expiry import Expiry
@@ -20,6 +20,7 @@ from raftmft.core.retention.keepers import Keepers
 from raftmft.core.retention.trash import Shelves
 from raftmft.core.safety_commands import TrashEvict
 from raftmft.core.state import Refuse, State
+from raftmft.text.display import clipped
 
 MAX_POLICIES = 5000
 MAX_HOLDS = 1000

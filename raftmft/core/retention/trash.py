@@ -12,11 +12,12 @@ from raftmft.core.fs.partials import Partials
 from raftmft.core.fs.uploads import Uploads
 from raftmft.core.identity.access.permissions import Who, charge
 from raftmft.core.identity.access.views import View
-from raftmft.core.names import MAX_NAME_BYTES, check_path, clipped, path_text
+from raftmft.core.names import MAX_NAME_BYTES, check_path, path_text
 from raftmft.core.outcome import Code, Rejection
 from raftmft.core.retention.enforcement.policies import Policy
 from raftmft.core.retention_commands import FileRestore
 from raftmft.core.state import Refuse, State
+from raftmft.text.display import clipped
 
 MAX_ARCHIVED_NAMES = 16
 FIRST_DIRECTORY = 1 << 52

@@ -16,7 +16,7 @@ from itertools import zip_longest
 from typing import Any
 
 from raftmft.core.identity.access.fields import MAX_TEXT
-from raftmft.core.names import one_line
+from raftmft.text.display import one_line
 
 Spec = Mapping[str, Any]
 HIDDEN = "HIDDEN"

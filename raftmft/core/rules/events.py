@@ -18,7 +18,6 @@ from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import SIXTH
 from raftmft.core.manifest import Manifest
 from raftmft.core.members.registry import Members
-from raftmft.core.names import clipped, counted
 from raftmft.core.options import QUEUE_KEY, Options
 from raftmft.core.outcome import Code
 from raftmft.core.rule_commands import EventRetry, EventsTake, EventStep
@@ -26,6 +25,7 @@ from raftmft.core.rules.order import SessionOrder
 from raftmft.core.rules.registry import Book, Facts, Rule
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
+from raftmft.text.display import clipped, counted
 
 WAITING, FAILED, DONE = STATES = ("waiting", "failed", "done")
 MAX_DELAY_MS = 900_000

@@ -16,13 +16,14 @@ from raftmft.core.commands import BeginUpload, EndUpload, Publish
 from raftmft.core.fs.namespace import Namespace
 from raftmft.core.identity.access.fields import FOLDER, USER
 from raftmft.core.identity.access.permissions import session_of
-from raftmft.core.names import bytes_of, clipped
+from raftmft.core.names import bytes_of
 from raftmft.core.rule_commands import Happened
 from raftmft.core.rules.events import Events
 from raftmft.core.rules.registry import Book, Facts, Rule
 from raftmft.core.rules.uploads import LEVEL_5_SUFFIXES, RENAME, UploadEvents, is_level_5_finish
 from raftmft.core.rules.uploads import UPLOAD as UPLOAD
 from raftmft.core.state import Refuse, State
+from raftmft.text.display import clipped
 
 DOWNLOAD, QUOTA, EXPIRY, MEMBER_DOWN, SCHEDULE = "download", "quota", "expiry", "member-down", "schedule"
 _OF_RECORD = {"publish": UPLOAD, "read_end": DOWNLOAD, "remove": "delete", "rename": RENAME, "mkdir": "mkdir",

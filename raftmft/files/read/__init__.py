@@ -1,0 +1,1 @@
+"""Reads stored content: fetches, verifies and caches chunks."""

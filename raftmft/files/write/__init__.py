@@ -1,0 +1,1 @@
+"""Turns written bytes into replicated chunks, with checkpoints."""

@@ -17,13 +17,13 @@ import ifaddr
 import trio
 
 from raftmft.core.machine.state_machine import Machine
-from raftmft.core.names import clipped
 from raftmft.core.options import HOSTS_KEY
 from raftmft.errors import ConfigError
 from raftmft.node.actions.base import Failed
 from raftmft.node.host.settings import Settings
 from raftmft.outbound import tls
 from raftmft.text.addresses import address_of, address_text, host_of
+from raftmft.text.display import clipped
 
 Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 MAX_ADDRESSES = 8

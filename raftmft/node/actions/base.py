@@ -8,9 +8,9 @@ from dataclasses import dataclass
 from typing import Any
 
 from raftmft.core.machine.state_machine import Machine
-from raftmft.core.names import clipped
 from raftmft.node.host.settings import Settings
 from raftmft.node.resources.common.spelling import flag_of
+from raftmft.text.display import clipped
 
 Options = Mapping[str, str]
 Facts = Mapping[str, Any]

@@ -8,8 +8,8 @@ import re
 from collections.abc import Callable
 from urllib.parse import quote_plus
 
-from raftmft.core.names import one_line
 from raftmft.node.actions.base import PLACEHOLDERS, Facts, Options, check_template, fill
+from raftmft.text.display import one_line
 
 OPTIONS = {"template": "", "type": "application/json"}
 _SAMPLE: Facts = {**dict.fromkeys(PLACEHOLDERS, "x"), "index": 1, "size": 1}

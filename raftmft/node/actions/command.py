@@ -6,9 +6,9 @@ import os
 import shlex
 from contextlib import aclosing
 
-from raftmft.core.names import one_line
 from raftmft.node.actions import running
 from raftmft.node.actions.base import PLACEHOLDERS, Facts, Failed, Job, Kind, Options, check_template, fill
+from raftmft.text.display import one_line
 
 _SIGNS = ("-", "+", "@")
 """What programs take for an option, or for a file of options."""

@@ -14,9 +14,9 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
-from raftmft.core.names import clipped
 from raftmft.node.actions.base import Failed
 from raftmft.node.actions.pgp_packets import DAMAGED
+from raftmft.text.display import clipped
 
 MAX_NAMED_KEYS = 5
 HIDDEN_RECIPIENT = "0" * 16

@@ -16,8 +16,8 @@ from aiokafka.conn import AIOKafkaConnection
 from aiokafka.protocol.admin import SaslHandShakeRequest
 from aiokafka.protocol.metadata import MetadataRequest
 
-from raftmft.core.names import clipped
 from raftmft.text.addresses import address_of
+from raftmft.text.display import clipped
 
 MAX_BROKERS = 3
 MAX_LOGIN_S = 3.0

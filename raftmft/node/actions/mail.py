@@ -13,11 +13,11 @@ from typing import Any
 
 import trio
 
-from raftmft.core.names import clipped, one_line
 from raftmft.errors import RaftmftError
 from raftmft.node.actions import allowed_addresses, asyncio_bridge
 from raftmft.node.actions.base import PLACEHOLDERS, Facts, Failed, Job, Kind, Options, check_template, fill
 from raftmft.node.actions.recipients import Recipients, is_permanent, reply_text
+from raftmft.text.display import clipped, one_line
 
 MAX_RECIPIENTS = 50
 MAX_SUBJECT_CHARS = 400

@@ -9,10 +9,10 @@ from contextlib import suppress
 from typing import Any
 from urllib.parse import quote
 
-from raftmft.core.names import clipped
 from raftmft.node.actions import allowed_addresses, asyncio_bridge, bodies
 from raftmft.node.actions.base import Facts, Failed, Job, Kind, Options, check_template, fill, is_yes
 from raftmft.text.addresses import address_text
+from raftmft.text.display import clipped
 
 MAX_ROUTING_KEY_BYTES = 255
 MAX_GOODBYE_S = 1.0

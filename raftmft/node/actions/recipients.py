@@ -12,7 +12,7 @@ import json
 from collections.abc import Iterable
 from contextlib import suppress
 
-from raftmft.core.names import clipped
+from raftmft.text.display import clipped
 
 MAX_REPLY_CHARS = 120
 """With addresses saved as hashes, the replies for 50 recipients fit into `Job.progress`."""

@@ -21,10 +21,10 @@ from typing import Any
 import trio
 from trio.lowlevel import FdStream
 
-from raftmft.core.names import clipped
 from raftmft.interpreter import python_command
 from raftmft.node.actions.base import Failed
 from raftmft.node.host.settings import COMMAND_USER, FILE_NAME, Settings
+from raftmft.text.display import clipped
 
 MAX_OUTPUT_BYTES = 1 << 20
 MAX_END_S = 5.0

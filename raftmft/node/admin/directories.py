@@ -10,7 +10,7 @@ import trio
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.identity.access.fields import DIRECTORY, FOLDER, GROUP, USER, Change, Fields
 from raftmft.core.identity.credentials.key_restrictions import parse_key_line
-from raftmft.core.names import clipped, user_name_problem
+from raftmft.core.names import user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.errors import NotApplied
 from raftmft.node.admin.api import ADMIN, V1, Call, Operation
@@ -24,6 +24,7 @@ from raftmft.node.errors import BadRequest, Rejected
 from raftmft.node.resources.directories import DEFAULTS, SEALED, Directory, DirectoryModel
 from raftmft.node.state import ReplicatedState
 from raftmft.node.tenants.proposing import arrange
+from raftmft.text.display import clipped
 
 NAME = Field("name", "text", "the directory's name", required=True)
 FIELDS = (*fields_of(DirectoryModel, without=("template",)),

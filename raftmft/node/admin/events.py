@@ -6,7 +6,6 @@ from functools import partial
 from typing import Any
 
 from raftmft.core.identity.access.catalog import missing
-from raftmft.core.names import counted
 from raftmft.core.outcome import Code
 from raftmft.core.rule_commands import EventRetry
 from raftmft.core.rules.events import AT_ONCE, DONE, FAILED, STATES, WAITING, Event
@@ -18,6 +17,7 @@ from raftmft.node.epoch import Epoch
 from raftmft.node.errors import BadRequest, Rejected
 from raftmft.node.rules.facts import told
 from raftmft.node.state import ReplicatedState
+from raftmft.text.display import counted
 
 EVENT = {"id": int, "rule": str, "state": str, "member": str, "actions_done": int, "attempts": int, "error": str,
          "due": (str, None), "waits_for": str, "facts": None}

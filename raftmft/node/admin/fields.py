@@ -19,9 +19,9 @@ from typing import Annotated, Any, Literal
 
 import pydantic
 
-from raftmft.core.names import clipped
 from raftmft.node.errors import BadRequest
 from raftmft.node.resources.common.model import MAX_TEXT, MAX_TEXTS, MAX_WHOLE, Fields, Resource, Shape
+from raftmft.text.display import clipped
 
 _LITERALS = {"whole": re.compile("[0-9]{1,19}"), "flag": re.compile("true|false")}
 """The values of a query or path that stand for another JSON type than text."""

@@ -9,7 +9,6 @@ from raftmft.core.audit.query import Wanted
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.identity.access.fields import FOLDER, GROUP, SECTIONS
 from raftmft.core.identity.credentials.saslprep import composed
-from raftmft.core.names import clipped
 from raftmft.core.outcome import Code
 from raftmft.core.rule_commands import RuleSet
 from raftmft.core.rules.registry import COUNTS, Facts, Rule
@@ -31,6 +30,7 @@ from raftmft.node.rules.facts import told
 from raftmft.node.rules.inputs import CONVERSIONS, input_text
 from raftmft.node.rules.problems import RuleChecker
 from raftmft.node.state import ReplicatedState
+from raftmft.text.display import clipped
 
 BODY = (*fields_of(resources.Rule), SECRETS)
 RULE = {"name": str, **{name: [str] if value == [] else type(value) for name, value in specs.DEFAULTS.items()},

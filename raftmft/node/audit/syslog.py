@@ -28,7 +28,6 @@ from raftmft.core.audit.formats import cef_line, json_line, syslog_frame
 from raftmft.core.audit.log import AuditLog
 from raftmft.core.evidence_commands import SyslogSent, SyslogSet
 from raftmft.core.machine.state_machine import Entry
-from raftmft.core.names import clipped
 from raftmft.core.safety_commands import PlanStep
 from raftmft.errors import ConfigError, RaftmftError
 from raftmft.logs.lines import fields
@@ -40,6 +39,7 @@ from raftmft.node.keys.vault import Vault
 from raftmft.node.state import ReplicatedState
 from raftmft.outbound import tls
 from raftmft.text.addresses import address_of
+from raftmft.text.display import clipped
 
 log = logging.getLogger(__name__)
 

@@ -23,7 +23,6 @@ from raftmft.cluster.repairer import Repairer
 from raftmft.cluster.replicator import NoSpaceLeft, Replicator
 from raftmft.core.manifest import EMPTY, ID_SIZE, MAX_STORED, Manifest
 from raftmft.core.members import placement
-from raftmft.core.names import counted
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.chunks.coverage import Coverage
@@ -34,6 +33,7 @@ from raftmft.node.workers.workers import Worker
 from raftmft.store.disk import SegmentStore
 from raftmft.store.errors import StoreFull
 from raftmft.store.format import Location
+from raftmft.text.display import counted
 
 log = logging.getLogger(__name__)
 

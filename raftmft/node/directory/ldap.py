@@ -15,7 +15,6 @@ from dataclasses import replace
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
-from raftmft.core.names import clipped
 from raftmft.errors import NotApplied
 from raftmft.node.directory import lockouts
 from raftmft.node.directory.entries import NOBODY, SEVERAL, STATUS_ATTRIBUTES, Entry, entry_of
@@ -23,6 +22,7 @@ from raftmft.node.directory.lockouts import Attributes, Policy
 from raftmft.node.directory.refusals import POLICY_CONTROL, reason_for
 from raftmft.node.resources.directories import PORTS, Directory
 from raftmft.outbound import tls
+from raftmft.text.display import clipped
 
 with warnings.catch_warnings(action="ignore", category=DeprecationWarning):  # of the names it takes from pyasn1
     import ldap3

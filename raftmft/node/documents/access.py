@@ -12,7 +12,6 @@ from raftmft.core.features import FIFTH, not_yet
 from raftmft.core.identity.access.fields import Fields, told
 from raftmft.core.identity.credentials.bans import MAX_REASON_CHARS
 from raftmft.core.identity.credentials.public_keys import parse_key
-from raftmft.core.names import clipped, counted
 from raftmft.errors import ConfigError
 from raftmft.node.audit.syslog import IDENTITY, tls_context
 from raftmft.node.documents.export import provider_fields, receiver_fields
@@ -21,6 +20,7 @@ from raftmft.node.resources import access
 from raftmft.node.resources.common.references import Reference
 from raftmft.node.resources.common.spelling import new_name
 from raftmft.node.resources.syslog import SyslogInFile
+from raftmft.text.display import clipped, counted
 
 BAN, USER_CA = "ban", "user-ca"
 

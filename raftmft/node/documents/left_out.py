@@ -11,13 +11,13 @@ from typing import NamedTuple
 
 from raftmft.core.features import FIFTH, FIRST, THIRD
 from raftmft.core.identity.access.fields import DIRECTORY
-from raftmft.core.names import counted, one_line
 from raftmft.core.options import ENCRYPTION_KEY, ON, OPTIONS
 from raftmft.node.documents.export import SECRETS, has_client_secret
 from raftmft.node.documents.keyring import Keyring
 from raftmft.node.documents.stored import Stored
 from raftmft.node.impact.report import some_of
 from raftmft.node.resources.rules import Action
+from raftmft.text.display import counted, one_line
 
 EXPORTED = ("settings", "users", "user_keys", "totp", "terms", "folders", "memberships", "grants", "rules",
             "rule_specs", "policies", "user_cas", "revoked_proofs", "bans", "provider", "syslog")

@@ -12,10 +12,10 @@ from typing import Any
 from raftmft.core.command import Command
 from raftmft.core.identity.access.fields import Change, Fields, told
 from raftmft.core.identity.credentials.key_restrictions import parse_key_line
-from raftmft.core.names import clipped, one_line
 from raftmft.node.documents.keyring import Keyring
 from raftmft.node.documents.stored import Stored
 from raftmft.node.resources.common.references import Reference, Values
+from raftmft.text.display import clipped, one_line
 
 Step = Change | Command
 

@@ -6,12 +6,12 @@ from raftmft.core.features import not_yet
 from raftmft.core.identity.access.fields import OPTION, Change
 from raftmft.core.identity.credentials.host_keys import ALGORITHMS_KEY
 from raftmft.core.identity.staging import MAX_CHANGES, TOO_MANY
-from raftmft.core.names import clipped
 from raftmft.core.options import OPTIONS
 from raftmft.node.documents import access, retention, rules, tenants
 from raftmft.node.documents.plan import Phase, Plan, about
 from raftmft.node.resources.document import LEFT_OUT, SECTIONS
 from raftmft.node.resources.options import OptionValues
+from raftmft.text.display import clipped
 
 
 def fill(plan: Plan) -> Plan:

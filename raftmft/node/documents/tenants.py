@@ -10,7 +10,6 @@ from raftmft.core.commands import UserTotp
 from raftmft.core.features import FIFTH
 from raftmft.core.identity.access.fields import DIRECTORY, FOLDER, GROUP, SECTIONS, USER, Change, Fields
 from raftmft.core.identity.config_changes import not_empty
-from raftmft.core.names import clipped, counted
 from raftmft.node.documents.export import DEFAULTS, PASSWORD_FIELDS
 from raftmft.node.documents.plan import Phase, Plan, about, differences
 from raftmft.node.errors import BadRequest
@@ -22,6 +21,7 @@ from raftmft.node.resources.common.spelling import new_name
 from raftmft.node.resources.directories import SEALED, DirectoryInFile, sealed_as
 from raftmft.node.resources.tenants import MODELS, User, UserInFile
 from raftmft.node.services import totp
+from raftmft.text.display import clipped, counted
 
 MISSING_SEED = b"\xff\xff"
 """Stands for a seed that was not available. No vault can open it, so the user cannot log in even when enabled."""

@@ -9,8 +9,8 @@ import json
 from pathlib import Path
 from typing import Any
 
-from raftmft.core.names import clipped
 from raftmft.errors import ConfigError
+from raftmft.text.display import clipped
 
 
 def render(kind: str, format: int, table: dict[str, Any]) -> bytes:

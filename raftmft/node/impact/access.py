@@ -11,12 +11,12 @@ from raftmft.core.identity.access.fields import DIRECTORY, GROUP, USER
 from raftmft.core.identity.access.rights import rights_of
 from raftmft.core.identity.credentials.bans import Network, covers, danger_of, parse_host
 from raftmft.core.machine.state_machine import Machine
-from raftmft.core.names import counted
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse
 from raftmft.node.impact.report import Amount, Impact, some_of
 from raftmft.node.impact.view import StateView
 from raftmft.node.rules.references import rules_naming
+from raftmft.text.display import counted
 
 _GROUP_LIMITS = ("max_sessions", "max_upload_bytes", "upload_rate", "download_rate", "names", "networks", "hours")
 

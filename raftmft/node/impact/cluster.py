@@ -6,12 +6,12 @@ from collections.abc import Sequence
 
 from raftmft.core.identity.credentials.host_keys import CURRENT, NEXT, HostKey
 from raftmft.core.members.registry import MemberRow
-from raftmft.core.names import counted
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse
 from raftmft.node.impact.report import Amount, Impact, some_of
 from raftmft.node.members.status import Facts
 from raftmft.text.amounts import size_text
+from raftmft.text.display import counted
 
 
 def member_removal(facts: Facts, member: MemberRow, stored: Amount, force: bool) -> Impact:

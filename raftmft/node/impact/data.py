@@ -6,7 +6,6 @@ from raftmft.core.command import FIFTH, SEVENTH
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.identity.access.fields import FOLDER, USER
 from raftmft.core.machine.state_machine import Machine
-from raftmft.core.names import counted
 from raftmft.core.outcome import Code
 from raftmft.core.retention.enforcement.policies import OFF
 from raftmft.core.rules.events import DONE, FAILED, WAITING
@@ -15,6 +14,7 @@ from raftmft.core.state import Refuse
 from raftmft.node.impact.access import add_ended_sessions, add_lost_access
 from raftmft.node.impact.report import Amount, Impact
 from raftmft.node.impact.view import StateView
+from raftmft.text.display import counted
 
 _HELD = "held JOIN inodes USING (id)"
 _PARTIALS = "partials p JOIN inodes directory ON directory.id = p.parent"

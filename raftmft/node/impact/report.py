@@ -6,8 +6,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from raftmft.core.names import counted
 from raftmft.text.amounts import size_text
+from raftmft.text.display import counted
 
 MAX_NAMED = 5
 MAX_LINES = 50

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from raftmft.core.command import FIFTH
 from raftmft.core.machine.state_machine import Machine
-from raftmft.core.names import clipped, counted
 from raftmft.core.outcome import Code
 from raftmft.core.retention.enforcement.policies import FOREVER_S, MAX_GAP_MS, Policy
 from raftmft.core.retention.forecast import forecast
@@ -13,6 +12,7 @@ from raftmft.core.state import Refuse
 from raftmft.node.impact.report import Amount, Impact
 from raftmft.node.impact.view import StateView
 from raftmft.text.amounts import duration_text, size_text
+from raftmft.text.display import clipped, counted
 
 # The files at or below one hold (?1) that no other hold of the tree (?2) covers, and that were published before ?4.
 # A file that the policy has not scanned yet has no row in `ages`, and is as old as its ctime.

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from raftmft.core.members.registry import MemberRow
-from raftmft.core.names import counted
+from raftmft.text.display import counted
 
 WITNESS = "witness"
 MIN_DEFAULT_COPIES = 2

@@ -8,9 +8,9 @@ from typing import Any
 from raftmft.cluster.links import PeerLinks, RequestFailed
 from raftmft.core.members.placement import least_holders, write_quorum
 from raftmft.core.members.registry import MemberRow
-from raftmft.core.names import counted
 from raftmft.errors import RaftmftError
 from raftmft.node.members.status import Facts, hindrance
+from raftmft.text.display import counted
 
 RELAYS = "door.relays"
 ANSWER_LIMIT_S = 2.0

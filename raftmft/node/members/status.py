@@ -19,10 +19,10 @@ from raftmft.coordination import routing
 from raftmft.coordination.swim import Disk, Load
 from raftmft.core.features import FIRST
 from raftmft.core.members.registry import MemberRow
-from raftmft.core.names import counted
 from raftmft.node.chunks.space import files_bytes, percent_full, told
 from raftmft.node.members import zone_tolerance
 from raftmft.node.members.copies import count_copies
+from raftmft.text.display import counted
 
 MAX_RULES_NAMED = 5
 """Among the reasons; `broken_rules` lists all."""

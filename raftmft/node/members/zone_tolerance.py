@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from raftmft.core.members.registry import MemberRow
-from raftmft.core.names import counted
+from raftmft.text.display import counted
 
 
 def zones(members: Sequence[MemberRow], voters: Sequence[str], states: Mapping[str, str], replicas: int,

@@ -7,10 +7,11 @@ from typing import Any
 
 from raftmft.core.identity.admins.accounts import Provider
 from raftmft.core.identity.credentials.saslprep import composed
-from raftmft.core.names import clipped, user_name_problem
+from raftmft.core.names import user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.node.admin.api import ROLES
 from raftmft.node.errors import Rejected
+from raftmft.text.display import clipped
 
 NAME_CLAIMS = ("preferred_username", "email", "name", "sub")
 GROUP_OVERAGE = "group_overage"

@@ -20,7 +20,6 @@ from raftmft.cluster.certificates import SealBroken, seal, unseal
 from raftmft.cluster.limited_log import LimitedLog
 from raftmft.core.admin_commands import AdminVouched
 from raftmft.core.identity.admins.accounts import Provider
-from raftmft.core.names import clipped
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
 from raftmft.node.admin.admins import CALLBACK
@@ -34,6 +33,7 @@ from raftmft.node.panel.claims import name_in, no_role, role_in
 from raftmft.node.panel.tickets import Tickets
 from raftmft.node.resources.access import CLIENT_SECRET
 from raftmft.node.state import ReplicatedState
+from raftmft.text.display import clipped
 
 log = logging.getLogger(__name__)
 

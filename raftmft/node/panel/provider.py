@@ -13,12 +13,12 @@ from authlib.integrations.requests_client import OAuth2Session
 from joserfc.errors import JoseError
 
 from raftmft.core.identity.admins.accounts import Provider
-from raftmft.core.names import clipped
 from raftmft.core.outcome import Code
 from raftmft.node.errors import Rejected
 from raftmft.node.panel.claims import NAME_CLAIMS, is_overage, values_in
 from raftmft.node.resources.access import is_private_way
 from raftmft.outbound import https
+from raftmft.text.display import clipped
 from raftmft.wire.frames import NONSENSE
 
 ANSWER_LIMIT_S = 10

@@ -13,12 +13,12 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 from pydantic import AfterValidator, Field, create_model
 
-from raftmft.core.names import clipped
 from raftmft.node.resources.common import values
 from raftmft.node.resources.common.model import Fields, Resource, model_of
 from raftmft.node.resources.common.values import Flag, Read, Text
 from raftmft.node.resources.tenants import User
 from raftmft.outbound import tls
+from raftmft.text.display import clipped
 
 SEALED = "sealed_secret"
 """The field with the encrypted bind password, which is never shown."""

@@ -8,12 +8,12 @@ from typing import Annotated, Any
 
 from pydantic import Field, PlainValidator, WithJsonSchema, create_model
 
-from raftmft.core.names import clipped
 from raftmft.core.options import ENCRYPTION_KEY, OFF, ON, OPTIONS, Option
 from raftmft.node.resources.common import spelling, values
 from raftmft.node.resources.common.model import Fields, Resource
 from raftmft.text.addresses import networks_text
 from raftmft.text.amounts import duration_of
+from raftmft.text.display import clipped
 
 _SWITCHES = (ENCRYPTION_KEY,)
 _VALUE = {"anyOf": [values.SCALAR, values.SCALARS, {"type": "null"}]}

@@ -15,7 +15,6 @@ from cronsim import CronSim, CronSimError
 from pydantic import AfterValidator, Field
 
 from raftmft.core.identity.credentials.saslprep import composed
-from raftmft.core.names import clipped
 from raftmft.core.rules.triggers import INSPECT, SCHEDULE, TRIGGERS, WITH_FILE
 from raftmft.node.actions.base import Kind, check_template
 from raftmft.node.actions.inspectors import INSPECTORS
@@ -24,6 +23,7 @@ from raftmft.node.resources.common import values
 from raftmft.node.resources.common.model import MAX_TEXTS, Fields, Resource
 from raftmft.node.resources.common.values import Flag, Size, Text
 from raftmft.text.amounts import duration_of
+from raftmft.text.display import clipped
 
 KINDS = {**INSPECTORS, **ACTIONS}
 MAX_ACTIONS, MAX_TIMEOUT_S = 16, 86_400

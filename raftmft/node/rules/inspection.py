@@ -18,7 +18,6 @@ import trio
 from raftmft.core.commands import Path
 from raftmft.core.inspection.scope import Case
 from raftmft.core.machine.state_machine import Entry
-from raftmft.core.names import clipped
 from raftmft.core.rule_commands import RuleSet
 from raftmft.core.rules.registry import Rule
 from raftmft.core.rules.triggers import INSPECT
@@ -37,6 +36,7 @@ from raftmft.node.rules.facts import told
 from raftmft.node.rules.specs import opened
 from raftmft.node.state import ReplicatedState
 from raftmft.text.amounts import duration_of
+from raftmft.text.display import clipped
 
 log = logging.getLogger(__name__)
 

@@ -16,7 +16,6 @@ from urllib.parse import urlsplit
 
 from raftmft.core.identity.access.fields import USER
 from raftmft.core.machine.state_machine import Machine
-from raftmft.core.names import clipped
 from raftmft.core.options import HOSTS_KEY
 from raftmft.core.rules.triggers import INSPECT
 from raftmft.node.actions import allowed_addresses, command
@@ -25,6 +24,7 @@ from raftmft.node.members.status import BrokenRule
 from raftmft.node.rules import references, specs
 from raftmft.node.rules.references import Spec
 from raftmft.text.addresses import address_text
+from raftmft.text.display import clipped
 
 MAX_PROBLEMS = 10
 """Of one rule; further ones are only counted."""

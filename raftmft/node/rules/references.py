@@ -12,8 +12,8 @@ from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
 from raftmft.core.identity.access.fields import FOLDER, GROUP, USER
-from raftmft.core.names import clipped
 from raftmft.core.rules.triggers import INSPECT
+from raftmft.text.display import clipped
 
 Spec = Mapping[str, Any]
 Exists = Callable[[str, str], bool]

@@ -16,9 +16,10 @@ from dataclasses import replace
 
 import asyncssh
 
-from raftmft.core.names import clipped, text_of
+from raftmft.core.names import text_of
 from raftmft.outbound.sftp.link import Journal, Order, Progress, PushError, Source, Stage
 from raftmft.outbound.sftp.transfer import DISCONNECTED, NOT_FOUND, Comparison, Entry, Transfer, look_up, refusal_of
+from raftmft.text.display import clipped
 
 RENAME_PAUSES_S = (0.3, 1.5)
 """A rename that fails without a specific status is repeated after these pauses: a virus scanner may lock the file."""

@@ -14,11 +14,11 @@ from collections.abc import Awaitable, Callable
 
 import asyncssh
 
-from raftmft.core.names import clipped
 from raftmft.outbound.sftp.delivery import Delivery, shown
 from raftmft.outbound.sftp.link import Journal, Order, PushError, Source, Stage
 from raftmft.outbound.sftp.login import log_in
 from raftmft.outbound.sftp.transfer import DISCONNECTED, CannotResume
+from raftmft.text.display import clipped
 
 FINAL_STATUS = os.EX_DATAERR
 

@@ -1,1 +1,1 @@
-"""SSH: all that imports asyncssh, and what a connection is before its first SFTP packet."""
+"""The SSH server. Only this directory and outbound/sftp import asyncssh."""

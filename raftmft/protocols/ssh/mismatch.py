@@ -11,10 +11,10 @@ from itertools import chain
 from asyncssh.packet import SSHPacket
 
 from raftmft.core.identity.credentials.host_keys import ALGORITHMS_KEY, COMPAT, ECDSA, ED25519, MODERN, RSA
-from raftmft.core.names import clipped
 from raftmft.logs.lines import fields
 from raftmft.logs.rate_limit import LimitedLog
 from raftmft.protocols.ssh.options import PROFILES, Algorithms
+from raftmft.text.display import clipped
 
 MAX_CHARS = 600
 """Of what a client offers; all of an old one's names take less."""

@@ -8,10 +8,10 @@ from typing import Any
 from raftmft.core.command import FOURTH, SEVENTH
 from raftmft.core.identity.access.fields import DEFAULTS, GRANT, GROUP, SUBDIRECTORY, USER, Fields
 from raftmft.core.identity.credentials.key_restrictions import with_limits
-from raftmft.core.names import clipped
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
+from raftmft.text.display import clipped
 
 COLUMNS = ("enabled", "read_only", "quota_bytes", "max_sessions", "password_hash")
 """The fields that stand in the table of users."""

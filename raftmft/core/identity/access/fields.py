@@ -16,9 +16,10 @@ from raftmft.core.command import Path
 from raftmft.core.identity.access.hours import parse_hours
 from raftmft.core.identity.access.rights import rights_of
 from raftmft.core.identity.credentials.key_restrictions import parse_sources
-from raftmft.core.names import check_path, clipped
+from raftmft.core.names import check_path
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse
+from raftmft.text.display import clipped
 
 USER, GROUP, FOLDER, DIRECTORY, OPTION = "user", "group", "folder", "directory", "option"
 SECTIONS = {FOLDER: "folders", GROUP: "groups", DIRECTORY: "directories", USER: "users"}

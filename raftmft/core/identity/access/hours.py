@@ -10,9 +10,9 @@ import re
 from datetime import datetime
 from typing import NamedTuple
 
-from raftmft.core.names import clipped
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse
+from raftmft.text.display import clipped
 
 DAYS = ("mon", "tue", "wed", "thu", "fri", "sat", "sun")
 DAY_MINUTES = 24 * 60

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from raftmft.core.names import clipped
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse
+from raftmft.text.display import clipped
 
 LIST, READ, WRITE, OVERWRITE, RENAME, DELETE, MKDIR, ATTRIBUTES = (1 << bit for bit in range(8))
 ALL, MAKING = 0xFF, WRITE | MKDIR

@@ -1,0 +1,1 @@
+"""Administrator accounts, their sign-ins and API tokens."""

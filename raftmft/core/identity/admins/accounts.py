@@ -15,10 +15,11 @@ from raftmft.core import admin_commands as c
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import SEVENTH, THIRD, Command
 from raftmft.core.identity.admins.tokens import check_role
-from raftmft.core.names import NAME_RULE, clipped, user_name_problem
+from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
+from raftmft.text.display import clipped
 
 MAX_ADMINS = 1000
 MAX_INVITATION_MS = 7 * 86_400_000

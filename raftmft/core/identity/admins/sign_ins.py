@@ -13,11 +13,11 @@ from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import THIRD, Command
 from raftmft.core.identity.admins.accounts import AdminRow, Admins, actor_of
 from raftmft.core.identity.credentials.totp import TRY_EVERY_MS, busy_after_try, check_step
-from raftmft.core.names import clipped
 from raftmft.core.options import IDLE_KEY, Options
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
+from raftmft.text.display import clipped
 
 LONGEST_MS = 12 * 3_600_000
 """A sign-in ends after this time, however much it is used."""

@@ -11,10 +11,11 @@ from typing import Any
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import FOURTH
 from raftmft.core.commands import AdminTokenAdd, AdminTokenRemove
-from raftmft.core.names import clipped, user_name_problem
+from raftmft.core.names import user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
+from raftmft.text.display import clipped
 
 MANAGER = "manager"
 ADMIN_ROLES = (MANAGER, "viewer", "operator", "admin")

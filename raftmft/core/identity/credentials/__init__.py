@@ -1,0 +1,1 @@
+"""Keys, certificates, passwords, one-time codes and address bans."""

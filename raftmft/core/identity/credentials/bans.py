@@ -13,9 +13,9 @@ from datetime import UTC, datetime
 
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.commands import BanAdd, BanRemove
-from raftmft.core.names import clipped
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse, State
+from raftmft.text.display import clipped
 
 Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network

@@ -18,11 +18,11 @@ from typing import Any
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.commands import HostKeyChange
 from raftmft.core.identity.credentials.public_keys import parse_key
-from raftmft.core.names import clipped
 from raftmft.core.outcome import Code
 from raftmft.core.settings import CURRENT as CURRENT
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
+from raftmft.text.display import clipped
 
 NEXT, PREVIOUS = "next", "previous"
 ADD, ROTATE, LEAD, REMOVE = "add", "rotate", "lead", "remove"

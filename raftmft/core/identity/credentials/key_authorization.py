@@ -19,8 +19,9 @@ from raftmft.core.identity.credentials.user_certificates import (
     problem_of,
     time_problem_of,
 )
-from raftmft.core.names import clipped, text_of
+from raftmft.core.names import text_of
 from raftmft.core.state import State
+from raftmft.text.display import clipped
 
 MAX_KEY_BYTES = 16_384
 """Of a key or certificate as a client shows it; it becomes part of the Login command."""

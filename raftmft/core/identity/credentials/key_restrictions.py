@@ -13,9 +13,9 @@ from datetime import UTC, datetime
 
 from raftmft.core.identity.credentials.bans import MAX_UNTIL_MS, Address, covers, parse_network
 from raftmft.core.identity.credentials.public_keys import KEY_TYPES, MAX_LINE_CHARS, parse_key
-from raftmft.core.names import clipped
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse
+from raftmft.text.display import clipped
 
 MAX_SOURCES = 256
 MAX_WILD_CHARS = 64

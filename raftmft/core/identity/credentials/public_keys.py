@@ -11,9 +11,9 @@ import binascii
 import hashlib
 import struct
 
-from raftmft.core.names import one_line
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse
+from raftmft.text.display import one_line
 
 MAX_LINE_CHARS = 16_384
 MIN_RSA_BITS = 2048

@@ -24,11 +24,11 @@ from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Command
-from raftmft.core.names import clipped
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
 from raftmft.core.totp_commands import UserTotp, VaultMake
+from raftmft.text.display import clipped
 
 STEP_MS = 30_000
 EARLY_LATE_STEPS = 1

@@ -12,9 +12,10 @@ from typing import Any
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.commands import UserCaAdd, UserCaRemove, UserCaRevoke
 from raftmft.core.identity.credentials.public_keys import parse_key
-from raftmft.core.names import clipped, user_name_problem
+from raftmft.core.names import user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse, State
+from raftmft.text.display import clipped
 
 MAX_AUTHORITIES = 100
 MAX_REVOCATIONS = 10_000

@@ -14,7 +14,8 @@ from dataclasses import dataclass
 from raftmft.core.identity.credentials.bans import Address, covers, parse_network
 from raftmft.core.identity.credentials.key_restrictions import MAX_SOURCES, SFTP_ONLY
 from raftmft.core.identity.credentials.public_keys import KEY_TYPES, blob_problem
-from raftmft.core.names import clipped, text_of
+from raftmft.core.names import text_of
+from raftmft.text.display import clipped
 
 USER = 1
 SUFFIX = b"-cert-v01@openssh.com"

@@ -20,11 +20,12 @@ from collections.abc import Callable, Sequence
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Command, Path
 from raftmft.core.identity.access.permissions import session_of
-from raftmft.core.names import MAX_PATH_BYTES, clipped, path_text
+from raftmft.core.names import MAX_PATH_BYTES, path_text
 from raftmft.core.outcome import Code
 from raftmft.core.retention.enforcement.policies import GRACE_MS, OFF, RESTORABLE_MS, Policies, Policy
 from raftmft.core.safety_commands import FIRST_SYNTHETIC_VERSION
 from raftmft.core.state import Refuse, State
+from raftmft.text.display import clipped
 
 HELD = "it is under a legal hold, and stays as it is"
 WRITTEN = "this folder is write-once: what is in it stays as it is; use a new name"

@@ -22,13 +22,14 @@ from raftmft.core.fs.uploads import Uploads
 from raftmft.core.identity.access.permissions import Who, reader, writer
 from raftmft.core.identity.access.rights import DELETE, OVERWRITE, RENAME
 from raftmft.core.inspection.verdicts import Handler, Screening, Value
-from raftmft.core.names import clipped, path_text
+from raftmft.core.names import path_text
 from raftmft.core.outcome import Code
 from raftmft.core.retention.enforcement.gate import Protected
 from raftmft.core.rules.actions.tombstones import Tombstone, Tombstones
 from raftmft.core.rules.events import Events
 from raftmft.core.screening_commands import ScreenedPublish, ScreenedRename
 from raftmft.core.state import Refuse, State
+from raftmft.text.display import clipped
 
 _FINAL = (Code.EXISTS, Code.PERMISSION, Code.IS_A_DIRECTORY)
 """Refusals of a rename that a sender without further rights can do nothing about."""

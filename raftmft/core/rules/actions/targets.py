@@ -10,9 +10,10 @@ from raftmft.core.identity.access.fields import FOLDER, USER
 from raftmft.core.identity.access.permissions import Room, charge
 from raftmft.core.identity.access.views import View
 from raftmft.core.manifest import Manifest
-from raftmft.core.names import MAX_NAME_BYTES, bytes_of, check_path, clipped
+from raftmft.core.names import MAX_NAME_BYTES, bytes_of, check_path
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse, State
+from raftmft.text.display import clipped
 
 WAIT, FAIL, OVERWRITE, NUMBER = EXISTS = ("wait", "fail", "overwrite", "number")
 """If the target's name is taken: try again later, give the event up, replace the file, or add a number to the name."""

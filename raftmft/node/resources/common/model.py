@@ -10,7 +10,7 @@ from typing import Annotated, Any, ClassVar, Literal, NamedTuple, get_args, get_
 from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, ValidationError, create_model
 from pydantic.fields import FieldInfo
 
-from raftmft.core.names import clipped
+from raftmft.text.display import clipped
 
 Fields = dict[str, Any]
 MAX_TEXT, MAX_TEXTS = 4096, 1024

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
-from raftmft.core.names import clipped
+from raftmft.text.display import clipped
 
 FILE, ENV = "file", "env"
 Values = Mapping[str, str]

@@ -14,11 +14,12 @@ from raftmft.core.identity.access.fields import USER
 from raftmft.core.identity.access.hours import parse_hours
 from raftmft.core.identity.credentials.key_restrictions import parse_sources
 from raftmft.core.identity.credentials.saslprep import composed, login_name
-from raftmft.core.names import clipped, user_name_problem
+from raftmft.core.names import user_name_problem
 from raftmft.core.retention.enforcement.policies import FOREVER_S
 from raftmft.core.state import Refuse
 from raftmft.text.addresses import networks_text
 from raftmft.text.amounts import duration_of, moment_of, size_of
+from raftmft.text.display import clipped
 
 T = TypeVar("T")
 FLAGS = {"true": True, "yes": True, "on": True, "1": True, "false": False, "no": False, "off": False, "0": False}

@@ -1,0 +1,1 @@
+"""The original scp protocol (`scp -O`)."""
