@@ -25,7 +25,7 @@ from raftmft.core.audit.formats import json_line
 from raftmft.core.audit.log import AuditLog, AuditWriter
 from raftmft.core.audit.packs import fitting
 from raftmft.core.audit.proofs import draft, prove
-from raftmft.core.audit.query import Wanted
+from raftmft.core.audit.query import AuditQuery
 from raftmft.core.evidence_commands import AuditPack
 from raftmft.core.manifest import Manifest
 from raftmft.core.options import KEEP_RECORDS_KEY, OPTIONS
@@ -96,7 +96,7 @@ class Log:
             "an unknown user": lambda: audit.query(user="nobody", newest=True),
             "a step of a search": lambda: audit.search(contains="nowhere"),
             "a folder's readers, 30 days": lambda: who_did(
-                audit, Wanted(kind="open", folder="folder1", since=now - 720 * HOUR_MS)),
+                audit, AuditQuery(kind="open", folder="folder1", since=now - 720 * HOUR_MS)),
             "prove": lambda: proofs.extend(prove(audit, audit.count, old["index"])[1]),
             **({"verify": audit.verify} if verifies else {})}
         return {"records": audit.count, "packs": len(audit.packs()), "state, bytes": os.path.getsize(copy),

@@ -31,7 +31,7 @@ import trio
 sys.path.insert(0, str(Path(__file__).parent.parent))
 from raftmft.cli.dev import free_ports
 from raftmft.cluster.certificates import client_context, server_context
-from raftmft.cluster.hello import Self
+from raftmft.cluster.hello import LocalIdentity
 from raftmft.cluster.links import PeerLinks
 from raftmft.cluster.listener import PeerListener, open_port
 from raftmft.core import commands as c
@@ -60,7 +60,7 @@ class Member:
         self.state = open_state(self.data_dir, journal, snapshots)
         replica = Replica(self.seed.me, [m.id for m in self.seed.members], journal, self.state)
         files, members = self.data_dir.certificates, self.seed.members
-        me = Self(self.seed.me, self.seed.cluster_id, server_context(files), client_context(files))
+        me = LocalIdentity(self.seed.me, self.seed.cluster_id, server_context(files), client_context(files))
 
         def directory() -> dict[str, str]:
             return {m.fingerprint: m.id for m in members}

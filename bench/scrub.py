@@ -21,7 +21,7 @@ from typing import Any
 import trio
 from blake3 import blake3
 
-from raftmft.cluster.local_chunks import Holdings
+from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.node.chunks.scrubber import Scrubber
 from raftmft.store.disk import SegmentStore
 
@@ -75,7 +75,7 @@ async def scrub(store: SegmentStore, folder: Path) -> dict[str, float]:
         return {}
 
     repairer: Any = Repairer()
-    scrubber = Scrubber(store, Holdings(store), repairer, folder / "mark", lambda: 0,
+    scrubber = Scrubber(store, LocalChunks(store), repairer, folder / "mark", lambda: 0,
                         lambda: time.time_ns() // 1_000_000, files_of)
     async with trio.open_nursery() as nursery:
         await nursery.start(scrubber.run)

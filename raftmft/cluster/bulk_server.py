@@ -21,7 +21,7 @@ from collections.abc import Awaitable, Callable
 import trio
 
 from raftmft.cluster.forwarding import Forwarding
-from raftmft.cluster.local_chunks import INLINE_BYTES, ChunkDamaged, Holdings
+from raftmft.cluster.local_chunks import INLINE_BYTES, ChunkDamaged, LocalChunks
 from raftmft.cluster.tls import TlsStream
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
@@ -44,10 +44,10 @@ class BulkServer:
     Without `passing` nothing is passed on.
     """
 
-    def __init__(self, holdings: Holdings, *, on_damaged: Callable[[bytes], None] = lambda chunk_id: None,
+    def __init__(self, local_chunks: LocalChunks, *, on_damaged: Callable[[bytes], None] = lambda chunk_id: None,
                  other: Callable[[bytes], Awaitable[bytes | None]] | None = None,
                  shares: Callable[[], bool] = lambda: False, forwarding: Forwarding | None = None) -> None:
-        self._holdings, self._on_damaged, self._other, self._shares = holdings, on_damaged, other, shares
+        self._local_chunks, self._on_damaged, self._other, self._shares = local_chunks, on_damaged, other, shares
         self.forwarding = forwarding
         self.counts: Counter[str] = Counter()
 
@@ -63,22 +63,22 @@ class BulkServer:
         def acknowledge(refusal: str) -> None:
             served.acknowledge(seq, size, refusal)
 
-        if self._shares() and self._holdings.touch(put.chunk_id, acknowledge):
+        if self._shares() and self._local_chunks.touch(put.chunk_id, acknowledge):
             self.counts["hits"] += 1
             return
         try:
-            place = await self._holdings.add(put.chunk_id, data, again=True)
+            place = await self._local_chunks.add(put.chunk_id, data, again=True)
         except (ChunkDamaged, RaftmftError, OSError) as error:
             self.counts["refused"] += 1
             acknowledge(str(error) or "the chunk could not be stored")
             return
         self.counts["kept"] += 1
-        self._holdings.when_durable(place, acknowledge)
+        self._local_chunks.when_durable(place, acknowledge)
 
     async def find(self, get: peer.Get) -> bytes:
         """The chunk, or b"" when it is not held here or was found to be bad."""
         try:
-            data = await self._holdings.read(get.chunk_id) or b""
+            data = await self._local_chunks.read(get.chunk_id) or b""
             if not data and self._other is not None:
                 data = await self._other(get.chunk_id) or b""
         except (ChunkDamaged, OSError) as error:

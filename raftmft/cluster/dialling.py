@@ -18,7 +18,7 @@ MAX_BACKOFF_S, MAX_ALONE_BACKOFF_S = 0.5, 5.0
 log = logging.getLogger(__name__)
 
 
-class Turns:
+class DialSchedule:
     """Whom `me` dials. `wanted` is asked at short intervals, as it keeps the time for which `me` was alone."""
 
     def __init__(self, me: str) -> None:

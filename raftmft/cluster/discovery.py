@@ -30,7 +30,7 @@ TROUBLE = (OSError, FrameError, trio.BrokenResourceError, trio.TooSlowError)
 
 
 @dataclass(frozen=True, slots=True)
-class Standing:
+class DiscoveryReply:
     """`is_blank`: its volume never belonged to a cluster. `token`: a join token, if it can make one now."""
 
     name: str
@@ -38,13 +38,13 @@ class Standing:
     token: str = field(default="", repr=False)
 
 
-class SecretDoor:
+class Discovery:
     """Both sides. They raise one of TROUBLE, and take at most LIMIT_S."""
 
     def __init__(self, secret: str) -> None:
         self._key = blake3(secret.encode(), derive_key_context="raftmft 2026-12 join secret v1").digest()
 
-    async def answer(self, standing: Callable[[], Awaitable[Standing]], sock: socket.socket) -> None:
+    async def answer(self, standing: Callable[[], Awaitable[DiscoveryReply]], sock: socket.socket) -> None:
         """Answers a connection, and closes it."""
         async with trio.SocketStream(trio.socket.from_stdlib_socket(sock)) as stream:
             with trio.fail_after(LIMIT_S):
@@ -55,7 +55,7 @@ class SecretDoor:
                 said = msgpack.packb(astuple(await standing()))
                 await stream.send_all(seal(self._key, f"answer {theirs.hex()}", said))
 
-    async def ask(self, host: str, port: int) -> Standing:
+    async def ask(self, host: str, port: int) -> DiscoveryReply:
         """What the host at this peer port says of itself."""
         mine = secrets.token_bytes(NONCE_BYTES)
         with trio.fail_after(LIMIT_S):
@@ -67,7 +67,7 @@ class SecretDoor:
                 await stream.send_eof()
                 match unpack(self._open(f"answer {mine.hex()}", await _read(stream, MAX_BYTES))):
                     case [str(name), bool(is_blank), str(token), *_]:
-                        return Standing(name, is_blank, token)
+                        return DiscoveryReply(name, is_blank, token)
         raise FrameError("gave a malformed answer")
 
     def _open(self, name: str, sealed: bytes) -> bytes:

@@ -14,7 +14,7 @@ import trio
 from blake3 import blake3
 
 from raftmft.cluster.hello import PeerRefused, PeerUnreachable
-from raftmft.cluster.local_chunks import ChunkDamaged, Holdings, Place
+from raftmft.cluster.local_chunks import ChunkDamaged, LocalChunks, Place
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.store.errors import StoreFull
@@ -42,11 +42,11 @@ class Fetcher:
     member that gave wrong bytes. While not `has_room()`, nothing is fetched to be kept here.
     """
 
-    def __init__(self, me: str, get_from: GetFrom, holdings: Holdings, alive: Callable[[str], bool],
+    def __init__(self, me: str, get_from: GetFrom, local_chunks: LocalChunks, alive: Callable[[str], bool],
                  ranking: Callable[[bytes], Sequence[str]], *,
                  on_damaged: Callable[[str, bytes], None] = lambda member, chunk_id: None,
                  has_room: Callable[[], bool] = lambda: True) -> None:
-        self._me, self._get_from, self._holdings = me, get_from, holdings
+        self._me, self._get_from, self._local_chunks = me, get_from, local_chunks
         self._alive, self._ranking, self._on_damaged, self._has_room = alive, ranking, on_damaged, has_room
         self._limit = trio.CapacityLimiter(MAX_FETCHES)
         self._under_way: dict[bytes, _Transfer] = {}
@@ -59,7 +59,7 @@ class Fetcher:
         Fetches of the same chunk at the same time share one transfer and its failure. Should the one that began it be
         cancelled, another begins anew.
         """
-        while (place := self._holdings.find(chunk_id)) is None:
+        while (place := self._local_chunks.find(chunk_id)) is None:
             if not self._has_room():
                 raise StoreFull("the disk of this member is full")
             transfer = self._under_way.get(chunk_id)
@@ -73,7 +73,7 @@ class Fetcher:
     async def read(self, chunk_id: bytes) -> bytes | bytearray:
         """The chunk's verified bytes: from here, or fetched, and kept if there is room. Errors as of `fetch`."""
         try:
-            data = await self._holdings.read(chunk_id)
+            data = await self._local_chunks.read(chunk_id)
         except ChunkDamaged:
             data = None  # Holdings has forgotten the bad copy
         if data is None:
@@ -82,7 +82,7 @@ class Fetcher:
             except StoreFull:
                 async with self._limit:
                     return await self._ask_all(chunk_id)
-            data = await self._holdings.read(chunk_id)
+            data = await self._local_chunks.read(chunk_id)
         if data is None:
             raise ChunkUnavailable(f"chunk {chunk_id.hex()[:16]} was dropped while it was read: try again")
         return data
@@ -91,7 +91,7 @@ class Fetcher:
         transfer = self._under_way[chunk_id] = _Transfer()
         try:
             async with self._limit:
-                return await self._holdings.add(chunk_id, await self._ask_all(chunk_id))
+                return await self._local_chunks.add(chunk_id, await self._ask_all(chunk_id))
         except ChunkUnavailable as error:
             transfer.failure = str(error)
             raise

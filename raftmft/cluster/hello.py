@@ -60,7 +60,7 @@ class PeerUnreachable(RaftmftError):
 
 
 @dataclass(frozen=True, slots=True)
-class Self:
+class LocalIdentity:
     """Who we are on every peer link: our member id, our cluster's id, our two TLS contexts, what vouches for our
     certificate; and what judges the chains of others.
     """
@@ -73,13 +73,13 @@ class Self:
     judge: Judge = nobody_else
 
     @classmethod
-    def load(cls, member: str, cluster_id: str, files: CertificateFiles, judge: Judge) -> Self:
+    def load(cls, member: str, cluster_id: str, files: CertificateFiles, judge: Judge) -> LocalIdentity:
         """From a member's files. The chain is read when it is needed: it changes as the certificate does."""
         return cls(member, cluster_id, server_context(files), client_context(files),
                    lambda: chain_of(files.certificate.read_bytes()), judge)
 
 
-async def dial(me: Self, member: str, address: tuple[str, int], channel: str, directory: Directory,
+async def dial(me: LocalIdentity, member: str, address: tuple[str, int], channel: str, directory: Directory,
                *, timeout_s: float = DIAL_TIMEOUT_S) -> TlsStream:
     """A stream on which `member` itself has welcomed us, or PeerUnreachable, or PeerRefused; within `timeout_s`.
 
@@ -114,7 +114,7 @@ async def dial(me: Self, member: str, address: tuple[str, int], channel: str, di
             stream.close()
 
 
-async def answer(me: Self, stream: TlsStream, directory: Directory) -> tuple[str, str]:
+async def answer(me: LocalIdentity, stream: TlsStream, directory: Directory) -> tuple[str, str]:
     """(member, channel) of the peer that dialled us and was welcomed; the caller limits the time.
 
     PeerRefused (the peer was told why) or trio.BrokenResourceError or FrameError otherwise: close the stream.
@@ -131,7 +131,7 @@ async def answer(me: Self, stream: TlsStream, directory: Directory) -> tuple[str
     return member, hello.channel
 
 
-async def _say_hello(me: Self, stream: TlsStream, channel: str, member: str) -> peer.Welcome:
+async def _say_hello(me: LocalIdentity, stream: TlsStream, channel: str, member: str) -> peer.Welcome:
     chain = () if channel == peer.BULK else me.chain()
     await stream.send_all(peer.encode_hello(peer.Hello(peer.VERSION, me.cluster_id, channel, me.member, chain)))
     welcome = peer.decode_welcome(await _read_greeting(stream))
@@ -145,7 +145,7 @@ async def _say_hello(me: Self, stream: TlsStream, channel: str, member: str) -> 
     return welcome
 
 
-async def _identify(me: Self, stream: TlsStream, directory: Directory) -> tuple[str, peer.Hello]:
+async def _identify(me: LocalIdentity, stream: TlsStream, directory: Directory) -> tuple[str, peer.Hello]:
     """Who dialled us, and the Hello that it said."""
     hello = peer.decode_hello(await _read_greeting(stream))
     member = directory().get(stream.peer_fingerprint())
@@ -174,7 +174,7 @@ async def _identify(me: Self, stream: TlsStream, directory: Directory) -> tuple[
     return member, hello
 
 
-async def _refuse(me: Self, stream: TlsStream, text: str, *, is_removed: bool = False) -> None:
+async def _refuse(me: LocalIdentity, stream: TlsStream, text: str, *, is_removed: bool = False) -> None:
     await stream.send_all(peer.encode_welcome(peer.Welcome(peer.VERSION, me.member, text, is_removed=is_removed)))
 
 

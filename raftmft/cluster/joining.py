@@ -50,7 +50,7 @@ Request = tuple[str, dict[str, Any]]
 Handler = Callable[[dict[str, Any]], Awaitable[Admitted]]
 
 
-class JoinDoor:
+class JoinServer:
     """The member's side. `handlers`: kind -> what answers it; a RaftmftError it raises is told to the host."""
 
     def __init__(self, cluster_id: str, files: CertificateFiles, handlers: Mapping[str, Handler],
@@ -253,4 +253,4 @@ def _now_ms() -> int:
     return time.time_ns() // 1_000_000
 
 
-__all__ = ["JoinDoor", "Lost", "ask", "ask_to_join", "check_clock", "check_member"]
+__all__ = ["JoinServer", "Lost", "ask", "ask_to_join", "check_clock", "check_member"]

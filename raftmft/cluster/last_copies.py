@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Sequence
 
 import trio
 
-from raftmft.cluster.time_slices import LOOK_SLICE, Slices
+from raftmft.cluster.time_slices import LOOK_SLICE, TimeSlices
 from raftmft.core.manifest import Manifest, distinct_ids
 from raftmft.errors import RaftmftError
 
@@ -26,7 +26,7 @@ Copies = Callable[[list[bytes]], Awaitable[Sequence[int]]]
 """How many other members hold each of these chunks, of which there are MAX_ASKED at most."""
 
 
-class Rescue:
+class LastCopyRepair:
     """`manifests_since` as in Repairer; `is_missing`: whether a chunk should be held here and is not; `read` gives the
     content of an index chunk; `fetch` has these chunks here as far as they can be had.
     """
@@ -37,7 +37,7 @@ class Rescue:
         self._manifests_since, self._is_missing, self._read = manifests_since, is_missing, read
         self._copies, self._fetch = copies, fetch
         self._missing: dict[bytes, None] = {}
-        self._slices = Slices()
+        self._slices = TimeSlices()
 
     async def run(self, through: int) -> None:
         """Goes through what was published up to this Raft index. Cancelled, what was fetched stays."""

@@ -29,14 +29,14 @@ from typing import Any
 
 import trio
 
-from raftmft.cluster.dialling import Turns
+from raftmft.cluster.dialling import DialSchedule
 from raftmft.cluster.hello import (
     DIAL_TIMEOUT_S,
     Directory,
+    LocalIdentity,
     PeerRefused,
     PeerRemovedUs,
     PeerUnreachable,
-    Self,
     dial,
 )
 from raftmft.cluster.tls import RETIRE_BYTES, TlsStream
@@ -93,7 +93,7 @@ class PeerLinks:
     that it may never see that committed.
     """
 
-    def __init__(self, me: Self, addresses: Addresses, directory: Directory, *,
+    def __init__(self, me: LocalIdentity, addresses: Addresses, directory: Directory, *,
                  on_up: Callable[[str], None] = lambda member: None,
                  on_down: Callable[[str], None] = lambda member: None,
                  dial_all: Callable[[], bool] = lambda: False,
@@ -106,7 +106,7 @@ class PeerLinks:
         self._handlers: dict[str, Handler] = {SUCCEED: self._expect_successor}
         self._asked: dict[int, tuple[_Link, trio.Event, list[Any]]] = {}
         self._next_seq = 0
-        self._turns = Turns(me.member)
+        self._turns = DialSchedule(me.member)
         self._changed = trio.Event()
         self.together = _Together()
         self.counts: Counter[str] = Counter()

@@ -17,8 +17,8 @@ import trio
 
 from raftmft.cluster import discovery, hello
 from raftmft.cluster.accepting import accept, keep_alive
-from raftmft.cluster.hello import HANDSHAKE_TIMEOUT_S, Directory, PeerRefused, Self
-from raftmft.cluster.joining import JoinDoor, Request
+from raftmft.cluster.hello import HANDSHAKE_TIMEOUT_S, Directory, LocalIdentity, PeerRefused
+from raftmft.cluster.joining import JoinServer, Request
 from raftmft.cluster.limited_log import LimitedLog
 from raftmft.cluster.tls import TlsStream
 from raftmft.logs.lines import fields
@@ -69,8 +69,8 @@ class PeerListener:
     members yet, `on_secret` those that come with a join secret.
     """
 
-    def __init__(self, me: Self, directory: Directory, *, on_control: Serve, on_bulk: Serve,
-                 on_relay: TakeRelay, join_door: JoinDoor | None = None, on_secret: TakeRelay | None = None) -> None:
+    def __init__(self, me: LocalIdentity, directory: Directory, *, on_control: Serve, on_bulk: Serve,
+                 on_relay: TakeRelay, join_door: JoinServer | None = None, on_secret: TakeRelay | None = None) -> None:
         self._join_door, self._on_secret = join_door, on_secret
         self._me, self._directory = me, directory
         self._on_control, self._on_bulk, self._on_relay = on_control, on_bulk, on_relay

@@ -65,7 +65,7 @@ class Storage(Protocol):
         """The copy at `place` is bad: if the index still names it, it no longer does."""
 
 
-class Holdings:
+class LocalChunks:
     """Chunks in and out, with durability said truly. `run` must be running for anything to become durable."""
 
     def __init__(self, storage: Storage) -> None:
@@ -217,4 +217,4 @@ def _verify(chunk_id: bytes, data: Buffer) -> None:
         raise ChunkDamaged("the chunk's bytes do not have its hash: they were damaged on the way")
 
 
-__all__ = ["ChunkDamaged", "Holdings", "Place", "Storage"]
+__all__ = ["ChunkDamaged", "LocalChunks", "Place", "Storage"]

@@ -87,7 +87,7 @@ class PrefaceGuard:
         return preface
 
 
-class RelayDoor:
+class RelayServer:
     """The target's side: `take` is the listener's `on_relay`. `on_client(sock, preface)` gets the client's stream (as
     from accept: nothing of it was read) and owns the socket from its call on.
     """

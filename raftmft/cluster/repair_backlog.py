@@ -14,7 +14,7 @@ from dataclasses import dataclass
 import trio
 
 from raftmft.cluster.last_copies import ManifestsSince
-from raftmft.cluster.time_slices import LOOK_SLICE, Slices
+from raftmft.cluster.time_slices import LOOK_SLICE, TimeSlices
 from raftmft.core.manifest import Manifest, distinct_ids
 from raftmft.errors import RaftmftError
 
@@ -35,7 +35,7 @@ class _Group:
     bytes: int = 0
 
 
-class Shortfall:
+class RepairBacklog:
     """`run` must be running. `manifests_since`, `owned` and `stores` as in Repairer; `is_held` whether a chunk lies
     here; `read` gives the content of an index chunk, from wherever it lies, and keeps it.
     """
@@ -44,7 +44,7 @@ class Shortfall:
                  is_held: Callable[[bytes], bool], read: Callable[[bytes], Awaitable[bytes | bytearray]]) -> None:
         self._manifests_since, self._owned, self._stores = manifests_since, owned, stores
         self._is_held, self._read = is_held, read
-        self._slices, self._worked_s = Slices(), 0.0
+        self._slices, self._worked_s = TimeSlices(), 0.0
         self._groups: deque[_Group] = deque()
         self._at = self._through = 0
         self._begun = trio.Event()

@@ -36,10 +36,10 @@ import trio
 
 from raftmft.cluster.certificates import write_file
 from raftmft.cluster.fetcher import Fetcher
-from raftmft.cluster.last_copies import Copies, ManifestsSince, Rescue
-from raftmft.cluster.local_chunks import Holdings, Place
-from raftmft.cluster.repair_backlog import Shortfall
-from raftmft.cluster.time_slices import LOOK_SLICE, Slices
+from raftmft.cluster.last_copies import Copies, LastCopyRepair, ManifestsSince
+from raftmft.cluster.local_chunks import LocalChunks, Place
+from raftmft.cluster.repair_backlog import RepairBacklog
+from raftmft.cluster.time_slices import LOOK_SLICE, TimeSlices
 from raftmft.core.manifest import Manifest, distinct_ids
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
@@ -129,13 +129,14 @@ class Repairer:
     """
 
     def __init__(self, manifests_since: ManifestsSince, owned: Callable[[bytes], bool], applied: Callable[[], int],
-                 holdings: Holdings, fetcher: Fetcher, marker: Marker, *, placement: Callable[[], int] = lambda: 0,
+                 local_chunks: LocalChunks, fetcher: Fetcher, marker: Marker, *,
+                 placement: Callable[[], int] = lambda: 0,
                  stores: Callable[[], bool] = lambda: True, copies: Copies | None = None,
                  is_busy: Callable[[], bool] = lambda: False, period_s: float = PERIOD_S, settle_s: float = SETTLE_S,
                  retry_s: float = RETRY_S) -> None:
         self._manifests_since, self._owned = manifests_since, owned
         self._applied, self._placement = applied, placement
-        self._holdings, self._fetcher, self._marker = holdings, fetcher, marker
+        self._local_chunks, self._fetcher, self._marker = local_chunks, fetcher, marker
         self._stores, self._is_busy = stores, is_busy
         self._period_s, self._settle_s, self._retry_s = period_s, settle_s, retry_s
         self._position, self._walked = self._marker.index, self._marker.placement
@@ -152,14 +153,14 @@ class Repairer:
         self._limit = trio.CapacityLimiter(MAX_FETCHES)
         self._wake = trio.Event()
         self._stayed = self._coming = 0
-        self._slices = Slices()
+        self._slices = TimeSlices()
         self.repaired = 0
-        self.shortfall = Shortfall(manifests_since, owned, stores,
-                                   lambda chunk_id: holdings.find(chunk_id) is not None, fetcher.read)
+        self.shortfall = RepairBacklog(manifests_since, owned, stores,
+                                   lambda chunk_id: local_chunks.find(chunk_id) is not None, fetcher.read)
         """How much a walk has still to fetch. Its own `run` must be running for that."""
-        self._rescue = None if copies is None else Rescue(
-            manifests_since, lambda chunk_id: owned(chunk_id) and holdings.find(chunk_id) is None, fetcher.read, copies,
-            self._hold)
+        self._rescue = None if copies is None else LastCopyRepair(
+            manifests_since, lambda chunk_id: owned(chunk_id) and local_chunks.find(chunk_id) is None, fetcher.read,
+            copies, self._hold)
         self.caught_up = False
         """Whether a pass since the start has come through to what was applied when it began."""
 
@@ -259,8 +260,8 @@ class Repairer:
             self._position, self._walked, self._losses = 0, placement, losses
             self._owed.clear()
             self._whole.clear()
-        if self._dropped != self._holdings.dropped:  # a bad copy, or one that was deleted
-            self._dropped = self._holdings.dropped
+        if self._dropped != self._local_chunks.dropped:  # a bad copy, or one that was deleted
+            self._dropped = self._local_chunks.dropped
             self._whole.clear()
         nowhere = await self._replace_damaged()
         if nowhere or self._is_from_start:
@@ -329,7 +330,7 @@ class Repairer:
             some = damaged[at : at + LOOK_SLICE]
             await self._hold(some)
             for chunk_id in some:
-                if self._holdings.find(chunk_id) is None:
+                if self._local_chunks.find(chunk_id) is None:
                     nowhere.append(chunk_id)
                 else:
                     del self._damaged[chunk_id]
@@ -359,7 +360,7 @@ class Repairer:
             return lacking
         lacking += await self._hold(manifest.index_ids())
         for index_id in dict.fromkeys(manifest.index_ids()):
-            if self._holdings.find(index_id) is None or index_id in self._whole:
+            if self._local_chunks.find(index_id) is None or index_id in self._whole:
                 continue
             try:
                 ids = bytes(await self._fetcher.read(index_id))
@@ -381,7 +382,7 @@ class Repairer:
         places: list[Place] = []
         wanted: list[bytes] = []
         for chunk_id in dict.fromkeys(ids):
-            place = self._holdings.find(chunk_id)
+            place = self._local_chunks.find(chunk_id)
             if place is None:
                 wanted.append(chunk_id)
             else:
@@ -425,4 +426,4 @@ class Repairer:
     async def _sync(self) -> None:
         """All that was found to be held, or fetched, is durable. RaftmftError: it will not be, and the node stops."""
         places, self._unsynced = self._unsynced, []
-        await self._holdings.durable(*places)
+        await self._local_chunks.durable(*places)

@@ -4,7 +4,7 @@ LOOK_SLICE = 256
 """Chunk ids looked up before other tasks get their turn."""
 
 
-class Slices:
+class TimeSlices:
     """Counts what one walk has looked at since the last turn."""
 
     def __init__(self) -> None:

@@ -13,7 +13,7 @@ from contextlib import suppress
 
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
-from raftmft.files.handles import Session
+from raftmft.files.handles import UserSession
 from raftmft.files.lookup import Lookup
 from raftmft.files.write.upload import Upload
 from raftmft.protocols.ssh.sftp.extended import MAX_DATA
@@ -25,7 +25,7 @@ MAX_REBASES = 32
 """Each one means that another session's version was published in between: some session always gets on."""
 
 
-async def publish(lookup: Lookup, session: Session, upload: Upload) -> None:
+async def publish(lookup: Lookup, session: UserSession, upload: Upload) -> None:
     """A CLOSE: publishes what changed; on any trouble the upload ends as a partial and the trouble is raised."""
     try:
         if not upload.is_changed and upload.saves.failure is None:
@@ -102,7 +102,7 @@ async def _rebase(lookup: Lookup, upload: Upload) -> Upload:
     return fresh
 
 
-async def drop(session: Session, upload: Upload) -> None:
+async def drop(session: UserSession, upload: Upload) -> None:
     """Ends an upload whose bytes are known to be wrong: nothing of it stays, and nothing is raised."""
     with suppress(RaftmftError):
         await upload.checkpoints.stop()
@@ -111,7 +111,7 @@ async def drop(session: Session, upload: Upload) -> None:
     upload.ended()
 
 
-async def let_go(session: Session, upload: Upload) -> None:
+async def let_go(session: UserSession, upload: Upload) -> None:
     """Any other end: the latest bytes become the partial's, if that is possible; nothing is raised."""
     if not upload.file and not upload.is_removed:
         # What earlier checkpoints covered is kept anyway, and there is nobody left to tell of trouble.

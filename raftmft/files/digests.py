@@ -40,7 +40,7 @@ MAX_REPLY = MAX_DATA
 Source = ReadFile | WriteHandle
 
 
-class Checker:
+class DigestService:
     """Computes digests for all sessions of one worker, one chunk at a time."""
 
     def __init__(self, link: Link, reader: ChunkReader) -> None:

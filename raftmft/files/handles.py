@@ -1,6 +1,6 @@
 """What a session has open: files to read, uploads, directories, and their handles.
 
-A `Session` belongs to one login, and may have several SFTP channels; each channel has a `Handles` of its own, while
+A `UserSession` belongs to one login, and may have several SFTP channels; each channel has a `Handles` of its own, while
 uploads are known to all channels of the session, since the writing session sees its own unpublished bytes
 (docs/contract.md, "What each session sees of a name"). Which name leads to which upload the node says: others may
 rename it.
@@ -32,7 +32,7 @@ MAX_HANDLES = 4096
 """Open handles of one session, over all its channels: more than the state machine lets it have open files."""
 
 
-class Session:
+class UserSession:
     """One authenticated session, as its node knows it by `id`."""
 
     def __init__(self, number: int, user: str, uid: int, address: str, budget: Budget) -> None:
@@ -244,7 +244,7 @@ def readable(handle: Handle) -> ReadFile | WriteHandle:
 class Handles:
     """One channel's handles by their opaque names, which mean nothing in any other channel."""
 
-    def __init__(self, session: Session) -> None:
+    def __init__(self, session: UserSession) -> None:
         self._session = session
         self._by_name: dict[bytes, Handle] = {}
         self._count = 0

@@ -13,7 +13,7 @@ from typing import Any
 
 from raftmft.files import operation_ids
 from raftmft.files.attrs import FileAttrs, attrs_of, longname
-from raftmft.files.handles import Directory, Session
+from raftmft.files.handles import Directory, UserSession
 from raftmft.files.paths import BadPath, Path, parse_path
 from raftmft.files.write.upload import Upload
 from raftmft.protocols.ssh.sftp import extended as x
@@ -74,7 +74,7 @@ class Listing:
 class Lookup:
     """Questions of one session about names."""
 
-    def __init__(self, link: Link, session: Session) -> None:
+    def __init__(self, link: Link, session: UserSession) -> None:
         self._link, self._session = link, session
 
     async def ask(self, operation: str, **args: Any) -> Any:

@@ -19,8 +19,8 @@ from raftmft.errors import RaftmftError
 from raftmft.files import closing, sharing
 from raftmft.files.attrs import MODE_BITS, FileAttrs
 from raftmft.files.copying import copy
-from raftmft.files.digests import Checker
-from raftmft.files.handles import MAX_HANDLES, Directory, Handle, Handles, ReadFile, Session, WriteHandle, readable
+from raftmft.files.digests import DigestService
+from raftmft.files.handles import MAX_HANDLES, Directory, Handle, Handles, ReadFile, UserSession, WriteHandle, readable
 from raftmft.files.lookup import Lookup, Slash
 from raftmft.files.operation_ids import OperationIds
 from raftmft.files.paths import Path, path_bytes
@@ -45,8 +45,8 @@ _SLASHES = {p.REMOVE: Slash.ITSELF, p.RMDIR: Slash.IGNORED, p.OPENDIR: Slash.IGN
 class Operations:
     """The requests of one SFTP channel."""
 
-    def __init__(self, link: Link, writer: ChunkWriter, reader: ChunkReader, checker: Checker, session: Session,
-                 window: int, traffic: Traffic) -> None:
+    def __init__(self, link: Link, writer: ChunkWriter, reader: ChunkReader, checker: DigestService,
+                 session: UserSession, window: int, traffic: Traffic) -> None:
         self._link, self._writer, self._reader, self._checker = link, writer, reader, checker
         self._session, self._window, self._traffic = session, window, traffic
         self.about = session.about

@@ -30,16 +30,16 @@ from raftmft.cluster import hello
 from raftmft.cluster.bulk import BulkPool
 from raftmft.cluster.bulk_server import BulkServer
 from raftmft.cluster.certificates import CLUSTER_KEY_SIZE, load_member
-from raftmft.cluster.discovery import SecretDoor
+from raftmft.cluster.discovery import Discovery
 from raftmft.cluster.fetcher import Fetcher
 from raftmft.cluster.forwarding import Forwarding
 from raftmft.cluster.gossip import Gossip
-from raftmft.cluster.joining import JoinDoor
+from raftmft.cluster.joining import JoinServer
 from raftmft.cluster.keyring import KeyRing
 from raftmft.cluster.links import PeerLinks
 from raftmft.cluster.listener import PeerListener
-from raftmft.cluster.local_chunks import Holdings
-from raftmft.cluster.relay import PrefaceGuard, RelayDoor, relay
+from raftmft.cluster.local_chunks import LocalChunks
+from raftmft.cluster.relay import PrefaceGuard, RelayServer, relay
 from raftmft.cluster.renewing import settle
 from raftmft.cluster.repairer import Marker, Repairer
 from raftmft.cluster.replicator import Replicator
@@ -54,21 +54,21 @@ from raftmft.core.tenant_commands import Arrange
 from raftmft.errors import ConfigError, MemberRemoved, PromisesLost, RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.admin.tls import AdminTls
-from raftmft.node.audit.service import Clerk
+from raftmft.node.audit.service import AuditService
 from raftmft.node.chunks.chunks import Chunks
 from raftmft.node.chunks.contents import Contents
 from raftmft.node.chunks.coverage import Coverage
-from raftmft.node.chunks.dedup import Hits
+from raftmft.node.chunks.dedup import Deduplicator
 from raftmft.node.chunks.health import Placing
 from raftmft.node.chunks.inuse import InUse
-from raftmft.node.chunks.locator import Holders
+from raftmft.node.chunks.locator import ChunkLocator
 from raftmft.node.chunks.presence import Presence
 from raftmft.node.chunks.ranges import Ranges
 from raftmft.node.chunks.reclaimer import Reclaimer
 from raftmft.node.chunks.references import files_of, is_any_named
 from raftmft.node.chunks.scrubber import Scrubber
 from raftmft.node.chunks.scrubs import Scrubs
-from raftmft.node.chunks.space import DiskSpace, Pace
+from raftmft.node.chunks.space import DiskSpace, GrowthRate
 from raftmft.node.chunks.standins import StandIns
 from raftmft.node.chunks.surplus import Surplus
 from raftmft.node.chunks.survey import Survey
@@ -79,16 +79,16 @@ from raftmft.node.epoch import Epoch
 from raftmft.node.fault_injection import harms
 from raftmft.node.host.clock import now_ms
 from raftmft.node.host.datadir import DataDir
-from raftmft.node.host.full_disk import RoomWait
+from raftmft.node.host.full_disk import FullDiskWait
 from raftmft.node.host.settings import Settings
 from raftmft.node.host.sockets import Listeners
-from raftmft.node.host.spare import SpareKeeper
+from raftmft.node.host.spare import SpareUpdater
 from raftmft.node.host.systemd import tell_start, tell_stop
 from raftmft.node.keys.clusterkeys import ClusterKeys
 from raftmft.node.keys.hostkeys import HostKeys
 from raftmft.node.keys.vault import Vault
-from raftmft.node.listener.client_listener import FrontDoor
-from raftmft.node.listener.policy import StateRules
+from raftmft.node.listener.client_listener import ClientListener
+from raftmft.node.listener.policy import ReplicatedPolicy
 from raftmft.node.members.address import Address
 from raftmft.node.members.admitting import Admitting
 from raftmft.node.members.divergence import Divergence
@@ -97,7 +97,7 @@ from raftmft.node.members.handover import Handover
 from raftmft.node.members.inviting import Inviting
 from raftmft.node.members.leader import LeaderDuties
 from raftmft.node.members.quorum import QuorumWatch
-from raftmft.node.members.redundancy import Sparing
+from raftmft.node.members.redundancy import RedundancyCheck
 from raftmft.node.members.renewal import Renewal
 from raftmft.node.members.roster import INTRODUCTION, Roster
 from raftmft.node.members.view import ClusterView
@@ -106,8 +106,8 @@ from raftmft.node.panel.port import AdminPort
 from raftmft.node.retention import RetentionDuty
 from raftmft.node.rules.attempt import Services as ActionServices
 from raftmft.node.rules.delivery import Delivery
-from raftmft.node.rules.inspection import Screener
-from raftmft.node.rules.scheduler import Watch
+from raftmft.node.rules.inspection import InspectionRunner
+from raftmft.node.rules.scheduler import RuleScheduler
 from raftmft.node.services.bandwidth import Bandwidth
 from raftmft.node.services.dispatch import Dispatch
 from raftmft.node.services.files import Files
@@ -115,10 +115,10 @@ from raftmft.node.services.logins import Logins
 from raftmft.node.services.reads import Reads
 from raftmft.node.state import close_state, open_journal, open_state
 from raftmft.node.tenants.plans import PlanFinisher
-from raftmft.node.tenants.session_limits import Vacancy
+from raftmft.node.tenants.session_limits import SessionLimitWaiter
 from raftmft.node.tenants.session_policy import keep_curfew
 from raftmft.node.workers.evictions import Evictions
-from raftmft.node.workers.settings import Briefing
+from raftmft.node.workers.settings import WorkerSettings
 from raftmft.node.workers.workers import Worker, Workers
 from raftmft.raft.driver import RaftDriver
 from raftmft.raft.replica import Replica
@@ -144,7 +144,7 @@ class Node:
     """One node. `run` serves until `stop` is set, then drains for `drain_s` and leaves everything clean."""
 
     def __init__(self, data_dir: DataDir, settings: Settings, listeners: Listeners, log_fd: int | None = None,
-                 secret: SecretDoor | None = None) -> None:
+                 secret: Discovery | None = None) -> None:
         self._secret, self.starts_again = secret, False
         self.data_dir, self.settings, self.listeners, self._log_fd = data_dir, settings, listeners, log_fd
         self.stop, self.removed, self.serving = trio.Event(), trio.Event(), trio.Event()
@@ -173,7 +173,7 @@ class Node:
         self.snapshots.drop_beyond(journal.last_index)
         self.state = open_state(self.data_dir, journal, self.snapshots)
         founders = [m.id for m in self.seed.members] if self.seed.founder else []
-        self.room = RoomWait(self.data_dir.path, lambda: self.driver.has_failed)
+        self.room = FullDiskWait(self.data_dir.path, lambda: self.driver.has_failed)
         journal.await_room = self.room.wait
         self.replica = Replica(self.me, founders, journal, self.state, snapshots=self.snapshots.held)
         self.replica.compaction.fit(self.space.now.size)
@@ -186,17 +186,17 @@ class Node:
         self.held = Marker(self.data_dir.repair_mark)
         self.storage = SegmentStore(self.data_dir.chunks, f"node{self.run_name}", self.settings.segment_bytes,
                                     on_lost=self.held.reset)
-        self.holdings = Holdings(self.storage)
+        self.local_chunks = LocalChunks(self.storage)
         self.space = DiskSpace(self.settings.name, self.storage.directory, self.settings.segment_bytes,
                                lambda member: self.gossip.load_of(member),
-                               lambda: max(self.holdings.syncing_s, self.replica.persisting_s),
+                               lambda: max(self.local_chunks.syncing_s, self.replica.persisting_s),
                                lambda: self.storage.space.last)
 
     def _make_links(self) -> None:
         files = self.data_dir.certificates
         nobodys_key = secrets.token_bytes(CLUSTER_KEY_SIZE)  # until ClusterKeys tells the one in force, below
         self.roster = Roster(self.seed, self.state, self._members_changed, now_ms)
-        me = hello.Self.load(self.me, self.seed.cluster_id, files, self.roster.endorsed)
+        me = hello.LocalIdentity.load(self.me, self.seed.cluster_id, files, self.roster.endorsed)
         self.view = ClusterView(self.seed, self.state, self.driver, self.roster)
         self.gossip = Gossip(self.me, (self.settings.listen, self.settings.gossip_port), nobodys_key,
                              self.roster.gossip_addresses,
@@ -208,22 +208,22 @@ class Node:
         self.links.on_message(RAFT, self.driver.receive)
         self.links.on_message(GOSSIP, self.gossip.came_by_link)
         self.links.on_message(INTRODUCTION, self.roster.introduced)
-        self.spare = SpareKeeper(self.data_dir, self.roster.others)
+        self.spare = SpareUpdater(self.data_dir, self.roster.others)
         self.divergence = Divergence(self.me, self.state, self.driver, self.links)
-        self.holders = Holders(self.me, self.links, lambda chunk_id: self.holdings.find(chunk_id) is not None)
+        self.holders = ChunkLocator(self.me, self.links, lambda chunk_id: self.local_chunks.find(chunk_id) is not None)
         self._dial = lambda member: hello.dial(
             me, member, self.roster.peer_addresses()[member], "bulk", self.roster.directory)
         self.pool = BulkPool(self._dial)
         self.replicator = Replicator(self.me, self.pool.chain, self.view.alive, self.links.hears,
                                      lambda chunk_id: self.view.takers(chunk_id, self.space.takes), self.space.takes)
-        self.fetcher = Fetcher(self.me, self.pool.get, self.holdings, self.view.alive, self.view.places,
+        self.fetcher = Fetcher(self.me, self.pool.get, self.local_chunks, self.view.alive, self.view.places,
                                has_room=self.space.has_room)
         self.repairer = Repairer(self.state.manifests_since, self.view.owns,
-                                 lambda: self.state.applied, self.holdings, self.fetcher, self.held,
+                                 lambda: self.state.applied, self.local_chunks, self.fetcher, self.held,
                                  placement=self.placement,
                                  stores=lambda: any(member.id == self.me for member in self.view.storing()),
                                  copies=self._copies_elsewhere, is_busy=self.view.is_busy)
-        self.scrubber = Scrubber(self.storage, self.holdings, self.repairer, self.data_dir.scrub_mark,
+        self.scrubber = Scrubber(self.storage, self.local_chunks, self.repairer, self.data_dir.scrub_mark,
                                  lambda: self.state.machine.options.get(SCRUB_KEY), now_ms,
                                  lambda ids: files_of(ids, self.state, self.fetcher.read))
         self.ranges = Ranges(self.me, self.links, self.storage.index, self.repairer, self.view.placed,
@@ -231,20 +231,20 @@ class Node:
         self.stand_ins = StandIns(
             self.me, self.view.storing, self.view.replicas, self.view.dead,
             lambda: self.state.machine.options.get(REPAIR_KEY) if self.state.machine.settings.level >= SECOND else 0,
-            self.state.manifests_since, lambda: self.state.applied, self.holdings, self.fetcher, self._copies_elsewhere,
-            self.view.is_busy)
+            self.state.manifests_since, lambda: self.state.applied, self.local_chunks, self.fetcher,
+            self._copies_elsewhere, self.view.is_busy)
         self.scrubs = Scrubs(self.me, self.links, self.scrubber)
         self.survey = Survey(self.me, self.links, self.state, self.repairer, self.placing, self.holders.who_holds,
-                             self.fetcher.read, lambda chunk_id: self.holdings.find(chunk_id) is not None)
-        self.coverage = Coverage(self.me, self.links, self.holdings, self.fetcher, self.replicator, self.view.storing,
-                                 self.view.replicas, self.placement, self.view.write_quorum)
-        self.presence = Presence(lambda chunk_id: self.holdings.find(chunk_id) is not None,
+                             self.fetcher.read, lambda chunk_id: self.local_chunks.find(chunk_id) is not None)
+        self.coverage = Coverage(self.me, self.links, self.local_chunks, self.fetcher, self.replicator,
+                                 self.view.storing, self.view.replicas, self.placement, self.view.write_quorum)
+        self.presence = Presence(lambda chunk_id: self.local_chunks.find(chunk_id) is not None,
                                  lambda: {m.id: m.name for m in self.view.members() if m.id != self.me},
                                  self.view.alive, self.holders.who_holds, self.fetcher.read)
         self.state.subscribe(self._applied)
-        self.hits = Hits(self.me, self.links, self.holdings, self.fetcher.read, self.state)
+        self.hits = Deduplicator(self.me, self.links, self.local_chunks, self.fetcher.read, self.state)
         self.forwarding = Forwarding(self.me, self.pool.chain, lambda member: self.view.member(member) is not None)
-        self.bulk = BulkServer(self.holdings, on_damaged=self.repairer.damaged, other=self._part_of_snapshot,
+        self.bulk = BulkServer(self.local_chunks, on_damaged=self.repairer.damaged, other=self._part_of_snapshot,
                                shares=self.hits.shares, forwarding=self.forwarding)
         self.snapshotter = Snapshotter(self.driver, self.snapshots, self.state, str(self.data_dir.state),
                                        self.pool.get)
@@ -253,11 +253,11 @@ class Node:
             self.ring, self.seed, self.state, self.links,
             (self.gossip.rekey, self.prefaces.rekey), leads=lambda: self.driver.status().role == "leader",
             execute=lambda command: self.epoch.execute(command))
-        door = JoinDoor(self.seed.cluster_id, files, {JOIN: self._admit, RENEW: self._renew, RETURN: self._take_back},
+        door = JoinServer(self.seed.cluster_id, files, {JOIN: self._admit, RENEW: self._renew, RETURN: self._take_back},
                         self.keys.present)
         self.contexts = (me.server, me.client, door.context)
         self.listener = PeerListener(me, self.roster.directory, on_control=self.links.serve, on_bulk=self.bulk.serve,
-                                     on_relay=RelayDoor(self.prefaces, self._relayed).take, join_door=door,
+                                     on_relay=RelayServer(self.prefaces, self._relayed).take, join_door=door,
                                      on_secret=None if self._secret is None else partial(
                                          self._secret.answer, lambda: self.inviting.standing()))
 
@@ -271,40 +271,41 @@ class Node:
                                self.keys.authority_key, self.contexts, now_ms)
         self.address = Address(self.settings, self.roster, self.epoch, lambda: self.state.machine.settings.level)
         self.logins = Logins(self.state, self.epoch, self.me, self.keys.present,
-                             lambda user: self.vacancy.wait(user))
+                             lambda user: self.limit_waiter.wait(user))
         in_use = InUse(self.state.machine.uploads.is_live, self.state.machine.namespace.is_current, self.fetcher.read)
         self.chunks = Chunks(self.me, self.storage, self.replicator, self.fetcher, self.repairer, self.view.storing,
                              self.view.replicas, self.coverage, self.view.write_quorum, self.hits, in_use,
                              lambda: self.space.volume([m.id for m in self.view.storing()], self.view.replicas()),
                              self.presence)
-        surplus = Surplus(self.me, self.links, self.holdings, self.storage, self.state.machine.path, self.view.placed,
-                          self.hits.shares, self.fetcher.read, lambda: not self._is_joined())
-        self.sweeper = Sweeper(self.me, self.state, self.epoch, self.links, self.holdings, self.storage, in_use,
+        surplus = Surplus(self.me, self.links, self.local_chunks, self.storage, self.state.machine.path,
+                          self.view.placed, self.hits.shares, self.fetcher.read, lambda: not self._is_joined())
+        self.sweeper = Sweeper(self.me, self.state, self.epoch, self.links, self.local_chunks, self.storage, in_use,
                                surplus, self.fetcher.read)
         self.vault = Vault(self.state, self.epoch, self.keys.present)
         self.contents = Contents(self.me, self.state.machine, self.epoch, self.fetcher, self.coverage, in_use,
                                  self.vault.content_keys, self.presence)
         self.reads = Reads(self.state, self.epoch, self.me)
-        self.screener = Screener(self.me, self.state, self.epoch, self.vault, self.contents, self.settings,
+        self.inspection_runner = InspectionRunner(self.me, self.state, self.epoch, self.vault, self.contents,
+                                                  self.settings,
                                  lambda: [m.id for m in self.view.storing() if self.view.alive(m.id)])
-        self.files = Files(self.state, self.epoch, self.chunks, self.reads, self.screener)
+        self.files = Files(self.state, self.epoch, self.chunks, self.reads, self.inspection_runner)
         self.bandwidth = Bandwidth(self.me, self.links, self.driver,
                                    lambda user: self.state.machine.profiles.rates(user),
                                    lambda: self.workers.live.values())
         self.state.subscribe(self.bandwidth.changed)
         self.dispatch = Dispatch(self.epoch, self.logins, self.files, self.chunks, self.bandwidth, self._greet,
-                                 lambda: self.briefing.settled())
+                                 lambda: self.worker_settings.settled())
         self.workers = Workers(self.settings.worker_count, self.dispatch.handle, self._worker_gone,
                                lambda start: f"worker{self.run_name}x{start}",
                                ("--log-level", self.settings.log_level, "--log-format", self.settings.log_format),
                                self._log_fd)
-        self.door = FrontDoor(self.me, self.workers, StateRules(self.state), self.view.choose, self._relay,
+        self.door = ClientListener(self.me, self.workers, ReplicatedPolicy(self.state), self.view.choose, self._relay,
                               can_serve=lambda: self.epoch.is_valid)
-        self.vacancy = Vacancy(self.me, self.state.machine, self.links, self.epoch, self.workers,
+        self.limit_waiter = SessionLimitWaiter(self.me, self.state.machine, self.links, self.epoch, self.workers,
                                self.door.origins.of, self._is_dead)
-        self.sparing = Sparing(self.me, self.links, self.view.facts, self.door.lasting_relays)
+        self.redundancy = RedundancyCheck(self.me, self.links, self.view.facts, self.door.lasting_relays)
         self.evictions = Evictions(self.workers, self.door.cut)
-        self.briefing = Briefing(self.state, self.keys.host_keys, self.vault.content_keys, self.workers)
+        self.worker_settings = WorkerSettings(self.state, self.keys.host_keys, self.vault.content_keys, self.workers)
         self.host_keys = HostKeys(self.state, self.epoch, self.keys, self.driver, now_ms)
         self.state.subscribe(self.evictions.applied)
         self.state.on_installed(self._installed)
@@ -319,16 +320,16 @@ class Node:
                                    lambda: self.measured.bytes_per_s, self.repairer.damaged)
         self.admin_tls = AdminTls(self.settings, self.data_dir, self.listeners.admin.getsockname()[0],
                                   self.keys.authority_key)
-        self.clerk = Clerk(self.state, self.epoch, self.fetcher.read, self.contents, self.vault,
+        self.audit_service = AuditService(self.state, self.epoch, self.fetcher.read, self.contents, self.vault,
                            lambda: self.driver.status().role == "leader")
         self.inviting = Inviting(self.seed, self.data_dir.certificates, self.epoch, self.view, self.keys.present)
         self.faults = Faults(self.me, self.links, self.view.facts, harms(self), self.not_ready)
         self.doctor = Doctor(self.me, self.settings, self.data_dir, self.view, self.links, self.gossip, self._dial,
                              self.had_crashed, lambda: self.admin_tls.end_s)
         self.delivery = Delivery(self.me, self.state, ActionServices(
-            self.state.machine, self.epoch, self.vault, self.contents, self.screener, self.settings,
+            self.state.machine, self.epoch, self.vault, self.contents, self.inspection_runner, self.settings,
             lambda: self.space.volume([member.id for member in self.view.storing()], self.view.replicas())))
-        self.rule_watch = Watch(self.state.machine, self.epoch, self.driver, self.view.dead, lambda: {
+        self.rule_watch = RuleScheduler(self.state.machine, self.epoch, self.driver, self.view.dead, lambda: {
             f"the certificate of {self.settings.name}'s admin port": self.admin_tls.end_s,
             "the certificate of the cluster's authority": self.admin_tls.authority_end_s})
         self.admin_port = AdminPort(self, self.listeners)
@@ -337,7 +338,7 @@ class Node:
     async def run(self) -> None:
         """Serves until `stop`; raises what took a part down. On return all is on disk and marked clean."""
         async with trio.open_nursery() as nursery:
-            for part in (self.holdings.run, self.links.run, self.pool.run, self.replicator.run, self.driver.run,
+            for part in (self.local_chunks.run, self.links.run, self.pool.run, self.replicator.run, self.driver.run,
                          self.snapshotter.run,
                          self._gossip, self.duties.run, self.keys.run, self._renew_if_expired, self._report_load,
                          self.admin_port.run, self.divergence.run, self.spare.run, self.faults.run, self.bandwidth.run):
@@ -372,17 +373,19 @@ class Node:
                               f"{self.data_dir.path}/raftmft.toml or stop what uses it") from None
 
     async def _serve_clients(self) -> None:
-        await self.briefing.settled()  # workers are given host keys as they greet
+        await self.worker_settings.settled()  # workers are given host keys as they greet
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.workers.run)
-            nursery.start_soon(self.briefing.run)
+            nursery.start_soon(self.worker_settings.run)
             await self.epoch.begin()
-            await self.briefing.settled()  # as they are now: they may have been changed while this member was away
+            # as they are now: they may have been changed while this member was away
+            await self.worker_settings.settled()
             for part in (self.address.run, self.renewal.run, self.logins.run, self.files.run, self.repairer.run,
                          self.repairer.shortfall.run, self.ranges.run, self.stand_ins.run, self.hits.run,
                          self.sweeper.run, self.reclaimer.run, self.scrubber.run, self.watch.run, self.evictions.run,
-                         self.screener.run, self.host_keys.run, partial(keep_curfew, self.state.machine, self.workers),
-                         self.delivery.run, self.clerk.run, self.rule_watch.run):
+                         self.inspection_runner.run, self.host_keys.run,
+                         partial(keep_curfew, self.state.machine, self.workers),
+                         self.delivery.run, self.audit_service.run, self.rule_watch.run):
                 nursery.start_soon(part)
             nursery.start_soon(end_revoked_sessions, self.logins.directories, self.workers)
             for duty in (RetentionDuty, PlanFinisher):
@@ -416,7 +419,7 @@ class Node:
 
     async def _report_load(self) -> None:
         cpu, at = time.process_time(), trio.current_time()
-        moved, repaired = Pace(MOVED_OVER_S), Pace()
+        moved, repaired = GrowthRate(MOVED_OVER_S), GrowthRate()
         while True:
             await beat(LOAD_EVERY_S)
             elapsed = trio.current_time() - at
@@ -519,7 +522,7 @@ class Node:
             address_text(*address) for member, address in self.roster.peer_addresses().items() if member != self.me])
 
     def _greet(self, worker: Worker) -> dict[str, Any]:
-        return {"member": self.me, "name": self.settings.name, "settings": self.briefing.greet(worker),
+        return {"member": self.me, "name": self.settings.name, "settings": self.worker_settings.greet(worker),
                 "store_dir": str(self.data_dir.chunks), "writer": worker.name,
                 "segment_bytes": self.settings.segment_bytes, "window_chunks": WINDOW_CHUNKS,
                 "banner_version": f"raftmft_{__version__}", "traces_endpoint": self.settings.traces_endpoint}

@@ -11,7 +11,7 @@ import trio
 
 from raftmft.cluster.gossip import Gossip
 from raftmft.cluster.listener import PeerListener
-from raftmft.node.admin.context import Parts
+from raftmft.node.admin.context import NodeContext
 from raftmft.node.host import filters
 from raftmft.node.host.restart import start_again
 from raftmft.node.host.sockets import Listeners
@@ -19,7 +19,7 @@ from raftmft.node.members import faults
 from raftmft.node.members.roster import Roster
 
 
-class Harmed(Parts, Protocol):
+class FaultTarget(NodeContext, Protocol):
     """What is needed of a node (app.py)."""
 
     stop: trio.Event
@@ -30,7 +30,7 @@ class Harmed(Parts, Protocol):
     roster: Roster
 
 
-def harms(node: Harmed) -> dict[str, faults.Harm]:
+def harms(node: FaultTarget) -> dict[str, faults.Harm]:
     """By kind."""
     found = {faults.KILL: _kill, faults.RESTART: _restart, faults.PAUSE: _pause, faults.DISK_FULL: _fill}
     if node.seed.cluster == "dev" and (node.data_dir.path.parent / "dev.json").exists():
@@ -38,32 +38,32 @@ def harms(node: Harmed) -> dict[str, faults.Harm]:
     return {kind: partial(harm, node) for kind, harm in found.items()}
 
 
-async def _kill(node: Harmed, seconds: float) -> None:
+async def _kill(node: FaultTarget, seconds: float) -> None:
     if not node.stop.is_set():  # who was told to stop must not come back
         node.workers.signal_all(signal.SIGKILL)
         start_again(seconds)
 
 
-async def _restart(node: Harmed, seconds: float) -> None:
+async def _restart(node: FaultTarget, seconds: float) -> None:
     node.starts_again = not node.stop.is_set()
     node.stop.set()
     await trio.sleep_forever()
 
 
-async def _pause(node: Harmed, seconds: float) -> None:
+async def _pause(node: FaultTarget, seconds: float) -> None:
     node.workers.signal_all(signal.SIGSTOP)
     time.sleep(seconds)  # the whole loop stands still; after a SIGSTOP somebody else would have to wake it
     node.workers.signal_all(signal.SIGCONT)
 
 
-async def _fill(node: Harmed, seconds: float) -> None:
+async def _fill(node: FaultTarget, seconds: float) -> None:
     """The disk only counts as full: other programs may need it."""
     node.space.counts_as_full = True
     await trio.sleep(seconds)
     node.space.counts_as_full = False
 
 
-async def _cut_off(node: Harmed, seconds: float) -> None:
+async def _cut_off(node: FaultTarget, seconds: float) -> None:
     """Clients still get here, and members do not."""
     filters.drop(node.listeners.peer, filters.EVERYTHING)
     node.gossip.is_cut_off = node.roster.is_cut_off = True

@@ -11,13 +11,13 @@ from collections.abc import AsyncIterator
 import trio
 
 from raftmft import traces
-from raftmft.cluster.discovery import SecretDoor
+from raftmft.cluster.discovery import Discovery
 from raftmft.errors import MemberRemoved, PromisesLost, RaftmftError
 from raftmft.node.app import Node
 from raftmft.node.auto import environment
 from raftmft.node.auto.enrollment import enter
 from raftmft.node.host.datadir import DataDir
-from raftmft.node.host.full_disk import RoomWait, explained
+from raftmft.node.host.full_disk import FullDiskWait, explained
 from raftmft.node.host.logs import LogFile, set_up
 from raftmft.node.host.preflight import keep_capabilities, raise_file_limit
 from raftmft.node.host.restart import start_again
@@ -44,7 +44,7 @@ def run_auto(data_dir_path: str, drain_timeout_s: int | None) -> int:
         raise MemberRemoved("this member was removed from its cluster; started again, it joins anew") from None
 
 
-def run_node(data_dir_path: str, drain_timeout_s: int | None, secret: SecretDoor | None = None) -> int:
+def run_node(data_dir_path: str, drain_timeout_s: int | None, secret: Discovery | None = None) -> int:
     """Runs the member of a data directory until it is told to stop; gives the exit code. Raises RaftmftError for what a
     person must mend, with nothing changed.
     """
@@ -58,7 +58,7 @@ def run_node(data_dir_path: str, drain_timeout_s: int | None, secret: SecretDoor
     log_file = LogFile(data_dir.path / settings.log_file) if settings.log_file else None
     set_up(settings.log_level, settings.log_format, log_file)
     signal.signal(signal.SIGHUP, signal.SIG_IGN)  # a rotation of logs while this node starts must not end it
-    RoomWait(data_dir.path).wait()
+    FullDiskWait(data_dir.path).wait()
     data_dir.pid_file.write_text(f"{os.getpid()}\n")
     try:
         while True:
@@ -86,7 +86,7 @@ def run_node(data_dir_path: str, drain_timeout_s: int | None, secret: SecretDoor
 
 
 def _run_once(data_dir: DataDir, settings: Settings, drain_timeout_s: int | None, log_file: LogFile | None,
-              secret: SecretDoor | None) -> None:
+              secret: Discovery | None) -> None:
     """Runs the member until it is told to stop. PromisesLost: its log is damaged, and nothing was begun."""
     mend(data_dir)
     listeners = open_listeners(settings, data_dir)
@@ -130,7 +130,7 @@ async def _come_back(data_dir: DataDir, settings: Settings, ticket: Ticket) -> b
 
 
 async def _serve(data_dir: DataDir, settings: Settings, listeners: Listeners, drain_timeout_s: int | None,
-                 log_file: LogFile | None, secret: SecretDoor | None) -> None:
+                 log_file: LogFile | None, secret: Discovery | None) -> None:
     # From before the state is opened: a stop while the node starts is a clean one, too.
     with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
         node = Node(data_dir, settings, listeners, None if log_file is None else log_file.fd, secret)

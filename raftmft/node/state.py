@@ -68,7 +68,7 @@ class ReplicatedState:
 
     def manifests_since(self, after: int, limit: int) -> list[tuple[int, Manifest]]:
         """See ContentIndex.manifests_since."""
-        return self.machine.inspection.contents.manifests_since(after, limit)
+        return self.machine.browser.contents.manifests_since(after, limit)
 
     def subscribe(self, subscriber: Subscriber) -> None:
         """Has `subscriber` called with every batch that is applied from now on."""

@@ -13,8 +13,8 @@ from typing import Any, NamedTuple, Protocol
 
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
-from raftmft.files.digests import Checker
-from raftmft.files.handles import Session
+from raftmft.files.digests import DigestService
+from raftmft.files.handles import UserSession
 from raftmft.files.lookup import Lookup
 from raftmft.files.pacing import Pacer
 from raftmft.files.read.content import ChunkReader
@@ -50,7 +50,7 @@ class Client(NamedTuple):
 class Connected(Protocol):
     """What is asked here of a connection (server.py)."""
 
-    session: Session | None
+    session: UserSession | None
 
     @property
     def client(self) -> Client:
@@ -68,7 +68,7 @@ class Connections:
 
     def __init__(self, link: Link, writer: ChunkWriter, reader: ChunkReader, window_chunks: int) -> None:
         self.link, self._writer, self._reader, self._window = link, writer, reader, window_chunks
-        self._checker = Checker(link, reader)
+        self._checker = DigestService(link, reader)
         self._servers: set[Connected] = set()
         self._sessions: dict[int, Connected] = {}
         self._reasons: dict[int, str] = {}
@@ -109,16 +109,16 @@ class Connections:
             number = int(asked.result()["session"])
             self.spawn(self._say_end(number, {"session": number}, "closed"))
 
-    def engine(self, session: Session, channel: Channel, is_clear: asyncio.Event) -> Engine:
+    def engine(self, session: UserSession, channel: Channel, is_clear: asyncio.Event) -> Engine:
         """The engine of a new SFTP channel."""
         return Engine(channel, self._operations(session), self.traffic, is_clear, self.pacer.paces(session.id))
 
-    def copier(self, session: Session, channel: Channel, is_clear: asyncio.Event, command: Command) -> Scp:
+    def copier(self, session: UserSession, channel: Channel, is_clear: asyncio.Event, command: Command) -> Scp:
         """Serves a new channel's scp command."""
         return Scp(channel, is_clear, command, self._operations(session), Lookup(self.link, session),
                    session.user_bytes, self.traffic, self.pacer.paces(session.id))
 
-    def _operations(self, session: Session) -> Operations:
+    def _operations(self, session: UserSession) -> Operations:
         return Operations(self.link, self._writer, self._reader, self._checker, session, self._window, self.traffic)
 
     def spawn(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
@@ -170,7 +170,7 @@ class Connections:
                 self._reasons[server.session.id] = "drained"
             server.disconnect("this server is going down; connect again")
 
-    async def _ends(self, sessions: list[Session], timeout_s: float) -> None:
+    async def _ends(self, sessions: list[UserSession], timeout_s: float) -> None:
         waits = [asyncio.create_task(session.ended.wait()) for session in sessions]
         if waits:
             _, late = await asyncio.wait(waits, timeout=timeout_s)
@@ -194,7 +194,7 @@ class Connections:
                 reported, told = loop.time(), load
                 self.link.notify("load", {"sessions": load[0], **traffic.report()})
 
-    async def _end(self, session: Session, engines: list[asyncio.Task[None]]) -> None:
+    async def _end(self, session: UserSession, engines: list[asyncio.Task[None]]) -> None:
         for result in await asyncio.gather(*engines, return_exceptions=True):
             if isinstance(result, Exception):
                 log.error("session %d: what was open could not be ended", session.id, exc_info=result,

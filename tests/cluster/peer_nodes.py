@@ -17,10 +17,10 @@ from raftmft.cluster.bulk_server import BulkServer
 from raftmft.cluster.certificates import CertificateFiles
 from raftmft.cluster.fetcher import Fetcher
 from raftmft.cluster.forwarding import Forwarding
-from raftmft.cluster.hello import Self
+from raftmft.cluster.hello import LocalIdentity
 from raftmft.cluster.links import PeerLinks
 from raftmft.cluster.listener import PeerListener, open_port
-from raftmft.cluster.local_chunks import ChunkDamaged, Holdings
+from raftmft.cluster.local_chunks import ChunkDamaged, LocalChunks
 from raftmft.cluster.replicator import Replicator
 from raftmft.store.index import ChunkIndex
 from raftmft.store.segments import SegmentReader, SegmentWriter
@@ -39,9 +39,10 @@ def make_files(folder: Path, member: str, authority: certificates.Issued) -> tup
     return files, issued.fingerprint
 
 
-def make_self(folder: Path, member: str, authority: certificates.Issued) -> tuple[Self, str]:
+def make_self(folder: Path, member: str, authority: certificates.Issued) -> tuple[LocalIdentity, str]:
     files, fingerprint = make_files(folder, member, authority)
-    return Self(member, CLUSTER, certificates.server_context(files), certificates.client_context(files)), fingerprint
+    return LocalIdentity(member, CLUSTER, certificates.server_context(files),
+                         certificates.client_context(files)), fingerprint
 
 
 @dataclass
@@ -152,16 +153,16 @@ class Node:
         self.events: list[tuple[str, str]] = []
         self.relayed: list = []
         self.damaged: list = []
-        self.holdings = Holdings(storage)
+        self.local_chunks = LocalChunks(storage)
         self.links = PeerLinks(self.me, self.others, lambda: cluster.directory,
                                on_up=lambda m: self.events.append(("up", m)), on_down=self.on_down)
         self.pool = BulkPool(self.dial_bulk)
         self.forwarding = Forwarding(name, self.pool.chain, lambda m: m in cluster.directory.values())
-        self.server = BulkServer(self.holdings, on_damaged=lambda i: self.damaged.append((name, i)),
+        self.server = BulkServer(self.local_chunks, on_damaged=lambda i: self.damaged.append((name, i)),
                                  forwarding=self.forwarding)
         self.replicator = Replicator(name, self.pool.chain, lambda m: m in self.links.connected(), self.links.hears,
                                      cluster.ranking)
-        self.fetcher = Fetcher(name, self.pool.get, self.holdings, lambda m: m in self.links.connected(),
+        self.fetcher = Fetcher(name, self.pool.get, self.local_chunks, lambda m: m in self.links.connected(),
                                cluster.ranking, on_damaged=lambda m, i: self.damaged.append((m, i)))
         self.listener = PeerListener(self.me, lambda: cluster.directory, on_control=self.links.serve,
                                      on_bulk=self.server.serve, on_relay=self.take_relay)
@@ -188,7 +189,7 @@ class Node:
             with self.scope:
                 async with trio.open_nursery() as nursery:
                     await nursery.start(self.listener.serve, self.listening)
-                    for part in (self.holdings, self.pool, self.replicator, self.links):
+                    for part in (self.local_chunks, self.pool, self.replicator, self.links):
                         await nursery.start(part.run)
                     task_status.started()
         finally:

@@ -12,7 +12,7 @@ from blake3 import blake3
 
 from raftmft.cluster import fetcher, replicator
 from raftmft.cluster.fetcher import Fetcher
-from raftmft.cluster.local_chunks import Holdings
+from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.cluster.replicator import NoSpaceLeft, Replicator
 from raftmft.store.disk import SegmentStore
 from raftmft.store.errors import StoreFull
@@ -101,7 +101,7 @@ async def test_a_full_member_reads_from_others_and_keeps_nothing(tmp_path: objec
         return bytearray(DATA)
 
     store = SegmentStore(str(tmp_path), reserve_bytes=0)
-    one = Fetcher("n1", get, Holdings(store), lambda m: True, lambda i: ALL, has_room=lambda: False)
+    one = Fetcher("n1", get, LocalChunks(store), lambda m: True, lambda i: ALL, has_room=lambda: False)
     with pytest.raises(StoreFull):
         await one.fetch(ID)
     assert await one.read(ID) == DATA and not len(store)

@@ -14,7 +14,7 @@ from peer_nodes import CLUSTER, until
 
 from raftmft.cluster import certificates, hello, succession
 from raftmft.cluster.certificates import CertificateFiles, Issued
-from raftmft.cluster.hello import PeerRefused, Self
+from raftmft.cluster.hello import LocalIdentity, PeerRefused
 from raftmft.cluster.listener import PeerListener, open_port
 from raftmft.cluster.tls import TlsStream
 from raftmft.wire import peer
@@ -42,7 +42,7 @@ class Member:
 
     def load(self) -> None:
         certificates.write_member_files(self.files, AUTHORITY.certificate, self.issued)
-        self.me = Self.load(self.name, CLUSTER, self.files, self.judge)
+        self.me = LocalIdentity.load(self.name, CLUSTER, self.files, self.judge)
 
     def renew(self, times: int = 1, now: datetime = NOW) -> None:
         for _ in range(times):

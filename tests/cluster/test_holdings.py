@@ -10,7 +10,7 @@ import trio.testing
 from blake3 import blake3
 from peer_nodes import MemoryStorage, until
 
-from raftmft.cluster.local_chunks import INLINE_BYTES, ChunkDamaged, Holdings
+from raftmft.cluster.local_chunks import INLINE_BYTES, ChunkDamaged, LocalChunks
 from raftmft.errors import RaftmftError
 from tests.sim.steady import steady_clock  # noqa: F401
 
@@ -22,39 +22,39 @@ def chunk(seed: int, size: int = 1000) -> tuple[bytes, bytes]:
 
 async def test_put_returns_only_once_a_power_cut_would_spare_the_chunk(nursery):
     storage = MemoryStorage()
-    holdings = Holdings(storage)
-    await nursery.start(holdings.run)
+    local_chunks = LocalChunks(storage)
+    await nursery.start(local_chunks.run)
     for seed, size in ((1, 100), (2, INLINE_BYTES * 2)):
         chunk_id, data = chunk(seed, size)
-        await holdings.put(chunk_id, data)
+        await local_chunks.put(chunk_id, data)
         assert chunk_id in storage.survivors()
-        assert await holdings.read(chunk_id) == data
+        assert await local_chunks.read(chunk_id) == data
     syncs = storage.syncs
-    await holdings.put(*chunk(1, 100))  # held and durable: no further sync
+    await local_chunks.put(*chunk(1, 100))  # held and durable: no further sync
     assert storage.syncs == syncs
 
 
 async def test_a_hit_on_a_workers_unsynced_append_waits_for_a_sync_of_its_segment(nursery):
     storage = MemoryStorage()
-    holdings = Holdings(storage)
-    await nursery.start(holdings.run)
+    local_chunks = LocalChunks(storage)
+    await nursery.start(local_chunks.run)
     chunk_id, data = chunk(1)
     storage.append(chunk_id, data, segment="worker-1")
     assert chunk_id not in storage.survivors()
-    await holdings.put(chunk_id, data)
+    await local_chunks.put(chunk_id, data)
     assert chunk_id in storage.survivors() and len(storage.chunks) == 1
 
 
 async def test_a_touch_is_answered_after_a_sync_that_began_later_even_if_the_chunk_is_durable(nursery):
     storage, gate = MemoryStorage(), threading.Semaphore(1)
     storage.before_sync = lambda: gate.acquire(timeout=60)
-    holdings = Holdings(storage)
-    await nursery.start(holdings.run)
+    local_chunks = LocalChunks(storage)
+    await nursery.start(local_chunks.run)
     chunk_id, data = chunk(1)
-    await holdings.put(chunk_id, data)
+    await local_chunks.put(chunk_id, data)
     answers = []
-    assert not holdings.touch(b"n" * 32, answers.append)
-    assert holdings.touch(chunk_id, answers.append)
+    assert not local_chunks.touch(b"n" * 32, answers.append)
+    assert local_chunks.touch(chunk_id, answers.append)
     await trio.testing.wait_all_tasks_blocked()
     assert answers == [] and storage.syncs == 1
     gate.release()
@@ -64,24 +64,24 @@ async def test_a_touch_is_answered_after_a_sync_that_began_later_even_if_the_chu
 
 async def test_what_is_put_again_on_purpose_is_appended_again(nursery):
     storage = MemoryStorage()
-    holdings = Holdings(storage)
-    await nursery.start(holdings.run)
+    local_chunks = LocalChunks(storage)
+    await nursery.start(local_chunks.run)
     for size in (100, INLINE_BYTES * 2):
         chunk_id, data = chunk(1, size)
-        first = await holdings.add(chunk_id, data)
-        assert await holdings.add(chunk_id, data) == first
-        assert (await holdings.add(chunk_id, data, again=True)).offset == first.offset + size
+        first = await local_chunks.add(chunk_id, data)
+        assert await local_chunks.add(chunk_id, data) == first
+        assert (await local_chunks.add(chunk_id, data, again=True)).offset == first.offset + size
 
 
 async def test_one_sync_at_a_time_and_all_that_wait_share_the_next(nursery):
     storage, gate = MemoryStorage(), threading.Semaphore(0)
     storage.before_sync = lambda: gate.acquire(timeout=60)
-    holdings = Holdings(storage)
-    await nursery.start(holdings.run)
+    local_chunks = LocalChunks(storage)
+    await nursery.start(local_chunks.run)
     done = []
 
     async def put(seed):
-        await holdings.put(*chunk(seed))
+        await local_chunks.put(*chunk(seed))
         done.append(seed)
 
     nursery.start_soon(put, 0)
@@ -100,22 +100,22 @@ async def test_one_sync_at_a_time_and_all_that_wait_share_the_next(nursery):
 
 async def test_a_wrong_hash_is_never_stored(nursery):
     storage = MemoryStorage()
-    holdings = Holdings(storage)
+    local_chunks = LocalChunks(storage)
     for size in (1000, INLINE_BYTES * 2):
         with pytest.raises(ChunkDamaged):
-            await holdings.add(b"i" * 32, bytes(size))
+            await local_chunks.add(b"i" * 32, bytes(size))
     assert not storage.chunks
 
 
 async def test_a_failed_sync_fails_all_that_wait_and_stops_the_node():
     storage = MemoryStorage()
     storage.before_sync = lambda: (_ for _ in ()).throw(OSError(5, "I/O error"))
-    holdings = Holdings(storage)
+    local_chunks = LocalChunks(storage)
     refused = []
 
     async def put(seed):
         with pytest.raises(RaftmftError, match="nothing was promised"):
-            await holdings.put(*chunk(seed))
+            await local_chunks.put(*chunk(seed))
         refused.append(seed)
 
     async with trio.open_nursery() as nursery:
@@ -123,21 +123,21 @@ async def test_a_failed_sync_fails_all_that_wait_and_stops_the_node():
         nursery.start_soon(put, 2)
         await until(lambda: len(storage.chunks) == 2)
         with pytest.raises(OSError, match="I/O error"):
-            await holdings.run()
+            await local_chunks.run()
     assert len(refused) == 2
     with pytest.raises(RaftmftError):
-        await holdings.put(*chunk(3))
+        await local_chunks.put(*chunk(3))
     assert not storage.survivors()
 
 
 async def test_a_damaged_copy_is_forgotten_and_never_given(nursery):
     storage = MemoryStorage()
-    holdings = Holdings(storage)
-    await nursery.start(holdings.run)
+    local_chunks = LocalChunks(storage)
+    await nursery.start(local_chunks.run)
     chunk_id, data = chunk(1)
-    await holdings.put(chunk_id, data)
+    await local_chunks.put(chunk_id, data)
     storage.damage(chunk_id)
     with pytest.raises(ChunkDamaged):
-        await holdings.read(chunk_id)
-    assert holdings.find(chunk_id) is None and await holdings.read(chunk_id) is None
-    assert holdings.damaged == 1
+        await local_chunks.read(chunk_id)
+    assert local_chunks.find(chunk_id) is None and await local_chunks.read(chunk_id) is None
+    assert local_chunks.damaged == 1

@@ -14,7 +14,7 @@ from peer_nodes import CLUSTER, cluster_of, make_files
 
 from raftmft.cluster import certificates
 from raftmft.cluster import joining as ways
-from raftmft.cluster.joining import JoinDoor, ask_to_join
+from raftmft.cluster.joining import JoinServer, ask_to_join
 from raftmft.cluster.listener import PeerListener, open_port
 from raftmft.errors import (
     ConfigError,
@@ -59,7 +59,7 @@ async def door(tmp_path, outcomes, asked) -> AsyncIterator[JoinToken]:
         node = cluster.nodes["n1"]
         listener = PeerListener(node.me, lambda: {}, on_control=node.links.serve, on_bulk=node.server.serve,
                                 on_relay=node.take_relay,
-                                join_door=JoinDoor(CLUSTER, files, {joining.JOIN: answer}, lambda: KEY))
+                                join_door=JoinServer(CLUSTER, files, {joining.JOIN: answer}, lambda: KEY))
         listening = open_port("127.0.0.1", 0)
         address = f"127.0.0.1:{listening.getsockname()[1]}"
         async with trio.open_nursery() as nursery:
@@ -112,7 +112,7 @@ async def test_a_genuine_authority_shown_by_an_impostor_is_no_proof(tmp_path):
         genuine = (tmp_path / "door" / "ca.pem").read_bytes()
         certificates.write_file(impostor.authority, genuine)
         listening = open_port("127.0.0.1", 0)
-        false_door = JoinDoor(CLUSTER, impostor, {}, lambda: KEY)
+        false_door = JoinServer(CLUSTER, impostor, {}, lambda: KEY)
         async with trio.open_nursery() as nursery:
             @nursery.start_soon
             async def serve():

@@ -114,7 +114,7 @@ async def test_a_hello_that_contradicts_is_refused(tmp_path, change, reason):
     async with cluster_of(tmp_path, "n1") as cluster:
         me, fingerprint = make_self(tmp_path / "n2", "n2", cluster.authority)
         cluster.directory[fingerprint] = "n2"
-        me = hello.Self(change.get("member", "n2"), change.get("cluster_id", CLUSTER), me.server, me.client)
+        me = hello.LocalIdentity(change.get("member", "n2"), change.get("cluster_id", CLUSTER), me.server, me.client)
         with pytest.raises(PeerRefused, match=reason):
             await hello.dial(me, "n1", cluster.nodes["n1"].address, peer.BULK, lambda: cluster.directory)
 

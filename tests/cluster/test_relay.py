@@ -11,7 +11,7 @@ import trio
 from peer_nodes import until
 
 from raftmft.cluster import relay as relay_module
-from raftmft.cluster.relay import PrefaceGuard, RelayDoor, relay
+from raftmft.cluster.relay import PrefaceGuard, RelayServer, relay
 from raftmft.wire.frames import FrameError
 from raftmft.wire.preface import HEAD_SIZE, LIMIT_MOST_MS, MAGIC
 from tests.sim.steady import GUARD_S, steady_clock  # noqa: F401
@@ -110,7 +110,7 @@ class Target:
         self.guard, self.source = PrefaceGuard(KEY, "n2"), PrefaceGuard(KEY, "n1")
         self.clients: list = []
         self.serve = serve
-        self.door = RelayDoor(self.guard, self.on_client)
+        self.door = RelayServer(self.guard, self.on_client)
 
     async def on_client(self, sock, preface) -> None:
         self.clients.append((preface.address, preface.port))

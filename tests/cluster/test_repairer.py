@@ -11,7 +11,7 @@ from peer_nodes import MemoryStorage, until
 
 from raftmft.cluster import repairer as repairer_module
 from raftmft.cluster.fetcher import Fetcher
-from raftmft.cluster.local_chunks import Holdings
+from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.cluster.repairer import Marker, Repairer
 from raftmft.core.manifest import CHUNK_SIZE, Manifest
 from tests.sim.steady import steady_clock  # noqa: F401
@@ -29,14 +29,14 @@ class World:
         self.last_copies: set[bytes] = set()
         self.owned = lambda chunk_id: True
         self.storage = MemoryStorage()
-        self.holdings = Holdings(self.storage)
-        self.fetcher = Fetcher("n1", self.get, self.holdings, lambda m: True, lambda i: ("n2", "n1"))
+        self.local_chunks = LocalChunks(self.storage)
+        self.fetcher = Fetcher("n1", self.get, self.local_chunks, lambda m: True, lambda i: ("n2", "n1"))
         self.path = folder / "held"
         self.times = {"settle_s": 0.0, "period_s": 0.02, "retry_s": 0.02, **times}
         self.repairer = self.make()
 
     def make(self) -> Repairer:
-        return Repairer(self.since, lambda i: self.owned(i), lambda: self.applied, self.holdings, self.fetcher,
+        return Repairer(self.since, lambda i: self.owned(i), lambda: self.applied, self.local_chunks, self.fetcher,
                         Marker(self.path), placement=lambda: self.placement, copies=self.count_copies, **self.times)
 
     async def count_copies(self, ids: list[bytes]) -> list[int]:
@@ -78,7 +78,7 @@ class World:
 @pytest.fixture
 async def world(tmp_path, nursery):
     world = World(tmp_path)
-    await nursery.start(world.holdings.run)
+    await nursery.start(world.local_chunks.run)
     return world
 
 
@@ -143,8 +143,8 @@ async def test_a_checkpoints_last_chunks_stand_beside_its_index_chunks(world):
 async def test_an_index_chunk_is_looked_through_again_only_if_what_it_names_may_be_missing(world, monkeypatch):
     ids, index_id = world.publish_large(600)
     looked = []
-    find = world.holdings.find
-    monkeypatch.setattr(world.holdings, "find", lambda chunk_id: looked.append(chunk_id) or find(chunk_id))
+    find = world.local_chunks.find
+    monkeypatch.setattr(world.local_chunks, "find", lambda chunk_id: looked.append(chunk_id) or find(chunk_id))
 
     async def looks():
         looked.clear()
@@ -159,7 +159,7 @@ async def test_an_index_chunk_is_looked_through_again_only_if_what_it_names_may_
     assert [await looks() for _ in range(3)] == [True, False, False]
     world.repairer.damaged(ids[7])
     assert [await looks() for _ in range(2)] == [True, False]
-    world.holdings.dropped += 1
+    world.local_chunks.dropped += 1
     assert [await looks() for _ in range(2)] == [True, False]
     world.placement += 1
     assert [await looks() for _ in range(2)] == [True, False]
@@ -286,7 +286,7 @@ async def test_owed_manifests_are_bounded(world, monkeypatch):
 
 async def test_it_runs_by_itself_and_when_kicked(tmp_path, nursery):
     world = World(tmp_path, period_s=3600.0)
-    await nursery.start(world.holdings.run)
+    await nursery.start(world.local_chunks.run)
     first = world.publish_small()
     await nursery.start(world.repairer.run)
     await until(lambda: set(first) <= world.storage.survivors())
@@ -299,7 +299,7 @@ async def test_it_runs_by_itself_and_when_kicked(tmp_path, nursery):
 
 async def test_what_is_missing_is_tried_again_without_being_asked(tmp_path, nursery):
     world = World(tmp_path, period_s=3600.0)
-    await nursery.start(world.holdings.run)
+    await nursery.start(world.local_chunks.run)
     [lost] = world.publish_small()
     data = world.remote.pop(lost)
     await nursery.start(world.repairer.run)
@@ -323,7 +323,7 @@ async def test_what_two_passes_did_not_find_is_given_up_until_somebody_has_it(wo
 def damage(world, chunk_id):
     """The copy here goes bad, and is found to be."""
     world.storage.damage(chunk_id)
-    world.holdings.drop(chunk_id, world.storage.find(chunk_id))
+    world.local_chunks.drop(chunk_id, world.storage.find(chunk_id))
     world.repairer.damaged(chunk_id)
 
 
@@ -339,7 +339,7 @@ async def test_a_damaged_copy_is_replaced_as_soon_as_somebody_has_another(world)
     world.remote[chunk_id] = data
     await world.repairer.look(world.applied)
     assert (world.repairer.missing, world.repairer.held_through) == (0, 2)
-    assert await world.holdings.read(chunk_id) == data and chunk_id in world.storage.survivors()
+    assert await world.local_chunks.read(chunk_id) == data and chunk_id in world.storage.survivors()
 
 
 async def test_a_damaged_copy_that_nobody_has_and_no_file_needs_is_not_missed(world):
@@ -358,7 +358,7 @@ async def test_more_damage_than_is_remembered_is_found_by_the_walk(world, monkey
     for chunk_id in ids:
         damage(world, chunk_id)
     await world.repairer.look(world.applied)
-    assert world.repairer.missing == 0 and all(map(world.holdings.find, ids))
+    assert world.repairer.missing == 0 and all(map(world.local_chunks.find, ids))
 
 
 async def test_what_is_gone_unnoticed_is_found_when_all_is_checked(world, nursery):
@@ -367,7 +367,7 @@ async def test_what_is_gone_unnoticed_is_found_when_all_is_checked(world, nurser
     await until(lambda: world.repairer.held_through == 3)
     del world.storage.chunks[ids[1]]
     await world.repairer.check_all()
-    assert world.holdings.find(ids[1]) is not None and world.repairer.missing == 0
+    assert world.local_chunks.find(ids[1]) is not None and world.repairer.missing == 0
 
 
 async def test_a_full_disk_holds_back_the_marker(world):

@@ -296,7 +296,7 @@ async def test_fetch_asks_in_order_until_somebody_has_it_whole(tmp_path):
         n4.storage.append(chunk_id, data)
         await n1.fetcher.fetch(chunk_id)
         assert await n1.fetcher.read(chunk_id) == data == n1.storage.chunks[chunk_id][1]
-        assert n3.damaged == [("n3", chunk_id)] and n3.holdings.find(chunk_id) is None
+        assert n3.damaged == [("n3", chunk_id)] and n3.local_chunks.find(chunk_id) is None
 
 
 async def test_wrong_bytes_from_a_holder_count_as_none_and_are_reported(tmp_path):
@@ -498,20 +498,20 @@ async def test_with_real_segments_copies_outlive_their_process_and_damage_is_rep
     async with cluster_of(tmp_path, "n1", "n2", "n3", storage=storage) as cluster:
         n1, n2, n3 = cluster.nodes.values()
         for chunk_id, data in chunks:
-            await n1.holdings.put(chunk_id, data)
+            await n1.local_chunks.put(chunk_id, data)
         async with trio.open_nursery() as nursery:
             for chunk_id, _ in chunks:
                 place = n1.storage.find(chunk_id)
                 nursery.start_soon(n1.replicator.put, chunk_id, lambda p=place: n1.storage.reader.read(p),
                                    ("n1", "n2", "n3"), 2)
         for chunk_id, data in chunks:
-            assert await n2.holdings.read(chunk_id) == await n3.holdings.read(chunk_id) == data
+            assert await n2.local_chunks.read(chunk_id) == await n3.local_chunks.read(chunk_id) == data
         damaged, data = chunks[4]
         n2.storage.damage(damaged)
         assert await n1.pool.get("n2", damaged) is None and n2.damaged == [("n2", damaged)]
-        assert n2.holdings.find(damaged) is None
+        assert n2.local_chunks.find(damaged) is None
         assert await n2.fetcher.read(damaged) == data
-        await n2.holdings.durable(n2.holdings.find(damaged))
+        await n2.local_chunks.durable(n2.local_chunks.find(damaged))
     for node in (n1, n2, n3):
         node.storage.writer.close()
         again = SegmentStorage(node.storage.folder, "again")
@@ -529,7 +529,8 @@ async def test_a_workers_unsynced_segment_is_synced_through_the_reader(tmp_path)
         chunk_id, data = chunk()
         n2.storage.index.add(chunk_id, worker.append(chunk_id, data))
         touched: list[str] = []
-        assert n2.holdings.touch(chunk_id, touched.append)
+        assert n2.local_chunks.touch(chunk_id, touched.append)
         await until(lambda: touched == [""])
-        assert n2.storage.writer.unsynced_bytes == 0 and n2.holdings.syncs == 1
-        assert n2.holdings._synced == {n2.holdings.find(chunk_id).segment: n2.holdings.find(chunk_id).offset + MIB}
+        assert n2.storage.writer.unsynced_bytes == 0 and n2.local_chunks.syncs == 1
+        location = n2.local_chunks.find(chunk_id)
+        assert n2.local_chunks._synced == {location.segment: location.offset + MIB}

@@ -9,7 +9,7 @@ from peer_nodes import until
 from test_repairer import World
 
 from raftmft.cluster import repair_backlog as shortfall_module
-from raftmft.cluster.repair_backlog import Shortfall
+from raftmft.cluster.repair_backlog import RepairBacklog
 from raftmft.core.manifest import CHUNK_SIZE
 from tests.sim.steady import steady_clock  # noqa: F401
 
@@ -17,7 +17,7 @@ from tests.sim.steady import steady_clock  # noqa: F401
 @pytest.fixture
 async def world(tmp_path, nursery):
     world = World(tmp_path)
-    await nursery.start(world.holdings.run)
+    await nursery.start(world.local_chunks.run)
     nursery.start_soon(world.repairer.shortfall.run)
     return world
 
@@ -86,7 +86,7 @@ async def test_another_placement_is_counted_anew(world, nursery):
 async def test_a_witness_fetches_nothing_to_count(tmp_path, nursery):
     world = World(tmp_path)
     world.publish_large(10)
-    witness = Shortfall(world.since, lambda i: True, lambda: False, lambda i: False, world.fetcher.read)
+    witness = RepairBacklog(world.since, lambda i: True, lambda: False, lambda i: False, world.fetcher.read)
     witness.begin(0, world.applied)
     nursery.start_soon(witness.run)
     await trio.testing.wait_all_tasks_blocked()

@@ -140,10 +140,10 @@ class World:
 
     def labels(self, position: int) -> list[str]:
         """Describes the references to content at a position."""
-        inspection = self.machine.inspection
-        return [str(inspection.label(reference))
-                for at, manifest in inspection.contents.manifests_since(position - 1, 1) if at == position
-                for reference in inspection.contents.references(at, manifest, 100)]
+        browser = self.machine.browser
+        return [str(browser.label(reference))
+                for at, manifest in browser.contents.manifests_since(position - 1, 1) if at == position
+                for reference in browser.contents.references(at, manifest, 100)]
 
     def kinds(self, **filters: Any) -> list[str]:
         """The kinds of the audit records that fit."""

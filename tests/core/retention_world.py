@@ -61,7 +61,7 @@ class Keeps(Tenants):
 
     def kept(self, where, trash=False):
         """Sizes."""
-        return [row["size"] for row in self.machine.retention.shelves.kept(where, trash=trash, after=0, limit=1000)]
+        return [row["size"] for row in self.machine.retention.trash_store.kept(where, trash=trash, after=0, limit=1000)]
 
     def denied(self, command):
         """It is refused, that is recorded, and nothing else has changed."""

@@ -11,7 +11,7 @@ from raftmft.core.audit import packs
 from raftmft.core.audit.log import FIELDS, AuditLog, ChainBroken, line_of
 from raftmft.core.audit.merkle import climb, leaf_of, salt_of
 from raftmft.core.audit.proofs import draft, prove
-from raftmft.core.audit.query import Wanted
+from raftmft.core.audit.query import AuditQuery
 from raftmft.core.evidence_commands import AuditPack
 from raftmft.core.fs.content_registry import all_contents
 from raftmft.core.machine import database
@@ -52,7 +52,7 @@ def answers(world):
     for given, limit in product((
             {}, {"user": "zoë"}, {"kind": "read_end"}, {"contains": 'Ü "%.csv'}, {"contains": "ü"}, {"before": 30},
             {"contains": "ann"}, {"since": now - 4000, "until": now - 1000}, {"since": now}), (1, 7, 1000)):
-        yield [log.page(Wanted(**given), limit, newest=newest) for newest in (False, True)]
+        yield [log.page(AuditQuery(**given), limit, newest=newest) for newest in (False, True)]
         yield log.search(**given, limit=limit)
     yield [log.query(after_index=index, path='Ü "%.CSV', limit=1) for index in range(log.last_index)]
     yield log.verify()
@@ -99,7 +99,7 @@ def test_sweep_repair_and_survey_know_packs(world):
 def test_a_bad_pack_is_told_by_just_those_answers_that_need_it(world):
     world.chunks[pack(world, 16).content.ids] = packs.encode([b"[1]"] * 16)
     assert world.log.query(user="zoë") and not world.reads
-    assert world.log.page(Wanted(), world.log.count - 16, newest=True)[1]
+    assert world.log.page(AuditQuery(), world.log.count - 16, newest=True)[1]
     for ask in (world.log.query, world.log.search, world.log.verify):
         with pytest.raises(packs.PackUnreadable, match="index 1 to"):
             ask()

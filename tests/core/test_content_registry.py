@@ -22,7 +22,7 @@ def scenes(request):
 
 def walk(machine, limit, between_pages=lambda: None):
     found, after = [], 0
-    while page := machine.inspection.contents.manifests_since(after, limit):
+    while page := machine.browser.contents.manifests_since(after, limit):
         found, after = found + page, page[-1][0]
         between_pages()
     return found
@@ -46,7 +46,7 @@ def test_every_table_with_a_manifest_is_in_the_registry(world, level):
     assert tables_with_manifests(world.machine._db) <= registered, "add a kind to KINDS in core/fs/content_registry.py"
     assert level < LEVELS[-1].number or tables_with_manifests(world.machine._db) == registered
     assert walk(world.machine, 1) == [(version, content(10))]
-    assert world.machine.inspection.contents.totals_outside_quotas() == (0, 0)
+    assert world.machine.browser.contents.totals_outside_quotas() == (0, 0)
 
 
 @pytest.mark.parametrize("scenes", [SEVENTH - 1, SEVENTH], indirect=True)
@@ -54,12 +54,12 @@ def test_each_kind_is_swept_walked_and_described(scenes):
     assert list(scenes.all) == [kind.name for kind in content_registry.KINDS], "a new kind needs a scene"
     for name, scene in scenes.all.items():
         scene(name)
-    machine, inspection = scenes.machine, scenes.machine.inspection
+    machine, browser = scenes.machine, scenes.machine.browser
     wanted = set(referenced(machine._db))
     assert {one.ids for page in content_registry.all_contents(machine._db) for _, one in page} == wanted
     assert {one.ids for _, one in walk(machine, 1)} == wanted and walk(machine, 1) == walk(machine, 1000)
-    shown = {one.kind.name: (one, str(inspection.label(one))) for found in reversed(walk(machine, 1000))
-             for one in inspection.contents.references(*found, limit=10)}
+    shown = {one.kind.name: (one, str(browser.label(one))) for found in reversed(walk(machine, 1000))
+             for one in browser.contents.references(*found, limit=10)}
     key = {name: one.key for name, (one, _) in shown.items()}
     assert {name: label for name, (_, label) in shown.items()} == {
         "file": "/plain/file", "held": f"/scanned/held (held file {key['held']})",
@@ -76,9 +76,9 @@ def test_each_kind_is_swept_walked_and_described(scenes):
 def test_a_held_file_is_described_after_its_directory_is_gone(scenes):
     scenes.held("a")
     scenes.machine._db.execute("UPDATE held SET parent = 999999")
-    inspection = scenes.machine.inspection
-    (one,) = inspection.contents.references(*walk(scenes.machine, 1)[0], limit=10)
-    assert str(inspection.label(one)) == f"/.removed/a (held file {one.key})"
+    browser = scenes.machine.browser
+    (one,) = browser.contents.references(*walk(scenes.machine, 1)[0], limit=10)
+    assert str(browser.label(one)) == f"/.removed/a (held file {one.key})"
 
 
 def test_content_that_changes_its_kind_during_a_walk_is_seen(scenes):
@@ -92,7 +92,7 @@ def test_kept_rows_without_a_raft_index_are_walked_where_they_were_added(scenes)
     db, at = scenes.machine._db, scenes.machine.applied
     clone(db, "kept", 3, version=f"{FIRST_SYNTHETIC_VERSION} + n", ids="randomblob(32)")
     clone(db, "kept", 3, version="-n", ids="randomblob(32)")
-    index = scenes.machine.inspection.contents
+    index = scenes.machine.browser.contents
     assert [position for position, _ in index.manifests_since(at - 1, 1)] == [at] * 6
     assert index.manifests_since(at, 1) == []
 
@@ -108,7 +108,7 @@ def test_kept_rows_without_a_raft_index_are_walked_where_they_were_added(scenes)
 def test_the_cost_of_a_page_does_not_depend_on_the_size_of_a_table(scenes, table, columns):
     for name, scene in scenes.all.items():
         scene(name)
-    db, index, steps = scenes.machine._db, scenes.machine.inspection.contents, []
+    db, index, steps = scenes.machine._db, scenes.machine.browser.contents, []
     clone(db, table, 4000, **columns)
     db.set_progress_handler(lambda: steps.append(1), 100)
     page = index.manifests_since(3000, 4)

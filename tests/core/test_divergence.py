@@ -10,14 +10,22 @@ from machine_world import World, open_machine
 from raftmft.core import commands as c
 from raftmft.core.machine import divergence, state_machine
 from raftmft.core.machine.database import digest
-from raftmft.core.machine.divergence import KEPT_POINTS, MAX_MEMBERS, POINT_EVERY, Claim, Difference, Jury, Pace
+from raftmft.core.machine.divergence import (
+    KEPT_POINTS,
+    MAX_MEMBERS,
+    POINT_EVERY,
+    Claim,
+    Difference,
+    DigestComparison,
+    DigestSchedule,
+)
 from raftmft.core.machine.state_machine import Entry, Machine, open_reader
 
 A, B = b"a" * 32, b"b" * 32
 
 
-def jury(me: str, **claims: bytes) -> Jury:
-    made = Jury(me)
+def comparison(me: str, **claims: bytes) -> DigestComparison:
+    made = DigestComparison(me)
     for member, chain in claims.items():
         made.add(member, Claim(POINT_EVERY, chain))
     return made
@@ -25,26 +33,26 @@ def jury(me: str, **claims: bytes) -> Jury:
 
 # --- who is odd ------------------------------------------------------------------------------------------------------
 def test_equal_claims_are_no_news() -> None:
-    assert jury("a", a=A, b=A, c=A).judge("abc") == []
+    assert comparison("a", a=A, b=A, c=A).judge("abc") == []
 
 
 def test_the_one_that_differs_from_two_of_three_is_odd_and_the_two_say_who() -> None:
     claims = {"a": A, "b": A, "c": B}
-    assert jury("c", **claims).judge("abc") == [Difference(POINT_EVERY, "outcomes", ("a", "b"), ("c",), True)]
+    assert comparison("c", **claims).judge("abc") == [Difference(POINT_EVERY, "outcomes", ("a", "b"), ("c",), True)]
     for me in "ab":
-        made = jury(me, **claims)
+        made = comparison(me, **claims)
         assert made.judge("abc") == [Difference(POINT_EVERY, "outcomes", ("c",), ("a", "b"), False)]
         assert made.judge("abc") == [], "it is told once"
 
 
 @pytest.mark.parametrize("me", list("abcd"))
 def test_of_two_against_two_nobody_is_odd_and_all_say_so(me: str) -> None:
-    (difference,) = jury(me, a=A, b=A, c=B, d=B).judge("abcd")
+    (difference,) = comparison(me, a=A, b=A, c=B, d=B).judge("abcd")
     assert not difference.is_odd and len(difference.differing) == len(difference.agreeing) == 2
 
 
 def test_one_against_one_is_settled_by_the_third() -> None:
-    made = jury("a", a=A, b=B)
+    made = comparison("a", a=A, b=B)
     (difference,) = made.judge("abc")
     assert not difference.is_odd
     made.add("c", Claim(POINT_EVERY, B))
@@ -53,33 +61,33 @@ def test_one_against_one_is_settled_by_the_third() -> None:
 
 
 def test_a_majority_is_one_of_all_voters_not_of_those_heard() -> None:
-    (difference,) = jury("a", a=A, b=B, c=B).judge("abcde")
+    (difference,) = comparison("a", a=A, b=B, c=B).judge("abcde")
     assert not difference.is_odd
-    (difference,) = jury("a", a=A, b=B, c=B, d=B).judge("abcde")
+    (difference,) = comparison("a", a=A, b=B, c=B, d=B).judge("abcde")
     assert difference.is_odd
 
 
 def test_who_does_not_vote_neither_counts_nor_is_excused() -> None:
-    (difference,) = jury("a", a=A, b=A, x=B, y=B, z=B).judge("abc") or [None]
+    (difference,) = comparison("a", a=A, b=A, x=B, y=B, z=B).judge("abc") or [None]
     assert difference is None, "the claims of those who do not vote are dropped"
-    (difference,) = jury("x", x=B, a=A, b=A).judge("abc")
+    (difference,) = comparison("x", x=B, a=A, b=A).judge("abc")
     assert difference.is_odd, "a learner that differs from a majority is the odd one"
 
 
 def test_three_values_of_three_make_nobody_odd() -> None:
-    (difference,) = jury("a", a=A, b=B, c=b"c" * 32).judge("abc")
+    (difference,) = comparison("a", a=A, b=B, c=b"c" * 32).judge("abc")
     assert not difference.is_odd
 
 
 def test_only_the_same_point_is_compared() -> None:
-    made = jury("a", a=A)
+    made = comparison("a", a=A)
     for member in "bc":
         made.add(member, Claim(2 * POINT_EVERY, B))
     assert made.judge("abc") == []
 
 
 def test_rows_are_compared_where_both_have_them() -> None:
-    made = Jury("a")
+    made = DigestComparison("a")
     made.add("a", Claim(POINT_EVERY, A, A))
     made.add("b", Claim(POINT_EVERY, A))
     made.add("c", Claim(POINT_EVERY, A, B))
@@ -91,14 +99,14 @@ def test_rows_are_compared_where_both_have_them() -> None:
 
 
 def test_a_member_that_was_made_anew_takes_its_claim_back() -> None:
-    made = jury("a", a=A, b=A, c=B)
+    made = comparison("a", a=A, b=A, c=B)
     assert made.judge("abc")
     made.add("c", Claim(POINT_EVERY, A))
     assert made.judge("abc") == []
 
 
 def test_what_is_kept_is_bounded() -> None:
-    made = Jury("a")
+    made = DigestComparison("a")
     for at in range(1, 50):
         made.add("a", Claim(at * POINT_EVERY, A))
         made.add("b", Claim(at * POINT_EVERY, B))
@@ -113,7 +121,7 @@ def test_what_is_kept_is_bounded() -> None:
 def test_digests_of_every_row_take_a_fiftieth_of_the_time_and_meet_at_common_points() -> None:
     made: dict[float, set[int]] = {}
     for took_s in (0.01, 1.0, 3.0):
-        pace, now, busy = Pace(), 0.0, 0.0
+        pace, now, busy = DigestSchedule(), 0.0, 0.0
         made[took_s] = set()
         for at in range(1, 2000):
             now += 2.0
@@ -127,7 +135,7 @@ def test_digests_of_every_row_take_a_fiftieth_of_the_time_and_meet_at_common_poi
 
 
 def test_who_catches_up_makes_none_before_the_last_point_that_is_committed() -> None:
-    pace, committed = Pace(), 5 * POINT_EVERY + 7
+    pace, committed = DigestSchedule(), 5 * POINT_EVERY + 7
     assert [at for at in range(1, 7) if pace.is_due(at * POINT_EVERY, committed, 1.0)] == [5, 6]
 
 

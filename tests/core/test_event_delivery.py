@@ -37,7 +37,7 @@ def test_the_next_upload_does_not_follow_the_file_that_a_rule_takes(r, action):
     r.act(1, *action)
     r.publish(r.ann, upload, 2)
     assert r.sizes("f") == {"a": 2}
-    assert [r.machine.inspection.file(target).manifest.size for target in action[1:]] == [1] * len(action[1:])
+    assert [r.machine.browser.file(target).manifest.size for target in action[1:]] == [1] * len(action[1:])
 
 
 def test_what_happens_when_the_target_exists(r):

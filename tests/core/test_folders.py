@@ -120,14 +120,14 @@ def test_a_directory_moves_to_another_folder_under_its_quota_and_the_users_limit
     w.publish(w.bob, upload, 3)
     w.ok(move)
     assert (w.stored("folder f"), w.stored("folder g")) == ((0, 0), (2, 10))
-    assert w.machine.inspection.file("/:g/d/x").manifest.size == 7
+    assert w.machine.browser.file("/:g/d/x").manifest.size == 7
 
 
 def test_administrators_see_the_partials_of_all_users_in_and_below_a_directory(w):
     def listed(where, after=0, limit=10):
-        return [(row.uploader, row.path, row.size) for row in inspection.partials(where, after, limit)]
+        return [(row.uploader, row.path, row.size) for row in browser.partials(where, after, limit)]
 
-    inspection, catalog = w.machine.inspection, w.machine.catalog
+    browser, catalog = w.machine.browser, w.machine.catalog
     w.grant("user ann", "all", at="/in")
     uploads = []
     for session, name, size in ((w.bob, "f/d/big", 100), (w.ann, "in/d/big", 20), (w.ann, "in/top", 3),
@@ -140,9 +140,9 @@ def test_administrators_see_the_partials_of_all_users_in_and_below_a_directory(w
     assert (listed("/:f"), listed("/:f/d"), listed("/:g")) == (in_folder, in_folder[:2], [])
     assert (listed("/ann"), listed("/bob")) == ([("ann", "/ann/own", 4000)], [])
     assert listed("/:f", after=uploads[0], limit=1) == in_folder[1:2]
-    ended, in_progress = inspection.partials("/:f/d", 0, 10)
+    ended, in_progress = browser.partials("/:f/d", 0, 10)
     assert (ended.expires_ms - ended.touched_ms, in_progress.expires_ms) == (24 * 3600 * 1000, None)
-    assert [inspection.partials(where, 0, 10).code for where in ("/:f/d/x", "/:f/none", "/:none", "/nobody")] == [
+    assert [browser.partials(where, 0, 10).code for where in ("/:f/d/x", "/:f/none", "/:none", "/nobody")] == [
         Code.NOT_A_DIRECTORY, Code.NOT_FOUND, Code.NOT_FOUND, Code.NO_USER]
     assert (catalog.partial_bytes("folder", "f"), catalog.partial_bytes("user", "ann")) == (123, 4000)
     assert (catalog.total_partial_bytes(), w.stored("folder f")) == (4123, (1, 130))

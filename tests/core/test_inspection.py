@@ -28,13 +28,13 @@ def test_any_text_is_a_name_or_a_value_error(text: str) -> None:
 
 
 def file(world: World, where: str) -> FileRow:
-    row = world.machine.inspection.file(where)
+    row = world.machine.browser.file(where)
     assert isinstance(row, FileRow), row
     return row
 
 
 def refused(world: World, where: str) -> Code:
-    answer = world.machine.inspection.file(where)
+    answer = world.machine.browser.file(where)
     assert isinstance(answer, Rejection) and "\n" not in answer.text
     return answer.code
 

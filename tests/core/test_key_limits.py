@@ -13,7 +13,7 @@ from raftmft.core.identity.credentials.bans import parse_host
 from raftmft.core.identity.credentials.key_authorization import MAX_KEY_BYTES
 from raftmft.core.identity.credentials.key_restrictions import (
     MAX_SOURCES,
-    Limits,
+    KeyRestrictions,
     admits,
     parse_key_line,
     parse_sources,
@@ -27,14 +27,15 @@ BLOB = base64.b64decode(KEY.split()[1])
 
 
 @pytest.mark.parametrize(("options", "limits"), [
-    ('from="10.0.0.0/8,!10.1.2.3",expiry-time="20270301Z"', Limits(("10.0.0.0/8", "!10.1.2.3/32"), 1803859200000)),
-    ('FROM="192.0.2.*, 2001:DB8::/32",no-pty', Limits(("192.0.2.*", "2001:db8::/32"))),
-    ('expiry-time="202703011830"', Limits((), 1803925800000)),
-    ('expiry-time="20270301183059utc"', Limits((), 1803925859000)),
-    ('expiry-time="19700101"', Limits((), 1)),
-    ("restrict", Limits()), ('no-port-forwarding,command="internal-sftp"', Limits()),
+    ('from="10.0.0.0/8,!10.1.2.3",expiry-time="20270301Z"',
+     KeyRestrictions(("10.0.0.0/8", "!10.1.2.3/32"), 1803859200000)),
+    ('FROM="192.0.2.*, 2001:DB8::/32",no-pty', KeyRestrictions(("192.0.2.*", "2001:db8::/32"))),
+    ('expiry-time="202703011830"', KeyRestrictions((), 1803925800000)),
+    ('expiry-time="20270301183059utc"', KeyRestrictions((), 1803925859000)),
+    ('expiry-time="19700101"', KeyRestrictions((), 1)),
+    ("restrict", KeyRestrictions()), ('no-port-forwarding,command="internal-sftp"', KeyRestrictions()),
 ])
-def test_options_as_in_authorized_keys(options: str, limits: Limits) -> None:
+def test_options_as_in_authorized_keys(options: str, limits: KeyRestrictions) -> None:
     line, _, parsed = parse_key_line(f"{options}  {KEY}\n")
     assert (line, parsed) == (KEY, limits)
 
@@ -72,7 +73,7 @@ def test_patterns_fit_as_openssh_has_it(sources: str, address: str, taken: bool)
 
 def test_limits_beside_a_line_stand_before_its_options() -> None:
     line = with_limits(f"no-pty\t{KEY}\n", "10.0.0.0/8", 1803859200000)
-    assert parse_key_line(line) == (KEY, parse_key_line(KEY)[1], Limits(("10.0.0.0/8",), 1803859200000))
+    assert parse_key_line(line) == (KEY, parse_key_line(KEY)[1], KeyRestrictions(("10.0.0.0/8",), 1803859200000))
     assert with_limits(KEY, None, None) == KEY
     with pytest.raises(Refuse, match="from"):
         parse_key_line(with_limits(KEY, "", None))

@@ -64,7 +64,7 @@ def test_what_are_no_hours_is_refused(text):
 
 def guess(w, times, user="ann", address=HERE):
     w.ok(Guessed(((address, user),) * times))
-    return w.machine.guessing.delay_ms(address, user, w.now_ms)
+    return w.machine.brute_force.delay_ms(address, user, w.now_ms)
 
 
 def test_delays_grow_and_then_a_ban_comes_that_nothing_makes_longer(w):
@@ -100,7 +100,7 @@ def test_an_ipv6_network_is_one_guesser_and_the_table_is_bounded(w, monkeypatch)
     for number in range(20):
         w.now_ms += 1
         guess(w, 1, address=f"192.0.2.{number}:1")
-    assert len(w.machine.guessing.attempts(99)) == 6
+    assert len(w.machine.brute_force.attempts(99)) == 6
 
 
 def test_an_upgraded_cluster_bans_nobody_unasked(world):

@@ -11,14 +11,14 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftmft.core.members.placement import Storing, owners, ranking, write_quorum
+from raftmft.core.members.placement import StorageMember, owners, ranking, write_quorum
 
 chunk_ids = st.binary(min_size=32, max_size=32)
 names = st.text("abcdefnm0123456789", min_size=1, max_size=8)
-member_lists = st.lists(st.builds(Storing, names, st.integers(1, 400)), min_size=1, max_size=8,
+member_lists = st.lists(st.builds(StorageMember, names, st.integers(1, 400)), min_size=1, max_size=8,
                         unique_by=lambda m: m.id)
 zone_names = st.sampled_from(["", "x", "y", "z"])
-zoned_lists = st.lists(st.builds(Storing, names, st.integers(0, 400), zone_names), min_size=1, max_size=9,
+zoned_lists = st.lists(st.builds(StorageMember, names, st.integers(0, 400), zone_names), min_size=1, max_size=9,
                        unique_by=lambda m: m.id)
 RELEASED = "fe676b91b26d968d135ca54fb4ed552a76218953bf8de45bdef23b821f70c2ba"
 """SHA-256 of what the first release answers to the questions of the test that uses it."""
@@ -29,7 +29,7 @@ def many(count):
 
 
 def equal(names):
-    return [Storing(name, 100) for name in names]
+    return [StorageMember(name, 100) for name in names]
 
 
 @given(chunk_ids, member_lists, st.integers(0, 9), st.randoms(use_true_random=False))
@@ -44,7 +44,7 @@ def test_owners_are_the_first_of_a_ranking_that_is_blind_to_order(chunk_id, memb
 
 @given(chunk_ids, member_lists, st.integers(1, 400))
 def test_a_member_more_or_less_changes_no_order_among_the_others(chunk_id, members, weight):
-    with_new = ranking(chunk_id, [*members, Storing("NEW", weight)])
+    with_new = ranking(chunk_id, [*members, StorageMember("NEW", weight)])
     assert tuple(m for m in with_new if m != "NEW") == ranking(chunk_id, members)
 
 
@@ -52,12 +52,12 @@ def test_a_member_more_or_less_changes_no_order_among_the_others(chunk_id, membe
 def test_more_weight_never_loses_a_place(chunk_id, members, data):
     at = data.draw(st.integers(0, len(members) - 1))
     name, weight, _ = members[at]
-    heavier = [*members[:at], Storing(name, weight * 2), *members[at + 1:]]
+    heavier = [*members[:at], StorageMember(name, weight * 2), *members[at + 1:]]
     assert ranking(chunk_id, heavier).index(name) <= ranking(chunk_id, members).index(name)
 
 
 def test_shares_follow_the_weights():
-    members = [Storing("a", 100), Storing("b", 100), Storing("c", 200), Storing("d", 50)]
+    members = [StorageMember("a", 100), StorageMember("b", 100), StorageMember("c", 200), StorageMember("d", 50)]
     count = 20_000
     first = Counter(ranking(i, members)[0] for i in many(count))
     for name, weight, _ in members:
@@ -80,9 +80,9 @@ def test_a_new_member_takes_its_share_and_no_more():
 
 
 def test_weight_nought_owns_nothing_unless_nobody_else_is_left():
-    assert all(ranking(i, [Storing("a", 0), Storing("b", 1)]) == ("b", "a") for i in many(50))
-    assert owners(bytes(32), [Storing("a", 0)], 3) == ("a",)
-    assert owners(bytes(32), [Storing("a", -5), Storing("b", 1)], 1) == ("b",)
+    assert all(ranking(i, [StorageMember("a", 0), StorageMember("b", 1)]) == ("b", "a") for i in many(50))
+    assert owners(bytes(32), [StorageMember("a", 0)], 3) == ("a",)
+    assert owners(bytes(32), [StorageMember("a", -5), StorageMember("b", 1)], 1) == ("b",)
 
 
 def test_no_members_no_owners():
@@ -97,7 +97,7 @@ def test_a_majority_of_the_effective_replicas():
 @given(st.just(None))
 def test_another_process_agrees(_):
     """And this very answer stands for ever: chunks lie where it says."""
-    members = [Storing("n1", 100), Storing("n2", 100), Storing("n3", 250)]
+    members = [StorageMember("n1", 100), StorageMember("n2", 100), StorageMember("n3", 250)]
     here = [ranking(i, members) for i in many(6)]
     code = ("from raftmft.core.members.placement import Storing, ranking\n"
             f"print([ranking(n.to_bytes(32, 'little'), {members!r}) for n in range(6)])")
@@ -107,7 +107,7 @@ def test_another_process_agrees(_):
 
 
 def test_where_no_zone_is_set_chunks_lie_where_the_released_version_puts_them():
-    lists = [[Storing(f"m{n}", 50 + n * 37 % 200) for n in range(count)] for count in range(1, 9)]
+    lists = [[StorageMember(f"m{n}", 50 + n * 37 % 200) for n in range(count)] for count in range(1, 9)]
     answers = repr([ranking(i, members) for members in lists for i in many(100)])
     assert hashlib.sha256(answers.encode()).hexdigest() == RELEASED
 
@@ -130,7 +130,7 @@ def test_no_zone_has_a_second_copy_before_each_has_its_first(chunk_id, members, 
 @given(chunk_ids, zoned_lists, st.integers(1, 9), st.integers(1, 400), zone_names)
 def test_who_comes_takes_one_copy_at_most_and_moves_no_other(chunk_id, members, replicas, weight, zone):
     before = set(owners(chunk_id, members, replicas))
-    after = set(owners(chunk_id, [*members, Storing("NEW", weight, zone)], replicas))
+    after = set(owners(chunk_id, [*members, StorageMember("NEW", weight, zone)], replicas))
     assert after - before <= {"NEW"} and len(before - after) <= 1
 
 
@@ -155,8 +155,8 @@ def copies_of(members, replicas, count=10_000):
 
 
 def test_within_its_zone_each_member_has_its_share_by_weight():
-    members = [Storing("a1", 100, "a"), Storing("a2", 300, "a"), Storing("b1", 100, "b"), Storing("b2", 100, "b"),
-               Storing("c1", 10, "c")]
+    members = [StorageMember("a1", 100, "a"), StorageMember("a2", 300, "a"), StorageMember("b1", 100, "b"),
+               StorageMember("b2", 100, "b"), StorageMember("c1", 10, "c")]
     share = copies_of(members, 3)
     assert share == pytest.approx({"a1": 0.25, "a2": 0.75, "b1": 0.5, "b2": 0.5, "c1": 1.0}, abs=0.02)
     # Fewer copies than zones: a zone has its share by the weight of all its members.
@@ -164,5 +164,5 @@ def test_within_its_zone_each_member_has_its_share_by_weight():
 
 
 def test_two_zones_share_three_copies_evenly():
-    members = [Storing(zone + n, 100, zone) for zone in "ab" for n in "123"]
+    members = [StorageMember(zone + n, 100, zone) for zone in "ab" for n in "123"]
     assert copies_of(members, 3) == pytest.approx({m.id: 0.5 for m in members}, abs=0.02)

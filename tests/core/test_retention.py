@@ -178,7 +178,7 @@ def test_sweep_repair_and_check_know_what_is_kept_until_it_is_purged(w):
     def known():
         with closing(open_reader(w.file)) as reader:
             found = sorted(one.size for page in all_contents(reader) for _, one in page)
-        assert found == [one.size for _, one in w.machine.inspection.contents.manifests_since(0, 9)]
+        assert found == [one.size for _, one in w.machine.browser.contents.manifests_since(0, 9)]
         return found
 
     w.policy(versions=1, trash_s=HOUR)

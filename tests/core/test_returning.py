@@ -74,8 +74,8 @@ def test_who_is_not_taken_back(world: World) -> None:
 
 
 def test_chunks_lie_where_they_lay() -> None:
-    members = [placement.Storing(f"id{number}", 100) for number in range(6)]
-    back = [placement.Storing("id3~new", 100) if member.id == "id3" else member for member in members]
+    members = [placement.StorageMember(f"id{number}", 100) for number in range(6)]
+    back = [placement.StorageMember("id3~new", 100) if member.id == "id3" else member for member in members]
     for number in range(100):
         chunk_id = blake2b(b"%d" % number).digest()[:32]
         before = placement.ranking(chunk_id, members)

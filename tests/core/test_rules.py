@@ -108,7 +108,7 @@ def test_an_event_keeps_its_content_and_leaves_a_newer_file_alone(w):
     assert content(5) in [one for page in all_contents(w.machine._db) for _, one in page]
     act(w, 1, "copy", "/:g/a/b/x")
     act(w, 1, "delete")
-    assert (w.machine.inspection.file("/:g/a/b/x").manifest, w.stat("x")["size"]) == (content(5), 6)
+    assert (w.machine.browser.file("/:g/a/b/x").manifest, w.stat("x")["size"]) == (content(5), 6)
 
 
 def test_a_download_in_part_does_not_have_its_file_deleted(w):

@@ -82,7 +82,7 @@ def test_no_new_name_leads_round_it(w):
 
 
 def test_a_held_file_is_kept_unseen_takes_times_and_a_name_and_is_an_event_when_released(w):
-    good, held = rule(w, hold=True), w.machine.screening.held
+    good, held = rule(w, hold=True), w.machine.inspection.held
     rule(w, "tell", "upload")
     number = hold(w, "a.part")
     w.ok(c.SetStat(w.ann, path("a.part"), c.Attrs(atime=7, mtime=7)))
@@ -91,7 +91,7 @@ def test_a_held_file_is_kept_unseen_takes_times_and_a_name_and_is_an_event_when_
     assert held.own("ann", path("f/a")).entry["mtime"] == 7 and held.own("bob", path("f/a")) is None
     assert (w.names("f"), w.stored("folder f"), w.stored("user ann")) == ([], (1, 20), (0, 0))
     assert [one for page in all_contents(w.machine._db) for _, one in page] == [content(20)]
-    assert w.machine.inspection.contents.manifests_since(0, 9) == [(number, content(20))]
+    assert w.machine.browser.contents.manifests_since(0, 9) == [(number, content(20))]
     assert w.refused(c.OpenRead(w.bob, path("f/a"))) == Code.NOT_FOUND
     assert w.refused(HeldVerdict(number, NONE)) == Code.UNINSPECTED
     assert not w.machine.events.page()
@@ -126,7 +126,7 @@ def test_an_fsync_an_append_and_one_too_many_are_not_held(w, monkeypatch):
 
 
 def test_what_cannot_go_where_its_verdict_says_stays_held(w):
-    good, held = rule(w, hold=True, quarantine="gone"), w.machine.screening.held
+    good, held = rule(w, hold=True, quarantine="gone"), w.machine.inspection.held
     first, second, third = (hold(w, name) for name in "abc")
     w.ok(c.UserSet("ann", quota_bytes=50))
     for verdict, why in ((BAD, "quarantine"), (good, "quota")):

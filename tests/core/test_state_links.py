@@ -227,7 +227,7 @@ def test_a_second_name_shares_everything_and_is_charged_once(world: World, sessi
     assert used(world) == (2, 110)
     world.ok(c.Remove(session, path("g.txt")))
     assert world.stat("d/h")["nlink"] == 1 and used(world) == (2, 110)
-    assert len(world.machine.inspection.contents.manifests_since(0, 9)) == 2, "it is still to be repaired"
+    assert len(world.machine.browser.contents.manifests_since(0, 9)) == 2, "it is still to be repaired"
     world.ok(c.Remove(session, path("d/h")))
     assert used(world) == (1, 10)
 

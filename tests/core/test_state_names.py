@@ -280,14 +280,14 @@ def test_a_read_only_user_changes_nothing(world: World, session: int) -> None:
 # --- catching up -------------------------------------------------------------------------------------------------
 def test_manifests_since_tells_what_a_member_that_was_away_must_get(world: World, session: int) -> None:
     since = world.index
-    assert [m.size for _, m in world.machine.inspection.contents.manifests_since(0, 10)] == [10, 20]
+    assert [m.size for _, m in world.machine.browser.contents.manifests_since(0, 10)] == [10, 20]
     new = world.put(session, "new", 30, seed=9)
     world.put(session, "g.txt", 40)
     world.put(session, "gone", 50)
     world.ok(c.Remove(session, path("gone")))
     world.ok(c.Rename(session, path("new"), path("renamed")))
-    found = world.machine.inspection.contents.manifests_since(since, 10)
+    found = world.machine.browser.contents.manifests_since(since, 10)
     assert [(index, m.size) for index, m in found] == [(new["version"], 30), (world.stat("g.txt")["version"], 40)]
-    assert world.machine.inspection.contents.manifests_since(found[0][0], 10) == found[1:]
-    assert world.machine.inspection.contents.manifests_since(since, 1) == found[:1]
+    assert world.machine.browser.contents.manifests_since(found[0][0], 10) == found[1:]
+    assert world.machine.browser.contents.manifests_since(since, 1) == found[:1]
     assert world.machine.namespace.all_chunk_totals() == (3, 80)

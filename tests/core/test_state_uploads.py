@@ -473,8 +473,8 @@ def test_expiry_goes_on_entry_by_entry_when_there_is_much(world: World, session:
 def test_partials_are_told_to_a_member_that_was_away(world: World, session: int) -> None:
     upload = world.begin(session, "f", truncate=True)["upload"]
     world.checkpoint(session, upload, 100)
-    assert world.machine.inspection.contents.manifests_since(0, 10) == [(world.index, content(100))]
-    assert world.machine.inspection.contents.manifests_since(world.index, 10) == []
+    assert world.machine.browser.contents.manifests_since(0, 10) == [(world.index, content(100))]
+    assert world.machine.browser.contents.manifests_since(world.index, 10) == []
 
 
 # --- quota -------------------------------------------------------------------------------------------------------

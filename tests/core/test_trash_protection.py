@@ -18,7 +18,7 @@ DAY = 24 * HOUR
 
 def trash(w, where="/:f"):
     return sorted((row["path"], row["size"])
-                  for row in w.machine.retention.shelves.kept(where, trash=True, after=0, limit=10_000))
+                  for row in w.machine.retention.trash_store.kept(where, trash=True, after=0, limit=10_000))
 
 
 def discard(w, session, name, size, times=1):

@@ -178,7 +178,7 @@ async def test_a_refusal_is_a_guess_and_an_outage_is_none(site: Site, slapd: Sla
     async with trio.open_nursery() as nursery:
         nursery.start_soon(site.one.run)
         with trio.fail_after(60):
-            while not (attempts := site.machine.guessing.attempts(9)):
+            while not (attempts := site.machine.brute_force.attempts(9)):
                 await trio.sleep(0.01)
         nursery.cancel_scope.cancel()
     assert [attempt[1:3] for attempt in attempts] == [("bert", 1)]

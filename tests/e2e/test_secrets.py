@@ -29,7 +29,7 @@ from raftmft.cluster.certificates import (
     unseal,
     write_member_files,
 )
-from raftmft.cluster.hello import PeerRefused, Self
+from raftmft.cluster.hello import LocalIdentity, PeerRefused
 from raftmft.cluster.keyring import FIRST, KeyRing
 from raftmft.cluster.relay import PrefaceGuard
 from raftmft.cluster.succession import succeed
@@ -103,7 +103,8 @@ class Thief:
 
     def link(self, name: str, files: CertificateFiles | None = None) -> str:
         """Why a control link is refused; "" if it is opened."""
-        me = Self.load(self.seed.me, self.seed.cluster_id, files or self.data_dir.certificates, hello.nobody_else)
+        me = LocalIdentity.load(self.seed.me, self.seed.cluster_id, files or self.data_dir.certificates,
+                                hello.nobody_else)
         theirs = fingerprint_of_pem((self.cluster.folder / name / "keys" / "node.crt").read_bytes())
 
         async def dial() -> str:

@@ -51,7 +51,7 @@ class Destination:
     name: str
     rights: str
     action: str
-    inspection: str = ""
+    browser: str = ""
     """The mode of the folder's inspection rule, if it has one."""
 
 
@@ -181,9 +181,9 @@ class Matrix:
         for destination in destinations:
             run("rule", "add", destination.name, "--on", "upload", "--folder", destination.name, "--attempts", ATTEMPTS,
                 "--do", destination.action + " to=/:delivered/{{user}}/{{key}}{{path}}")
-            if destination.inspection:
+            if destination.browser:
                 run("rule", "add", f"scan-{destination.name}", "--on", "inspect", "--folder", destination.name,
-                    destination.inspection, "--do", f"http url=http://{address}/")
+                    destination.browser, "--do", f"http url=http://{address}/")
         self.cluster.settle()
 
     def configure_push(self, partner: Cluster, cells: list[Cell]) -> None:
@@ -254,7 +254,7 @@ class Matrix:
         arrived = digests(by_path)
         expected_left = {} if cell.destination.action == "move" else arrived
         assert digests(left) == expected_left, f"delivered: {sorted(arrived)}; in the folder: {sorted(digests(left))}"
-        if cell.destination.inspection:
+        if cell.destination.browser:
             inspected = self._inspector.inspected
             assert [path for path, digest in arrived.items() if (cell.user, digest) not in inspected] == []
         return by_path

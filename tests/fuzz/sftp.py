@@ -17,7 +17,7 @@ from unittest import mock
 from raftmft.errors import NoQuorum
 from raftmft.files import copying, handles
 from raftmft.files import session as operations
-from raftmft.files.handles import Session
+from raftmft.files.handles import UserSession
 from raftmft.files.pacing import Pacer
 from raftmft.files.paths import BadPath
 from raftmft.files.session import Buffers
@@ -195,12 +195,12 @@ class House:
                        for n, body in played.replies], played.exit_status)
 
     @asynccontextmanager
-    async def _session(self, nodes: TwoNodes, user: str) -> AsyncIterator[tuple[Session, asyncio.Event]]:
+    async def _session(self, nodes: TwoNodes, user: str) -> AsyncIterator[tuple[UserSession, asyncio.Event]]:
         """Nothing is open when it ends."""
         uid = nodes.world.user(user)
         node = nodes.nodes[0]
         number = nodes.world.login(user, f"id-{node.name}")
-        session = Session(number, user, uid, "192.0.2.1:5000", node.connections.memory.budget())
+        session = UserSession(number, user, uid, "192.0.2.1:5000", node.connections.memory.budget())
         session.user_bytes = session.owner_bytes = b"user"
         node.worker.sessions[number] = user
         is_clear = asyncio.Event()

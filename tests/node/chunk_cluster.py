@@ -20,7 +20,7 @@ from blake3 import blake3
 
 from raftmft.cluster.fetcher import Fetcher
 from raftmft.cluster.hello import PeerUnreachable
-from raftmft.cluster.local_chunks import ChunkDamaged, Holdings
+from raftmft.cluster.local_chunks import ChunkDamaged, LocalChunks
 from raftmft.cluster.repairer import Repairer
 from raftmft.core import commands as c
 from raftmft.core.features import LEVELS
@@ -32,9 +32,9 @@ from raftmft.core.members import placement
 from raftmft.errors import OutcomeUnknown, RaftmftError
 from raftmft.node.chunks.chunks import Chunks
 from raftmft.node.chunks.coverage import Coverage
-from raftmft.node.chunks.dedup import Hits
+from raftmft.node.chunks.dedup import Deduplicator
 from raftmft.node.chunks.inuse import InUse
-from raftmft.node.chunks.locator import Holders
+from raftmft.node.chunks.locator import ChunkLocator
 from raftmft.node.chunks.presence import Presence
 from raftmft.node.chunks.surplus import Surplus
 from raftmft.node.chunks.sweep import Sweeper
@@ -179,7 +179,7 @@ class Cluster:
         return len(self.log)
 
     def _check_copies(self, ids: list[bytes]) -> None:
-        storing = [placement.Storing(m.id, m.weight, m.zone) for m in self.newest.members.list() if m.stores]
+        storing = [placement.StorageMember(m.id, m.weight, m.zone) for m in self.newest.members.list() if m.stores]
         for chunk_id in ids:
             owners = placement.owners(chunk_id, storing, self.replicas)
             if sum(m.name in owners and m.disk.find(chunk_id) is not None for m in self.members) < self.quorum:
@@ -208,29 +208,33 @@ class Member:
         self.outcomes: dict[int, Any] = {}
         self.begun = trio.Event()
         self.state = ReplicatedState(self.machine)
-        self.holdings = Holdings(self.disk)  # type: ignore[arg-type]
+        self.local_chunks = LocalChunks(self.disk)  # type: ignore[arg-type]
         self.fetcher = Fetcher(
-            self.name, self._get, self.holdings, lambda member: self._peer(member).is_up, self._ranked)
+            self.name, self._get, self.local_chunks, lambda member: self._peer(member).is_up, self._ranked)
         self.repairer = Repairer(
             self.state.manifests_since, lambda chunk_id: self.name in self.owners(chunk_id),
-            lambda: self.machine.applied, self.holdings, self.fetcher, self.marker,  # type: ignore[arg-type]
+            lambda: self.machine.applied, self.local_chunks, self.fetcher, self.marker,  # type: ignore[arg-type]
             placement=lambda: self.machine.settings.placement)
         replicas, quorum = self.cluster.replicas, self.cluster.quorum
         coverage = Coverage(
-            self.name, self, self.holdings, self.fetcher, self, self._storing, lambda: replicas,  # type: ignore[arg-type]
+            # type: ignore[arg-type]
+            self.name, self, self.local_chunks, self.fetcher, self, self._storing, lambda: replicas,
             lambda: self.machine.settings.placement, lambda: quorum)
-        hits = Hits(self.name, self, self.holdings, self.fetcher.read, self.state)  # type: ignore[arg-type]
+        hits = Deduplicator(self.name, self, self.local_chunks, self.fetcher.read, self.state)  # type: ignore[arg-type]
         in_use = InUse(self.machine.uploads.is_live, self.machine.namespace.is_current, self.fetcher.read)
-        holders = Holders(self.name, self, self._is_here)
+        holders = ChunkLocator(self.name, self, self._is_here)
         self.presence = Presence(self._is_here, self._others, lambda _: True, holders.who_holds, self.fetcher.read)
         self.chunks = Chunks(
-            self.name, self.disk, self, self.fetcher, self.repairer, self._storing, lambda: replicas,  # type: ignore[arg-type]
+            # type: ignore[arg-type]
+            self.name, self.disk, self, self.fetcher, self.repairer, self._storing, lambda: replicas,
             coverage, lambda: quorum, hits, in_use)
         self.reads = Reads(self.state, self, self.name)  # type: ignore[arg-type]
         self.files = Files(self.state, self, self.chunks, self.reads)  # type: ignore[arg-type]
-        self.surplus = Surplus(self.name, self, self.holdings, self.disk, self.machine.path, self._placed, hits.shares,  # type: ignore[arg-type]
+        self.surplus = Surplus(self.name, self, self.local_chunks, self.disk, self.machine.path, self._placed,
+                               hits.shares,  # type: ignore[arg-type]
                                self.fetcher.read)
-        self.sweeper = Sweeper(self.name, self.state, self, self, self.holdings, self.disk, in_use, self.surplus,  # type: ignore[arg-type]
+        # type: ignore[arg-type]
+        self.sweeper = Sweeper(self.name, self.state, self, self, self.local_chunks, self.disk, in_use, self.surplus,
                                self.fetcher.read)
         self.worker = SimpleNamespace(name="w", sessions={}, addresses={})
         self.cluster.background.start_soon(self._live, self.scope, hits)
@@ -238,11 +242,11 @@ class Member:
         self.apply(self.cluster.append(c.MemberBoot(self.name, b"%d" % self.life, "1.0", LEVELS[-1].number)))
         self.begun.set()
 
-    async def _live(self, scope: trio.CancelScope, hits: Hits) -> None:
+    async def _live(self, scope: trio.CancelScope, hits: Deduplicator) -> None:
         with scope:
             async with trio.open_nursery() as nursery:
                 self.nursery = nursery
-                for part in (self.holdings.run, hits.run, self.repairer.run, self.sweeper.run, self.reads.run):
+                for part in (self.local_chunks.run, hits.run, self.repairer.run, self.sweeper.run, self.reads.run):
                     nursery.start_soon(part)
 
     async def crash(self) -> None:
@@ -305,7 +309,7 @@ class Member:
         peer = self._peer(member)
         if not peer.is_up:
             raise PeerUnreachable(f"{member} is down")
-        data = await peer.holdings.read(chunk_id)
+        data = await peer.local_chunks.read(chunk_id)
         return None if data is None else bytearray(data)
 
     async def put(self, chunk_id: bytes, load: Callable[[], bytes], owners: Iterable[str],
@@ -320,7 +324,7 @@ class Member:
             if not peer.is_up or self.cluster.random.random() < 0.1:
                 return
             try:
-                await peer.holdings.durable(await peer.holdings.add(chunk_id, data, again=True))
+                await peer.local_chunks.durable(await peer.local_chunks.add(chunk_id, data, again=True))
             except RaftmftError:
                 return
             held.append(member)
@@ -338,11 +342,11 @@ class Member:
         return tuple(held)
 
     # --- placement -------------------------------------------------------------------------------
-    def _placed(self) -> tuple[int, list[placement.Storing], int]:
+    def _placed(self) -> tuple[int, list[placement.StorageMember], int]:
         return self.machine.settings.placement, self._storing(), self.cluster.replicas
 
-    def _storing(self) -> list[placement.Storing]:
-        return [placement.Storing(m.id, m.weight, m.zone) for m in self.machine.members.list() if m.stores]
+    def _storing(self) -> list[placement.StorageMember]:
+        return [placement.StorageMember(m.id, m.weight, m.zone) for m in self.machine.members.list() if m.stores]
 
     def owners(self, chunk_id: bytes) -> tuple[str, ...]:
         return placement.owners(chunk_id, self._storing(), self.cluster.replicas)
@@ -352,7 +356,7 @@ class Member:
         return (*placement.ranking(chunk_id, self._storing()), *leaving)
 
     def _is_here(self, chunk_id: bytes) -> bool:
-        return self.holdings.find(chunk_id) is not None
+        return self.local_chunks.find(chunk_id) is not None
 
     def _others(self) -> dict[str, str]:
         return {m.id: m.name for m in self.machine.members.list() if m.id != self.name}

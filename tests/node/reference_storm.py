@@ -127,5 +127,5 @@ class ReferenceStorm:
         return [member for member in self.cluster.members if self.state.members.get(member.name)]
 
     def _owners(self, chunk_id: bytes) -> tuple[str, ...]:
-        storing = [placement.Storing(m.id, m.weight, m.zone) for m in self.state.members.list() if m.stores]
+        storing = [placement.StorageMember(m.id, m.weight, m.zone) for m in self.state.members.list() if m.stores]
         return placement.owners(chunk_id, storing, self.cluster.replicas)

@@ -14,7 +14,7 @@ from api_world import MEMBERS, Client, World
 
 from raftmft.core import commands as c
 from raftmft.core.manifest import CHUNK_SIZE, IDS_PER_INDEX, Manifest
-from raftmft.core.members.placement import Storing
+from raftmft.core.members.placement import StorageMember
 from raftmft.errors import NoQuorum, RaftmftError
 from raftmft.node.admin.admin_tokens import TokensApi
 from raftmft.node.admin.api import ADMIN, Caller, Operation
@@ -67,8 +67,9 @@ class Files:
                 raise RaftmftError("nobody has it")
             return index[chunk_id]
 
-        placing = Placing(MEMBERS, [Storing(member, 100) for member in storing], replicas, frozenset(full))
-        self.client = Client(FilesApi(world.state, world, lambda: placing, who, read).operations())  # type: ignore[arg-type]
+        placing = Placing(MEMBERS, [StorageMember(member, 100) for member in storing], replicas, frozenset(full))
+        # type: ignore[arg-type]
+        self.client = Client(FilesApi(world.state, world, lambda: placing, who, read).operations())
 
     async def show(self, path: str = "/ann/f", **query: Any) -> Any:
         return await self.client.get("/api/v1/file", path=path, **query)
@@ -81,7 +82,8 @@ def put(world: World, manifest: Manifest) -> None:
     world.ok(c.Publish(session, upload, manifest, world.machine.settings.placement, "d1"))
 
 
-OWNED = [i for i in IDS if "id-n3" not in Placing(MEMBERS, [Storing(member, 100) for member in ALL], 2).owners(i)][:2]
+OWNED = [i for i in IDS if "id-n3" not in Placing(MEMBERS, [StorageMember(member, 100) for member in ALL],
+                                                  2).owners(i)][:2]
 """Two chunks that belong to n1 and n2."""
 
 

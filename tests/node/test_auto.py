@@ -7,7 +7,7 @@ from dataclasses import asdict
 import pytest
 import trio
 
-from raftmft.cluster.discovery import TROUBLE, SecretDoor, Standing
+from raftmft.cluster.discovery import TROUBLE, Discovery, DiscoveryReply
 from raftmft.errors import ConfigError
 from raftmft.node.auto.enrollment import enter, why_not_found
 from raftmft.node.auto.environment import read
@@ -16,13 +16,14 @@ from raftmft.wire.frames import FrameError
 
 SECRET = "0123456789abcdef" * 2
 GIVEN = {"RAFTMFT_PEERS": "localhost", "RAFTMFT_JOIN_SECRET": SECRET, "RAFTMFT_SET_NAME": "files-1"}
-ZERO, ONE, TWO = BLANK = [Standing(f"files-{number}", True) for number in range(3)]
+ZERO, ONE, TWO = BLANK = [DiscoveryReply(f"files-{number}", True) for number in range(3)]
 
 
 @pytest.mark.parametrize(("me", "answers", "why"), [
     (ZERO, BLANK, ""), (ONE, BLANK, "files-0 is to make"), (ZERO, [ONE, ONE, ONE], "not there yet: files-2"),
-    (ZERO, [*BLANK, "a fourth does not answer"], "a fourth"), (Standing("files-0", False), [ONE, TWO], "there is a"),
-    (ZERO, [*BLANK, Standing("files-3", False)], "there is a")])
+    (ZERO, [*BLANK, "a fourth does not answer"], "a fourth"),
+    (DiscoveryReply("files-0", False), [ONE, TWO], "there is a"),
+    (ZERO, [*BLANK, DiscoveryReply("files-3", False)], "there is a")])
 def test_only_pod_0_makes_a_cluster_and_only_if_all_say_that_there_is_none(me, answers, why):
     found = why_not_found(me, read(GIVEN).founders, answers)
     assert found.startswith(why) and bool(found) == bool(why)
@@ -34,7 +35,7 @@ async def test_only_the_same_secret_gets_an_answer_however_it_was_saved(nursery,
     door, asked = read(GIVEN | {"RAFTMFT_JOIN_SECRET_FILE": str(tmp_path / "secret")}).door, []
 
     async def standing():
-        asked.append(Standing("files-1", False, "the token"))
+        asked.append(DiscoveryReply("files-1", False, "the token"))
         return asked[-1]
 
     async def serve():
@@ -46,8 +47,8 @@ async def test_only_the_same_secret_gets_an_answer_however_it_was_saved(nursery,
     with socket.create_server(("127.0.0.1", 0)) as listening:
         nursery.start_soon(serve)
         with pytest.raises(FrameError, match="same join secret"):
-            await SecretDoor(SECRET[::-1]).ask(*listening.getsockname())
-        assert [await SecretDoor(SECRET).ask(*listening.getsockname())] == asked
+            await Discovery(SECRET[::-1]).ask(*listening.getsockname())
+        assert [await Discovery(SECRET).ask(*listening.getsockname())] == asked
 
 
 @pytest.mark.parametrize(("name", "value", "said"), [

@@ -21,7 +21,7 @@ from raftmft.store.disk import SegmentStore
 from raftmft.store.writer import SegmentWriter
 
 IDS = [bytes([n]) * 32 for n in range(1, 9)]
-STORING = [placement.Storing(member, 100) for member in "abcd"]
+STORING = [placement.StorageMember(member, 100) for member in "abcd"]
 
 
 def manifest(ids: list[bytes]) -> Manifest:
@@ -38,10 +38,10 @@ class Cluster:
         self.asked: list[list[bytes]] = []
         self.epoch = 7
         links = SimpleNamespace(handle=lambda op, handler: setattr(self, "answer", handler), request=self.request)
-        holdings = SimpleNamespace(find=lambda i: i if i in self.held["a"] else None, durable=self.durable)
+        local_chunks = SimpleNamespace(find=lambda i: i if i in self.held["a"] else None, durable=self.durable)
         fetcher = SimpleNamespace(read=self.read)
         replicator = SimpleNamespace(put=self.put)
-        self.coverage = Coverage("a", links, holdings, fetcher, replicator, lambda: STORING, lambda: 3,  # type: ignore[arg-type]
+        self.coverage = Coverage("a", links, local_chunks, fetcher, replicator, lambda: STORING, lambda: 3,  # type: ignore[arg-type]
                                  lambda: self.epoch, lambda: 2)
 
     async def durable(self, *places: Any) -> None:

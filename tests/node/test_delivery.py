@@ -23,7 +23,7 @@ from raftmft.node.resources.rules import ACTIONS, KINDS
 from raftmft.node.rules import delivery
 from raftmft.node.rules.attempt import Services
 from raftmft.node.rules.inputs import input_steps
-from raftmft.node.rules.scheduler import Watch
+from raftmft.node.rules.scheduler import RuleScheduler
 
 RULES, DAY_MS = "/api/v1/rules", 86_400_000
 
@@ -188,7 +188,7 @@ async def test_one_leader_after_another_tells_once(w):
     driver = SimpleNamespace(status=lambda: SimpleNamespace(role="leader", contacts={}))
     down = {"id-n2": 5.0}
     for days, dead in ((0, {}), (1, down), (1, down), (-9, {}), (4, {}), (4, down), (4, down)):
-        await Watch(w.machine, w, driver, dead.copy, dict).look(NOW_MS + days * DAY_MS)
+        await RuleScheduler(w.machine, w, driver, dead.copy, dict).look(NOW_MS + days * DAY_MS)
     assert [event.facts["detail"] for event in w.machine.events.page()][::-1] == [
         "2023-11-15T05:30:00Z", "the member n2 is down", "the account ann ends at 2023-12-01T00:00:00Z",
         "2023-11-18T05:30:00Z", "the member n2 is down"]
@@ -199,7 +199,8 @@ async def test_the_leader_deletes_expired_tombstones_on_an_idle_cluster(w):
     await rule(w, on=["upload"])
     upload(w, w.login("ann"), b"a", 1)
     w.ok(EventAction(1, 0, "delete"))
-    watch = Watch(w.machine, w, SimpleNamespace(status=lambda: SimpleNamespace(role="leader", contacts={})), dict, dict)
+    watch = RuleScheduler(w.machine, w, SimpleNamespace(status=lambda: SimpleNamespace(role="leader", contacts={})),
+                          dict, dict)
     for after_ms, is_gone in ((20_000, False), (40_000, True)):
         await watch.look(w.machine.now_ms + after_ms)
         assert w.machine.tombstones.is_empty() == is_gone

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from raftmft.core.members.registry import MemberRow
-from raftmft.node.chunks.space import Room
+from raftmft.node.chunks.space import DiskUsage
 from raftmft.node.doctor import doctor, host
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
@@ -32,7 +32,7 @@ async def test_a_host_where_much_is_wrong(tmp_path, monkeypatch, ahead_s, clock)
     monkeypatch.setattr("trio.socket.getaddrinfo", no_address)
     monkeypatch.setattr(host, "TOO_SLOW_MS", 0)
     monkeypatch.setattr(doctor, "HOST_LIMIT_S", 60)
-    monkeypatch.setattr(host, "look_at", lambda *_: Room(1 << 40, 1 << 31, 1 << 30, False))
+    monkeypatch.setattr(host, "look_at", lambda *_: DiskUsage(1 << 40, 1 << 31, 1 << 30, False))
     monkeypatch.setattr(host.resource, "getrlimit", lambda _: (1024, 1024))
     rows = [MemberRow(name, name, "localhost", 1, 1, 2, "", version=name) for name in "ab"]
     parts = SimpleNamespace(members=lambda: rows, has_quorum=lambda: True, handle=lambda *_: None, request=request,

@@ -170,7 +170,7 @@ async def test_the_syslog_receiver_is_carried(cluster: Cluster, tmp_path: Path) 
     await cluster.do("PUT", "/audit/syslog", address="logs.example:6514", ca=authority, format="cef")
     other, text = Cluster(tmp_path / "other"), await cluster.export()
     await other.apply_file(text)
-    assert other.machine.custody.receiver()[1:5] == ("logs.example:6514", authority, b"", "cef")
+    assert other.machine.audit_archive.receiver()[1:5] == ("logs.example:6514", authority, b"", "cef")
     assert (await other.apply_file(text))["changes"] == []
 
 

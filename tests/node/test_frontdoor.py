@@ -18,7 +18,7 @@ import trio.testing
 from raftmft.core.identity.credentials.bans import Address, Network, covers, parse_network
 from raftmft.core.options import Startups
 from raftmft.node.listener import client_listener, early_drop, throttle
-from raftmft.node.listener.client_listener import FrontDoor, format_address
+from raftmft.node.listener.client_listener import ClientListener, format_address
 from raftmft.wire.proxy_header import V2_SIGNATURE
 from tests.sim.steady import GUARD_S, steady_clock  # noqa: F401
 
@@ -74,11 +74,11 @@ LOOPBACK = parse_network("127.0.0.0/8")
 
 
 def make(workers: Any, choose: Any = lambda _: "me", relay: Any = None, draw: Any = lambda: 0.5,
-         **rules: Any) -> FrontDoor:
-    return FrontDoor("me", workers, FakeRules(**rules), choose, relay or no_relay, draw)
+         **rules: Any) -> ClientListener:
+    return ClientListener("me", workers, FakeRules(**rules), choose, relay or no_relay, draw)
 
 
-async def knock(door: FrontDoor, talk: Callable[[trio.SocketStream], Any]) -> Any:
+async def knock(door: ClientListener, talk: Callable[[trio.SocketStream], Any]) -> Any:
     """Connects to the door over real sockets and gives what `talk` does."""
     listener = trio.socket.socket()
     await listener.bind(("127.0.0.1", 0))
@@ -239,7 +239,7 @@ async def test_a_closed_door_says_no_word_to_what_is_relayed_so_that_another_is_
 
 async def test_a_node_without_a_valid_epoch_declines_relayed_connections() -> None:
     workers = FakeWorkers()
-    door = FrontDoor("me", workers, FakeRules(), lambda _: None, no_relay, can_serve=lambda: False)
+    door = ClientListener("me", workers, FakeRules(), lambda _: None, no_relay, can_serve=lambda: False)
     with socket.create_server(("127.0.0.1", 0)) as listening:
         near = socket.create_connection(listening.getsockname())
         far, _ = listening.accept()

@@ -14,11 +14,11 @@ from raftmft.cluster.hello import PeerUnreachable
 from raftmft.core import commands as c
 from raftmft.core.fs.home_content import LEAST_OFFERED
 from raftmft.core.manifest import CHUNK_SIZE, IDS_PER_INDEX, Manifest
-from raftmft.core.members.placement import Storing
+from raftmft.core.members.placement import StorageMember
 from raftmft.errors import RaftmftError
 from raftmft.node.chunks.chunks import Chunks
-from raftmft.node.chunks.dedup import MAX_IDS, OPERATION, Hits
-from raftmft.node.chunks.home_index import SLICE, Homes
+from raftmft.node.chunks.dedup import MAX_IDS, OPERATION, Deduplicator
+from raftmft.node.chunks.home_index import SLICE, HomeIndex
 from raftmft.node.chunks.inuse import InUse
 from tests.core.machine_world import World, content
 
@@ -63,7 +63,7 @@ class Cluster:
         self.gates: dict[str, trio.Event] = {}
         self.indexes: dict[bytes, bytes] = {}
         links = SimpleNamespace(handle=lambda op, handler: setattr(self, "answer", handler), request=self.request)
-        self.hits = Hits("a", links, self, self.read_index, SimpleNamespace(machine=world.machine))  # type: ignore[arg-type]
+        self.hits = Deduplicator("a", links, self, self.read_index, SimpleNamespace(machine=world.machine))  # type: ignore[arg-type]
 
     # holdings
     def find(self, chunk_id: bytes) -> Any:
@@ -205,7 +205,7 @@ async def test_an_offer_counts_under_its_placement_and_less_than_the_full_quorum
         cluster: Cluster) -> None:
     quorum, epoch = 2, 7
     coverage = SimpleNamespace(epoch=lambda: epoch)
-    chunks = Chunks("a", None, None, None, None, lambda: [Storing(o, 1) for o in OWNERS], lambda: 3, coverage,  # type: ignore[arg-type]
+    chunks = Chunks("a", None, None, None, None, lambda: [StorageMember(o, 1) for o in OWNERS], lambda: 3, coverage,  # type: ignore[arg-type]
                     lambda: quorum, cluster.hits,
                     InUse(lambda upload: True, lambda file, version: True, None))  # type: ignore[arg-type]
     cluster.world.put(cluster.world.login("ann"), "file", MIB)
@@ -230,8 +230,8 @@ async def test_an_offer_counts_under_its_placement_and_less_than_the_full_quorum
 
 
 # --- the sets ----------------------------------------------------------------------------------------------------
-def homes_of(world: World, nursery: trio.Nursery, cluster: Cluster, **bounds: int) -> Homes:
-    return Homes(lambda: world.machine.references, world.machine.path, cluster.read_index, **bounds)
+def homes_of(world: World, nursery: trio.Nursery, cluster: Cluster, **bounds: int) -> HomeIndex:
+    return HomeIndex(lambda: world.machine.references, world.machine.path, cluster.read_index, **bounds)
 
 
 @pytest.mark.slow
@@ -304,7 +304,7 @@ async def test_an_upload_waits_for_its_set_and_others_share_the_reading(
         await gate.wait()
         return b"".join(ids_of(64 * MIB, 3)) + b"x" * 32
 
-    homes = Homes(lambda: state.machine.references, state.machine.path, read)
+    homes = HomeIndex(lambda: state.machine.references, state.machine.path, read)
     await nursery.start(homes.run)
     async with trio.open_nursery() as both:
         for _ in range(2):

@@ -10,7 +10,7 @@ import trio
 import trio.testing
 
 from raftmft.core.commands import Login, LoginRefused
-from raftmft.core.identity.credentials.key_authorization import Verdict
+from raftmft.core.identity.credentials.key_authorization import KeyDecision
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.outcome import Code, Outcome
 from raftmft.errors import NoQuorum, OutcomeUnknown
@@ -212,20 +212,20 @@ async def test_refusals_whose_commit_is_unknown_are_not_recorded_twice() -> None
 class Judge:
     """Proofs whose verdict depends on how often the present time was asked for."""
 
-    def __init__(self, epoch: FakeEpoch, *verdicts: Verdict) -> None:
+    def __init__(self, epoch: FakeEpoch, *verdicts: KeyDecision) -> None:
         self.epoch, self.verdicts = epoch, verdicts
 
-    def judge(self, uid: int, name: str, key: bytes, address: str) -> Verdict:
+    def judge(self, uid: int, name: str, key: bytes, address: str) -> KeyDecision:
         assert (uid, name, key, address) == (1000, "anna", b"key", "1.2.3.4:5")
         return self.verdicts[self.epoch.timed_barriers]
 
 
 @pytest.mark.parametrize(("verdicts", "problem", "timed"), [
-    ([Verdict("")], "", 0), ([Verdict("no key of this user")], "no key of this user", 0),
-    ([Verdict("not valid yet", is_timed=True), Verdict("", is_timed=True)], "", 1),
-    ([Verdict("", is_timed=True), Verdict("an expired key", is_timed=True)], "an expired key", 1)])
+    ([KeyDecision("")], "", 0), ([KeyDecision("no key of this user")], "no key of this user", 0),
+    ([KeyDecision("not valid yet", is_timed=True), KeyDecision("", is_timed=True)], "", 1),
+    ([KeyDecision("", is_timed=True), KeyDecision("an expired key", is_timed=True)], "an expired key", 1)])
 async def test_a_key_whose_time_counts_is_judged_by_the_present_one(
-        verdicts: list[Verdict], problem: str, timed: int) -> None:
+        verdicts: list[KeyDecision], problem: str, timed: int) -> None:
     service, epoch = make({"anna": user(uid=1000)})
     service._state.machine.sessions = SimpleNamespace(proofs=Judge(epoch, *verdicts))  # type: ignore[assignment]
     assert await service.offered("anna", b"key", "1.2.3.4:5") == {

@@ -7,7 +7,7 @@ from itertools import product
 
 import pytest
 
-from raftmft.core.members.placement import Storing, owners
+from raftmft.core.members.placement import StorageMember, owners
 from raftmft.core.members.registry import MemberRow
 from raftmft.node.members.zone_tolerance import told, zones
 
@@ -61,7 +61,7 @@ def test_what_is_said_of_content_is_what_the_placement_does(replicas: int) -> No
         places = [f"{zone}{n}" for zone, size in zip("abc", sizes, strict=True) for n in range(size)]
         if len(places) < replicas:
             continue
-        storing = [Storing(place, 100, place[0]) for place in places]
+        storing = [StorageMember(place, 100, place[0]) for place in places]
         held = [owners(n.to_bytes(32, "big"), storing, replicas) for n in range(100)]
         witnesses = [f"W{n}" for n in range(len(places) + 1)]  # so many that votes are no matter
         for zone, why_not in lost(" ".join([*places, *witnesses]), replicas).items():

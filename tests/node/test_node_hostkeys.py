@@ -21,7 +21,7 @@ from raftmft.node.admin.hostkeys import HostKeysApi
 from raftmft.node.keys.hostkeys import LOOK_EVERY_S, HostKeys
 from raftmft.node.keys.sshkeys import join_keys, make_host_keys, make_ssh_key, read_ssh_key, split_keys
 from raftmft.node.keys.vault import HOST_KEY
-from raftmft.node.workers.settings import Briefing
+from raftmft.node.workers.settings import WorkerSettings
 
 CLUSTER_KEY = b"k" * 32
 PASSPHRASE = "open sesame"
@@ -143,7 +143,7 @@ async def test_the_leader_lists_what_the_cluster_was_made_with(cluster: Cluster,
                                 (seal(CLUSTER_KEY, HOST_KEY, join_keys(private for private, _ in keys)),))
     lines, listed = [line for _, line in keys], cluster.machine.host_keys.list
     assert [key.line for key in cluster.keys.list()] == lines and len(listed()) == 1
-    ssh = Briefing(cluster.state, cluster.host_keys, list, SimpleNamespace(live={}))  # type: ignore[arg-type]
+    ssh = WorkerSettings(cluster.state, cluster.host_keys, list, SimpleNamespace(live={}))  # type: ignore[arg-type]
     greeting = ssh.greet(Worker())  # type: ignore[arg-type]
     assert greeting["host_keys"] == [private for private, _ in keys] and not greeting["next_host_keys"]
     cluster.role = "follower"
@@ -179,7 +179,7 @@ class Worker:
     """Remembers what it was told; `trouble` of them fail first."""
 
     def __init__(self, trouble: int = 0) -> None:
-        self.number, self.briefing, self.trouble, self.told, self.link = 1, -1, trouble, list[Any](), self
+        self.number, self.worker_settings, self.trouble, self.told, self.link = 1, -1, trouble, list[Any](), self
 
     async def request(self, op: str, args: dict[str, Any]) -> None:
         await trio.lowlevel.checkpoint()
@@ -200,7 +200,7 @@ async def test_every_worker_hears_of_each_change(cluster: Cluster, autojump_cloc
             raise KeyMissing("not here yet")
         return cluster.host_keys()
 
-    ssh = Briefing(cluster.state, private, list, workers)  # type: ignore[arg-type]
+    ssh = WorkerSettings(cluster.state, private, list, workers)  # type: ignore[arg-type]
     greeted = Worker()
     assert ssh.greet(greeted)["host_keys"] == list(cluster.host_keys().values())  # type: ignore[arg-type]
     workers.live[3] = greeted

@@ -107,7 +107,7 @@ async def group(request: pytest.FixtureRequest, tmp_path: Path, nursery: trio.Nu
 async def until_all_know(group: Group, point: int, *, rows: bool) -> None:
     """Each that runs has every other's claim about `point`."""
     def known(host: Host) -> bool:
-        claims = [host.divergence._jury._claims.get(name, {}).get(point) for name in group.names
+        claims = [host.divergence._comparison._claims.get(name, {}).get(point) for name in group.names
                   if name not in group.cut]
         return all(claim is not None and (claim.rows or not rows) for claim in claims)
 
@@ -120,7 +120,7 @@ async def test_equal_members_go_on(group: Group, caplog: pytest.LogCaptureFixtur
         group.apply(EVERY)
         await until_all_know(group, at * EVERY, rows=at == 1)
     assert not caplog.records and not any(host.ended.is_set() for host in group.hosts.values())
-    claims = group.hosts["m0"].divergence._jury.own()
+    claims = group.hosts["m0"].divergence._comparison.own()
     assert [claim.point for claim in claims] == [EVERY, 2 * EVERY, 3 * EVERY, 4 * EVERY]
 
 
@@ -132,7 +132,7 @@ async def test_who_catches_up_looks_at_its_rows_only_at_the_end(group: Group) ->
     await until_all_know(group, EVERY, rows=False)
     assert late.divergence._pinned is None
     group.apply(EVERY)
-    claims = late.divergence._jury._claims["m2"]
+    claims = late.divergence._comparison._claims["m2"]
     while not claims[2 * EVERY].rows:
         await trio.sleep(0.01)
     assert not claims[EVERY].rows

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 
-from raftmft.node.panel.history import Pulse
+from raftmft.node.panel.history import LoadHistory
 
 
 async def test_a_member_that_knows_no_past_does_not_keep_the_others_from_being_asked() -> None:
@@ -16,10 +16,10 @@ async def test_a_member_that_knows_no_past_does_not_keep_the_others_from_being_a
 
     links = SimpleNamespace(on_message=lambda *_: None, handle=lambda *_: None, connected=lambda: frozenset(pasts),
                             request=request)
-    pulse = Pulse("me", links, lambda: (0, 0, 0, 0), "", lambda: True)
-    await pulse.fetch_past()
+    history = LoadHistory("me", links, lambda: (0, 0, 0, 0), "", lambda: True)
+    await history.fetch_past()
     pasts["old"] = [(600, {"me": [1, 2, 3, 4]})]
-    await pulse.fetch_past()
-    await pulse.fetch_past()
-    assert [values for _, values in pulse.samples] == [{"me": [1, 2, 3, 4]}]
+    await history.fetch_past()
+    await history.fetch_past()
+    assert [values for _, values in history.samples] == [{"me": [1, 2, 3, 4]}]
     assert asked == ["fresh", "old"], "each once"

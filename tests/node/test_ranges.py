@@ -13,7 +13,7 @@ from raftmft.store.format import Location
 from raftmft.store.table import ChunkTable
 
 IDS = [blake3(b"%d" % number).digest() for number in range(1000)]
-STORING = [placement.Storing(name, 100, "") for name in "abcd"]
+STORING = [placement.StorageMember(name, 100, "") for name in "abcd"]
 PLACE = Location("w-000001.seg", 128, 1)
 
 

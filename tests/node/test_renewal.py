@@ -13,8 +13,8 @@ import trio
 from trio.testing import wait_all_tasks_blocked
 
 from raftmft.cluster import certificates as certs
-from raftmft.cluster.hello import Self
-from raftmft.cluster.joining import JoinDoor
+from raftmft.cluster.hello import LocalIdentity
+from raftmft.cluster.joining import JoinServer
 from raftmft.cluster.listener import PeerListener, open_port
 from raftmft.cluster.succession import chain_of, objection
 from raftmft.core import commands as c
@@ -87,13 +87,13 @@ class World:
     async def door(self) -> AsyncIterator[str]:
         files = self.files["a"]
         admitting = Admitting(self.state, self.epoch, files, lambda: KEY, now_ms, lambda _: True)  # type: ignore[arg-type]
-        me = Self("a", CLUSTER, certs.server_context(files), certs.client_context(files))
+        me = LocalIdentity("a", CLUSTER, certs.server_context(files), certs.client_context(files))
 
         async def nobody(*_: Any) -> None:
             raise AssertionError("only the join door is knocked at")
 
         listener = PeerListener(me, lambda: {}, on_control=nobody, on_bulk=nobody, on_relay=nobody,
-                                join_door=JoinDoor(CLUSTER, files, {
+                                join_door=JoinServer(CLUSTER, files, {
                                     joining.RENEW: admitting.renew, joining.RETURN: admitting.take_back}, lambda: KEY))
         listening = open_port("127.0.0.1", 0)
         async with trio.open_nursery() as nursery:

@@ -11,7 +11,7 @@ import pytest
 import trio
 from blake3 import blake3
 
-from raftmft.cluster.local_chunks import Holdings
+from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.node.chunks import scrubber as module
 from raftmft.node.chunks.scrubber import DAY_S, Mark, MarkFile, Round, Scrubber
 from raftmft.store.disk import SegmentStore
@@ -63,9 +63,9 @@ class World:
         self.scrubber = self.make()
 
     def make(self) -> Scrubber:
-        holdings: Any = Holdings(self.store)
+        local_chunks: Any = LocalChunks(self.store)
         repairer: Any = self.repairer
-        return Scrubber(self.store, holdings, repairer, self.folder / "scrub.mark", self.look, lambda: self.now_ms,
+        return Scrubber(self.store, local_chunks, repairer, self.folder / "scrub.mark", self.look, lambda: self.now_ms,
                         self.files_of)
 
     async def files_of(self, ids: Sequence[bytes]) -> dict[bytes, str]:

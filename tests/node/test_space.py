@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from raftmft.coordination.swim import Disk, Load
 from raftmft.node.chunks import space
-from raftmft.node.chunks.space import DiskSpace, Pace, Room, cluster_bytes, files_bytes
+from raftmft.node.chunks.space import DiskSpace, DiskUsage, GrowthRate, cluster_bytes, files_bytes
 from raftmft.store.reserve import floor_bytes, reserve_bytes
 from raftmft.store.space import Usage
 
@@ -24,7 +24,7 @@ class Told(DiskSpace):
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.room_bytes, self.is_stuck, self.syncing = 500 * GIB, False, 0.0
-        monkeypatch.setattr(space, "look_at", lambda *_: Room(
+        monkeypatch.setattr(space, "look_at", lambda *_: DiskUsage(
             1000 * GIB, self.room_bytes + GIB, self.room_bytes, self.is_stuck))
         super().__init__("n3", "/data", 256 << 20, lambda member: None, lambda: self.syncing, lambda: Usage(1, 3))
 
@@ -93,7 +93,7 @@ def test_without_room_for_a_write_quorum_there_is_none() -> None:
 
 
 def test_the_present_pace() -> None:
-    pace = Pace()
+    pace = GrowthRate()
     assert pace.per_s(0.0, 0) == 0
     assert [pace.per_s(float(at), 10 * at) for at in (1, 15, 30, 60)] == [10] * 3 + [0]
 

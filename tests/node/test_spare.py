@@ -14,7 +14,7 @@ from raftmft.node.host import damaged_files
 from raftmft.node.host.damaged_files import set_aside
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
-from raftmft.node.host.spare import Other, SpareKeeper, mend, read_spare, write_spare
+from raftmft.node.host.spare import Other, SpareUpdater, mend, read_spare, write_spare
 from raftmft.node.offline.bootstrap import FirstMember, make_cluster
 from tests.sim.steady import GUARD_S, steady_clock  # noqa: F401
 
@@ -119,7 +119,7 @@ def test_what_is_kept_aside_is_bounded(tmp_path: Path, monkeypatch: pytest.Monke
 def test_the_copy_tells_of_a_new_member_at_once(member: DataDir, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("raftmft.node.host.spare.LOOK_EVERY_S", 3600)
     others = []
-    keeper = SpareKeeper(member, lambda: tuple(others))
+    keeper = SpareUpdater(member, lambda: tuple(others))
 
     async def copied() -> None:
         with trio.fail_after(GUARD_S):

@@ -11,7 +11,7 @@ from api_world import MEMBERS, Client, World
 from raftmft.cluster.links import RequestFailed
 from raftmft.core import commands as c
 from raftmft.core.manifest import CHUNK_SIZE, Manifest
-from raftmft.core.members.placement import Storing
+from raftmft.core.members.placement import StorageMember
 from raftmft.errors import RaftmftError
 from raftmft.node.admin.check import CheckApi
 from raftmft.node.chunks import survey as module
@@ -56,7 +56,7 @@ class Cluster:
         self.repairer: Any = FakeRepairer()
         links: Any = self
         epoch: Any = self.world
-        placing = Placing(MEMBERS, [Storing(member, 100) for member in ALL], 3)
+        placing = Placing(MEMBERS, [StorageMember(member, 100) for member in ALL], 3)
         self.survey = Survey("id-n1", links, self.world.state, self.repairer, lambda: placing, self.who_holds,
                              self.read, lambda chunk_id: ("id-n1", chunk_id) not in self.missing, patience_s=0.3)
         self.client = Client(CheckApi(epoch, self.survey, lambda: MEMBERS, lambda: 7).operations())  # type: ignore[arg-type,return-value]

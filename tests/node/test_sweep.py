@@ -14,7 +14,7 @@ import pytest
 import trio
 import trio.testing
 
-from raftmft.cluster.local_chunks import Holdings
+from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.core.commands import ConfigSet, MemberSet, Publish
 from raftmft.core.fs import content_registry
 from raftmft.core.manifest import Manifest
@@ -188,7 +188,7 @@ async def refuse_is_counted_on_right_after_all_were_asked(cluster: Cluster, clie
 
     owner.sweeper._spare_what_is_used = and_then_offer
     cluster.append(ConfigSet("dedup.scope", "cluster"))
-    await owner.holdings.put(IDS[0], CONTENTS[0])
+    await owner.local_chunks.put(IDS[0], CONTENTS[0])
     assert any(surplus_and_missing(cluster))
     await trio.sleep(SETTLED_S)
     assert answers[0] == {"held": True}
@@ -198,7 +198,7 @@ async def refuse_is_counted_on_right_after_all_were_asked(cluster: Cluster, clie
 RARE = {
     a_publish_comes_after_its_upload_was_given_up: (InUse, "ended", lambda self, upload: self._uploads.pop(upload)),
     an_owner_is_late_to_fetch_its_new_share: (Surplus, "_confirmed", _all_confirm),
-    refuse_is_counted_on_right_after_all_were_asked: (Holdings, "find", lambda self, id_: self._storage.find(id_)),
+    refuse_is_counted_on_right_after_all_were_asked: (LocalChunks, "find", lambda self, id_: self._storage.find(id_)),
 }
 """What hardly any storm brings about, and the mutant that loses content by it."""
 
@@ -239,11 +239,11 @@ def test_garbage_that_a_look_up_saved_is_deleted_later_without_another_entry(tmp
                 nonlocal saved
                 await ask_all(condemned)
                 if trio.current_time() < until:
-                    saved += owner.holdings.find(IDS[0]) is not None
+                    saved += owner.local_chunks.find(IDS[0]) is not None
 
             until = trio.current_time() + 30
             owner.sweeper._spare_what_is_used = and_then_look_up
-            await owner.holdings.put(IDS[0], CONTENTS[0])
+            await owner.local_chunks.put(IDS[0], CONTENTS[0])
             owner.apply(cluster.append(ConfigSet("dedup.scope", "cluster")))
             await trio.sleep(120)
             background.cancel_scope.cancel()
@@ -261,7 +261,7 @@ def test_an_owner_vouches_for_its_copy_only_under_the_same_placement(tmp_path):
         async with trio.open_nursery() as background:
             await cluster.start(background)
             owner = cluster.members[0]
-            await owner.holdings.put(IDS[0], CONTENTS[0])
+            await owner.local_chunks.put(IDS[0], CONTENTS[0])
             epoch = owner.machine.settings.placement
             confirm = owner.handlers["chunks.confirm"]
             assert await confirm("n1", {"ids": IDS[:2], "placement": epoch}) == [True, False]

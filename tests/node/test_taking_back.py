@@ -14,7 +14,7 @@ import trio
 from raftmft.cluster import certificates as certs
 from raftmft.cluster.keyring import FIRST, KeyRing
 from raftmft.core import commands as c
-from raftmft.core.members.placement import Storing
+from raftmft.core.members.placement import StorageMember
 from raftmft.core.members.rejoin import NOT_LISTED
 from raftmft.errors import ConfigError, MemberRemoved, PromisesLost, RaftmftError
 from raftmft.node.chunks.surplus import Surplus
@@ -161,7 +161,7 @@ async def test_what_a_request_must_prove(tmp_path: Path, change: Change, why: st
 
 async def test_a_member_that_is_coming_back_keeps_its_copies(tmp_path: Path) -> None:
     """Until it is joined it owns nothing: then its chunks are strays, and would have to be fetched again."""
-    storing = [Storing("a", 100), Storing("c", 100)]
+    storing = [StorageMember("a", 100), StorageMember("c", 100)]
 
     def looked(*_: object) -> None:
         raise LookupError

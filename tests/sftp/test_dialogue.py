@@ -9,7 +9,7 @@ from typing import Any
 import asyncssh
 import pytest
 
-from raftmft.protocols.ssh.keyboard_interactive import Dialogue
+from raftmft.protocols.ssh.keyboard_interactive import KeyboardInteractive
 from raftmft.protocols.ssh.server import MAX_PASSWORDS, Server
 from tests.sftp.fake_node import FakeNode
 
@@ -96,7 +96,7 @@ def test_an_answer_that_nobody_asked_for_is_a_refusal() -> None:
         raise AssertionError("asked the node")
 
     async def main() -> None:
-        dialogue = Dialogue(nobody, nobody)
+        dialogue = KeyboardInteractive(nobody, nobody)
         assert await dialogue.answered(["anna-secret"]) is False
         dialogue.begin()
         assert await dialogue.answered(["anna-secret", "123456"]) is False

@@ -27,7 +27,7 @@ from raftmft.protocols.ssh.hardening import (
     MAX_DEFERRED,
     MAX_LOGIN_REQUESTS,
     MAX_UNPARSED_BYTES,
-    GuardedConnection,
+    HardenedConnection,
 )
 from raftmft.protocols.ssh.server import MAX_CHANNELS, MAX_PASSWORDS
 from raftmft.protocols.ssh.sftp import packets as p
@@ -143,7 +143,7 @@ def test_what_comes_while_a_packet_waits_for_its_answer_is_not_all_taken_in() ->
 
     async def main() -> None:
         loop = asyncio.get_running_loop()
-        server = GuardedConnection(loop, asyncssh.SSHServerConnectionOptions(
+        server = HardenedConnection(loop, asyncssh.SSHServerConnectionOptions(
             server_factory=Slow, server_host_keys=[asyncssh.generate_private_key("ssh-ed25519")],
             encryption_algs=["aes128-ctr"], mac_algs=["hmac-sha2-256"]))
         listener = await loop.create_server(lambda: server, "127.0.0.1", 0)
@@ -315,7 +315,7 @@ def test_data_for_no_subsystem_ends_the_connection(node: FakeNode) -> None:
 def test_a_host_key_is_not_proven_thousands_of_times() -> None:
     answers: list[bool] = []
     connection = SimpleNamespace(_report_global_response=answers.append)
-    GuardedConnection._process_hostkeys_prove_00_at_openssh_dot_com_global_request(
+    HardenedConnection._process_hostkeys_prove_00_at_openssh_dot_com_global_request(
         connection, SSHPacket(String(bytes(51)) * 1000))  # type: ignore[arg-type]
     assert answers == [False]
 

@@ -7,7 +7,7 @@ import os
 from blake3 import blake3
 
 from raftmft.core.manifest import CHUNK_SIZE
-from raftmft.files.write.dedup import LEAST_OFFERED, MAX_REPEATS, PATIENCE, PROBE_EVERY, Repeats
+from raftmft.files.write.dedup import LEAST_OFFERED, MAX_REPEATS, PATIENCE, PROBE_EVERY, DuplicateChunks
 from raftmft.protocols.ssh.sftp import packets as p
 from tests.sftp.fake_node import FakeNode
 from tests.sftp.raw_client import RawSftp
@@ -15,7 +15,7 @@ from tests.sftp.test_uploads import run
 
 
 def test_offers_go_on_while_they_are_not_in_vain_and_become_rare_when_they_are() -> None:
-    repeats = Repeats()
+    repeats = DuplicateChunks()
     assert not repeats.is_offered(LEAST_OFFERED - 1)
     for _ in range(100):
         assert repeats.is_offered(CHUNK_SIZE)
@@ -34,7 +34,7 @@ def test_offers_go_on_while_they_are_not_in_vain_and_become_rare_when_they_are()
 
 
 def test_only_the_latest_repeats_are_remembered() -> None:
-    repeats = Repeats()
+    repeats = DuplicateChunks()
     ids = [number.to_bytes(32, "big") for number in range(MAX_REPEATS + 1)]
     for chunk_id in ids:
         repeats.acknowledged(chunk_id)

@@ -179,7 +179,7 @@ def test_small_changes_of_files_around_the_second_level(tmp_path: Path, chunks: 
     async def main() -> None:
         async with two_nodes(tmp_path) as (cluster, w, o):
             def depth() -> int:
-                return cluster.world.machine.inspection.contents.manifests_since(0, 9)[0][1].depth
+                return cluster.world.machine.browser.contents.manifests_since(0, 9)[0][1].depth
             last = (chunks - 1) * C
             handle = await w.open_file("f", PUT)
             await w.write(handle, last, b"end")  # a hole of zeros, and a byte or two at its end

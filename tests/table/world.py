@@ -17,7 +17,7 @@ from typing import Any
 from raftmft.core import commands as c
 from raftmft.core.manifest import CHUNK_SIZE, ENCRYPTION_BYTES, Manifest, split_ids
 from raftmft.errors import RaftmftError
-from raftmft.files.handles import Session
+from raftmft.files.handles import UserSession
 from raftmft.files.read.content import ChunkReader
 from raftmft.files.write.chunk_writer import ChunkWriter
 from raftmft.node.chunks.inuse import InUse
@@ -99,7 +99,7 @@ class Node:
     async def login(self, user: str) -> Client:
         """A session, with one SFTP channel."""
         number = self.cluster.world.login(user, f"id-{self.name}")
-        session = Session(number, user, 1000, "192.0.2.1:5000", self.connections.memory.budget())
+        session = UserSession(number, user, 1000, "192.0.2.1:5000", self.connections.memory.budget())
         self.worker.sessions[number] = user
         server: Any = _Server(session)
         self.connections.came(server)
@@ -184,7 +184,7 @@ class Client(RawSftp):
 class _Server:
     """What Connections needs of a connection."""
 
-    def __init__(self, session: Session) -> None:
+    def __init__(self, session: UserSession) -> None:
         self.session, self.engines = session, list[Engine]()
 
 

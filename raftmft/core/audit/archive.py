@@ -27,7 +27,7 @@ class Receiver(NamedTuple):
     error: str
 
 
-class Custody:
+class AuditArchive:
     """Packing and sending leave no audit records: each would be the reason for the next one."""
 
     def __init__(self, state: State, settings: Settings, check_content: Callable[[Manifest, int], None],

@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 
 from raftmft.core.audit.merkle import root_of
 from raftmft.core.audit.packs import Pack, PackUnreadable, ReadChunk, listed, may_hold, unpack
-from raftmft.core.audit.query import END, Record, Wanted
+from raftmft.core.audit.query import END, AuditQuery, Record
 from raftmft.core.state import State
 from raftmft.errors import RaftmftError
 from raftmft.text.display import clipped
@@ -106,7 +106,7 @@ class AuditLog:
         if previous.hex() != self.head:
             raise ChainBroken(last + 1)
 
-    def records(self, wanted: Wanted, *, backward: bool = False) -> Iterator[Record]:
+    def records(self, wanted: AuditQuery, *, backward: bool = False) -> Iterator[Record]:
         """All that fit, oldest first unless `backward`: FIELDS and "hash" (hex). A pack is read when it is reached."""
         if not backward:
             yield from self._from_packs(wanted, backward)
@@ -116,7 +116,7 @@ class AuditLog:
         if backward:
             yield from self._from_packs(wanted, backward)
 
-    def page(self, wanted: Wanted, limit: int, *, newest: bool = False) -> tuple[list[Record], bool]:
+    def page(self, wanted: AuditQuery, limit: int, *, newest: bool = False) -> tuple[list[Record], bool]:
         """As `query`; and whether more records fit, or may."""
         found, more = self._take(wanted, min(limit, MAX_QUERY_RECORDS), backward=newest, whole=not newest)
         return found[::-1] if newest else found, more
@@ -130,7 +130,7 @@ class AuditLog:
         `limit` records, and then the rest of the last one's index, so that `after_index` = the last index continues
         without loss. With `newest` they are the last `limit` that fit, still oldest first.
         """
-        wanted = Wanted(user, kind, rooted(path), after=after_index, since=since_ms or 0,
+        wanted = AuditQuery(user, kind, rooted(path), after=after_index, since=since_ms or 0,
                         until=END if until_ms is None else until_ms)
         return self.page(wanted, limit, newest=newest)[0]
 
@@ -142,7 +142,7 @@ class AuditLog:
         """
         low, high = self._first_at(since)[0], min(before, self._first_at(until)[1])
         start = max(low, high - SEARCH_ENTRIES)
-        wanted = Wanted(user, kind, contains=contains, after=start - 1, before=high, since=since, until=until)
+        wanted = AuditQuery(user, kind, contains=contains, after=start - 1, before=high, since=since, until=until)
         found, more = self._take(wanted, limit, backward=True, whole=True)
         return found, found[-1]["index"] if more else start if start > low else None
 
@@ -166,7 +166,7 @@ class AuditLog:
             return broken.index
         return None
 
-    def _take(self, wanted: Wanted, limit: int, *, backward: bool, whole: bool) -> tuple[list[Record], bool]:
+    def _take(self, wanted: AuditQuery, limit: int, *, backward: bool, whole: bool) -> tuple[list[Record], bool]:
         """`limit` records, and if `whole` the rest of the last one's index; whether more follow."""
         found: list[Record] = []
 
@@ -184,7 +184,7 @@ class AuditLog:
             return found, True
         return found, False
 
-    def _from_packs(self, wanted: Wanted, backward: bool) -> Iterator[Record]:
+    def _from_packs(self, wanted: AuditQuery, backward: bool) -> Iterator[Record]:
         for pack in listed(self._db, "last > ? AND first < ? AND last_ms >= ? AND first_ms < ?", wanted.after,
                            wanted.before, wanted.since, wanted.until, backward=backward):
             if may_hold(self._db, pack, wanted.keys()):

@@ -15,7 +15,7 @@ Record = dict[str, Any]
 
 
 @dataclass(frozen=True, slots=True)
-class Wanted:
+class AuditQuery:
     """All that is given must fit: after < index < before, since <= time < until. `path` is a record's path or target,
     `folder` the shared folder of its target. For `contains`, A to Z are the same as a to z.
     """

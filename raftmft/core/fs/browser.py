@@ -69,7 +69,7 @@ class Label:
         return f"/{self.user}{self.path}" + ("" if self.what == "file" else f" ({self.what})")
 
 
-class Inspection:
+class FileBrowser:
     """Answers for `raftmft file` and `raftmft check`."""
 
     def __init__(self, state: State, namespace: Namespace) -> None:

@@ -15,7 +15,7 @@ from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse, State
 
 
-class Copies:
+class DataCopies:
     """Applies CopyData."""
 
     def __init__(self, state: State, namespace: Namespace, partials: Partials, uploads: Uploads,

@@ -20,7 +20,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from raftmft.core.command import SIXTH
-from raftmft.core.identity.access.permissions import Who
+from raftmft.core.identity.access.permissions import Principal
 from raftmft.core.identity.access.rights import ALL, WRITE
 from raftmft.core.options import TEMPORARY_KEY, Options
 from raftmft.core.settings import Settings
@@ -107,14 +107,14 @@ class FreshUploads:
         return fresh if fresh is not None and fresh.uid == fresh.maker == uid else None
 
     # --- apply ---------------------------------------------------------------------------------------------------
-    def published(self, who: Who, file: int, name: bytes, rights: int) -> None:
+    def published(self, who: Principal, file: int, name: bytes, rights: int) -> None:
         """The file's present content is a fresh upload. Not recorded where no right, rule or policy would ask."""
         if self.is_on and (rights != ALL or self._state.db.execute(
                 "SELECT 1 FROM rules UNION ALL SELECT 1 FROM policies JOIN inodes ON tree = uid WHERE id = ? LIMIT 1",
                 (file,)).fetchone()):
             self._put(file, who.uid, who.session, TEMPORARY_MS if self.is_temporary(name) else FRESH_MS)
 
-    def renamed(self, who: Who, file: int, source: bytes, target: bytes) -> None:
+    def renamed(self, who: Principal, file: int, source: bytes, target: bytes) -> None:
         """A user has renamed the file. The period starts again when it gets its real name."""
         fresh = self.get(file)
         if fresh is None:

@@ -23,7 +23,7 @@ class Published(NamedTuple):
     manifest: Manifest
 
 
-class References:
+class HomeContent:
     """May be used in another thread with a connection of its own (schema.open_reader)."""
 
     def __init__(self, db: sqlite3.Connection) -> None:

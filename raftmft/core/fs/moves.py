@@ -6,8 +6,8 @@ their rights too: so nobody reads, makes or deletes anything by a rename that th
 
 from __future__ import annotations
 
-from raftmft.core.fs.namespace import DIRECTORY, FILE, LINK, Namespace, Spot
-from raftmft.core.identity.access.permissions import Who, charge
+from raftmft.core.fs.namespace import DIRECTORY, FILE, LINK, Namespace, Resolved
+from raftmft.core.identity.access.permissions import Principal, charge
 from raftmft.core.identity.access.rights import DELETE, LIST, MKDIR, OVERWRITE, READ, RENAME, WRITE, need
 from raftmft.core.names import path_text, text_of
 from raftmft.core.outcome import Code
@@ -26,14 +26,14 @@ class Moves:
     def __init__(self, state: State, namespace: Namespace) -> None:
         self._state, self._namespace = state, namespace
 
-    def finishes(self, source: Spot, target: Spot) -> bool:
+    def finishes(self, source: Resolved, target: Resolved) -> bool:
         """Whether a rename gives a file under a temporary or provisional name another name in its directory."""
         fresh = self._namespace.fresh
         return source.kind == FILE and source.parent == target.parent and (fresh.is_temporary(source.name) or (
             fresh.get(source.inode) is not None and fresh.names.is_provisional(source.name)
             and not fresh.is_temporary(target.name)))
 
-    def _is_part_of_upload(self, who: Who, source: Spot, target: Spot) -> bool:
+    def _is_part_of_upload(self, who: Principal, source: Resolved, target: Resolved) -> bool:
         """Whether the right to write is enough for the rename."""
         namespace = self._namespace
         if not source.rights & WRITE:
@@ -43,7 +43,7 @@ class Moves:
         return ((self.finishes(source, target) and namespace.maker(source.inode) == who.uid)
                 or namespace.fresh.may_rename(who.uid, source.inode, target.name, source.rights))
 
-    def check(self, who: Who, source: Spot, target: Spot, *, replace: bool) -> None:
+    def check(self, who: Principal, source: Resolved, target: Resolved, *, replace: bool) -> None:
         """Raises Refuse unless the user may ask for it. Nothing at the source stands for an upload of its own."""
         profile = self._namespace.profiles.of(who.user)
         for spot in (source, target):
@@ -62,7 +62,7 @@ class Moves:
         if source.kind is None and source.tree != target.tree:
             raise Refuse(Code.NOT_FOUND, "only a finished file can be moved to another folder")
 
-    def carry(self, who: Who, source: Spot, target: Spot) -> None:
+    def carry(self, who: Principal, source: Resolved, target: Resolved) -> None:
         """All below the source comes under the target's rule and quota. What it replaces is gone by now."""
         db, profile = self._state.db, self._namespace.profiles.of(who.user)
         rows = db.execute(_BELOW, (source.inode, target.name, MAX_MOVED + 1)).fetchall()
@@ -84,19 +84,19 @@ class Moves:
         sizes = [size for _, _, kind, size, _ in rows if kind == FILE]
         self._namespace.room(who, target.tree).check(sum(sizes), len(sizes))
         self._namespace.directories.check(target.tree, len(rows) - len(sizes))
-        keeping = self._namespace.keeping
+        gate = self._namespace.gate
         # A file that is held for inspection has no name yet: it is not kept, and has no age.
         files = [inode for inode, _, kind, _, names in rows if kind == FILE and names]
-        keeping.leaving(source.tree, lambda: self._paths(source, files))
+        gate.leaving(source.tree, lambda: self._paths(source, files))
         self._state.for_ids("UPDATE inodes SET uid = ?, gid = ? WHERE id IN ({ids})", [row[0] for row in rows],
                             target.tree, who.uid)
-        keeping.arrived_all(files, source.tree, target.tree)
+        gate.arrived_all(files, source.tree, target.tree)
         charge(self._state, source.tree, files=-len(sizes), file_bytes=-sum(sizes))
         charge(self._state, target.tree, files=len(sizes), file_bytes=sum(sizes))
 
-    def _paths(self, source: Spot, files: list[int]) -> list[tuple[int, str]]:
+    def _paths(self, source: Resolved, files: list[int]) -> list[tuple[int, str]]:
         """The paths that these files had in the source's tree."""
-        paths = {source.inode: path_text((*self._namespace.keeping.path_of(source.parent), source.name))}
+        paths = {source.inode: path_text((*self._namespace.gate.path_of(source.parent), source.name))}
         directories = [source.inode] if source.kind == DIRECTORY else []
         while directories:
             parent = directories.pop()

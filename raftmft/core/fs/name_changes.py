@@ -24,13 +24,13 @@ from raftmft.core.fs.namespace import (
     PERMISSION_BITS,
     Namespace,
     Place,
-    Spot,
+    Resolved,
     not_a_directory,
     not_found,
 )
 from raftmft.core.fs.partials import Partials
 from raftmft.core.fs.uploads import Uploads
-from raftmft.core.identity.access.permissions import Who, writer
+from raftmft.core.identity.access.permissions import Principal, writer
 from raftmft.core.identity.access.rights import ATTRIBUTES, DELETE, MKDIR, READ, WRITE, need
 from raftmft.core.names import MAX_PATH_BYTES, path_text, text_of
 from raftmft.core.outcome import Code
@@ -39,7 +39,7 @@ from raftmft.core.state import Refuse, State
 MAX_NAMES_PER_FILE = 65_000
 
 
-class Tree:
+class NameChanges:
     """Applies the commands that change names."""
 
     def __init__(self, state: State, namespace: Namespace, partials: Partials, uploads: Uploads,
@@ -91,7 +91,7 @@ class Tree:
             raise Refuse(Code.PERMISSION, "all names of a file are under one rule of one mount; copy it")
         if source.kind == DIRECTORY:
             raise Refuse(Code.PERMISSION, "a directory has one name only")
-        self._namespace.keeping.check(source.inode)
+        self._namespace.gate.check(source.inode)
         db = self._state.db
         if self._namespace.count_names(source.inode) >= MAX_NAMES_PER_FILE:
             raise Refuse(Code.LIMIT, f"a file has at most {MAX_NAMES_PER_FILE} names")
@@ -193,7 +193,7 @@ class Tree:
             need(rights, ATTRIBUTES)
         kind, size = state.db.execute("SELECT kind, size FROM inodes WHERE id=?", (inode,)).fetchone()
         if kind != DIRECTORY:
-            self._namespace.keeping.check(inode, finisher=who.uid)
+            self._namespace.gate.check(inode, finisher=who.uid)
         check_attrs(command.attrs, uid=who.uid, gid=who.uid)
         if command.attrs.size is not None and (kind != FILE or command.attrs.size != size):
             raise Refuse(Code.INVALID, "a size is changed by opening the file to write")
@@ -207,7 +207,7 @@ class Tree:
         return {}
 
     # --- leaves --------------------------------------------------------------------------------------------------
-    def _is_part_of_upload(self, who: Who, inode: int, rights: int, command: SetStat) -> bool:
+    def _is_part_of_upload(self, who: Principal, inode: int, rights: int, command: SetStat) -> bool:
         """Clients set times and modes after CLOSE, and on the directories that they make. The mode is then ignored."""
         namespace = self._namespace
         if not rights & WRITE:
@@ -217,7 +217,7 @@ class Tree:
             return True
         return namespace.fresh.is_sender(who.uid, inode, rights)
 
-    def _rename_partial(self, command: Rename, who: Who, source: tuple[int, bytes], target: tuple[int, bytes],
+    def _rename_partial(self, command: Rename, who: Principal, source: tuple[int, bytes], target: tuple[int, bytes],
                         is_target_published: bool) -> None:
         # Only what this session is writing: others, of the same user too, rename published names alone.
         uploads = self._uploads.of_session_at(who.session, *source, 0)
@@ -234,7 +234,7 @@ class Tree:
             self._partials.move(who.uid, *source, *target)
         self._uploads.rebind(uploads, *target)
 
-    def _clear_target(self, who: Who, kind: int, target: Spot) -> None:
+    def _clear_target(self, who: Principal, kind: int, target: Resolved) -> None:
         if kind != DIRECTORY:
             if target.kind == DIRECTORY:
                 raise Refuse(Code.IS_A_DIRECTORY, f"{text_of(target.name)} is a directory")
@@ -258,7 +258,7 @@ class Tree:
         self._namespace.add_name(parent, name, inode, kind)
         self._namespace.changed(parent)
 
-    def _free_spot(self, who: Who, path: Path, rights: int) -> Spot:
+    def _free_spot(self, who: Principal, path: Path, rights: int) -> Resolved:
         spot = self._namespace.find(who.user, path, follow=False)
         if not (spot.kind == DIRECTORY and spot.rights):  # `mkdir -p` wants to hear that it exists
             need(spot.rights, rights)
@@ -268,12 +268,12 @@ class Tree:
         self._namespace.directories.check(spot.tree)
         return spot
 
-    def _check_free(self, spot: Spot) -> None:
+    def _check_free(self, spot: Resolved) -> None:
         if spot.kind is not None:
             raise Refuse(Code.EXISTS, f"{text_of(spot.name)} exists")
         self._uploads.check_unheld(spot.parent, spot.name)
 
-    def _place_of_file(self, who: Who, command: SetStat) -> Place:
+    def _place_of_file(self, who: Principal, command: SetStat) -> Place:
         """Where an open file stands now; a removed one is told of by the name it was opened by, if that is known."""
         where = self._namespace.where(command.file, 0, b"")
         if where is not None:
@@ -285,7 +285,7 @@ class Tree:
             raise Refuse(Code.NOT_FOUND, "the file is gone with its folder")
         return Place(path_text(command.path) if row is None else str(row[0]), None, ATTRIBUTES, 0)
 
-    def _open_file(self, who: Who, file: int) -> int:
+    def _open_file(self, who: Principal, file: int) -> int:
         """The file, if this session has it open: else ids could be tried out across homes."""
         row = self._state.db.execute(
             "SELECT 1 FROM opens WHERE session = ?1 AND inode = ?2 UNION ALL "
@@ -294,7 +294,8 @@ class Tree:
             raise Refuse(Code.NOT_FOUND, "the session does not have this file open")
         return file
 
-    def _record(self, kind: str, who: Who, path: Path, *, target: str | None = None, size: int | None = None) -> None:
+    def _record(self, kind: str, who: Principal, path: Path, *, target: str | None = None,
+                size: int | None = None) -> None:
         target = target or self._namespace.view(who.user).label(path)
         self._audit.record(kind, user=who.user, path=path_text(path), target=target, member=who.member,
                            address=who.address, session=who.session, size=size)

@@ -20,14 +20,14 @@ from raftmft.core.commands import Path
 from raftmft.core.fs.directory_limits import DirectoryLimits
 from raftmft.core.fs.fresh_uploads import FreshUploads
 from raftmft.core.identity.access.fields import FOLDER
-from raftmft.core.identity.access.permissions import Room, Who, charge, session_of
+from raftmft.core.identity.access.permissions import Principal, Quota, charge, session_of
 from raftmft.core.identity.access.profiles import Profiles
 from raftmft.core.identity.access.rights import LIST, MAKING, READ, need
 from raftmft.core.identity.access.views import Mount, Rule, View
 from raftmft.core.manifest import Manifest
 from raftmft.core.names import check_path, path_text, text_of
 from raftmft.core.outcome import Code, Rejection
-from raftmft.core.retention.enforcement.gate import Keeping
+from raftmft.core.retention.enforcement.gate import RetentionGate
 from raftmft.core.state import Refuse, State
 
 DIRECTORY, FILE, LINK = 0, 1, 2
@@ -57,7 +57,7 @@ Viewer = str | View
 """A user's name, or what somebody sees."""
 
 
-class Spot(NamedTuple):
+class Resolved(NamedTuple):
     """Where a path leads once links are followed: `name` in the directory `parent`, whose ancestors from the home on,
     itself included, are `chain`; `inode` is 0 and `kind` None if nothing is there. The home itself has no name.
     """
@@ -109,9 +109,9 @@ def entry_of(row: tuple[Any, ...], uid: int) -> Entry:
 class Namespace:
     """Lookup for the handlers, and the read side."""
 
-    def __init__(self, state: State, profiles: Profiles, keeping: Keeping, fresh: FreshUploads,
+    def __init__(self, state: State, profiles: Profiles, gate: RetentionGate, fresh: FreshUploads,
                  directories: DirectoryLimits) -> None:
-        self._state, self.profiles, self.keeping, self.fresh = state, profiles, keeping, fresh
+        self._state, self.profiles, self.gate, self.fresh = state, profiles, gate, fresh
         self.directories = directories
 
     # --- read side -----------------------------------------------------------------------------------------------
@@ -174,7 +174,7 @@ class Namespace:
         except Refuse as refusal:
             return refusal.rejection
 
-    def _stat(self, user: Viewer, path: Path, follow: bool) -> tuple[Spot, Entry | None]:
+    def _stat(self, user: Viewer, path: Path, follow: bool) -> tuple[Resolved, Entry | None]:
         view = self.view(user)
         spot, uid = self.find(view, path, follow=follow), view.uid
         _check_open(view, spot.path)
@@ -224,21 +224,21 @@ class Namespace:
         """Raises Refuse(NO_USER)."""
         return self.profiles.of(user).view if isinstance(user, str) else user
 
-    def room(self, who: Who, tree: int) -> Room:
+    def room(self, who: Principal, tree: int) -> Quota:
         """Of the user's home or of a folder, as it is now."""
         db = self._state.db
         if tree == who.uid:
             quota, *used = db.execute("SELECT quota_bytes, file_bytes + partial_bytes, files FROM users WHERE uid = ?",
                                       (tree,)).fetchone()
-            return Room(quota, self.profiles.of(who.user).own.get("max_files", 0), *used)
+            return Quota(quota, self.profiles.of(who.user).own.get("max_files", 0), *used)
         name, *used = db.execute("SELECT name, file_bytes + partial_bytes, files FROM folders WHERE id = ?",
                                  (tree,)).fetchone()
         terms = self.profiles.catalog.terms(FOLDER, name)
-        return Room(terms.get("quota_bytes", 0), terms.get("max_files", 0), *used)
+        return Quota(terms.get("quota_bytes", 0), terms.get("max_files", 0), *used)
 
-    def room_at(self, session: int, path: Path) -> tuple[Room, bool] | Rejection:
+    def room_at(self, session: int, path: Path) -> tuple[Quota, bool] | Rejection:
         """For statvfs: the room where a path leads, and whether nothing may be changed there."""
-        def ask() -> tuple[Room, bool]:
+        def ask() -> tuple[Quota, bool]:
             who = session_of(self._state, session)
             spot, entry = self._stat(who.user, path, True)
             if entry is None:
@@ -255,7 +255,7 @@ class Namespace:
         return self._state.db.execute(
             "SELECT inode, kind FROM dentries WHERE parent = ? AND name = ?", (parent, name)).fetchone()
 
-    def find(self, user: Viewer, path: Path, *, follow: bool = True) -> Spot:
+    def find(self, user: Viewer, path: Path, *, follow: bool = True) -> Resolved:
         """Where `path` leads. Links on the way are followed; one at the end only if `follow`.
 
         Raises Refuse (BAD_NAME, NAME_TOO_LONG, NOT_FOUND, NOT_A_DIRECTORY, LOOP, PERMISSION); what stands last may be
@@ -314,7 +314,7 @@ class Namespace:
         rule = view.rule(names)
         if any(mount.folder and mount != rule.mount for mount in bounds):
             raise Refuse(Code.PERMISSION, "a link in a shared folder does not lead out of it")
-        return Spot(tuple(names), chain, chain[-1], names[-1] if names else b"", inode, kind, rule)
+        return Resolved(tuple(names), chain, chain[-1], names[-1] if names else b"", inode, kind, rule)
 
     def mount_chain(self, mount: Mount) -> Chain:
         """Returns the directories from a tree's root down to the mounted one. A missing one is VIRTUAL."""
@@ -374,7 +374,7 @@ class Namespace:
 
     def remove_tree(self, root: int) -> None:
         """With all in it. Takes about 4 us for each name. Raises Protected."""
-        self.keeping.removing_tree(root)
+        self.gate.removing_tree(root)
         db, tree = self._state.db, self.tree_of(root)
         inodes = db.execute("WITH RECURSIVE tree(id) AS (SELECT ? UNION ALL SELECT d.inode FROM tree JOIN dentries d "
                             "ON d.parent = tree.id) SELECT id FROM tree", (root,)).fetchall()
@@ -386,15 +386,15 @@ class Namespace:
         """Has a free name lead to an inode."""
         self._state.db.execute("INSERT INTO dentries VALUES (?,?,?,?)", (parent, name, inode, kind))
         if kind == FILE:
-            self.keeping.named(inode, parent, name)
+            self.gate.named(inode, parent, name)
 
     def drop_name(self, parent: int, name: bytes, finisher: int = 0) -> None:
         """Removes a name; what it led to stays. Raises Protected; `finisher` is as for Keeping.check."""
         inode, kind = self.lookup(parent, name) or (0, None)
         if kind == DIRECTORY:
-            self.keeping.check_directory(inode)
+            self.gate.check_directory(inode)
         else:
-            self.keeping.check(inode, finisher=finisher)
+            self.gate.check(inode, finisher=finisher)
         self._state.db.execute("DELETE FROM dentries WHERE parent=? AND name=?", (parent, name))
 
     def count_names(self, inode: int) -> int:
@@ -410,13 +410,13 @@ class Namespace:
         kind, size, nlink, tree = db.execute("SELECT kind, size, nlink, uid FROM inodes WHERE id = ?",
                                              (inode,)).fetchone()
         if finisher:
-            self.keeping.check(inode, finisher=finisher, discards=True)
+            self.gate.check(inode, finisher=finisher, discards=True)
         self.drop_name(parent, name, finisher)
         if nlink > 1:
             db.execute("UPDATE inodes SET nlink = nlink - 1, ctime = ? WHERE id = ?", (self._state.now_s, inode))
             return int(size)
         if kind == FILE:
-            self.keeping.removed(inode, parent, name, restorable=restorable)
+            self.gate.removed(inode, parent, name, restorable=restorable)
             charge(self._state, tree, files=-1, file_bytes=-size)
         # version 0: what no name leads to needs no catching up with.
         db.execute("UPDATE inodes SET nlink = 0, version = 0, ctime = ? WHERE id = ?", (self._state.now_s, inode))

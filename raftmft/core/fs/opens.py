@@ -25,7 +25,7 @@ from raftmft.core.commands import OpenRead, Path, ReadEnd, RecordOpens
 from raftmft.core.fs import downloads
 from raftmft.core.fs.namespace import FILE, Namespace, entry_of, not_found
 from raftmft.core.fs.ranges import Range
-from raftmft.core.identity.access.permissions import Who, reader
+from raftmft.core.identity.access.permissions import Principal, reader
 from raftmft.core.identity.access.rights import READ, need
 from raftmft.core.names import bytes_of, path_text, text_of
 from raftmft.core.options import Options
@@ -73,7 +73,7 @@ class Opens:
         row = self._state.db.execute("SELECT opens_recorded FROM members WHERE id = ?", (member,)).fetchone()
         return 0 if row is None else int(row[0])
 
-    def look(self, session: int, path: Path) -> tuple[dict[str, Any], Who, str] | Rejection:
+    def look(self, session: int, path: Path) -> tuple[dict[str, Any], Principal, str] | Rejection:
         """What an open to read would give now, but for its id; for whom, and the path in full. Nothing is recorded: for
         a member that will (RecordOpens), and only between batches.
         """
@@ -88,7 +88,7 @@ class Opens:
         value, who, path = self._resolve(command.session, command.path)
         return self.pin(who, path, value)
 
-    def pin(self, who: Who, path: str, value: dict[str, Any], outcome: str = "ok") -> dict[str, Any]:
+    def pin(self, who: Principal, path: str, value: dict[str, Any], outcome: str = "ok") -> dict[str, Any]:
         """Records an open of the version in `value`, which is as `describe` gives it. Raises Refuse(LIMIT)."""
         state = self._state
         (count,) = state.db.execute("SELECT count(*) FROM opens WHERE session = ?", (who.session,)).fetchone()
@@ -186,7 +186,7 @@ class Opens:
         return len(rows) == SWEEP_AT_ONCE
 
     # --- leaves --------------------------------------------------------------------------------------------------
-    def _resolve(self, session: int, path: Path) -> tuple[dict[str, Any], Who, str]:
+    def _resolve(self, session: int, path: Path) -> tuple[dict[str, Any], Principal, str]:
         who = reader(self._state, session)
         if not path:
             raise Refuse(Code.IS_A_DIRECTORY, "the home is a directory")
@@ -198,7 +198,7 @@ class Opens:
             raise Refuse(Code.IS_A_DIRECTORY, f"{text_of(spot.name)} is a directory")
         return self.describe(who, spot.inode), who, path_text(spot.path)
 
-    def describe(self, who: Who, file: int) -> dict[str, Any]:
+    def describe(self, who: Principal, file: int) -> dict[str, Any]:
         """The file's present version, as OpenRead's value has it."""
         row = self._state.db.execute(
             "SELECT id, kind, mode, uid, gid, atime, mtime, size, nlink, version, depth, ids, digest "

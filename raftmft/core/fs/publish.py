@@ -10,7 +10,7 @@ from raftmft.core.fs.attributes import check_attrs, columns_of
 from raftmft.core.fs.namespace import DIRECTORY, FILE, Namespace, Place
 from raftmft.core.fs.partials import Partials
 from raftmft.core.fs.uploads import Upload, Uploads
-from raftmft.core.identity.access.permissions import Who, charge, writer
+from raftmft.core.identity.access.permissions import Principal, charge, writer
 from raftmft.core.identity.access.rights import ATTRIBUTES, OVERWRITE, WRITE, need
 from raftmft.core.names import text_of
 from raftmft.core.outcome import Code
@@ -34,7 +34,7 @@ class Publisher:
         self.check(command, who)
         return self.finish(command, who, upload)
 
-    def write(self, command: Publish, who: Who, upload: Upload) -> tuple[int, int, Place]:
+    def write(self, command: Publish, who: Principal, upload: Upload) -> tuple[int, int, Place]:
         """The content is the file's, or Refuse. Gives its id, mtime and place."""
         if command.base not in (0, upload.base) and not (upload.append and upload.file):
             raise Refuse(Code.INVALID, "only what is appended may go to another version than the one that was opened")
@@ -54,7 +54,7 @@ class Publisher:
         self._namespace.fresh.published(who, file, name, place.rights)
         return file, mtime, place
 
-    def finish(self, command: Publish, who: Who, upload: Upload, closed_at: int = 0) -> dict[str, Any]:
+    def finish(self, command: Publish, who: Principal, upload: Upload, closed_at: int = 0) -> dict[str, Any]:
         """Writes and records what has passed `check`: now, or at the Raft index `closed_at`, when it was held."""
         file, mtime, place = self.write(command, who, upload)
         self._uploads.forget(upload.id)
@@ -68,7 +68,7 @@ class Publisher:
             value["mode"] = self._state.db.execute("SELECT mode FROM inodes WHERE id = ?", (file,)).fetchone()[0]
         return value
 
-    def check(self, command: Publish, who: Who) -> None:
+    def check(self, command: Publish, who: Principal) -> None:
         """Raises Refuse if the command is malformed, or of another placement."""
         self._uploads.check_content(command.manifest, command.placement)
         if command.manifest.depth > 1:
@@ -85,7 +85,7 @@ class Publisher:
             raise Refuse(Code.NOT_FOUND, "the file was removed while it was being written")
         return where
 
-    def _file_in_the_way(self, who: Who, upload: Upload) -> int | None:
+    def _file_in_the_way(self, who: Principal, upload: Upload) -> int | None:
         found = self._uploads.find(upload.parent, upload.name)
         if found is None:
             return None
@@ -101,7 +101,7 @@ class Publisher:
         self._namespace.unlink(upload.parent, upload.name, file)
         return None
 
-    def _write_new(self, command: Publish, who: Who, upload: Upload, place: Place) -> tuple[int, int]:
+    def _write_new(self, command: Publish, who: Principal, upload: Upload, place: Place) -> tuple[int, int]:
         manifest, state = command.manifest, self._state
         partial = self._partials.get(who.uid, upload.parent, upload.name)
         need(place.rights, WRITE)
@@ -120,7 +120,8 @@ class Publisher:
         charge(state, place.tree, files=1, file_bytes=manifest.size)
         return file, mtime
 
-    def _write_over(self, command: Publish, who: Who, upload: Upload, file: int, name: bytes, place: Place) -> int:
+    def _write_over(self, command: Publish, who: Principal, upload: Upload, file: int, name: bytes,
+                    place: Place) -> int:
         manifest, state = command.manifest, self._state
         old_size, old_version, mode, atime, maker = state.db.execute(
             "SELECT size, version, mode, atime, gid FROM inodes WHERE id = ?", (file,)).fetchone()
@@ -133,7 +134,7 @@ class Publisher:
         if upload.file and not upload.truncate and old_version != (command.base or upload.base):
             raise Refuse(Code.CONFLICT, f"{text_of(upload.name)} was changed by another session meanwhile")
         self._namespace.room(who, place.tree).check(manifest.size - old_size)
-        self._namespace.keeping.replacing(file, goes_on=is_synced or (is_own and not old_size),
+        self._namespace.gate.replacing(file, goes_on=is_synced or (is_own and not old_size),
                                           finisher=who.uid if is_own else 0, author=who.uid)
         columns = columns_of(command.attrs)
         if not is_new and not place.rights & ATTRIBUTES:

@@ -22,7 +22,7 @@ from raftmft.core.commands import BeginUpload, Checkpoint, EndUpload, Path
 from raftmft.core.features import FIFTH, SECOND
 from raftmft.core.fs.namespace import FILE, FILE_MODE, LINK, PERMISSION_BITS, S_IFREG, Namespace, not_found
 from raftmft.core.fs.partials import Partials
-from raftmft.core.identity.access.permissions import Who, session_of, writer
+from raftmft.core.identity.access.permissions import Principal, session_of, writer
 from raftmft.core.identity.access.rights import OVERWRITE, READ, WRITE, need
 from raftmft.core.manifest import Manifest
 from raftmft.core.names import path_text, text_of
@@ -127,11 +127,11 @@ class Uploads:
                            target=profile.view.label(spot.path))
         return {**value, "most": profile.max_upload_bytes} if profile.max_upload_bytes else value
 
-    def _begin_overwrite(self, command: BeginUpload, who: Who, parent: int, name: bytes, file: int,
+    def _begin_overwrite(self, command: BeginUpload, who: Principal, parent: int, name: bytes, file: int,
                          is_own: bool) -> dict[str, Any]:
         if command.create and command.exclusive:
             raise Refuse(Code.EXISTS, f"{text_of(name)} exists")
-        self._namespace.keeping.check(file, finisher=who.uid if is_own else 0, discards=True)
+        self._namespace.gate.check(file, finisher=who.uid if is_own else 0, discards=True)
         mode, size, depth, ids, digest, version, mtime = self._state.db.execute(
             "SELECT mode, size, depth, ids, digest, version, mtime FROM inodes WHERE id = ?", (file,)).fetchone()
         if command.truncate:
@@ -140,7 +140,7 @@ class Uploads:
                              content=Manifest(size, depth, ids), digest=digest)
         return {**value, "mtime": mtime}
 
-    def _begin_new(self, command: BeginUpload, who: Who, parent: int, name: bytes) -> dict[str, Any]:
+    def _begin_new(self, command: BeginUpload, who: Principal, parent: int, name: bytes) -> dict[str, Any]:
         partial = self._partials.get(who.uid, parent, name)
         # What a session is writing is there for it, even if none of it is a prefix yet.
         is_exclusive = command.create and command.exclusive
@@ -165,7 +165,7 @@ class Uploads:
             self._partials.drop(who.uid, parent, name)
         return self._insert(command, who, parent, name, mode=mode, content=Manifest(0))
 
-    def _insert(self, command: BeginUpload, who: Who, parent: int, name: bytes, *, mode: int, content: Manifest,
+    def _insert(self, command: BeginUpload, who: Principal, parent: int, name: bytes, *, mode: int, content: Manifest,
                 file: int = 0, base: int = 0, digest: str = "", is_partial: bool = False) -> dict[str, Any]:
         upload = self._state.index
         self._state.db.execute(
@@ -217,7 +217,7 @@ class Uploads:
         return {}
 
     # --- for other handlers --------------------------------------------------------------------------------------
-    def end_session(self, who: Who) -> None:
+    def end_session(self, who: Principal) -> None:
         """Ends all uploads of a session that ends; their checkpoints stay as partials."""
         rows = self._state.db.execute(
             f"SELECT {_COLUMNS} FROM uploads WHERE session = ? ORDER BY id", (who.session,)).fetchall()
@@ -315,7 +315,7 @@ class Uploads:
         self._state.db.executemany("UPDATE uploads SET parent = ?, name = ? WHERE id = ? AND file = 0",
                                    [(parent, name, upload) for upload in uploads])
 
-    def _end(self, upload: Upload, who: Who, *, keep: bool) -> None:
+    def _end(self, upload: Upload, who: Principal, *, keep: bool) -> None:
         self.forget(upload.id)
         if upload.file:
             self._namespace.forget_if_unused(upload.file)

@@ -25,7 +25,7 @@ MAX_ROWS = 50_000
 """Of each table; those that would end first give way."""
 
 
-class Guessing:
+class BruteForceProtection:
     """Applies Guessed; `delay_ms` is for the node that is about to check a password."""
 
     def __init__(self, state: State, catalog: Catalog, options: Options, bans: Bans) -> None:

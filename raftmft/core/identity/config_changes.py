@@ -41,7 +41,7 @@ from raftmft.text.display import clipped, counted
 _OF_ACCOUNT = {*COLUMNS, "keys"}
 
 
-class Arranging:
+class ConfigChanges:
     """Applies Arrange and PasswordChange. `set_option` applies ConfigSet."""
 
     def __init__(self, state: State, namespace: Namespace, users: Users, managers: Managers, staging: Staging,
@@ -75,7 +75,7 @@ class Arranging:
         if change.kind not in (USER, FOLDER) or not self._catalog.has(change.kind, change.name):
             return 0
         tree = self._namespace.tree_of(self._root(change.kind, change.name))
-        policy = self._namespace.keeping.policies.get(tree)
+        policy = self._namespace.gate.policies.get(tree)
         return (self._catalog.stored(change.kind, change.name)[0] + self._namespace.directories.count(tree)
                 + (policy.kept_files if policy else 0))
 
@@ -89,7 +89,7 @@ class Arranging:
         self._catalog.require(kind, name)
         self._check_empty(kind, name, bool(fields.get("force")))
         root, sessions = self._root(kind, name), []
-        self._namespace.keeping.check_removal(root)
+        self._namespace.gate.check_removal(root)
         if kind == USER:
             sessions = self._users.write(name, {"enabled": False}, is_new=False)
         else:
@@ -205,7 +205,7 @@ class Arranging:
             tree = self._namespace.tree_of(self._root(kind, name))
             if files := self._catalog.stored(kind, name)[0]:
                 raise Refuse(Code.CONFLICT, not_empty(kind, name, files))
-            if files := self._namespace.keeping.restorable_count(tree):
+            if files := self._namespace.gate.restorable_count(tree):
                 raise Refuse(Code.CONFLICT, not_empty(kind, name, files, "recently expired file"))
 
     def _remove(self, kind: str, name: str, force: bool, actor: str) -> None:

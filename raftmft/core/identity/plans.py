@@ -27,7 +27,7 @@ from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import SEVENTH, Command
 from raftmft.core.evidence_commands import SyslogSet
 from raftmft.core.identity.access.fields import Change
-from raftmft.core.identity.config_changes import Arranging
+from raftmft.core.identity.config_changes import ConfigChanges
 from raftmft.core.identity.staging import KEPT_MS, Staging
 from raftmft.core.outcome import Code
 from raftmft.core.retention_commands import RetentionSet
@@ -88,9 +88,9 @@ def _decoded(value: Any) -> Any:
 class Plans:
     """Applies PlanStart and PlanStep. `handlers` are the machine's."""
 
-    def __init__(self, state: State, settings: Settings, staging: Staging, arranging: Arranging,
+    def __init__(self, state: State, settings: Settings, staging: Staging, config_changes: ConfigChanges,
                  handlers: Mapping[Any, Handler], audit: AuditWriter) -> None:
-        self._state, self._settings, self._staging, self._arranging = state, settings, staging, arranging
+        self._state, self._settings, self._staging, self._config_changes = state, settings, staging, config_changes
         self._handlers, self._audit = handlers, audit
 
     def in_progress(self) -> str | None:
@@ -143,9 +143,9 @@ class Plans:
     def _apply(self, line: bytes, actor: str, is_one_of_many: bool) -> tuple[bool, list[int]]:
         kind, items = json.loads(line)
         if kind == EMPTY:
-            return self._arranging.empty(Change(*items[0]), actor)
+            return self._config_changes.empty(Change(*items[0]), actor)
         if kind == CHANGES:
-            return True, self._arranging.apply([Change(*item) for item in items], actor, named=is_one_of_many)
+            return True, self._config_changes.apply([Change(*item) for item in items], actor, named=is_one_of_many)
         sessions: list[int] = []
         for name, fields in items:
             command = _COMMANDS[name](**{field: _decoded(value) for field, value in fields.items()})

@@ -13,11 +13,11 @@ from raftmft.core.audit.log import AuditWriter
 from raftmft.core.commands import BanAdd, Login, LoginRefused, Logout, SessionKill, TotpTry
 from raftmft.core.fs.opens import Opens
 from raftmft.core.fs.uploads import Uploads
-from raftmft.core.identity.access.permissions import Who, session_of
+from raftmft.core.identity.access.permissions import Principal, session_of
 from raftmft.core.identity.access.profiles import Profiles
-from raftmft.core.identity.brute_force import Guessing
+from raftmft.core.identity.brute_force import BruteForceProtection
 from raftmft.core.identity.credentials.bans import Bans, covers, parse_host
-from raftmft.core.identity.credentials.key_authorization import Proofs
+from raftmft.core.identity.credentials.key_authorization import KeyAuthorization
 from raftmft.core.identity.credentials.totp import Totp
 from raftmft.core.options import SESSIONS_KEY, Options
 from raftmft.core.outcome import Code
@@ -48,10 +48,10 @@ class Sessions:
     """Who is logged in, anywhere."""
 
     def __init__(self, state: State, uploads: Uploads, opens: Opens, bans: Bans, totp: Totp,
-                 profiles: Profiles, options: Options, guessing: Guessing, audit: AuditWriter) -> None:
-        self._profiles, self._options, self._guessing = profiles, options, guessing
+                 profiles: Profiles, options: Options, brute_force: BruteForceProtection, audit: AuditWriter) -> None:
+        self._profiles, self._options, self._brute_force = profiles, options, brute_force
         self._state, self._uploads, self._opens, self._bans, self._audit = state, uploads, opens, bans, audit
-        self._totp, self.proofs = totp, Proofs(state)
+        self._totp, self.proofs = totp, KeyAuthorization(state)
 
     def get(self, session: int) -> SessionRow | None:
         """A live session, or None."""
@@ -110,7 +110,7 @@ class Sessions:
                 raise Refuse(Code.PERMISSION, verdict.problem)
             told = clipped(f"{method} {verdict.told}")
         self._totp.use(uid, command.step)
-        self._guessing.forgive(command.address, command.user)
+        self._brute_force.forgive(command.address, command.user)
         state.db.execute("INSERT INTO sessions VALUES (?,?,?,?,?,?,?)",
                          (state.index, command.member, command.epoch, uid, address, method, state.now_ms))
         self._audit.record("login", user=command.user, member=command.member, address=address, session=state.index,
@@ -197,11 +197,11 @@ class Sessions:
             self._leave(session_of(self._state, session), "session_killed", why)
         return [row[0] for row in rows]
 
-    def _leave(self, who: Who, kind: str, outcome: str) -> None:
+    def _leave(self, who: Principal, kind: str, outcome: str) -> None:
         self._opens.leave(who.session)
         self._end(who, kind, outcome)
 
-    def _end(self, who: Who, kind: str, outcome: str) -> None:
+    def _end(self, who: Principal, kind: str, outcome: str) -> None:
         self._uploads.end_session(who)
         self._state.db.execute("DELETE FROM sessions WHERE id = ?", (who.session,))
         self._audit.record(kind, user=who.user, member=who.member, address=who.address, session=who.session,

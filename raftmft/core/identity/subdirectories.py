@@ -14,10 +14,10 @@ from typing import Any
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.commands import BeginUpload, Link, Login, Mkdir, Rename, Symlink
 from raftmft.core.fs.namespace import VIRTUAL, Namespace
-from raftmft.core.identity.access.permissions import Who, session_of
+from raftmft.core.identity.access.permissions import Principal, session_of
 from raftmft.core.identity.access.views import Mount, View
 from raftmft.core.names import path_text
-from raftmft.core.retention.trash import Shelves
+from raftmft.core.retention.trash import TrashStore
 from raftmft.core.screening_commands import ScreenedRename
 from raftmft.core.state import Refuse, State
 
@@ -31,9 +31,9 @@ _NEW_NAME = {BeginUpload: "path", Mkdir: "path", Symlink: "path", Link: "target"
 class Subdirectories:
     """`inner`: the handlers that `handlers` take the place of."""
 
-    def __init__(self, state: State, namespace: Namespace, shelves: Shelves, audit: AuditWriter,
+    def __init__(self, state: State, namespace: Namespace, trash_store: TrashStore, audit: AuditWriter,
                  inner: Mapping[Any, Handler]) -> None:
-        self._state, self._namespace, self._shelves = state, namespace, shelves
+        self._state, self._namespace, self._trash_store = state, namespace, trash_store
         self._audit, self._inner = audit, dict(inner)
         self.handlers: dict[Any, Handler] = {**dict.fromkeys(_NEW_NAME, self._before_write), Login: self._login}
 
@@ -53,7 +53,7 @@ class Subdirectories:
                     self._create(who, mount)
         return value
 
-    def _create(self, who: Who, mount: Mount) -> None:
+    def _create(self, who: Principal, mount: Mount) -> None:
         if mount.below and self._namespace.mount_chain(mount)[-1] == VIRTUAL:
-            self._shelves.make_directories(View(mount.tree, mount.root), mount.below, 0)
+            self._trash_store.make_directories(View(mount.tree, mount.root), mount.below, 0)
             self._audit.admin(f"directory /:{mount.folder}{path_text(mount.below)} created for {who.user}")

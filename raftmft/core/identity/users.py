@@ -16,7 +16,7 @@ from raftmft.core.fs.namespace import DIRECTORY, DIRECTORY_MODE, Namespace
 from raftmft.core.fs.partials import Partials
 from raftmft.core.identity.access.catalog import COLUMNS
 from raftmft.core.identity.access.fields import USER, Fields
-from raftmft.core.identity.credentials.key_restrictions import Limits, parse_key_line
+from raftmft.core.identity.credentials.key_restrictions import KeyRestrictions, parse_key_line
 from raftmft.core.identity.sessions import Ids, Sessions
 from raftmft.core.names import user_name_problem
 from raftmft.core.outcome import Code
@@ -215,7 +215,7 @@ class Users:
                            (uid, fingerprint, line, self._state.now_ms, ",".join(limits.sources), limits.expires_ms))
         return self._sessions.end_all_of(uid, "user disabled") if fields.get("enabled") is False else []
 
-    def _insert_key(self, uid: int, fingerprint: str, line: str, limits: Limits) -> None:
+    def _insert_key(self, uid: int, fingerprint: str, line: str, limits: KeyRestrictions) -> None:
         now_ms = self._state.now_ms
         if limits.expires_ms and limits.expires_ms <= now_ms:
             raise Refuse(Code.INVALID, f"the key {fingerprint} has expired already; it must expire in the future")

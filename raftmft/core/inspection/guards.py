@@ -10,13 +10,13 @@ from typing import Any
 from raftmft.core.commands import Link, Remove, Rename, Rmdir, SetStat, Symlink
 from raftmft.core.fs.attributes import check_attrs, columns_of
 from raftmft.core.fs.moves import Moves
-from raftmft.core.fs.namespace import DIRECTORY, FILE, Namespace, Spot
+from raftmft.core.fs.namespace import DIRECTORY, FILE, Namespace, Resolved
 from raftmft.core.fs.uploads import Uploads
-from raftmft.core.identity.access.permissions import Who, writer
+from raftmft.core.identity.access.permissions import Principal, writer
 from raftmft.core.identity.access.rights import ATTRIBUTES, DELETE, WRITE, need
-from raftmft.core.inspection.pending import HeldFile
+from raftmft.core.inspection.pending import PendingFile
 from raftmft.core.inspection.scope import Case
-from raftmft.core.inspection.verdicts import Handler, Screening, Value, uninspected
+from raftmft.core.inspection.verdicts import Handler, Inspection, Value, uninspected
 from raftmft.core.names import path_text, text_of
 from raftmft.core.outcome import Code
 from raftmft.core.screening_commands import ScreenedRename, Verdict
@@ -29,10 +29,10 @@ _HOLDS = "a file in the directory waits for its inspection; try again later"
 class Guards:
     """`inner`: the handlers that `handlers` take the place of."""
 
-    def __init__(self, state: State, namespace: Namespace, uploads: Uploads, screening: Screening,
+    def __init__(self, state: State, namespace: Namespace, uploads: Uploads, inspection: Inspection,
                  inner: Mapping[Any, Handler]) -> None:
-        self._state, self._namespace, self._uploads, self._screening = state, namespace, uploads, screening
-        self._scope, self._held, self._inner = screening.scope, screening.held, dict(inner)
+        self._state, self._namespace, self._uploads, self._inspection = state, namespace, uploads, inspection
+        self._scope, self._held, self._inner = inspection.scope, inspection.held, dict(inner)
         self._moves = Moves(state, namespace)
         self.handlers: dict[Any, Handler] = {
             Rename: self._rename, ScreenedRename: self._screened, Link: self._link, Symlink: self._symlink,
@@ -67,13 +67,14 @@ class Guards:
                              if source.kind == DIRECTORY else _NO_LINK)
             verdict = screened.verdict if screened is not None and screened.version == case.version else Verdict()
             if verdict.rule:
-                return self._screening.refuse(who, case, verdict)
+                return self._inspection.refuse(who, case, verdict)
             if case.without(verdict.passed).rules:
                 raise uninspected()
-            self._screening.accept(who, case)
+            self._inspection.accept(who, case)
         return self._inner[Rename](command)
 
-    def _rename_held(self, row: HeldFile, who: Who, source: Spot, target: Spot, replace: bool) -> Value:
+    def _rename_held(self, row: PendingFile, who: Principal, source: Resolved, target: Resolved,
+                     replace: bool) -> Value:
         self._moves.check(who, source, target, replace=replace)
         if replace and (target.parent, target.name) == (row.parent, row.name):
             return {}
@@ -82,12 +83,12 @@ class Guards:
         self._uploads.check_unheld(target.parent, target.name)
         if source.rule != target.rule:
             self._moves.carry(who, source, target)
-        self._screening.record(who, self._screening.case_of_held(row), "renamed while held", path_text(target.path))
+        self._inspection.record(who, self._inspection.case_of_held(row), "renamed while held", path_text(target.path))
         self._state.db.execute("UPDATE held SET parent = ?, name = ? WHERE id = ?",
                                (target.parent, target.name, row.id))
         self._held.record_uploader(row.id, who.user, target.parent, target.name)
         self._namespace.fresh.renamed(who, row.id, row.name, target.name)
-        self._screening.check_release(row.id)
+        self._inspection.check_release(row.id)
         return {}
 
     def _link(self, command: Link) -> Value:
@@ -115,7 +116,7 @@ class Guards:
         if command.attrs.size not in (None, row.size):
             raise Refuse(Code.INVALID, "a size is changed by opening the file to write")
         self._held.set(row.id, ctime=self._state.now_s, **columns)
-        self._screening.record(who, self._screening.case_of_held(row), "attributes set while held")
+        self._inspection.record(who, self._inspection.case_of_held(row), "attributes set while held")
         return {}
 
     def _remove(self, command: Remove) -> Value:
@@ -123,7 +124,7 @@ class Guards:
             who, row, spot = own
             if not self._namespace.fresh.may_remove(who.uid, row.id, row.name, spot.rights):
                 need(spot.rights, DELETE)
-            self._screening.drop(row, "removed while held")
+            self._inspection.drop(row, "removed while held")
             if spot.kind is None:
                 return {"uploads": []}
         return self._inner[Remove](command)
@@ -135,14 +136,14 @@ class Guards:
                 raise Refuse(Code.CONFLICT, _HOLDS)
         return self._inner[Rmdir](command)
 
-    def _own(self, command: SetStat | Remove, *, follow: bool) -> tuple[Who, HeldFile, Spot] | None:
+    def _own(self, command: SetStat | Remove, *, follow: bool) -> tuple[Principal, PendingFile, Resolved] | None:
         if self._held.is_empty():
             return None
         who = writer(self._state, command.session)
         row = self._held.own(who.user, command.path, follow=follow)
         return None if row is None else (who, row, self._namespace.find(who.user, command.path, follow=follow))
 
-    def _ends(self, command: Rename | Link) -> tuple[Who, Spot, Spot]:
+    def _ends(self, command: Rename | Link) -> tuple[Principal, Resolved, Resolved]:
         who = writer(self._state, command.session)
         source, target = (self._namespace.find(who.user, path, follow=False)
                           for path in (command.source, command.target))

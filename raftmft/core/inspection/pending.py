@@ -16,7 +16,7 @@ from raftmft.core.commands import Publish
 from raftmft.core.fs.attributes import columns_of
 from raftmft.core.fs.namespace import FILE, Entry, Namespace, entry_of
 from raftmft.core.fs.uploads import Upload
-from raftmft.core.identity.access.permissions import Who, charge
+from raftmft.core.identity.access.permissions import Principal, charge
 from raftmft.core.inspection import uploaders
 from raftmft.core.manifest import Manifest
 from raftmft.core.settings import Settings
@@ -28,7 +28,7 @@ _SELECT = ("SELECT id, parent, name, session, member, address, gid, user, passed
            "mtime, size, depth, ids, digest FROM held JOIN inodes USING (id)")
 
 
-class HeldFile(NamedTuple):
+class PendingFile(NamedTuple):
     """`passed`: the versions of the rules that accepted it at its CLOSE, in JSON. `error`: why it is still held."""
 
     id: int
@@ -52,9 +52,9 @@ class HeldFile(NamedTuple):
     digest: str
 
     @property
-    def who(self) -> Who:
+    def who(self) -> Principal:
         """As at its CLOSE."""
-        return Who(self.session, self.member, self.address, self.uid, self.user, 0, 1)
+        return Principal(self.session, self.member, self.address, self.uid, self.user, 0, 1)
 
     @property
     def upload(self) -> Upload:
@@ -73,7 +73,7 @@ class HeldFile(NamedTuple):
         return entry_of((self.id, FILE, self.mode, 0, 0, self.atime, self.mtime, self.size, 1, self.id), self.uid)
 
 
-class Held:
+class PendingFiles:
     """`is_stirred`: one was added since a node last cleared that. `on_drop` is called with the session of each that
     stops being held.
     """
@@ -95,19 +95,19 @@ class Held:
         """The member that each came through, oldest first."""
         return dict(self._rows("SELECT id, member FROM held ORDER BY id"))
 
-    def page(self, limit: int) -> list[HeldFile]:
+    def page(self, limit: int) -> list[PendingFile]:
         """Oldest first."""
-        return [HeldFile(*row) for row in self._rows(f"{_SELECT} ORDER BY id LIMIT ?", limit)]
+        return [PendingFile(*row) for row in self._rows(f"{_SELECT} ORDER BY id LIMIT ?", limit)]
 
-    def get(self, number: int) -> HeldFile | None:
+    def get(self, number: int) -> PendingFile | None:
         """None after its verdict."""
         return self._one("id = ?", number)
 
-    def at(self, parent: int, name: bytes | None = None) -> HeldFile | None:
+    def at(self, parent: int, name: bytes | None = None) -> PendingFile | None:
         """The one that has this name, or any in the directory."""
         return self._one("parent = ?", parent) if name is None else self._one("parent = ? AND name = ?", parent, name)
 
-    def own(self, user: str, path: Path, *, follow: bool = True) -> HeldFile | None:
+    def own(self, user: str, path: Path, *, follow: bool = True) -> PendingFile | None:
         """The user's own, where a path leads."""
         if self.is_empty():
             return None
@@ -118,18 +118,19 @@ class Held:
         row = self.at(spot.parent, spot.name)
         return row if row is not None and row.uid == self._namespace.view(user).uid else None
 
-    def is_orphan(self, row: HeldFile) -> bool:
+    def is_orphan(self, row: PendingFile) -> bool:
         """Whether its home or folder was removed; or its user, unless it has a record of that user."""
         if self._uploader(row):
             return not self._rows("SELECT 1 FROM inodes WHERE id = ?", row.parent)
         return not self._rows("SELECT 1 FROM users u, inodes i WHERE u.uid = ? AND i.id = ?", row.uid, row.parent)
 
-    def as_uploader(self, row: HeldFile) -> AbstractContextManager[None]:
+    def as_uploader(self, row: PendingFile) -> AbstractContextManager[None]:
         """The context in which the file is judged and published: see uploaders.py."""
         return uploaders.as_uploader(self._namespace, self._uploader(row), row.user, row.uid, row.parent)
 
     # --- apply ---------------------------------------------------------------------------------------------------
-    def add(self, who: Who, where: tuple[int, bytes], mode: int, command: Publish, passed: tuple[int, ...]) -> None:
+    def add(self, who: Principal, where: tuple[int, bytes], mode: int, command: Publish,
+            passed: tuple[int, ...]) -> None:
         """Its id is the entry's index."""
         state = self._state
         number = self.add_inode(self._namespace.tree_of(where[0]), who.uid, mode, command.manifest, command.digest)
@@ -166,19 +167,19 @@ class Held:
         self._state.db.execute(f"UPDATE inodes SET {', '.join(f'{column} = ?' for column in columns)} WHERE id = ?",
                                (*columns.values(), number))
 
-    def drop(self, row: HeldFile) -> None:
+    def drop(self, row: PendingFile) -> None:
         """It is gone, and its quota is free."""
         for table in ("held", "inodes"):
             self._state.db.execute(f"DELETE FROM {table} WHERE id = ?", (row.id,))
         charge(self._state, row.tree, files=-1, file_bytes=-row.size)
         self.on_drop(row.session)
 
-    def _uploader(self, row: HeldFile) -> str:
+    def _uploader(self, row: PendingFile) -> str:
         rows = self._rows("SELECT uploader FROM held WHERE id = ?", row.id) if self._settings.level >= SEVENTH else []
         return str(rows[0][0]) if rows else ""
 
-    def _one(self, where: str, *values: Any) -> HeldFile | None:
-        return next((HeldFile(*row) for row in self._rows(f"{_SELECT} WHERE {where} LIMIT 1", *values)), None)
+    def _one(self, where: str, *values: Any) -> PendingFile | None:
+        return next((PendingFile(*row) for row in self._rows(f"{_SELECT} WHERE {where} LIMIT 1", *values)), None)
 
     def _rows(self, query: str, *values: Any) -> list[Any]:
         return self._state.db.execute(query, values).fetchall() if self._settings.level >= FIFTH else []

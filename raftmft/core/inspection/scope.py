@@ -6,12 +6,12 @@ from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
 from raftmft.core.fs.moves import MAX_MOVED
-from raftmft.core.fs.namespace import DIRECTORY, FILE, LINK, Namespace, Spot
+from raftmft.core.fs.namespace import DIRECTORY, FILE, LINK, Namespace, Resolved
 from raftmft.core.fs.uploads import Upload
-from raftmft.core.identity.access.permissions import Who
+from raftmft.core.identity.access.permissions import Principal
 from raftmft.core.manifest import Manifest
 from raftmft.core.names import path_text, text_of
-from raftmft.core.rules.registry import Book, Facts, Rule
+from raftmft.core.rules.registry import Facts, Rule, RuleRegistry
 from raftmft.core.rules.triggers import INSPECT
 from raftmft.core.rules.uploads import for_any_file
 from raftmft.core.state import State
@@ -38,15 +38,15 @@ class Case(NamedTuple):
 class Scope:
     """Reads only. A rule's conditions know a file's tree and last name, and not the directories between."""
 
-    def __init__(self, state: State, namespace: Namespace, book: Book) -> None:
-        self._state, self._namespace, self._book = state, namespace, book
+    def __init__(self, state: State, namespace: Namespace, registry: RuleRegistry) -> None:
+        self._state, self._namespace, self._registry = state, namespace, registry
 
     @property
     def is_on(self) -> bool:
         """Whether any rule inspects."""
-        return bool(self._book.on(INSPECT))
+        return bool(self._registry.on(INSPECT))
 
-    def of_upload(self, who: Who, upload: Upload, content: Manifest, digest: str) -> Case:
+    def of_upload(self, who: Principal, upload: Upload, content: Manifest, digest: str) -> Case:
         """What is written under one name of a file shows under all of them."""
         parent, name = self._namespace.where(upload.file, upload.parent, upload.name) or (upload.parent, upload.name)
         place = self._namespace.place(who.user, parent, name)
@@ -59,13 +59,13 @@ class Scope:
         found = {rule.name: rule for one in {facts["name"], *names} for rule in self._fitting({**facts, "name": one})}
         return Case([found[one] for one in sorted(found)], facts, content)
 
-    def of_move(self, who: Who, source: Spot, target: Spot) -> Case:
+    def of_move(self, who: Principal, source: Resolved, target: Resolved) -> Case:
         """Of a new name for what is there: the rules that fit it and did not fit the old one."""
         version, content, digest = self._namespace.content(source.inode) or (0, Manifest(0), "")
         before, after = (self._facts(who, path_text(spot.path), content.size) for spot in (source, target))
         rules = self._gained(source.kind, before, after)
         if source.kind == DIRECTORY and source.tree != target.tree:
-            among = [rule for rule in self._book.on(INSPECT) if not self._book.unmet(for_any_file(rule), after)]
+            among = [rule for rule in self._registry.on(INSPECT) if not self._registry.unmet(for_any_file(rule), after)]
             for _, name, kind, size in self.below(source.inode) if among else ():
                 own = {"name": text_of(name), "size": size}
                 if rules := self._gained(kind, before | own, after | own, among):
@@ -77,10 +77,10 @@ class Scope:
         rule that applied there when this `version` of it was published.
         """
         rules = [rule for rule in self._fitting(facts)
-                 if source is None or rule.version > version or self._book.unmet(rule, source)]
+                 if source is None or rule.version > version or self._registry.unmet(rule, source)]
         return Case(rules, facts, content)
 
-    def of_symlink(self, who: Who, spot: Spot) -> list[Rule]:
+    def of_symlink(self, who: Principal, spot: Resolved) -> list[Rule]:
         """A link may come to lead to any content, of any size."""
         return self._gained(LINK, {}, self._facts(who, path_text(spot.path), 0))
 
@@ -93,11 +93,11 @@ class Scope:
             return self._fitting(after, "min_bytes", "max_bytes", among=among)
         if kind != FILE:
             return []
-        return [rule for rule in self._fitting(after, among=among) if self._book.unmet(rule, before)]
+        return [rule for rule in self._fitting(after, among=among) if self._registry.unmet(rule, before)]
 
     def _fitting(self, facts: Facts, *ignored: str, among: Sequence[Rule] = ()) -> list[Rule]:
-        return [rule for rule in among or self._book.on(INSPECT)
-                if not self._book.unmet(rule._replace(spec=rule.spec | dict.fromkeys(ignored)), facts)]
+        return [rule for rule in among or self._registry.on(INSPECT)
+                if not self._registry.unmet(rule._replace(spec=rule.spec | dict.fromkeys(ignored)), facts)]
 
-    def _facts(self, who: Who, path: str, size: int, label: str | None = None) -> Facts:
-        return self._book.facts(user=who.user, address=who.address, path=path, size=size, file=label or "")
+    def _facts(self, who: Principal, path: str, size: int, label: str | None = None) -> Facts:
+        return self._registry.facts(user=who.user, address=who.address, path=path, size=size, file=label or "")

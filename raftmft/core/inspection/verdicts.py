@@ -17,13 +17,13 @@ from raftmft.core.fs.partials import Partials
 from raftmft.core.fs.publish import Publisher
 from raftmft.core.fs.uploads import Upload, Uploads
 from raftmft.core.identity.access.fields import FOLDER
-from raftmft.core.identity.access.permissions import Who, writer
+from raftmft.core.identity.access.permissions import Principal, writer
 from raftmft.core.identity.access.rights import WRITE
-from raftmft.core.inspection.pending import MAX_HELD, Held, HeldFile
+from raftmft.core.inspection.pending import MAX_HELD, PendingFile, PendingFiles
 from raftmft.core.inspection.scope import Case, Scope
 from raftmft.core.names import MAX_NAME_BYTES, bytes_of, text_of
 from raftmft.core.outcome import Code
-from raftmft.core.rules.registry import Book
+from raftmft.core.rules.registry import RuleRegistry
 from raftmft.core.rules.triggers import INSPECT
 from raftmft.core.screening_commands import HeldDecide, HeldVerdict, ScreenedPublish, Verdict
 from raftmft.core.settings import Settings
@@ -40,15 +40,15 @@ def uninspected() -> Refuse:
     return Refuse(Code.UNINSPECTED, "the rules of inspection or the file changed meanwhile; try again")
 
 
-class Screening:
+class Inspection:
     """`publish` is the handler of Publish that this stands in front of."""
 
     def __init__(self, state: State, settings: Settings, namespace: Namespace, partials: Partials, uploads: Uploads,
-                 publisher: Publisher, publish: Handler, book: Book, audit: AuditWriter) -> None:
+                 publisher: Publisher, publish: Handler, registry: RuleRegistry, audit: AuditWriter) -> None:
         self._state, self._namespace, self._partials, self._uploads = state, namespace, partials, uploads
-        self._publisher, self._publish, self._book, self._audit = publisher, publish, book, audit
+        self._publisher, self._publish, self._registry, self._audit = publisher, publish, registry, audit
         self._settings = settings
-        self.scope, self.held = Scope(state, namespace, book), Held(state, settings, namespace)
+        self.scope, self.held = Scope(state, namespace, registry), PendingFiles(state, settings, namespace)
         self.handlers: dict[Any, Handler] = {Publish: self._plain, ScreenedPublish: self._screened,
                                              HeldVerdict: self._judged, HeldDecide: self._decided}
 
@@ -63,7 +63,7 @@ class Screening:
             return None
         return self._awaited(command, upload, case) if case.rules else None
 
-    def case_of_held(self, row: HeldFile) -> Case:
+    def case_of_held(self, row: PendingFile) -> Case:
         """By the rules as they are now."""
         content = row.publish.manifest
         if self.held.is_orphan(row):
@@ -71,7 +71,7 @@ class Screening:
         with self.held.as_uploader(row):
             return self.scope.of_upload(row.who, row.upload, content, row.digest).without(json.loads(row.passed))
 
-    def _look(self, command: Publish) -> tuple[Who, Upload, Case]:
+    def _look(self, command: Publish) -> tuple[Principal, Upload, Case]:
         who = writer(self._state, command.session)
         upload = self._uploads.live(command.upload, who.session)
         return who, upload, self.scope.of_upload(who, upload, command.manifest, command.digest)
@@ -162,28 +162,28 @@ class Screening:
             self.held.drop(row := self._known(number))
             self._publisher.write(row.publish, row.who, row.upload)
 
-    def drop(self, row: HeldFile, why: str) -> None:
+    def drop(self, row: PendingFile, why: str) -> None:
         """With its record."""
         self.record(row.who, self.case_of_held(row), why)
         self.held.drop(row)
 
-    def _release(self, row: HeldFile) -> None:
+    def _release(self, row: PendingFile) -> None:
         with self.held.as_uploader(row):
             self.held.drop(row)
             self._publisher.finish(row.publish, row.who, row.upload, row.id)
 
-    def _known(self, number: int) -> HeldFile:
+    def _known(self, number: int) -> PendingFile:
         if (row := self.held.get(number)) is None:
             raise Refuse(Code.NOT_FOUND, f"no file is held as {number}; see raftmft inspection list")
         return row
 
     # --- leaves --------------------------------------------------------------------------------------------------
-    def accept(self, who: Who, case: Case) -> None:
+    def accept(self, who: Principal, case: Case) -> None:
         """Records that all its rules did."""
         names = ", ".join(rule.name for rule in case.rules)
         self.record(who, case, f"accepted by {names}" if names else "accepted: no rule fits it any more")
 
-    def refuse(self, who: Who, case: Case, verdict: Verdict) -> Value:
+    def refuse(self, who: Principal, case: Case, verdict: Verdict) -> Value:
         """For a client that waits. It is not told what is wrong with an inspector."""
         if verdict.is_doubt:
             self.record(who, case, f"not inspected by {verdict.text}")
@@ -194,16 +194,16 @@ class Screening:
             self.record(who, case, f"refused by {verdict.text} ({refusal.rejection.text})")
         return {"refused": f"the file is refused: {clipped(verdict.reason)}"}
 
-    def record(self, who: Who, case: Case, outcome: str, target: str | None = None) -> None:
+    def record(self, who: Principal, case: Case, outcome: str, target: str | None = None) -> None:
         """One audit record."""
         facts = case.facts
         self._audit.record(INSPECT, user=who.user, path=facts["path"], member=who.member, address=who.address,
                            target=target or (facts["file"] if facts["folder"] else None), session=who.session,
                            size=case.content.size, digest=facts["digest"], outcome=clipped(outcome, 512))
 
-    def _put_away(self, who: Who, case: Case, verdict: Verdict) -> None:
+    def _put_away(self, who: Principal, case: Case, verdict: Verdict) -> None:
         """Raises Refuse, with nothing changed, if the rule's quarantine does not take it."""
-        rule, namespace = self._book.all.get(verdict.rule), self._namespace
+        rule, namespace = self._registry.all.get(verdict.rule), self._namespace
         if not (folder := rule and rule.spec.get("quarantine")):
             self.record(who, case, f"refused by {verdict.text}")
             return

@@ -5,7 +5,7 @@ that must be the same on all: the *chain*, a rolling digest over every command's
 audit log's head, kept with the clock in the state. It costs about a microsecond a command, at any size. It shows a
 difference once an outcome or an audit record shows it. What no outcome has shown yet only a digest of every row finds:
 that costs a second or so per million rows, so it is made in a thread, on a reader that is pinned at the point, and as
-often as `Pace` lets it.
+often as `DigestSchedule` lets it.
 
 Members tell each other their *claims* about points. A member whose value differs from the one that more than half of
 the voters share is the odd one: it stops. Where no value has more than half (two against two, or one against one with
@@ -47,7 +47,7 @@ class Difference:
     is_odd: bool
 
 
-class Jury:
+class DigestComparison:
     """The latest claims of all members, this one's among them."""
 
     def __init__(self, me: str) -> None:
@@ -103,7 +103,7 @@ def _value(claim: Claim, what: str) -> bytes:
     return claim.chain if what == "outcomes" else claim.rows
 
 
-class Pace:
+class DigestSchedule:
     """At which points a digest of every row is made, given how long the last one took.
 
     Members differ in speed, and only digests of the same point can be compared. So the points are the multiples of a

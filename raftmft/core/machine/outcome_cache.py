@@ -31,7 +31,7 @@ class _Member:
         self.fresh: dict[int, bytes] = {}
 
 
-class Dedup:
+class OutcomeCache:
     """The stored outcomes of all members."""
 
     def __init__(self, db: sqlite3.Connection) -> None:

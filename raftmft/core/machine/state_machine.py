@@ -19,16 +19,16 @@ from raftmft.core import arrival_commands as a
 from raftmft.core import commands as c
 from raftmft.core import features
 from raftmft.core import rule_commands as r
-from raftmft.core.audit.archive import Custody
+from raftmft.core.audit.archive import AuditArchive
 from raftmft.core.audit.log import AuditLog, AuditWriter
 from raftmft.core.evidence_commands import AuditPack
 from raftmft.core.features import Features
-from raftmft.core.fs.browser import Inspection
-from raftmft.core.fs.copy_data import Copies
+from raftmft.core.fs.browser import FileBrowser
+from raftmft.core.fs.copy_data import DataCopies
 from raftmft.core.fs.directory_limits import DirectoryLimits
 from raftmft.core.fs.fresh_uploads import FreshUploads
-from raftmft.core.fs.home_content import References
-from raftmft.core.fs.name_changes import Tree
+from raftmft.core.fs.home_content import HomeContent
+from raftmft.core.fs.name_changes import NameChanges
 from raftmft.core.fs.namespace import Namespace
 from raftmft.core.fs.opens import Opens
 from raftmft.core.fs.partials import Partials
@@ -40,8 +40,8 @@ from raftmft.core.identity.access.profiles import Profiles
 from raftmft.core.identity.admins.accounts import Admins
 from raftmft.core.identity.admins.sign_ins import SignIns
 from raftmft.core.identity.admins.tokens import AdminTokens
-from raftmft.core.identity.brute_force import Guessing
-from raftmft.core.identity.config_changes import Arranging
+from raftmft.core.identity.brute_force import BruteForceProtection
+from raftmft.core.identity.config_changes import ConfigChanges
 from raftmft.core.identity.credentials.bans import Bans
 from raftmft.core.identity.credentials.host_keys import ALGORITHMS_KEY, HostKeys
 from raftmft.core.identity.credentials.totp import Totp
@@ -54,21 +54,21 @@ from raftmft.core.identity.staging import Staging
 from raftmft.core.identity.subdirectories import Subdirectories
 from raftmft.core.identity.users import Users
 from raftmft.core.inspection.guards import Guards
-from raftmft.core.inspection.verdicts import Screening
+from raftmft.core.inspection.verdicts import Inspection
 from raftmft.core.machine import database
 from raftmft.core.machine.database import discard, open_reader
 from raftmft.core.machine.divergence import POINT_EVERY
-from raftmft.core.machine.outcome_cache import Dedup
+from raftmft.core.machine.outcome_cache import OutcomeCache
 from raftmft.core.members.admission import Admission
 from raftmft.core.members.certificates import Certificates
-from raftmft.core.members.recovery import Refounding
+from raftmft.core.members.recovery import ClusterRecovery
 from raftmft.core.members.registry import Members
-from raftmft.core.members.rejoin import Returning
-from raftmft.core.members.upgrade import Upgrading
+from raftmft.core.members.rejoin import MemberRejoin
+from raftmft.core.members.upgrade import FeatureUpgrade
 from raftmft.core.members.writers import Writers
 from raftmft.core.options import Options
 from raftmft.core.outcome import Code, Outcome, Rejection
-from raftmft.core.retention.enforcement.gate import Keeping, Protected
+from raftmft.core.retention.enforcement.gate import Protected, RetentionGate
 from raftmft.core.retention.enforcement.policies import Policies
 from raftmft.core.retention.management import Retention
 from raftmft.core.rules.actions.files import FileActions
@@ -77,7 +77,7 @@ from raftmft.core.rules.actions.targets import Targets
 from raftmft.core.rules.actions.tombstones import Tombstones
 from raftmft.core.rules.events import Events
 from raftmft.core.rules.move_budget import MoveBudget
-from raftmft.core.rules.registry import Book
+from raftmft.core.rules.registry import RuleRegistry
 from raftmft.core.rules.triggers import Triggers
 from raftmft.core.safety_commands import PlanStart, PlanStep
 from raftmft.core.screening_commands import MemberWrites
@@ -120,7 +120,7 @@ class Machine:
         self.on_point: Callable[[int, bytes], None] | None = None
         """Called with (point, chain); it must neither block nor raise."""
         self._state = state = State(self._db)
-        self._dedup = Dedup(self._db)
+        self._outcomes = OutcomeCache(self._db)
         audit = AuditWriter(state)
         self.audit = AuditLog(self._db)
         self.settings = Settings(state)
@@ -132,49 +132,50 @@ class Machine:
         self.catalog = Catalog(state, self.settings)
         self.profiles = Profiles(state, self.catalog, self.options)
         self.managers = Managers(state, self.catalog)
-        self.namespace = Namespace(state, self.profiles, Keeping(state, Policies(state, self.settings), audit),
+        self.namespace = Namespace(state, self.profiles, RetentionGate(state, Policies(state, self.settings), audit),
                                    FreshUploads(state, self.settings, self.options),
                                    DirectoryLimits(state, self.settings, self.options, self.catalog))
         self.tombstones = Tombstones(state, self.namespace)
-        self.inspection = Inspection(state, self.namespace)
-        self.references = References(self._db)
+        self.browser = FileBrowser(state, self.namespace)
+        self.references = HomeContent(self._db)
         self.partials = Partials(state, self.namespace, audit)
         self.uploads = Uploads(state, self.settings, self.namespace, self.partials, audit)
         self.opens = Opens(state, self.options, self.namespace, audit)
-        self.retention = Retention(state, self.namespace, self.inspection, self.partials, self.uploads, audit)
+        self.retention = Retention(state, self.namespace, self.browser, self.partials, self.uploads, audit)
         self.bans = Bans(state, audit)
-        self.guessing = Guessing(state, self.catalog, self.options, self.bans)
+        self.brute_force = BruteForceProtection(state, self.catalog, self.options, self.bans)
         self.totp = Totp(state, self.settings, audit)
         self.sessions = Sessions(state, self.uploads, self.opens, self.bans, self.totp, self.profiles, self.options,
-                                 self.guessing, audit)
+                                 self.brute_force, audit)
         self.certificates = Certificates(state, self.settings, audit)
         self.members = Members(state, self.settings, self.sessions, self.certificates, audit)
         self.writers = Writers(state, self.settings)
         self.admission = Admission(state, self.members, self.certificates, audit)
         self.users = Users(state, self.namespace, self.partials, self.sessions, audit)
         self._staging = Staging(state)
-        self.arranging = Arranging(state, self.namespace, self.users, self.managers, self._staging,
-                                   TreeRemoval(state, self.namespace, self.partials), self.guessing.set_option, audit)
+        self.config_changes = ConfigChanges(state, self.namespace, self.users, self.managers, self._staging,
+                                   TreeRemoval(state, self.namespace, self.partials), self.brute_force.set_option,
+                                            audit)
         self.user_cas = UserCas(state, audit)
-        self.custody = Custody(state, self.settings, self.uploads.check_content, audit)
-        self.rules = Book(state, self.settings, self.profiles, audit)
+        self.audit_archive = AuditArchive(state, self.settings, self.uploads.check_content, audit)
+        self.rules = RuleRegistry(state, self.settings, self.profiles, audit)
         self.events = Events(state, self.settings, self.options, self.members, self.rules, audit)
         self.triggers = Triggers(state, self.namespace, self.rules, self.events)
         audit.listener = self.triggers.recorded
-        upgrading = Upgrading(state, self.settings, self.members, self._known, self.options,
+        upgrading = FeatureUpgrade(state, self.settings, self.members, self._known, self.options,
                               self.namespace.directories, audit)
         publisher = Publisher(state, self.namespace, self.partials, self.uploads, audit)
-        tree = Tree(state, self.namespace, self.partials, self.uploads, audit)
-        copies = Copies(state, self.namespace, self.partials, self.uploads, audit)
+        tree = NameChanges(state, self.namespace, self.partials, self.uploads, audit)
+        copies = DataCopies(state, self.namespace, self.partials, self.uploads, audit)
         self._handlers: dict[type[c.Command], Callable[[Any], dict[str, Any]]] = {
             c.NoOp: _nothing,
             c.Bootstrap: self.members.bootstrap,
-            c.Refound: Refounding(state, self.settings, self.members, audit).refound,
+            c.Refound: ClusterRecovery(state, self.settings, self.members, audit).refound,
             c.MemberBoot: self.members.boot,
             c.ExpireMember: self.members.expire,
             MemberWrites: self.writers.add,
             c.MemberAdmit: self.admission.admit,
-            c.MemberReturn: Returning(state, self.settings, self.members, self.certificates, audit).take_back,
+            c.MemberReturn: MemberRejoin(state, self.settings, self.members, self.certificates, audit).take_back,
             c.MemberReady: self.members.ready,
             c.MemberSet: self.members.set,
             c.MemberZone: self.members.set_zone,
@@ -218,13 +219,13 @@ class Machine:
             c.Symlink: tree.symlink,
             c.Link: tree.link,
             c.CopyData: copies.copy,
-            c.ConfigSet: self.guessing.set_option,
+            c.ConfigSet: self.brute_force.set_option,
             c.BanAdd: self.sessions.ban,
             c.BanRemove: self.bans.remove,
             c.AdminTokenAdd: self.admin_tokens.add,
             c.AdminTokenRemove: self.admin_tokens.remove,
             **self.admins.handlers,
-            **self.custody.handlers,
+            **self.audit_archive.handlers,
             **self.sign_ins.handlers,
             r.RuleSet: self.rules.set,
             r.Happened: self.triggers.happened,
@@ -232,29 +233,30 @@ class Machine:
             r.EventsTake: self.events.take,
             r.EventRetry: self.events.retry,
             a.EventProgress: self.events.save_progress,
-            Arrange: self.arranging.arrange,
+            Arrange: self.config_changes.arrange,
             Stage: self._staging.stage,
-            PasswordChange: self.arranging.change_password,
-            Guessed: self.guessing.guessed,
+            PasswordChange: self.config_changes.change_password,
+            Guessed: self.brute_force.guessed,
         }
         for kind in (c.UserAdd, c.UserSet, c.UserRemove, c.UserKeyAdd, c.UserKeyRemove, c.UserTotp, c.SessionKill):
             self._handlers[kind] = self.managers.guarded(self._handlers[kind])
-        self.screening = Screening(state, self.settings, self.namespace, self.partials, self.uploads, publisher,
+        self.inspection = Inspection(state, self.settings, self.namespace, self.partials, self.uploads, publisher,
                                    self._handlers[c.Publish], self.rules, audit)
-        self.guards = Guards(state, self.namespace, self.uploads, self.screening, self._handlers)
-        self._handlers |= self.screening.handlers | self.guards.handlers
-        self.screening.held.on_drop = self.events.held_file_left
-        self.users.on_remove = self.screening.held.removing_user
+        self.guards = Guards(state, self.namespace, self.uploads, self.inspection, self._handlers)
+        self._handlers |= self.inspection.handlers | self.guards.handlers
+        self.inspection.held.on_drop = self.events.held_file_left
+        self.users.on_remove = self.inspection.held.removing_user
         self.senders = Senders(state, self.namespace, self.tombstones, self.uploads, self.opens, self.events,
-                               self.screening, audit, self._handlers)
+                               self.inspection, audit, self._handlers)
         targets = Targets(state, self.namespace, self.partials, self.uploads, audit)
         self.file_actions = FileActions(state, self.namespace, targets, self.uploads, self.tombstones, self.rules,
-                                        self.events, self.triggers, self.screening, audit)
+                                        self.events, self.triggers, self.inspection, audit)
         self._handlers |= self.senders.handlers
         self._handlers |= {r.EventFile: self.file_actions.apply_level_5, a.EventAction: self.file_actions.apply}
         self._handlers |= MoveBudget(state, self.settings, self.namespace, self.rules, self._handlers).handlers
-        self._handlers |= Subdirectories(state, self.namespace, self.retention.shelves, audit, self._handlers).handlers
-        self.plans = Plans(state, self.settings, self._staging, self.arranging, self._handlers, audit)
+        self._handlers |= Subdirectories(state, self.namespace, self.retention.trash_store, audit,
+                                         self._handlers).handlers
+        self.plans = Plans(state, self.settings, self._staging, self.config_changes, self._handlers, audit)
         self._handlers |= {PlanStart: self.plans.start, PlanStep: self.plans.step}
 
     # --- read side -----------------------------------------------------------------------------------------------
@@ -313,9 +315,9 @@ class Machine:
     def _reload(self) -> None:
         """Another state stands in the database than before."""
         self._state.reopen(self._db)
-        self._dedup = Dedup(self._db)
+        self._outcomes = OutcomeCache(self._db)
         self.audit = AuditLog(self._db)
-        self.references = References(self._db)
+        self.references = HomeContent(self._db)
         self.profiles.forget()
         self.rules.forget()
         self._forget()
@@ -361,7 +363,7 @@ class Machine:
             db.execute("BEGIN")
             outcomes = [self._apply(entry) if entry.index > state.index else self._skipped(entry)
                         for entry in entries]
-            self._dedup.save()
+            self._outcomes.save()
             state.save()
             db.execute("COMMIT")
         except BaseException as error:
@@ -396,9 +398,9 @@ class Machine:
             if kind is c.NoOp:
                 return Outcome(entry.index)
             outcome, encoded = self._run(entry.index, command)
-        elif (known := self._dedup.look_up(identity, envelope.acked_below)) is None:
+        elif (known := self._outcomes.look_up(identity, envelope.acked_below)) is None:
             outcome, encoded = self._run(entry.index, command)
-            self._dedup.store(identity, encoded)
+            self._outcomes.store(identity, encoded)
         elif isinstance(known, Rejection):
             outcome = Outcome(entry.index, {}, known)
             encoded = self._encode(outcome)
@@ -424,7 +426,7 @@ class Machine:
             outcome = Outcome(index, {}, refusal.rejection)
             self._undo(mark)
             if isinstance(refusal, Protected):
-                self.namespace.keeping.record_refusal(command, refusal)
+                self.namespace.gate.record_refusal(command, refusal)
             if refusal.cleanup is not None:
                 self._contain("the clean-up", refusal.cleanup)
             encoded = self._encode(outcome)
@@ -441,11 +443,11 @@ class Machine:
         else:
             db.execute("RELEASE entry")
             if isinstance(command, _ENDS_EPOCH) and epoch != self.members.epoch(command.member):
-                self._dedup.forget(command.member)
+                self._outcomes.forget(command.member)
             elif isinstance(command, c.MemberAdmit) and command.replaces:
-                self._dedup.forget(command.replaces)
+                self._outcomes.forget(command.replaces)
             elif kind is c.Refound:
-                self._dedup.forget_all()
+                self._outcomes.forget_all()
         return outcome, encoded
 
     def _sweep(self) -> None:
@@ -453,7 +455,7 @@ class Machine:
         def sweep() -> bool:
             more = [self.partials.expire(), self.opens.sweep(), self.admission.sweep(), self.bans.sweep()]
             if self.settings.level >= features.FOURTH:
-                more += [self.guessing.sweep(), self._staging.sweep(), self.events.sweep()]
+                more += [self.brute_force.sweep(), self._staging.sweep(), self.events.sweep()]
             if self.settings.level >= features.SIXTH:
                 more += [self.namespace.fresh.sweep(), self.opens.downloads.sweep()]
             if self.settings.level >= features.SEVENTH:
@@ -493,7 +495,7 @@ class Machine:
         self.bans.forget()
 
     def _skipped(self, entry: Entry) -> Outcome:
-        stored = self._dedup.peek(entry.envelope.id) if entry.envelope.id is not None else None
+        stored = self._outcomes.peek(entry.envelope.id) if entry.envelope.id is not None else None
         if stored is not None:
             return self._decode(stored)
         return Outcome(entry.index, {}, Rejection(

@@ -22,7 +22,7 @@ from math import inf, log
 from typing import NamedTuple
 
 
-class Storing(NamedTuple):
+class StorageMember(NamedTuple):
     """A member that stores. A weight of 0 or less: only when nobody else is left. `zone` "": none."""
 
     id: str
@@ -30,7 +30,7 @@ class Storing(NamedTuple):
     zone: str = ""
 
 
-Members = Sequence[Storing]
+Members = Sequence[StorageMember]
 """The members that store, in any order."""
 
 HEIR = "~"

@@ -22,7 +22,7 @@ from raftmft.text.display import clipped
 HOWS = ("recover", "restore")
 
 
-class Refounding:
+class ClusterRecovery:
     """Applies Refound."""
 
     def __init__(self, state: State, settings: Settings, members: Members, audit: AuditWriter) -> None:

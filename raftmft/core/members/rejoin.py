@@ -21,7 +21,7 @@ NOT_LISTED = "this member was removed from its cluster, or its certificate revok
 """Why a member is not taken back, as its host is told."""
 
 
-class Returning:
+class MemberRejoin:
     """Applies MemberReturn."""
 
     def __init__(self, state: State, settings: Settings, members: Members, certificates: Certificates,

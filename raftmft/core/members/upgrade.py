@@ -17,7 +17,7 @@ from raftmft.core.state import Refuse, State
 from raftmft.errors import ProgramTooOld
 
 
-class Upgrading:
+class FeatureUpgrade:
     """Applies FeatureRaise."""
 
     def __init__(self, state: State, settings: Settings, members: Members, known: Features, options: Options,

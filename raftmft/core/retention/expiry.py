@@ -13,7 +13,7 @@ from raftmft.core.audit.log import AuditWriter
 from raftmft.core.fs.namespace import Namespace
 from raftmft.core.names import path_text
 from raftmft.core.retention.enforcement.policies import OFF, RESTORABLE_MS, TICK_MS, Policy
-from raftmft.core.retention.trash import Shelves
+from raftmft.core.retention.trash import TrashStore
 from raftmft.core.retention_commands import RetentionStep, RetentionTick
 from raftmft.core.safety_commands import TrashEvict
 from raftmft.core.state import Refuse, State
@@ -25,9 +25,9 @@ MAX_PUT_OFF_MS = 86_400_000
 class Expiry:
     """Applies RetentionTick, RetentionStep and TrashEvict."""
 
-    def __init__(self, state: State, namespace: Namespace, shelves: Shelves, audit: AuditWriter) -> None:
-        self._state, self._namespace, self._shelves, self._audit = state, namespace, shelves, audit
-        self._keeping, self._policies = namespace.keeping, namespace.keeping.policies
+    def __init__(self, state: State, namespace: Namespace, trash_store: TrashStore, audit: AuditWriter) -> None:
+        self._state, self._namespace, self._trash_store, self._audit = state, namespace, trash_store, audit
+        self._gate, self._policies = namespace.gate, namespace.gate.policies
         self._rows = self._policies.rows
 
     def tick(self, command: RetentionTick) -> dict[str, Any]:
@@ -77,7 +77,7 @@ class Expiry:
             for file, since, turn in self._rows(
                     "SELECT file, since_ms, turn_ms FROM ages WHERE tree = ? AND turn_ms <= ? ORDER BY turn_ms, file "
                     "LIMIT ?", policy.tree, now - policy.life_ms, FILES_AT_ONCE):
-                if policy.holds and self._keeping.latest_hold(file):
+                if policy.holds and self._gate.latest_hold(file):
                     self._rows("UPDATE ages SET turn_ms = NULL WHERE file = ?", file)
                 elif trouble := self._try_expire(policy, file):
                     self._put_off(policy, file, since, now, trouble if turn == since else "")
@@ -106,7 +106,7 @@ class Expiry:
             self._rows("INSERT INTO ages (file, tree, since_ms, turn_ms) VALUES (?1,?2,?3,?3) "
                        "ON CONFLICT (file) DO UPDATE SET turn_ms = since_ms",
                        file, policy.tree, min(now, 1000 * (ctime + 1) + policy.offset_ms))
-            self._keeping.trim(policy, file)
+            self._gate.trim(policy, file)
         self._rows("UPDATE policies SET scanned = ? WHERE tree = ?",
                    rows[-1][2] if len(rows) == FILES_AT_ONCE else None, policy.tree)
 
@@ -134,7 +134,7 @@ class Expiry:
         db, mark, trouble = self._state.db, self._state.mark(), ""
         db.execute("SAVEPOINT expiry")
         try:
-            (self._shelves.archive if policy.archive else self._delete)(policy, file)
+            (self._trash_store.archive if policy.archive else self._delete)(policy, file)
         except Refuse as refusal:
             db.execute("ROLLBACK TO expiry")
             self._state.rewind(mark)
@@ -171,7 +171,7 @@ class Expiry:
             self._policies.remove(policy.tree)
 
     def _path(self, policy: Policy, file: int) -> str:
-        return policy.path + path_text(self._keeping.path_of(file))
+        return policy.path + path_text(self._gate.path_of(file))
 
 
 def _excess(policy: Policy) -> int:

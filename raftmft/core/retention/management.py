@@ -8,7 +8,7 @@ from typing import Any
 from raftmft.core import retention_commands as c
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Command
-from raftmft.core.fs.browser import Inspection
+from raftmft.core.fs.browser import FileBrowser
 from raftmft.core.fs.namespace import Namespace
 from raftmft.core.fs.partials import Partials
 from raftmft.core.fs.uploads import Uploads
@@ -17,7 +17,7 @@ from raftmft.core.outcome import Code
 from raftmft.core.retention.enforcement.policies import FOREVER_S, MAX_VERSIONS, OFF, Policy, period_text
 from raftmft.core.retention.expiry import Expiry
 from raftmft.core.retention.keepers import Keepers
-from raftmft.core.retention.trash import Shelves
+from raftmft.core.retention.trash import TrashStore
 from raftmft.core.safety_commands import TrashEvict
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
@@ -29,18 +29,18 @@ MAX_HOLDS = 1000
 class Retention:
     """All of retention, as the machine has it."""
 
-    def __init__(self, state: State, namespace: Namespace, inspection: Inspection, partials: Partials,
+    def __init__(self, state: State, namespace: Namespace, browser: FileBrowser, partials: Partials,
                  uploads: Uploads, audit: AuditWriter) -> None:
-        self._state, self._namespace, self._locate, self._audit = state, namespace, inspection.locate, audit
-        self.policies = namespace.keeping.policies
+        self._state, self._namespace, self._locate, self._audit = state, namespace, browser.locate, audit
+        self.policies = namespace.gate.policies
         self._rows = self.policies.rows
         self.keepers = Keepers(state, self.policies, audit)
-        self.shelves = Shelves(state, namespace, inspection, partials, uploads, audit)
-        self._expiry = expiry = Expiry(state, namespace, self.shelves, audit)
+        self.trash_store = TrashStore(state, namespace, browser, partials, uploads, audit)
+        self._expiry = expiry = Expiry(state, namespace, self.trash_store, audit)
         self.handlers: dict[type[Command], Callable[[Any], dict[str, Any]]] = {
             c.RetentionSet: self._set, c.RetentionTick: expiry.tick, c.RetentionStep: expiry.step,
             c.HoldAdd: self._hold, c.HoldRelease: self._release, c.KeepersSet: self.keepers.set,
-            c.RequestCancel: self.keepers.cancel, c.FileRestore: self.shelves.restore, TrashEvict: expiry.evict}
+            c.RequestCancel: self.keepers.cancel, c.FileRestore: self.trash_store.restore, TrashEvict: expiry.evict}
 
     def is_in_use(self) -> bool:
         """Whether any tree has a policy."""

@@ -6,11 +6,11 @@ from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Path
-from raftmft.core.fs.browser import Inspection
+from raftmft.core.fs.browser import FileBrowser
 from raftmft.core.fs.namespace import DIRECTORY, DIRECTORY_MODE, FILE, Namespace, not_a_directory
 from raftmft.core.fs.partials import Partials
 from raftmft.core.fs.uploads import Uploads
-from raftmft.core.identity.access.permissions import Who, charge
+from raftmft.core.identity.access.permissions import Principal, charge
 from raftmft.core.identity.access.views import View
 from raftmft.core.names import MAX_NAME_BYTES, check_path, path_text
 from raftmft.core.outcome import Code, Rejection
@@ -25,13 +25,13 @@ FIRST_DIRECTORY = 1 << 52
 _SHOWN = ("version", "path", "file", "at", "time_ms", "size", "digest")
 
 
-class Shelves:
+class TrashStore:
     """Symbolic links are never followed: a user could lead a file elsewhere by one."""
 
-    def __init__(self, state: State, namespace: Namespace, inspection: Inspection, partials: Partials,
+    def __init__(self, state: State, namespace: Namespace, browser: FileBrowser, partials: Partials,
                  uploads: Uploads, audit: AuditWriter) -> None:
-        self._state, self._namespace, self._locate, self._partials = state, namespace, inspection.locate, partials
-        self._uploads, self._audit, self._policies = uploads, audit, namespace.keeping.policies
+        self._state, self._namespace, self._locate, self._partials = state, namespace, browser.locate, partials
+        self._uploads, self._audit, self._policies = uploads, audit, namespace.gate.policies
         self._rows = self._policies.rows
 
     def kept(self, where: str, *, trash: bool, after: int, limit: int) -> list[dict[str, Any]] | Rejection:
@@ -106,7 +106,7 @@ class Shelves:
             namespace.changed(parent)
         self._rows("UPDATE inodes SET uid = ?, ctime = ? WHERE id = ?", view.uid, self._state.now_s, file)
         for parent, name in places:
-            path, suffix = (*namespace.keeping.path_of(parent), name), b".%d" % version
+            path, suffix = (*namespace.gate.path_of(parent), name), b".%d" % version
             directory = self._make_way(view, path, maker)
             free = [one for one in (name, name[: MAX_NAME_BYTES - len(suffix)] + suffix)
                     if namespace.lookup(directory, one) is None]
@@ -150,6 +150,6 @@ class Shelves:
         self._namespace.changed(parent)
 
     def _take_room(self, tree: str, view: View, size: int) -> None:
-        owner = Who(0, "", "", max(view.uid, 0), tree[1:], read_only=0, enabled=1)
+        owner = Principal(0, "", "", max(view.uid, 0), tree[1:], read_only=0, enabled=1)
         self._namespace.room(owner, view.uid).check(size, 1)
         charge(self._state, view.uid, files=1, file_bytes=size)

@@ -22,7 +22,7 @@ from raftmft.core.options import QUEUE_KEY, Options
 from raftmft.core.outcome import Code
 from raftmft.core.rule_commands import EventRetry, EventsTake, EventStep
 from raftmft.core.rules.order import SessionOrder
-from raftmft.core.rules.registry import Book, Facts, Rule
+from raftmft.core.rules.registry import Facts, Rule, RuleRegistry
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped, counted
@@ -72,10 +72,10 @@ class Event(NamedTuple):
 class Events:
     """`stirred` names the (member, rule) that may have more to do since a node last emptied it."""
 
-    def __init__(self, state: State, settings: Settings, options: Options, members: Members, book: Book,
+    def __init__(self, state: State, settings: Settings, options: Options, members: Members, registry: RuleRegistry,
                  audit: AuditWriter) -> None:
         self._state, self._settings, self._options = state, settings, options
-        self._members, self._book, self._audit = members, book, audit
+        self._members, self._registry, self._audit = members, registry, audit
         self.stirred: set[tuple[str, str]] = set()
         self._order = SessionOrder(state, self.stirred)
 
@@ -225,7 +225,7 @@ class Events:
                        **({"delay_ms": delay_ms} if self._is_ordered else {}))
             if not command.delay_ms:
                 self._audit.admin(clipped(f"event {event.id} of rule {event.rule} is given up: {command.error}"))
-        elif event.step + 1 < len(self._book.spec_of(event.version)["actions"]):
+        elif event.step + 1 < len(self._registry.spec_of(event.version)["actions"]):
             self._turn(event, WAITING, step=event.step + 1, attempts=0, due_ms=0, error="")
         else:
             self._turn(event, DONE, step=event.step + 1, due_ms=0, error="", size=0, depth=0, ids=b"")
@@ -248,9 +248,9 @@ class Events:
             if command.drop:
                 self._drop(event)
                 continue
-            rule, step = self._book.all[event.rule], event.step
+            rule, step = self._registry.all[event.rule], event.step
             old, new = ([action["line"] for action in spec["actions"]]
-                        for spec in (self._book.spec_of(event.version), rule.spec))
+                        for spec in (self._registry.spec_of(event.version), rule.spec))
             while old[:step] != new[:step]:
                 step -= 1
             self._turn(event, WAITING if step < len(new) else DONE, version=rule.version, step=step, attempts=0,
@@ -262,7 +262,7 @@ class Events:
 
     def sweep(self) -> bool:
         """Forgets the oldest of what is done; True if there may be more."""
-        if not self._book.all:
+        if not self._registry.all:
             return False
         self._state.db.execute("DELETE FROM unclosed WHERE upload NOT IN (SELECT id FROM uploads)")
         return AT_ONCE == self._state.db.execute(
@@ -297,5 +297,5 @@ class Events:
                                (*more.values(), rule))
 
     def _select(self, where: str, *values: Any) -> list[Event]:
-        rows = self._state.db.execute(f"SELECT * FROM events WHERE {where}", values) if self._book.all else ()
+        rows = self._state.db.execute(f"SELECT * FROM events WHERE {where}", values) if self._registry.all else ()
         return [Event(*(*row[:3], json.loads(row[3]), *row[4:])) for row in rows]

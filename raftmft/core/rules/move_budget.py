@@ -13,12 +13,12 @@ from typing import Any
 from raftmft.core.command import SEVENTH
 from raftmft.core.commands import Rename
 from raftmft.core.fs.moves import MAX_MOVED, Moves
-from raftmft.core.fs.namespace import DIRECTORY, Namespace, Spot
+from raftmft.core.fs.namespace import DIRECTORY, Namespace, Resolved
 from raftmft.core.identity.access.patterns import compiled
-from raftmft.core.identity.access.permissions import Who, writer
+from raftmft.core.identity.access.permissions import Principal, writer
 from raftmft.core.names import path_text
 from raftmft.core.outcome import Code
-from raftmft.core.rules.registry import Book
+from raftmft.core.rules.registry import RuleRegistry
 from raftmft.core.rules.triggers import INSPECT, UPLOAD
 from raftmft.core.rules.uploads import for_any_file
 from raftmft.core.screening_commands import ScreenedRename
@@ -39,9 +39,9 @@ Handler = Callable[[Any], dict[str, Any]]
 class MoveBudget:
     """`inner`: the handlers that `handlers` take the place of."""
 
-    def __init__(self, state: State, settings: Settings, namespace: Namespace, book: Book,
+    def __init__(self, state: State, settings: Settings, namespace: Namespace, registry: RuleRegistry,
                  inner: Mapping[Any, Handler]) -> None:
-        self._state, self._settings, self._namespace, self._book = state, settings, namespace, book
+        self._state, self._settings, self._namespace, self._registry = state, settings, namespace, registry
         self._moves, self._inner = Moves(state, namespace), dict(inner)
         self.handlers: dict[Any, Handler] = dict.fromkeys((Rename, ScreenedRename), self._rename)
 
@@ -65,14 +65,14 @@ class MoveBudget:
             raise Refuse(Code.LIMIT, f"too many name patterns and rules apply to move {len(rows) - 1} names at once; "
                                      f"move at most {max(1, len(rows) * MAX_WORK_NS // work_ns)} at a time")
 
-    def _work_ns(self, who: Who, source: Spot, target: Spot, rows: list[tuple[int, int, int]]) -> int:
+    def _work_ns(self, who: Principal, source: Resolved, target: Resolved, rows: list[tuple[int, int, int]]) -> int:
         lists, rules, is_kept = self._namespace.profiles.of(who.user).each("names"), [], False
         if source.tree != target.tree:
-            facts = self._book.facts(user=who.user, address=who.address, path=path_text(target.path))
-            rules = [rule for trigger in (UPLOAD, INSPECT) for rule in self._book.on(trigger)
-                     if not self._book.unmet(for_any_file(rule), facts)]
+            facts = self._registry.facts(user=who.user, address=who.address, path=path_text(target.path))
+            rules = [rule for trigger in (UPLOAD, INSPECT) for rule in self._registry.on(trigger)
+                     if not self._registry.unmet(for_any_file(rule), facts)]
             lists += [rule.spec["names"] for rule in rules if rule.spec["names"]]
-            is_kept = (policy := self._namespace.keeping.policies.get(source.tree)) is not None and policy.trash_ms > 0
+            is_kept = (policy := self._namespace.gate.policies.get(source.tree)) is not None and policy.trash_ms > 0
         names = [name_bytes for kind, name_bytes, _ in rows if kind != DIRECTORY]
         above = max(len(path_text(spot.path)) for spot in (source, target))
         long_paths = sum(max(0, above + path_bytes - ORDINARY_PATH_BYTES) for _, _, path_bytes in rows)

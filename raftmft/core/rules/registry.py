@@ -41,7 +41,7 @@ class Rule(NamedTuple):
     spec: dict[str, Any]
 
 
-class Book:
+class RuleRegistry:
     """Kept in memory, since each audit record asks."""
 
     def __init__(self, state: State, settings: Settings, profiles: Profiles, audit: AuditWriter) -> None:

@@ -19,7 +19,7 @@ from raftmft.core.identity.access.permissions import session_of
 from raftmft.core.names import bytes_of
 from raftmft.core.rule_commands import Happened
 from raftmft.core.rules.events import Events
-from raftmft.core.rules.registry import Book, Facts, Rule
+from raftmft.core.rules.registry import Facts, Rule, RuleRegistry
 from raftmft.core.rules.uploads import LEVEL_5_SUFFIXES, RENAME, UploadEvents, is_level_5_finish
 from raftmft.core.rules.uploads import UPLOAD as UPLOAD
 from raftmft.core.state import Refuse, State
@@ -39,9 +39,9 @@ Handler = Callable[[Any], dict[str, Any]]
 class Triggers:
     """`recorded` listens to the audit log."""
 
-    def __init__(self, state: State, namespace: Namespace, book: Book, events: Events) -> None:
-        self._state, self._namespace, self._book, self._events = state, namespace, book, events
-        self._fresh, self._arrivals = namespace.fresh, UploadEvents(state, namespace, book, events)
+    def __init__(self, state: State, namespace: Namespace, registry: RuleRegistry, events: Events) -> None:
+        self._state, self._namespace, self._registry, self._events = state, namespace, registry, events
+        self._fresh, self._arrivals = namespace.fresh, UploadEvents(state, namespace, registry, events)
         self._synced = 0  # the upload that is being published without being closed
 
     def read(self, record: dict[str, Any]) -> tuple[str, Facts]:
@@ -56,14 +56,14 @@ class Triggers:
             trigger = UPLOAD
         elif not self._fresh.is_on and trigger == UPLOAD and path.endswith(LEVEL_5_SUFFIXES):
             return "", {}
-        facts = self._book.facts(user=record["user"] or "", address=record["address"], path=path,
+        facts = self._registry.facts(user=record["user"] or "", address=record["address"], path=path,
                                  size=record["size"] or 0, file="" if before or not path else record["target"] or "")
         return trigger, {**facts, "before": before, "digest": record["digest"] or "", "member": record["member"] or "",
                          "detail": "" if path else record["target"] or record["outcome"]}
 
     def recorded(self, fields: tuple[Any, ...], subject: Subject | None) -> None:
         """A record was written, after the change that it tells of."""
-        if fields[2] not in _OF_RECORD or not self._book.all:
+        if fields[2] not in _OF_RECORD or not self._registry.all:
             return
         record = dict(zip(FIELDS, fields, strict=True))
         trigger, facts = self.read(record)
@@ -81,30 +81,30 @@ class Triggers:
                 facts["size"] = content[1].size  # a resume has read only a part
             self.fire(trigger, facts, subject.file)
         elif trigger:
-            file = self._file(facts, fields[2]) if trigger in WITH_FILE and self._book.on(trigger) else 0
+            file = self._file(facts, fields[2]) if trigger in WITH_FILE and self._registry.on(trigger) else 0
             self.fire(trigger if file or not facts["before"] else RENAME, facts, file)
 
     def heard_as(self, rule: Rule, trigger: str, facts: Facts) -> tuple[str, str]:
         """For `rule test`: the trigger that an audit record is for a rule, and the first condition that is not met."""
         if INSPECT in rule.spec["on"]:
-            return trigger, self._book.unmet(rule, facts) if trigger == UPLOAD else "on"
+            return trigger, self._registry.unmet(rule, facts) if trigger == UPLOAD else "on"
         if self._fresh.is_on and trigger == RENAME and self._arrivals.is_arrival(rule, facts):
             trigger = UPLOAD
         if trigger not in rule.spec["on"]:
             return trigger, "on"
-        unmet = self._arrivals.unmet if self._fresh.is_on and trigger == UPLOAD else self._book.unmet
+        unmet = self._arrivals.unmet if self._fresh.is_on and trigger == UPLOAD else self._registry.unmet
         return trigger, unmet(rule, facts)
 
     def fire(self, trigger: str, facts: Facts, file: int = 0) -> None:
         """One event for each rule that fits."""
-        for rule in self._book.matching(trigger, facts):
+        for rule in self._registry.matching(trigger, facts):
             self._events.add(rule, trigger, facts, file)
         self._check_quota(facts)
 
     def happened(self, command: Happened) -> dict[str, Any]:
         """Applies Happened. A run of a schedule never comes after a later one. The mark 0 says that it is over."""
-        facts = {**self._book.facts(user=command.user), "detail": clipped(command.detail)}
-        for rule in self._book.matching(command.trigger, facts):
+        facts = {**self._registry.facts(user=command.user), "detail": clipped(command.detail)}
+        for rule in self._registry.matching(command.trigger, facts):
             is_past = command.trigger == SCHEDULE and command.mark <= self._events.mark(rule.name, command.subject)
             if rule.name == command.rule and not is_past and self._events.set_mark(
                     rule.name, command.subject, command.mark) and command.mark:
@@ -117,7 +117,7 @@ class Triggers:
         """
         def begin(command: BeginUpload) -> dict[str, Any]:
             value = handler(command)
-            fresh = self._fresh.get(value["file"]) if value["file"] and self._book.all else None
+            fresh = self._fresh.get(value["file"]) if value["file"] and self._registry.all else None
             if fresh is None or fresh.size or fresh.uid != session_of(self._state, command.session).uid:
                 return value
             if not (withdrawn := self._events.withdraw(value["file"])):
@@ -129,7 +129,7 @@ class Triggers:
     def publishing(self, handler: Handler) -> Handler:
         """Publish's handler. Its value says "told_at_close" if the CLOSE after it must be committed."""
         def publish(command: Publish) -> dict[str, Any]:
-            self._synced = command.upload if command.goes_on and self._book.on(UPLOAD) else 0
+            self._synced = command.upload if command.goes_on and self._registry.on(UPLOAD) else 0
             try:
                 return handler(command) | ({"told_at_close": True} if self._synced else {})
             finally:
@@ -139,7 +139,7 @@ class Triggers:
     def ending(self, handler: Handler) -> Handler:
         """EndUpload's handler: without `keep` it is a CLOSE."""
         def end(command: EndUpload) -> dict[str, Any]:
-            if self._book.all and not command.keep and (row := self._state.db.execute(
+            if self._registry.all and not command.keep and (row := self._state.db.execute(
                     "SELECT facts, (SELECT id FROM inodes WHERE id = u.file AND version = u.base) FROM unclosed "
                     "JOIN uploads u ON u.id = upload WHERE upload = ?", (command.upload,)).fetchone()):
                 if self._fresh.is_on:
@@ -173,7 +173,7 @@ class Triggers:
 
     def _check_quota(self, facts: Facts) -> None:
         """Once each time that it gets nearly full."""
-        if not facts["file"] or not self._book.on(QUOTA):
+        if not facts["file"] or not self._registry.on(QUOTA):
             return
         catalog, tree = self._namespace.profiles.catalog, facts["file"].split("/")[1]
         kind, name = (FOLDER, tree[1:]) if facts["folder"] else (USER, tree)
@@ -182,6 +182,6 @@ class Triggers:
         (files, size), most_files, most_bytes = catalog.stored(kind, name), terms["max_files"], terms["quota_bytes"]
         percent = max(most_files and 100 * files // most_files, most_bytes and 100 * size // most_bytes)
         is_full = percent >= NEARLY_FULL_PERCENT
-        for rule in self._book.matching(QUOTA, facts) if is_full else self._book.on(QUOTA):
+        for rule in self._registry.matching(QUOTA, facts) if is_full else self._registry.on(QUOTA):
             if self._events.set_mark(rule.name, f"{QUOTA} {tree}", int(is_full)) and is_full:
                 self._events.add(rule, QUOTA, {**facts, "detail": f"the {kind} {name} is {percent} % full"})

@@ -13,7 +13,7 @@ from raftmft.core.fs.moves import MAX_MOVED
 from raftmft.core.fs.namespace import DIRECTORY, FILE, Namespace
 from raftmft.core.names import bytes_of, text_of
 from raftmft.core.rules.events import Events
-from raftmft.core.rules.registry import Book, Facts, Rule
+from raftmft.core.rules.registry import Facts, Rule, RuleRegistry
 from raftmft.core.state import Refuse, State
 
 UPLOAD, RENAME = "upload", "rename"
@@ -35,17 +35,17 @@ def for_any_file(rule: Rule) -> Rule:
 class UploadEvents:
     """Makes the events of uploads and renames."""
 
-    def __init__(self, state: State, namespace: Namespace, book: Book, events: Events) -> None:
+    def __init__(self, state: State, namespace: Namespace, registry: RuleRegistry, events: Events) -> None:
         self._state, self._namespace, self._fresh = state, namespace, namespace.fresh
-        self._book, self._events = book, events
+        self._registry, self._events = registry, events
 
     def unmet(self, rule: Rule, facts: Facts) -> str:
         """As Book.unmet. A temporary name meets only a rule that asks for such names, like `--names '*.tmp'`."""
-        if (unmet := self._book.unmet(rule, facts)) or not self._is_temporary(facts):
+        if (unmet := self._registry.unmet(rule, facts)) or not self._is_temporary(facts):
             return unmet
         asked = ",".join(pattern for pattern in rule.spec["names"].split(",")
                          if not pattern.startswith("!") and self._fresh.is_temporary(pattern.encode()))
-        is_asked = asked and not self._book.unmet(rule._replace(spec={**rule.spec, "names": asked}), facts)
+        is_asked = asked and not self._registry.unmet(rule._replace(spec={**rule.spec, "names": asked}), facts)
         return "" if is_asked else "upload.temporary_names"
 
     def is_arrival(self, rule: Rule, facts: Facts) -> bool:
@@ -65,13 +65,13 @@ class UploadEvents:
         """A client has closed a file. If the facts have "rules", only those get an event."""
         only = facts.pop("rules", None)
         is_provisional = not facts["size"] or self._fresh.names.is_provisional(bytes_of(facts["name"]))
-        for rule in self._book.on(UPLOAD):
+        for rule in self._registry.on(UPLOAD):
             if (only is None or rule.name in only) and not self.unmet(rule, facts):
                 self._events.add(rule, UPLOAD, facts, file, PROVISIONAL_MS if is_provisional else 0)
 
     def renamed(self, facts: Facts) -> None:
         """A client has renamed a file, a directory or a link."""
-        if not self._book.on(UPLOAD) and not self._book.on(RENAME):
+        if not self._registry.on(UPLOAD) and not self._registry.on(RENAME):
             return
         try:
             spot = self._namespace.find(facts["user"], tuple(bytes_of(facts["path"]).split(b"/")[1:]), follow=False)
@@ -85,21 +85,21 @@ class UploadEvents:
             told = self._directory_moved(facts, spot.inode)
         is_unfinished = spot.kind in (FILE, None) and self._is_temporary(before) and self._is_temporary(facts)
         if not is_unfinished and not (file and is_level_5_finish(before["path"], facts["path"])):
-            for rule in self._book.matching(RENAME, facts):
+            for rule in self._registry.matching(RENAME, facts):
                 if rule.name not in told:
                     self._events.add(rule, RENAME, facts, file)
 
     def _file_renamed(self, facts: Facts, before: Facts, file: int) -> set[str]:
         """Returns the rules for which the rename is part of an upload."""
         if self._follow_unclosed(facts, file):
-            return {rule.name for rule in self._book.on(UPLOAD)}
+            return {rule.name for rule in self._registry.on(UPLOAD)}
         fresh = self._fresh.get(file)
         is_fresh = fresh is not None and fresh.uid == self._namespace.view(facts["user"]).uid
         withdrawn = set[str]()
         if is_fresh and before["folder"] == facts["folder"] and self._fresh.names.is_provisional(
                 bytes_of(before["name"])):
             withdrawn = {event.rule for event in self._events.withdraw(file)}
-        rules = [rule for rule in self._book.on(UPLOAD) if self._arrives(rule, before, facts, is_fresh)
+        rules = [rule for rule in self._registry.on(UPLOAD) if self._arrives(rule, before, facts, is_fresh)
                  or (rule.name in withdrawn and not self.unmet(rule, facts))]
         for rule in rules:
             self._events.add(rule, UPLOAD, facts, file)
@@ -117,7 +117,7 @@ class UploadEvents:
 
     def _directory_moved(self, facts: Facts, directory: int) -> set[str]:
         """Each file below arrives, in the order in which the files were written. Returns the rules that got events."""
-        rules = [rule for rule in self._book.on(UPLOAD) if not self._book.unmet(for_any_file(rule), facts)]
+        rules = [rule for rule in self._registry.on(UPLOAD) if not self._registry.unmet(for_any_file(rule), facts)]
         if not rules:
             return set()
         told, source, files = set[str](), self._before(facts), []
@@ -148,7 +148,8 @@ class UploadEvents:
         return files
 
     def _before(self, facts: Facts) -> Facts:
-        return self._book.facts(user=facts["user"], address=facts["address"], path=facts["before"], size=facts["size"])
+        return self._registry.facts(user=facts["user"], address=facts["address"], path=facts["before"],
+                                    size=facts["size"])
 
     def _is_temporary(self, facts: Facts) -> bool:
         return self._fresh.is_temporary(bytes_of(facts["name"]))

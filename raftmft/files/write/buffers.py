@@ -68,7 +68,7 @@ class Slot:
             self.is_dirty = True
 
 
-class Bell:
+class ChangeSignal:
     """Wakes everyone who waits for something to change; each then looks again for itself."""
 
     def __init__(self) -> None:
@@ -147,7 +147,7 @@ class Budget:
         # By the object and not by the upload's id: an upload that is written again over a newer base has the same one.
         self._slots: OrderedDict[tuple[SlotOwner, int], None] = OrderedDict()
         self._leaving = 0
-        self.changed = Bell()
+        self.changed = ChangeSignal()
         self.handles = 0
         """Those that the session has open."""
 

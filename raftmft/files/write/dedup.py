@@ -20,7 +20,7 @@ MAX_REPEATS = 256
 """Ids that are remembered of an upload: the latest ones."""
 
 
-class Repeats:
+class DuplicateChunks:
     """What one upload knows. Used on the loop; `in` may be asked in a thread."""
 
     def __init__(self) -> None:

@@ -16,9 +16,9 @@ from blake3 import blake3
 
 from raftmft.core.manifest import CHUNK_SIZE
 from raftmft.errors import RaftmftError
-from raftmft.files.write.buffers import Bell, Budget
+from raftmft.files.write.buffers import Budget, ChangeSignal
 from raftmft.files.write.chunk_writer import Buffer, ChunkWriter
-from raftmft.files.write.dedup import Repeats
+from raftmft.files.write.dedup import DuplicateChunks
 from raftmft.files.write.slots import SlotTable
 from raftmft.logs.lines import fields
 from raftmft.store.errors import StoreFull
@@ -71,8 +71,8 @@ class Saves:
         self._upload, self._window, self._on_done = upload, max(1, window), on_done
         self._bytes: dict[int, Buffer | None] = {}
         self._tasks: set[asyncio.Task[None]] = set()
-        self._repeats = Repeats()
-        self.changed = Bell()
+        self._repeats = DuplicateChunks()
+        self.changed = ChangeSignal()
         self.failure: RaftmftError | None = None
         self.is_lossy = False
         """Bytes of a failed upload are neither in memory nor in the store: reading it would give holes for them."""
@@ -105,7 +105,7 @@ class Saves:
 
     def forget_repeats(self) -> None:
         """What was put before need not be held any more, but for what the upload consists of."""
-        self._repeats = Repeats()
+        self._repeats = DuplicateChunks()
 
     def poison(self, trouble: RaftmftError) -> None:
         """Nothing more will come of this upload."""

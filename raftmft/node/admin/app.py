@@ -20,7 +20,7 @@ from raftmft.node.admin.check import CheckApi
 from raftmft.node.admin.cluster import NodeApi
 from raftmft.node.admin.collectors import measure
 from raftmft.node.admin.config import ConfigApi
-from raftmft.node.admin.context import Parts
+from raftmft.node.admin.context import NodeContext
 from raftmft.node.admin.directories import DirectoriesApi
 from raftmft.node.admin.doctor import doctor_operation
 from raftmft.node.admin.documents import DocumentsApi
@@ -30,7 +30,7 @@ from raftmft.node.admin.evidence import EvidenceApi
 from raftmft.node.admin.files import FilesApi
 from raftmft.node.admin.hostkeys import HostKeysApi
 from raftmft.node.admin.impact import ImpactApi
-from raftmft.node.admin.inspection import ScreeningApi
+from raftmft.node.admin.inspection import InspectionApi
 from raftmft.node.admin.join_tokens import JoiningApi
 from raftmft.node.admin.members import MembersApi
 from raftmft.node.admin.metrics import Metrics
@@ -48,11 +48,11 @@ from raftmft.node.admin.users import UsersApi
 from raftmft.node.epoch import Epoch
 
 
-def admin_api(node: Parts) -> tuple[list[Operation], list[Route]]:
+def admin_api(node: NodeContext) -> tuple[list[Operation], list[Route]]:
     """The operations of a node, and the routes that need no caller."""
     state, machine, epoch = node.state, node.state.machine, node.epoch
     about = NodeApi(lambda: status_of(node), node.not_ready, node.view.members, node.not_wanted, epoch.barrier)
-    members = MembersApi(state, epoch, node.handover, node.sparing)
+    members = MembersApi(state, epoch, node.handover, node.redundancy)
     reuse = ReuseChecks(machine, node.presence)
     operations = [
         *about.operations(),
@@ -65,22 +65,22 @@ def admin_api(node: Parts) -> tuple[list[Operation], list[Route]]:
         *DocumentsApi(state, epoch, node.vault).operations(),
         *UserCasApi(state, epoch).operations(),
         *DirectoriesApi(state, epoch, node.logins.directories).operations(),
-        *RulesApi(state, epoch, node.vault, node.clerk.reader, node.settings).operations(),
+        *RulesApi(state, epoch, node.vault, node.audit_service.reader, node.settings).operations(),
         *EventsApi(state, epoch, reuse).operations(),
-        *ScreeningApi(state, epoch, reuse).operations(),
+        *InspectionApi(state, epoch, reuse).operations(),
         *BansApi(state, epoch).operations(),
         *ConfigApi(state, epoch).operations(),
-        *HostKeysApi(epoch, node.host_keys, node.briefing.settled).operations(),
+        *HostKeysApi(epoch, node.host_keys, node.worker_settings.settled).operations(),
         *FilesApi(state, epoch, node.placing, node.holders.who_holds, node.fetcher.read).operations(),
         *RetentionApi(state, epoch, reuse).operations(),
         *ImpactApi(state, epoch, node.view.facts).operations(),
         *CheckApi(epoch, node.survey, node.view.members, lambda: machine.namespace.all_chunk_totals()[0]).operations(),
         *ScrubApi(node.scrubs, node.view.members, lambda: machine.options.get(SCRUB_KEY)).operations(),
-        *AuditApi(state, epoch, node.clerk.reader).operations(),
-        *EvidenceApi(state, epoch, node.clerk.reader, node.vault).operations(),
+        *AuditApi(state, epoch, node.audit_service.reader).operations(),
+        *EvidenceApi(state, epoch, node.audit_service.reader, node.vault).operations(),
         *TokensApi(state, epoch).operations(),
         *AdminsApi(state, epoch, node.vault, node.admin_tls.url).operations(),
-        *BackupsApi(state, epoch, node.snapshotter, node.snapshots, node.clerk.reader).operations(),
+        *BackupsApi(state, epoch, node.snapshotter, node.snapshots, node.audit_service.reader).operations(),
         *JoiningApi(node.inviting).operations(),
         *DrillsApi(epoch, node.faults, members.named).operations(),
         doctor_operation(node.doctor),

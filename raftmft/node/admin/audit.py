@@ -6,7 +6,7 @@ from typing import Any
 
 from raftmft.core.audit.formats import iso as iso
 from raftmft.core.audit.log import KINDS, MAX_QUERY_RECORDS, AuditLog, rooted
-from raftmft.core.audit.query import Wanted
+from raftmft.core.audit.query import AuditQuery
 from raftmft.node.admin.api import V1, Call, Operation
 from raftmft.node.admin.fields import Field
 from raftmft.node.audit.reading import AuditReader
@@ -59,7 +59,7 @@ class AuditApi:
         query = {**call.query, "path": rooted(call.query.get("path"))}
         limit, newest = query.pop("limit", 1000), query.pop("newest", False)
         await self._epoch.barrier()
-        records, more = await self._reader.read(lambda audit: audit.page(Wanted(**query), limit, newest=newest))
+        records, more = await self._reader.read(lambda audit: audit.page(AuditQuery(**query), limit, newest=newest))
         return {"records": self._shown(records), "more": more}
 
     async def _search(self, call: Call) -> Any:
@@ -77,7 +77,7 @@ class AuditApi:
         through = self._state.applied
         query = dict(call.query)
         limit = query.pop("limit", 1000)
-        records, _ = await self._reader.read(lambda audit: audit.page(Wanted(**query), limit))
+        records, _ = await self._reader.read(lambda audit: audit.page(AuditQuery(**query), limit))
         return {"through": through, "records": records}
 
     async def _verify(self, _: Call) -> Any:

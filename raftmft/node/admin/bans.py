@@ -43,7 +43,7 @@ class BansApi:
 
     async def _attempts(self, call: Call) -> Any:
         await self._epoch.barrier(timed=True)
-        rows = self._state.machine.guessing.attempts(call.query.get("limit", 1000))
+        rows = self._state.machine.brute_force.attempts(call.query.get("limit", 1000))
         return {"attempts": [{"network": network or None, "user": user, "count": count, "until": iso(until_ms)}
                              for network, user, count, until_ms in rows]}
 

@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 from raftmft.core.members.certificates import LISTED
-from raftmft.node.admin.context import Parts
+from raftmft.node.admin.context import NodeContext
 from raftmft.node.admin.status import status_of
 
 
-def measure(node: Parts) -> dict[str, float]:
+def measure(node: NodeContext) -> dict[str, float]:
     """All of them, now."""
     return {**_of_cluster(node), **_of_raft(node), **_of_clients(node), **_of_content(node), **_ends(node)}
 
 
-def _of_cluster(node: Parts) -> dict[str, float]:
+def _of_cluster(node: NodeContext) -> dict[str, float]:
     facts, machine = node.view.facts(), node.state.machine
     status, (files, size) = status_of(node), machine.namespace.all_chunk_totals()
     return {
@@ -27,7 +27,7 @@ def _of_cluster(node: Parts) -> dict[str, float]:
         **{f"events_{name}": count for name, count in machine.rules.counts().items()}}
 
 
-def _of_raft(node: Parts) -> dict[str, float]:
+def _of_raft(node: NodeContext) -> dict[str, float]:
     raft = node.driver.status()
     return {
         "raft_term": raft.term, "raft_commit_index": raft.commit_index, "raft_applied_index": node.state.applied,
@@ -37,7 +37,7 @@ def _of_raft(node: Parts) -> dict[str, float]:
         "waiting_commits": len(node.replica.table), "waiting_reads": node.driver.waiting_reads}
 
 
-def _of_clients(node: Parts) -> dict[str, float]:
+def _of_clients(node: NodeContext) -> dict[str, float]:
     workers, (received, sent) = list(node.workers.live.values()), node.workers.moved
     return {
         "sessions": node.workers.sessions, "workers": len(workers),
@@ -46,16 +46,16 @@ def _of_clients(node: Parts) -> dict[str, float]:
         "refused_logins": node.logins.refused_count, "last_stop_unclean": node.had_crashed}
 
 
-def _of_content(node: Parts) -> dict[str, float]:
+def _of_content(node: NodeContext) -> dict[str, float]:
     return {
         **node.space.numbers(), "missing_chunks": node.repairer.missing,
         "copying_bytes": sum(map(node.pool.in_flight_bytes, node.view.states())),
-        "unsynced_bytes": node.storage.writer.unsynced_bytes, "chunk_syncs": node.holdings.syncs,
+        "unsynced_bytes": node.storage.writer.unsynced_bytes, "chunk_syncs": node.local_chunks.syncs,
         "repaired_chunks": node.repairer.repaired, "scrubbed_bytes": node.scrubber.read_bytes,
         "damaged_chunks": node.storage.damaged}
 
 
-def _ends(node: Parts) -> dict[str, float]:
+def _ends(node: NodeContext) -> dict[str, float]:
     mine = [row.not_after_ms for row in node.state.machine.certificates.list()
             if row.member == node.seed.me and row.state == LISTED]
     due = [key.due_ms for key in node.host_keys.list() if key.due_ms]

@@ -7,12 +7,12 @@ from typing import Protocol
 from raftmft.cluster.bulk import BulkPool
 from raftmft.cluster.fetcher import Fetcher
 from raftmft.cluster.links import PeerLinks
-from raftmft.cluster.local_chunks import Holdings
+from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.cluster.repairer import Repairer
 from raftmft.node.admin.tls import AdminTls
-from raftmft.node.audit.service import Clerk
+from raftmft.node.audit.service import AuditService
 from raftmft.node.chunks.health import Placing
-from raftmft.node.chunks.locator import Holders
+from raftmft.node.chunks.locator import ChunkLocator
 from raftmft.node.chunks.presence import Presence
 from raftmft.node.chunks.scrubber import Scrubber
 from raftmft.node.chunks.scrubs import Scrubs
@@ -25,17 +25,17 @@ from raftmft.node.host.settings import Settings
 from raftmft.node.keys.clusterkeys import ClusterKeys
 from raftmft.node.keys.hostkeys import HostKeys
 from raftmft.node.keys.vault import Vault
-from raftmft.node.listener.client_listener import FrontDoor
+from raftmft.node.listener.client_listener import ClientListener
 from raftmft.node.members.faults import Faults
 from raftmft.node.members.handover import Handover
 from raftmft.node.members.inviting import Inviting
-from raftmft.node.members.redundancy import Sparing
+from raftmft.node.members.redundancy import RedundancyCheck
 from raftmft.node.members.renewal import Renewal
 from raftmft.node.members.view import ClusterView
 from raftmft.node.services.dispatch import Dispatch
 from raftmft.node.services.logins import Logins
 from raftmft.node.state import ReplicatedState
-from raftmft.node.workers.settings import Briefing
+from raftmft.node.workers.settings import WorkerSettings
 from raftmft.node.workers.workers import Workers
 from raftmft.raft.driver import RaftDriver
 from raftmft.raft.replica import Replica
@@ -44,7 +44,7 @@ from raftmft.raft.snapshotter import Snapshotter
 from raftmft.store.disk import SegmentStore
 
 
-class Parts(Protocol):
+class NodeContext(Protocol):
     """What the API asks of a node (node/app.py)."""
 
     data_dir: DataDir
@@ -58,16 +58,16 @@ class Parts(Protocol):
     epoch: Epoch
     keys: ClusterKeys
     host_keys: HostKeys
-    briefing: Briefing
+    worker_settings: WorkerSettings
     renewal: Renewal
-    clerk: Clerk
+    audit_service: AuditService
     handover: Handover
-    holders: Holders
+    holders: ChunkLocator
     scrubber: Scrubber
     scrubs: Scrubs
     survey: Survey
     presence: Presence
-    holdings: Holdings
+    local_chunks: LocalChunks
     fetcher: Fetcher
     pool: BulkPool
     storage: SegmentStore
@@ -75,13 +75,13 @@ class Parts(Protocol):
     repairer: Repairer
     logins: Logins
     workers: Workers
-    door: FrontDoor
+    door: ClientListener
     dispatch: Dispatch
     settings: Settings
     admin_tls: AdminTls
     vault: Vault
     links: PeerLinks
-    sparing: Sparing
+    redundancy: RedundancyCheck
     inviting: Inviting
     faults: Faults
     doctor: Doctor

@@ -10,7 +10,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from raftmft.cluster.certificates import SealBroken
 from raftmft.core.audit.formats import iso
 from raftmft.core.audit.proofs import prove
-from raftmft.core.audit.query import Wanted
+from raftmft.core.audit.query import AuditQuery
 from raftmft.core.evidence_commands import AuditKeySet, SyslogSet
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.identity.access.fields import FOLDER
@@ -74,12 +74,13 @@ class EvidenceApi:
     async def _key(self, actor: str, *, renew: bool = False) -> Ed25519PrivateKey:
         """Behind a barrier. The first key is made when it is first needed."""
         await self._epoch.barrier()
-        if renew or not self._machine.custody.sealed_key:
+        if renew or not self._machine.audit_archive.sealed_key:
             key = Ed25519PrivateKey.generate()
             sealed = await self._vault.seal(AUDIT_KEY, key.private_bytes_raw())
             await self._epoch.value(AuditKeySet(public_line(key), sealed, renew, actor))
         try:
-            return Ed25519PrivateKey.from_private_bytes(self._vault.open(AUDIT_KEY, self._machine.custody.sealed_key))
+            return Ed25519PrivateKey.from_private_bytes(self._vault.open(AUDIT_KEY,
+                                                                         self._machine.audit_archive.sealed_key))
         except SealBroken:
             raise Rejected(Code.CONFLICT, "the audit key cannot be opened after a restore without a key export; make "
                                           "another by raftmft audit key --renew") from None
@@ -99,7 +100,7 @@ class EvidenceApi:
     async def _access(self, call: Call) -> Any:
         await self._epoch.barrier()
         folder, users = call.query["folder"], []
-        did = await self._reader.read(lambda audit: who_did(audit, Wanted(kind="open", **call.query)))
+        did = await self._reader.read(lambda audit: who_did(audit, AuditQuery(kind="open", **call.query)))
         if not did and not self._machine.catalog.has(FOLDER, folder):
             raise Rejected(Code.NOT_FOUND, missing(FOLDER, folder))
         may = await who_may(self._machine, folder)
@@ -112,7 +113,7 @@ class EvidenceApi:
     async def _syslog(self, _: Call) -> Any:
         await self._epoch.barrier()
         told = {**dict.fromkeys(_SYSLOG), "last_index": self._machine.audit.last_index}
-        if (to := self._machine.custody.receiver()) is None:
+        if (to := self._machine.audit_archive.receiver()) is None:
             return told
         return {**told, "address": to.address, "format": to.format, "sent_index": to.sent, "error": to.error or None}
 

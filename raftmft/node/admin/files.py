@@ -65,7 +65,7 @@ class FilesApi:
 
     async def _list(self, call: Call) -> Any:
         await self._epoch.barrier()
-        found = self._state.machine.inspection.folder(
+        found = self._state.machine.browser.folder(
             call.query["path"], call.query.get("after", ""), call.query.get("limit", MAX_NAMES))
         if isinstance(found, Rejection):
             raise Rejected(found.code, found.text)
@@ -75,7 +75,7 @@ class FilesApi:
 
     async def _partials(self, call: Call) -> Any:
         await self._epoch.barrier()
-        found = self._state.machine.inspection.partials(
+        found = self._state.machine.browser.partials(
             call.query["path"], call.query.get("after", 0), call.query.get("limit", MAX_NAMES))
         if isinstance(found, Rejection):
             raise Rejected(found.code, found.text)
@@ -86,12 +86,12 @@ class FilesApi:
 
     async def _uploads(self, call: Call) -> Any:
         await self._epoch.barrier()
-        return {"uploads": self._state.machine.inspection.uploads(
+        return {"uploads": self._state.machine.browser.uploads(
             call.query.get("after", 0), call.query.get("limit", MAX_NAMES))}
 
     async def _show(self, call: Call) -> Any:
         await self._epoch.barrier()
-        row = self._state.machine.inspection.file(call.query["path"])
+        row = self._state.machine.browser.file(call.query["path"])
         if isinstance(row, Rejection):
             raise Rejected(row.code, row.text)
         placing = self._placing()

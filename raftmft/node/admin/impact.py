@@ -143,7 +143,7 @@ class ImpactApi:
 
     async def _folder_remove(self, call: Call) -> Impact:
         name = composed(call.query["name"])
-        restorable = sum(self._machine.namespace.keeping.restorable_count(tree)
+        restorable = sum(self._machine.namespace.gate.restorable_count(tree)
                          for tree, in self._machine.catalog.rows("SELECT id FROM folders WHERE name = ?", name))
         impact = await self._scan(data.folder_removal, name, call.query.get("force", False), restorable)
         return self._with_rules(impact, FOLDER, name, call)
@@ -184,12 +184,12 @@ class ImpactApi:
 
     # --- rules ---------------------------------------------------------------------------------------------------
     async def _rule_remove(self, call: Call) -> Impact:
-        name, screening = call.query["name"], self._machine.screening
+        name, inspection = call.query["name"], self._machine.inspection
         data.require_rule(self._machine, name)
         spec, sizes = self._machine.rules.all[name].spec, []
-        for position, number in enumerate(screening.held.owners(), 1):
-            row = screening.held.get(number)
-            if row is not None and any(rule.name == name for rule in screening.case_of_held(row).rules):
+        for position, number in enumerate(inspection.held.owners(), 1):
+            row = inspection.held.get(number)
+            if row is not None and any(rule.name == name for rule in inspection.case_of_held(row).rules):
                 sizes.append(row.size)
             if position % HELD_FILES_PER_TURN == 0:
                 await trio.lowlevel.checkpoint()
@@ -213,7 +213,7 @@ class ImpactApi:
         await self._epoch.barrier(timed=True)
         command = RetentionSet(**terms, **call.query)
         for where in filter(None, (command.path, command.archive)):
-            tree, _, names = self._machine.inspection.locate(where)
+            tree, _, names = self._machine.browser.locate(where)
             if names:
                 raise BadRequest(f"give a whole folder or home, like {tree}")
         return await self._scan(retention.policy_change, command, self._machine.now_ms)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import Any
 
-from raftmft.core.inspection.pending import HeldFile
+from raftmft.core.inspection.pending import PendingFile
 from raftmft.core.screening_commands import HeldDecide
 from raftmft.node.admin.api import ADMIN, V1, Call, Operation
 from raftmft.node.admin.audit import iso
@@ -17,12 +17,12 @@ from raftmft.node.state import ReplicatedState
 HELD = {"id": int, "user": str, "file": str, "size": int, "since": str, "rules": [str], "error": str}
 
 
-class ScreeningApi:
+class InspectionApi:
     """What `raftmft inspection` does."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, checks: ReuseChecks) -> None:
         self._checks = checks
-        self._screening, self._epoch = state.machine.screening, epoch
+        self._inspection, self._epoch = state.machine.inspection, epoch
 
     def operations(self) -> list[Operation]:
         """The routes."""
@@ -37,7 +37,7 @@ class ScreeningApi:
 
     async def _list(self, call: Call) -> Any:
         await self._epoch.barrier()
-        held = self._screening.held
+        held = self._inspection.held
         return {"held": [self._shown(row) for row in held.page(call.query.get("limit", 100))], "total": held.count()}
 
     async def _decide(self, release: bool, call: Call) -> Any:
@@ -46,7 +46,7 @@ class ScreeningApi:
             await self._checks.release(call.body["id"])
         return await self._epoch.value(HeldDecide(call.body["id"], release, call.actor))
 
-    def _shown(self, row: HeldFile) -> dict[str, Any]:
-        case = self._screening.case_of_held(row)
+    def _shown(self, row: PendingFile) -> dict[str, Any]:
+        case = self._inspection.case_of_held(row)
         return {"id": row.id, "user": row.user, "file": case.facts["file"] or case.facts["path"], "size": row.size,
                 "since": iso(row.since_ms), "rules": [rule.name for rule in case.rules], "error": row.error}

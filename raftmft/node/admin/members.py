@@ -15,7 +15,7 @@ from raftmft.node.epoch import Epoch
 from raftmft.node.errors import BadRequest, Rejected
 from raftmft.node.members.copies import WITNESS, Copies, count_copies
 from raftmft.node.members.handover import COPYING, DEAD, STUCK, Handover
-from raftmft.node.members.redundancy import Sparing
+from raftmft.node.members.redundancy import RedundancyCheck
 from raftmft.node.state import ReplicatedState
 
 SETTABLE = (*MODES, UNDRAIN)
@@ -26,8 +26,8 @@ LEAVING = {"mode": str, "state": str, "sessions": int, "waiting_for": [str],
 class MembersApi:
     """What `raftmft member` does. NAME is a member's name or id."""
 
-    def __init__(self, state: ReplicatedState, epoch: Epoch, handover: Handover, sparing: Sparing) -> None:
-        self._state, self._epoch, self._handover, self._sparing = state, epoch, handover, sparing
+    def __init__(self, state: ReplicatedState, epoch: Epoch, handover: Handover, redundancy: RedundancyCheck) -> None:
+        self._state, self._epoch, self._handover, self._redundancy = state, epoch, handover, redundancy
 
     def operations(self) -> list[Operation]:
         """The routes."""
@@ -111,7 +111,7 @@ class MembersApi:
                 "waiting_for": waiting_for, "lacking": [asdict(one) for one in lacking]}
 
     async def _stopping(self, call: Call) -> Any:
-        return await self._sparing.obstacles(await self.named(call))
+        return await self._redundancy.obstacles(await self.named(call))
 
     async def _lead(self, call: Call) -> Any:
         member = await self.named(call)

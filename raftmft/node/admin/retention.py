@@ -109,7 +109,7 @@ class RetentionApi:
 
     async def _kept(self, what: str, call: Call) -> Any:
         await self._epoch.barrier()
-        found = self._retention.shelves.kept(call.query["path"], trash=what == "trash",
+        found = self._retention.trash_store.kept(call.query["path"], trash=what == "trash",
                                              after=call.query.get("after", 0),
                                              limit=call.query.get("limit", MAX_LISTED))
         if isinstance(found, Rejection):

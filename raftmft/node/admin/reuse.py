@@ -32,13 +32,13 @@ class ReuseChecks:
         version = self._version_to_restore(command)
         if version is None:
             return command
-        await self._presence.require(self._machine.inspection.kept_content(version),
+        await self._presence.require(self._machine.browser.kept_content(version),
                                      f"version {version} of {command.path}")
         return replace(command, version=version)
 
     async def release(self, number: int) -> None:
         """Checks the content of a held file."""
-        if (row := self._machine.screening.held.get(number)) is not None:
+        if (row := self._machine.inspection.held.get(number)) is not None:
             await self._presence.require(row.publish.manifest, f"held file {number}")
 
     async def retry(self, events: Sequence[Event]) -> tuple[tuple[int, ...], list[Unavailable]]:
@@ -56,7 +56,7 @@ class ReuseChecks:
     def _version_to_restore(self, command: FileRestore) -> int | None:
         """The requested version, or else the one that was removed or replaced last; None if it is not kept."""
         candidates, after = [], -1 << 63
-        while page := self._machine.retention.shelves.kept(command.path, trash=False, after=after,
+        while page := self._machine.retention.trash_store.kept(command.path, trash=False, after=after,
                                                            limit=MAX_CANDIDATES):
             if isinstance(page, Rejection):
                 return None

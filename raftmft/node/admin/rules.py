@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from raftmft.core.audit.query import Wanted
+from raftmft.core.audit.query import AuditQuery
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.identity.access.fields import FOLDER, GROUP, SECTIONS
 from raftmft.core.identity.credentials.saslprep import composed
@@ -101,7 +101,8 @@ class RulesApi:
         if index is None:
             past = [event.facts] if (event := machine.events.get(call.query["event"])) else []
         else:
-            records, _ = await self._reader.read(lambda audit: audit.page(Wanted(after=index - 1, before=index + 1), 1))
+            records, _ = await self._reader.read(lambda audit: audit.page(AuditQuery(after=index - 1, before=index + 1),
+                                                                          1))
             past = [{**facts, "event": trigger, "time": record["time"], "index": index, "key": "test"}
                     for record in records for trigger, facts in [machine.triggers.read(record)] if trigger]
         if not past:

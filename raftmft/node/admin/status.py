@@ -5,14 +5,14 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
-from raftmft.node.admin.context import Parts
+from raftmft.node.admin.context import NodeContext
 from raftmft.node.members.status import describe
 from raftmft.node.rules.problems import RuleChecker
 
 
-def status_of(node: Parts) -> dict[str, Any]:
+def status_of(node: NodeContext) -> dict[str, Any]:
     """Describes the members and their content, and adds what is wrong with the configuration."""
     machine = node.state.machine
     facts = replace(node.view.facts(), broken_rules=RuleChecker(machine, node.settings).broken_rules())
-    return describe(facts) | {"outdated_workers": node.briefing.outdated(),
+    return describe(facts) | {"outdated_workers": node.worker_settings.outdated(),
                               "partial_bytes": machine.catalog.total_partial_bytes()}

@@ -8,7 +8,7 @@ import trio
 
 from raftmft.core.audit.formats import iso
 from raftmft.core.audit.log import AuditLog
-from raftmft.core.audit.query import Wanted
+from raftmft.core.audit.query import AuditQuery
 from raftmft.core.identity.access.fields import GROUP, moment_ms
 from raftmft.core.identity.access.rights import READ
 from raftmft.core.machine.state_machine import Machine
@@ -18,7 +18,7 @@ NEVER = {"opens": 0, "in_place": 0, "first": None, "last": None}
 NOTHING: dict[str, list[str]] = {"may_read": [], "except": [], "groups": []}
 
 
-def who_did(audit: AuditLog, wanted: Wanted) -> dict[str, dict[str, Any]]:
+def who_did(audit: AuditLog, wanted: AuditQuery) -> dict[str, dict[str, Any]]:
     """For a thread: how often each user opened to read, or to write `in_place` with the content there to be read; and
     the first and the last time.
     """

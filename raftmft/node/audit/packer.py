@@ -61,7 +61,7 @@ class Packer:
     def _is_due(self) -> bool:
         machine = self._machine
         return machine.settings.level >= FIFTH and _has_surplus(
-            machine.custody.records, self._packed, machine.options.get(KEEP_RECORDS_KEY)) and self._leads()
+            machine.audit_archive.records, self._packed, machine.options.get(KEEP_RECORDS_KEY)) and self._leads()
 
     async def _pack(self, keep: int) -> None:
         def drafted(audit: AuditLog) -> Draft | None:

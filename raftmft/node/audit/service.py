@@ -15,7 +15,7 @@ from raftmft.node.keys.vault import Vault
 from raftmft.node.state import ReplicatedState
 
 
-class Clerk:
+class AuditService:
     """`reader` is for the admin API. Packing and sending have threads of their own, which no long query holds up."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, fetch: Fetch, contents: Contents, vault: Vault,

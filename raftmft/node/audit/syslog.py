@@ -93,7 +93,7 @@ class Sender:
 
     async def _serve(self) -> None:
         retry_s = FIRST_RETRY_S
-        while (receiver := self._machine.custody.receiver()) is not None:
+        while (receiver := self._machine.audit_archive.receiver()) is not None:
             if not self._leads() or self._machine.audit.last_index <= receiver.sent:
                 await trio.sleep(LEADS_S)
                 continue

@@ -20,7 +20,7 @@ import trio
 
 from raftmft.cluster.accepting import accept
 from raftmft.cluster.certificates import write_file
-from raftmft.cluster.discovery import TROUBLE, Standing
+from raftmft.cluster.discovery import TROUBLE, DiscoveryReply
 from raftmft.cluster.limited_log import LimitedLog
 from raftmft.cluster.listener import MAX_HANDSHAKES, open_port
 from raftmft.errors import ConfigError, RaftmftError
@@ -56,9 +56,9 @@ def enter(auto: Auto, data_dir: DataDir) -> None:
             _become_member(auto, data_dir, clear)
 
 
-def why_not_found(me: Standing, founders: Sequence[str], answers: Sequence[Standing | str]) -> str:
+def why_not_found(me: DiscoveryReply, founders: Sequence[str], answers: Sequence[DiscoveryReply | str]) -> str:
     """Why this pod must not make a cluster; "" if it is to. Of an address that gave no answer there is a line."""
-    told = [me, *(answer for answer in answers if isinstance(answer, Standing))]
+    told = [me, *(answer for answer in answers if isinstance(answer, DiscoveryReply))]
     if used := sorted({answer.name for answer in told if not answer.is_blank}):
         return f"there is a cluster (of {', '.join(used)}), but no member with a quorum answers"
     if silent := [answer for answer in answers if isinstance(answer, str)]:
@@ -70,7 +70,7 @@ def why_not_found(me: Standing, founders: Sequence[str], answers: Sequence[Stand
 
 def _become_member(auto: Auto, data_dir: DataDir, clear: Callable[[], None]) -> None:
     settings, pause_s = auto.settings, PAUSE_S
-    me = Standing(settings.name, not data_dir.started_mark.exists() and not any(data_dir.chunks.glob("*")))
+    me = DiscoveryReply(settings.name, not data_dir.started_mark.exists() and not any(data_dir.chunks.glob("*")))
     with open_port(settings.listen, settings.peer_port) as listening:
         while token := trio.run(_wait, auto, me, listening):
             try:
@@ -86,7 +86,7 @@ def _become_member(auto: Auto, data_dir: DataDir, clear: Callable[[], None]) -> 
     log.info("the cluster %s is made; its SSH host key is %s", auto.cluster, host_key)
 
 
-async def _wait(auto: Auto, me: Standing, listening: socket.socket) -> str:
+async def _wait(auto: Auto, me: DiscoveryReply, listening: socket.socket) -> str:
     """A token; "" when this pod is to make the cluster. Others are answered meanwhile."""
     said = ""
     async with trio.open_nursery() as nursery:
@@ -102,13 +102,13 @@ async def _wait(auto: Auto, me: Standing, listening: socket.socket) -> str:
     return token
 
 
-async def _ask_all(auto: Auto) -> tuple[str, list[Standing | str]]:
+async def _ask_all(auto: Auto) -> tuple[str, list[DiscoveryReply | str]]:
     try:
         found = await trio.socket.getaddrinfo(auto.peers, None, socket.AF_UNSPEC if ":" in auto.settings.listen
                                               else socket.AF_INET, socket.SOCK_STREAM)
     except OSError as error:
         return "", [f"{auto.peers} has no address ({error.strerror})"]
-    answers: list[Standing | str] = []
+    answers: list[DiscoveryReply | str] = []
     for host in sorted({str(row[4][0]) for row in found}):
         try:
             answers.append(standing := await auto.door.ask(host, auto.settings.peer_port))
@@ -119,10 +119,10 @@ async def _ask_all(auto: Auto) -> tuple[str, list[Standing | str]]:
     return "", answers
 
 
-async def _answer(auto: Auto, me: Standing, listening: socket.socket, nursery: trio.Nursery) -> None:
+async def _answer(auto: Auto, me: DiscoveryReply, listening: socket.socket, nursery: trio.Nursery) -> None:
     slots, unaccepted = trio.Semaphore(MAX_HANDSHAKES), LimitedLog(log)
 
-    async def standing() -> Standing:
+    async def standing() -> DiscoveryReply:
         return me
 
     async def one(connection: socket.socket) -> None:

@@ -11,7 +11,7 @@ from dataclasses import dataclass, fields, replace
 from pathlib import Path
 from typing import Any
 
-from raftmft.cluster.discovery import SecretDoor
+from raftmft.cluster.discovery import Discovery
 from raftmft.core.members.registry import MAX_MEMBERS
 from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.errors import ConfigError
@@ -29,7 +29,7 @@ class Auto:
     """`peers`: the DNS name of all pods. `founders`: the pods that begin a cluster; the first of them makes it."""
 
     settings: Settings
-    door: SecretDoor
+    door: Discovery
     peers: str
     founders: tuple[str, ...]
     cluster: str
@@ -51,7 +51,7 @@ def read(environment: Mapping[str, str]) -> Auto:
         raise ConfigError(f"--auto needs numbered names like files-0, files-1, files-2, not {settings.name!r}: set the "
                           f"host's name, or {SET}NAME")
     founders = tuple(f"{stem}-{each}" for each in range(int(count)))
-    return Auto(settings, SecretDoor(_secret(environment)), peers, founders, cluster)
+    return Auto(settings, Discovery(_secret(environment)), peers, founders, cluster)
 
 
 def numbered(name: str) -> tuple[str, int | None]:

@@ -26,7 +26,7 @@ from raftmft.core.members import placement
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.chunks.coverage import Coverage
-from raftmft.node.chunks.dedup import Hits
+from raftmft.node.chunks.dedup import Deduplicator
 from raftmft.node.chunks.inuse import InUse
 from raftmft.node.chunks.presence import Presence
 from raftmft.node.workers.workers import Worker
@@ -69,7 +69,7 @@ class Chunks:
 
     def __init__(self, me: str, storage: SegmentStore, replicator: Replicator, fetcher: Fetcher, repairer: Repairer,
                  members: Callable[[], placement.Members], replicas: Callable[[], int],
-                 coverage: Coverage, write_quorum: Callable[[], int], hits: Hits, in_use: InUse,
+                 coverage: Coverage, write_quorum: Callable[[], int], hits: Deduplicator, in_use: InUse,
                  disk_bytes: Callable[[], tuple[int, int]] = lambda: (0, 0), presence: Presence | None = None) -> None:
         self._presence = presence
         self._write_quorum, self._hits, self.in_use = write_quorum, hits, in_use

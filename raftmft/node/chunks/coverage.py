@@ -16,7 +16,7 @@ import trio
 
 from raftmft.cluster.fetcher import Fetcher
 from raftmft.cluster.links import PeerLinks
-from raftmft.cluster.local_chunks import Holdings
+from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.cluster.replicator import Replicator
 from raftmft.core.manifest import ID_SIZE, Manifest, distinct_ids
 from raftmft.core.members import placement
@@ -38,11 +38,11 @@ class Coverage:
     placement epoch that both belong to; `write_quorum` as in Chunks.
     """
 
-    def __init__(self, me: str, links: PeerLinks, holdings: Holdings, fetcher: Fetcher, replicator: Replicator,
+    def __init__(self, me: str, links: PeerLinks, local_chunks: LocalChunks, fetcher: Fetcher, replicator: Replicator,
                  storing: Callable[[], placement.Members], replicas: Callable[[], int],
                  epoch: Callable[[], int], write_quorum: Callable[[], int]) -> None:
         self._write_quorum = write_quorum
-        self._me, self._links, self._holdings = me, links, holdings
+        self._me, self._links, self._local_chunks = me, links, local_chunks
         self._fetcher, self._replicator = fetcher, replicator
         self._storing, self._replicas, self._epoch = storing, replicas, epoch
         links.handle(OPERATION, self._answer)
@@ -72,7 +72,7 @@ class Coverage:
         owners, own = placement.owners(chunk_id, storing, len(storing) if is_index else replicas), 0
         if self._me in owners:
             with suppress(StoreFull):
-                await self._holdings.put(chunk_id, data)
+                await self._local_chunks.put(chunk_id, data)
                 own = 1
         await self._replicator.put(chunk_id, lambda: data, owners,
                                    lambda: min(self._write_quorum(), placement.write_quorum(replicas)) - own)
@@ -110,8 +110,8 @@ class Coverage:
         try:
             data = await self._fetcher.read(chunk_id)
             need = quorum
-            if (place := self._holdings.find(chunk_id)) is not None:  # else there is no room for it here
-                await self._holdings.durable(place)
+            if (place := self._local_chunks.find(chunk_id)) is not None:  # else there is no room for it here
+                await self._local_chunks.durable(place)
                 need -= 1 if self._me in owners else 0
             await self._replicator.put(chunk_id, lambda: data, owners, need)
         except RaftmftError as trouble:
@@ -132,8 +132,8 @@ class Coverage:
                         holders[chunk_id].add(member)
 
     async def _durable(self, ids: Sequence[bytes]) -> list[bool]:
-        places = [self._holdings.find(chunk_id) for chunk_id in ids]
-        await self._holdings.durable(*[place for place in places if place is not None])
+        places = [self._local_chunks.find(chunk_id) for chunk_id in ids]
+        await self._local_chunks.durable(*[place for place in places if place is not None])
         return [place is not None for place in places]
 
     async def _answer(self, _: str, args: dict[str, Any]) -> list[bool]:

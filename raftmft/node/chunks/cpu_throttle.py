@@ -9,7 +9,7 @@ WORK_SHARE = 0.2
 LEAST_SLEEP_S, LONGEST_SLEEP_S = 0.01, 1.0
 
 
-class Restraint:
+class CpuThrottle:
     """Keeps a thread's work to WORK_SHARE of the time."""
 
     def __init__(self) -> None:

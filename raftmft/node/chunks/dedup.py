@@ -20,10 +20,10 @@ from typing import Any
 import trio
 
 from raftmft.cluster.links import PeerLinks
-from raftmft.cluster.local_chunks import Holdings
+from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.core.manifest import ID_SIZE
 from raftmft.errors import RaftmftError
-from raftmft.node.chunks.home_index import Homes, ReadIndex
+from raftmft.node.chunks.home_index import HomeIndex, ReadIndex
 from raftmft.node.state import ReplicatedState
 
 OPERATION = "chunks.touch"
@@ -32,15 +32,15 @@ MAX_IDS = 1024
 ASK_LIMIT_S = 2.0
 
 
-class Hits:
+class Deduplicator:
     """Answers for this member, and asks for `hit`. `run` must be running for homes to be known; `read_index` gives the
     content of an index chunk.
     """
 
-    def __init__(self, me: str, links: PeerLinks, holdings: Holdings, read_index: ReadIndex,
+    def __init__(self, me: str, links: PeerLinks, local_chunks: LocalChunks, read_index: ReadIndex,
                  state: ReplicatedState) -> None:
-        self._me, self._links, self._holdings, self._state = me, links, holdings, state
-        self._homes = Homes(lambda: state.machine.references, state.machine.path, read_index)
+        self._me, self._links, self._local_chunks, self._state = me, links, local_chunks, state
+        self._homes = HomeIndex(lambda: state.machine.references, state.machine.path, read_index)
         self.run = self._homes.run
         self.counts: Counter[str] = Counter()
         links.handle(OPERATION, self._answer)
@@ -60,7 +60,7 @@ class Hits:
 
     async def hit(self, uid: int, chunk_id: bytes, owners: Collection[str], quorum: int) -> bool:
         """Whether `quorum` of the owners hold the chunk durably, if the user may know. Cancelled: some touched it."""
-        if self._me in owners and self._holdings.find(chunk_id) is None:
+        if self._me in owners and self._local_chunks.find(chunk_id) is None:
             return False  # not worth a question
         if not (self._homes.refers(uid, chunk_id) or self.shares()):
             return False
@@ -98,7 +98,7 @@ class Hits:
         held = []
         for chunk_id in ids:
             left += 1
-            held.append(self._holdings.touch(chunk_id, one))
+            held.append(self._local_chunks.touch(chunk_id, one))
             left -= not held[-1]
         one("")
         await done.wait()

@@ -63,7 +63,7 @@ class Health:
         self.verdict = max(self.verdict, verdict, key=VERDICTS.index)
 
 
-class Inquiry:
+class HealthQuery:
     """Asks for the chunks of many files together. What was found is in their Healths after `flush`."""
 
     def __init__(self, placing: Placing, who_holds: WhoHolds) -> None:
@@ -117,14 +117,14 @@ class Inquiry:
 def content_totals(machine: Machine) -> tuple[int, int]:
     """Estimates (chunks, bytes) of all referenced content, for `status`. It is zero only if nothing is stored."""
     files, file_bytes = machine.namespace.all_chunk_totals()
-    others, other_bytes = machine.inspection.contents.totals_outside_quotas()
+    others, other_bytes = machine.browser.contents.totals_outside_quotas()
     size = file_bytes + other_bytes
     return files + others + size // CHUNK_SIZE, size
 
 
 async def examine(manifest: Manifest, placing: Placing, who_holds: WhoHolds, read_index: ReadIndex) -> Health:
     """Looks at every chunk of one file. Nothing is raised for what cannot be found."""
-    health, inquiry = Health(), Inquiry(placing, who_holds)
+    health, inquiry = Health(), HealthQuery(placing, who_holds)
     for part in range(parts(manifest)):
         await add_part(manifest, part, health, inquiry, read_index)
     await inquiry.flush()
@@ -136,7 +136,7 @@ def parts(manifest: Manifest) -> int:
     return 1 + len(dict.fromkeys(manifest.index_ids()))
 
 
-async def add_part(manifest: Manifest, part: int, health: Health, inquiry: Inquiry, read_index: ReadIndex) -> None:
+async def add_part(manifest: Manifest, part: int, health: Health, inquiry: HealthQuery, read_index: ReadIndex) -> None:
     """Adds the chunks of one part to the inquiry. An index chunk that comes from nowhere makes the file lost."""
     index_ids = list(dict.fromkeys(manifest.index_ids()))
     if not part:

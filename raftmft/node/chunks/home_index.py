@@ -25,7 +25,7 @@ from typing import Any
 
 import trio
 
-from raftmft.core.fs.home_content import Published, References
+from raftmft.core.fs.home_content import HomeContent, Published
 from raftmft.core.machine.database import open_reader
 from raftmft.core.manifest import distinct_ids
 from raftmft.errors import RaftmftError
@@ -103,12 +103,12 @@ class _Keys(Sequence[bytes]):
         return self._run[at * ENTRY : at * ENTRY + PREFIX]
 
 
-class Homes:
+class HomeIndex:
     """The sets of the homes that were lately uploaded to; `run` must be running. `references()` answers for now;
     `state_path` is the file that a thread reads; `read_index` gives the content of an index chunk.
     """
 
-    def __init__(self, references: Callable[[], References], state_path: str, read_index: ReadIndex, *,
+    def __init__(self, references: Callable[[], HomeContent], state_path: str, read_index: ReadIndex, *,
                  home_chunks: int = HOME_CHUNKS, most_chunks: int = MAX_CHUNKS) -> None:
         self._references, self._state_path, self._read_index = references, state_path, read_index
         self._home_chunks, self._most_chunks = home_chunks, most_chunks
@@ -206,7 +206,7 @@ class Homes:
     def _read(self, uid: int, after: int, before: int) -> list[Published]:
         reader = open_reader(self._state_path)
         try:
-            return References(reader).published(uid, after, before, PAGE)
+            return HomeContent(reader).published(uid, after, before, PAGE)
         finally:
             reader.close()
 

@@ -20,7 +20,7 @@ MAX_IDS = 2048
 ASK_LIMIT_S = 3.0
 
 
-class Holders:
+class ChunkLocator:
     """Asks, and answers for this member. `is_here` tells whether a chunk lies here."""
 
     def __init__(self, me: str, links: PeerLinks, is_here: Callable[[bytes], bool]) -> None:

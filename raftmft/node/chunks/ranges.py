@@ -24,7 +24,7 @@ from raftmft.cluster.repairer import Repairer
 from raftmft.core.manifest import ID_SIZE, split_ids
 from raftmft.core.members import placement
 from raftmft.errors import RaftmftError
-from raftmft.node.chunks.cpu_throttle import Restraint
+from raftmft.node.chunks.cpu_throttle import CpuThrottle
 from raftmft.store.table import ChunkTable
 
 log = logging.getLogger(__name__)
@@ -100,7 +100,7 @@ class Ranges:
     def _shared(self, other: str, first: int, end: int, storing: placement.Members,
                 replicas: int) -> Iterator[tuple[bytes, list[bytes]]]:
         """For a thread: the ranges with first bytes from `first` to before `end`, each with what both own here."""
-        both, restraint = {self._me, other}, Restraint()
+        both, restraint = {self._me, other}, CpuThrottle()
         within = takewhile(lambda chunk_id: first <= chunk_id[0] < end, self._index.ids(first))
         for _, some in groupby(within, lambda chunk_id: chunk_id[0]):
             for name, ids in groupby(sorted(some), lambda chunk_id: chunk_id[:2]):

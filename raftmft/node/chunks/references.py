@@ -11,7 +11,7 @@ import trio
 from raftmft.core.fs.content_registry import Positioned, all_contents, all_positions
 from raftmft.core.machine.database import open_reader
 from raftmft.errors import RaftmftError
-from raftmft.node.chunks.cpu_throttle import Restraint
+from raftmft.node.chunks.cpu_throttle import CpuThrottle
 from raftmft.node.chunks.health import ReadIndex
 from raftmft.node.chunks.inuse import key_of, keys_of
 from raftmft.node.state import ReplicatedState
@@ -32,9 +32,9 @@ async def files_of(ids: Sequence[bytes], state: ReplicatedState, read_index: Rea
             except (RaftmftError, OSError):
                 continue
             found |= {chunk_id: where for chunk_id in ids if chunk_id not in found and chunk_id in content}
-    inspection = state.machine.inspection
-    return {chunk_id: str(inspection.label(reference)) for chunk_id, where in found.items()
-            for reference in inspection.contents.references(*where, limit=1)}
+    browser = state.machine.browser
+    return {chunk_id: str(browser.label(reference)) for chunk_id, where in found.items()
+            for reference in browser.contents.references(*where, limit=1)}
 
 
 async def is_any_named(ids: set[bytes], state: ReplicatedState, read_index: ReadIndex) -> bool:
@@ -50,7 +50,7 @@ async def is_any_named(ids: set[bytes], state: ReplicatedState, read_index: Read
 
 def _is_in_manifests(path: str, keys: set[int], index_ids: set[bytes]) -> bool:
     """For a thread. Adds the index chunks that it passes to `index_ids`."""
-    restraint = Restraint()
+    restraint = CpuThrottle()
     try:
         with closing(open_reader(path)) as reader:
             for page in all_contents(reader):

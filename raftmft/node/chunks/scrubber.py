@@ -24,7 +24,7 @@ import msgpack
 import trio
 
 from raftmft.cluster.certificates import write_file
-from raftmft.cluster.local_chunks import Holdings
+from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.cluster.repairer import Repairer
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
@@ -117,9 +117,9 @@ class Scrubber:
     names of files for some of the chunks that it is asked about.
     """
 
-    def __init__(self, storage: SegmentStore, holdings: Holdings, repairer: Repairer, path: Path,
+    def __init__(self, storage: SegmentStore, local_chunks: LocalChunks, repairer: Repairer, path: Path,
                  days: Callable[[], int], now_ms: Callable[[], int], files_of: FilesOf) -> None:
-        self._storage, self._holdings, self._repairer = storage, holdings, repairer
+        self._storage, self._local_chunks, self._repairer = storage, local_chunks, repairer
         self._days, self._now_ms, self._files_of = days, now_ms, files_of
         self._file = MarkFile(path)
         self._mark = self._file.read()
@@ -264,7 +264,7 @@ class Scrubber:
         chunk_id, place = copy
         if not self._storage.index.is_named(chunk_id, place):
             return False
-        self._holdings.drop(chunk_id, place)
+        self._local_chunks.drop(chunk_id, place)
         self._repairer.damaged(chunk_id)
         self._untold.append(copy)
         if len(self._lost) < MAX_LOST:

@@ -54,7 +54,7 @@ def told(name: str, disk: Disk, percent: int) -> str:
 
 
 @dataclass(frozen=True, slots=True)
-class Room:
+class DiskUsage:
     """What a look at the disk found, in bytes. `size`: of what is used or free for this node; `room`: what content may
     still take.
     """
@@ -75,12 +75,12 @@ def percent_full(size: int, free: int) -> int:
     return -(-100 * (size - free) // size) if size else 0
 
 
-def look_at(directory: str | os.PathLike[str], segment_bytes: int) -> Room:
+def look_at(directory: str | os.PathLike[str], segment_bytes: int) -> DiskUsage:
     """The disk below a directory, now. OSError."""
     disk = os.statvfs(directory)
     whole, free = disk.f_blocks * disk.f_frsize, disk.f_bavail * disk.f_frsize
     used = (disk.f_blocks - disk.f_bfree) * disk.f_frsize
-    return Room(used + free, free, max(0, free - reserve_bytes(whole, segment_bytes)), free <= floor_bytes(whole))
+    return DiskUsage(used + free, free, max(0, free - reserve_bytes(whole, segment_bytes)), free <= floor_bytes(whole))
 
 
 class DiskSpace:
@@ -171,7 +171,7 @@ class DiskSpace:
             log.warning("%s", text, extra=more)
 
 
-class Pace:
+class GrowthRate:
     """How fast a count grew in the last `over_s` seconds."""
 
     def __init__(self, over_s: float = PACE_S) -> None:

@@ -14,7 +14,7 @@ import trio
 
 from raftmft.cluster.fetcher import Fetcher
 from raftmft.cluster.last_copies import Copies, ManifestsSince
-from raftmft.cluster.local_chunks import Holdings
+from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.cluster.repairer import Marker, Repairer
 from raftmft.core.members import placement
 from raftmft.wakeups import beat
@@ -29,14 +29,14 @@ class StandIns:
 
     def __init__(self, me: str, storing: Callable[[], placement.Members], replicas: Callable[[], int],
                  dead: Callable[[], Collection[str]], after_s: Callable[[], int], manifests_since: ManifestsSince,
-                 applied: Callable[[], int], holdings: Holdings, fetcher: Fetcher,
+                 applied: Callable[[], int], local_chunks: LocalChunks, fetcher: Fetcher,
                  copies: Copies | None = None, is_busy: Callable[[], bool] = lambda: False) -> None:
         self._me, self._storing, self._replicas, self._dead, self._after_s = me, storing, replicas, dead, after_s
         self._applied = applied
         self._since: dict[str, float] = {}
         self._gone: frozenset[str] = frozenset()
         self._changes = 0
-        self._repairer = Repairer(manifests_since, self._stands_in, applied, holdings, fetcher, _Unwritten(),
+        self._repairer = Repairer(manifests_since, self._stands_in, applied, local_chunks, fetcher, _Unwritten(),
                                   placement=lambda: self._changes, stores=lambda: bool(self._gone), copies=copies,
                                   is_busy=is_busy)
 

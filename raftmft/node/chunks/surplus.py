@@ -18,13 +18,13 @@ from typing import Any
 import trio
 
 from raftmft.cluster.links import PeerLinks
-from raftmft.cluster.local_chunks import ChunkDamaged, Holdings
+from raftmft.cluster.local_chunks import ChunkDamaged, LocalChunks
 from raftmft.core.fs.content_registry import all_contents
 from raftmft.core.machine.database import open_reader
 from raftmft.core.manifest import ID_SIZE, Manifest
 from raftmft.core.members import placement
 from raftmft.errors import RaftmftError
-from raftmft.node.chunks.cpu_throttle import Restraint
+from raftmft.node.chunks.cpu_throttle import CpuThrottle
 from raftmft.node.chunks.inuse import key_of, keys_of
 from raftmft.store.disk import SegmentStore
 from raftmft.store.format import Location
@@ -43,11 +43,11 @@ class Surplus:
     an owner in a moment, as one that came back with its chunks; until then none of them is a stray.
     """
 
-    def __init__(self, me: str, links: PeerLinks, holdings: Holdings, storage: SegmentStore, state_path: str,
+    def __init__(self, me: str, links: PeerLinks, local_chunks: LocalChunks, storage: SegmentStore, state_path: str,
                  placed: Callable[[], tuple[int, placement.Members, int]], shares: Callable[[], bool],
                  read_index: Callable[[bytes], Awaitable[bytes | bytearray]],
                  is_coming: Callable[[], bool] = lambda: False) -> None:
-        self._me, self._links, self._holdings = me, links, holdings
+        self._me, self._links, self._local_chunks = me, links, local_chunks
         self._storage, self._state_path = storage, state_path
         self._placed, self._shares, self._read_index, self._is_coming = placed, shares, read_index, is_coming
         links.handle(OPERATION, self._confirm)
@@ -75,15 +75,15 @@ class Surplus:
             try:
                 await trio.to_thread.run_sync(self._storage.read, places[0], chunk_id)
             except ChunkDamaged:
-                self._holdings.drop(chunk_id, places[0])
+                self._local_chunks.drop(chunk_id, places[0])
                 continue  # another copy is the first one now, and is looked at next time
-            await self._holdings.durable(*places[:wanted])
+            await self._local_chunks.durable(*places[:wanted])
             if self._storage.index.all(chunk_id)[:wanted] == places[:wanted]:
                 dropped += self._drop(chunk_id, places[wanted:])
         return dropped
 
     def _repeated(self) -> list[bytes]:
-        found, restraint = list[bytes](), Restraint()
+        found, restraint = list[bytes](), CpuThrottle()
         for chunk_id in self._storage.index.repeated():
             found.append(chunk_id)
             restraint.rest()
@@ -103,7 +103,7 @@ class Surplus:
     def _look_in_state(self, keys: set[int], homes: dict[int, set[int]]) -> dict[bytes, set[int]]:
         """For a thread: fills `homes` with what the state names itself; gives index chunk -> homes that name it."""
         indexed: dict[bytes, set[int]] = {}
-        reader, restraint = open_reader(self._state_path), Restraint()
+        reader, restraint = open_reader(self._state_path), CpuThrottle()
         try:
             for page in all_contents(reader):
                 for uid, content in page:
@@ -165,17 +165,17 @@ class Surplus:
         if not isinstance(ids, list) or len(ids) > SLICE or not all(
                 isinstance(chunk_id, bytes) and len(chunk_id) == ID_SIZE for chunk_id in ids):
             raise ValueError(f"ids must be at most {SLICE} chunk ids")
-        places = [self._holdings.find(chunk_id) for chunk_id in ids]
-        await self._holdings.durable(*[place for place in places if place is not None])
+        places = [self._local_chunks.find(chunk_id) for chunk_id in ids]
+        await self._local_chunks.durable(*[place for place in places if place is not None])
         if self._placed()[0] != args.get("placement"):
             raise RaftmftError("members have changed: ask again")
-        return [place is not None and self._holdings.find(chunk_id) is not None
+        return [place is not None and self._local_chunks.find(chunk_id) is not None
                 for chunk_id, place in zip(ids, places, strict=True)]
 
     def _strays(self, storing: placement.Members, replicas: int) -> tuple[list[bytes], list[bytes]]:
         """For a thread: data chunks that others own, and index chunks if this member stores nothing: all others do."""
         index_ids: dict[bytes, None] = {}
-        reader, restraint = open_reader(self._state_path), Restraint()
+        reader, restraint = open_reader(self._state_path), CpuThrottle()
         try:
             for page in all_contents(reader):
                 for _, content in page:
@@ -202,7 +202,7 @@ class Surplus:
         for place in places:
             self._storage.drop(chunk_id, place)
             self.dropped_bytes += place.length
-        self._holdings.dropped += len(places)
+        self._local_chunks.dropped += len(places)
         self.dropped_chunks += len(places)
         return len(places)
 

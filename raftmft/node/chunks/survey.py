@@ -24,7 +24,7 @@ from raftmft.core.fs.browser import Label
 from raftmft.core.fs.content_registry import Reference
 from raftmft.core.manifest import ID_SIZE, Manifest
 from raftmft.errors import RaftmftError
-from raftmft.node.chunks.health import OK, Health, Inquiry, Placing, ReadIndex, WhoHolds, add_part, parts
+from raftmft.node.chunks.health import OK, Health, HealthQuery, Placing, ReadIndex, WhoHolds, add_part, parts
 from raftmft.node.state import ReplicatedState
 
 OWED, LACKING = "repair.owed", "repair.lacking"
@@ -102,7 +102,7 @@ class Survey:
         """The next page from there on; with `owed`, only files of which a member says that it lacks copies."""
         placing = self._placing()
         versions, until = await self._all_owed(placing) if owed else None, trio.current_time() + PAGE_S
-        inquiry, healths, looked = Inquiry(placing, self._who_holds), dict[_Part, Health](), 0
+        inquiry, healths, looked = HealthQuery(placing, self._who_holds), dict[_Part, Health](), 0
         following: Position | None = None
         for part in self._parts(position, versions):
             if healths and (trio.current_time() >= until or looked >= MAX_FILES):
@@ -114,9 +114,9 @@ class Survey:
         await inquiry.flush()
         chunks, silent = inquiry.chunks, inquiry.silent
         healths = await self._after_repair(placing, _bad(healths), inquiry)
-        inspection = self._state.machine.inspection
-        found = [Found(reference, inspection.label(reference), health) for part, health in healths.items()
-                 for reference in inspection.contents.references(part.version, part.manifest, MAX_REFERENCES)]
+        browser = self._state.machine.browser
+        found = [Found(reference, browser.label(reference), health) for part, health in healths.items()
+                 for reference in browser.contents.references(part.version, part.manifest, MAX_REFERENCES)]
         return Page(looked, chunks, silent, found, following)
 
     def _parts(self, position: Position, versions: list[int] | None) -> Iterator[_Part]:
@@ -142,7 +142,8 @@ class Survey:
             if after > position.through or (versions is None and not page):
                 return
 
-    async def _after_repair(self, placing: Placing, bad: dict[_Part, Health], inquiry: Inquiry) -> dict[_Part, Health]:
+    async def _after_repair(self, placing: Placing, bad: dict[_Part, Health], inquiry: HealthQuery) -> dict[_Part,
+                                                                                                            Health]:
         """Members are told what they lack; what is still bad after a while is returned."""
         for member, ids in inquiry.wanted.items():
             await self._tell(member, ids[:MAX_IDS])
@@ -150,7 +151,7 @@ class Survey:
         while inquiry.wanted and trio.current_time() < until:
             await trio.sleep(pause_s)
             pause_s *= 2
-            inquiry, bad = Inquiry(placing, self._who_holds), {part: Health() for part in bad}
+            inquiry, bad = HealthQuery(placing, self._who_holds), {part: Health() for part in bad}
             for part, health in bad.items():
                 await add_part(part.manifest, part.part, health, inquiry, self._read_index)
             await inquiry.flush()

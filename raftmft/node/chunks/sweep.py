@@ -32,7 +32,7 @@ from typing import Any
 import trio
 
 from raftmft.cluster.links import PeerLinks
-from raftmft.cluster.local_chunks import Holdings
+from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.core import commands as c
 from raftmft.core.evidence_commands import SyslogSent
 from raftmft.core.features import SECOND
@@ -44,7 +44,7 @@ from raftmft.core.outcome import Outcome
 from raftmft.core.retention_commands import RetentionTick
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
-from raftmft.node.chunks.cpu_throttle import WORK_SHARE, Restraint
+from raftmft.node.chunks.cpu_throttle import WORK_SHARE, CpuThrottle
 from raftmft.node.chunks.inuse import MAX_KEYS, OPERATION, InUse, key_of, keys_of, pack_keys, unpack_keys
 from raftmft.node.chunks.marks import Marks
 from raftmft.node.chunks.surplus import Surplus
@@ -112,10 +112,10 @@ class Names:
 class Sweeper:
     """`run` must be running. `read_index` gives the content of an index chunk, from any member."""
 
-    def __init__(self, me: str, state: ReplicatedState, epoch: Epoch, links: PeerLinks, holdings: Holdings,
+    def __init__(self, me: str, state: ReplicatedState, epoch: Epoch, links: PeerLinks, local_chunks: LocalChunks,
                  storage: SegmentStore, in_use: InUse, surplus: Surplus, read_index: ReadIndex) -> None:
         self._me, self._state, self._epoch, self._links = me, state, epoch, links
-        self._holdings, self._storage, self._in_use, self._read_index = holdings, storage, in_use, read_index
+        self._local_chunks, self._storage, self._in_use, self._read_index = local_chunks, storage, in_use, read_index
         self._surplus = surplus
         self._names: Names | None = None
         self._changed = trio.Event()
@@ -190,7 +190,7 @@ class Sweeper:
             self._has_spared = dropped < sum(map(len, condemned.values()))
             return dropped
         finally:
-            self._holdings.condemned.clear()
+            self._local_chunks.condemned.clear()
             self._names = None
 
     # --- steps -----------------------------------------------------------------------------------
@@ -204,7 +204,7 @@ class Sweeper:
     def _mark_contents(self, marks: Marks) -> list[bytes]:
         """For a thread: marks what the state names itself, and gives the index chunks, which name the rest."""
         index_ids: dict[bytes, None] = {}
-        reader, restraint = open_reader(self._state.machine.path), Restraint()
+        reader, restraint = open_reader(self._state.machine.path), CpuThrottle()
         try:
             for page in all_contents(reader):
                 marks.add(b"".join([content.ids for _, content in page]))
@@ -222,7 +222,7 @@ class Sweeper:
         """
         found: list[bytes] = []
         some: list[bytes] = []
-        restraint = Restraint()
+        restraint = CpuThrottle()
         for chunk_id in self._storage.index.ids(self._turn * STRIDE):
             some.append(chunk_id)
             if len(some) == SLICE * 4:
@@ -239,7 +239,7 @@ class Sweeper:
         for start in range(0, len(ids), SLICE):
             for chunk_id in ids[start : start + SLICE]:
                 condemned[chunk_id] = self._storage.index.all(chunk_id)
-                self._holdings.condemned.add(chunk_id)
+                self._local_chunks.condemned.add(chunk_id)
             await trio.lowlevel.checkpoint()
         return condemned
 
@@ -271,7 +271,7 @@ class Sweeper:
             name, why = next(iter(silent.items()))
             raise RaftmftError(f"{name} does not say what its clients use ({why})")
         for key in used.intersection(by_key):
-            self._holdings.condemned.discard(by_key[key])
+            self._local_chunks.condemned.discard(by_key[key])
 
     async def _drop(self, condemned: dict[bytes, list[Location]], names: Names) -> int:
         """What is still condemned and was not named is gone from the index. Gives the number of copies."""
@@ -285,11 +285,11 @@ class Sweeper:
                     raise RaftmftError("this member was given a newer state in the middle")
                 # Nothing may be awaited between the look at the names and the drops.
                 for chunk_id in ids[start : start + SLICE]:
-                    if chunk_id in self._holdings.condemned and key_of(chunk_id) not in names.keys:
+                    if chunk_id in self._local_chunks.condemned and key_of(chunk_id) not in names.keys:
                         for place in condemned[chunk_id]:
                             self._storage.drop(chunk_id, place)
                             chunks, size = chunks + 1, size + place.length
-                self._holdings.dropped += chunks
+                self._local_chunks.dropped += chunks
                 await trio.lowlevel.checkpoint()
         finally:
             if chunks:

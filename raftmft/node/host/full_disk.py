@@ -29,7 +29,7 @@ def is_full(folder: str | os.PathLike[str]) -> bool:
     return disk.f_bavail * disk.f_frsize <= floor_bytes(disk.f_blocks * disk.f_frsize)
 
 
-class RoomWait:
+class FullDiskWait:
     """For threads: `wait` blocks while the disk is full, until `give_up`, or until `is_over()`."""
 
     def __init__(self, folder: Path, is_over: Callable[[], bool] = lambda: False) -> None:

@@ -164,7 +164,7 @@ def _fit(data_dir: DataDir) -> bool:
         return False
 
 
-class SpareKeeper:
+class SpareUpdater:
     """Keeps the copy up to date; `others` gives the other members' (certificate, host, peer port)."""
 
     def __init__(self, data_dir: DataDir, others: Callable[[], tuple[Other, ...]]) -> None:

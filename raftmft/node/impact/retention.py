@@ -66,8 +66,8 @@ def hold_release(view: StateView, name: str, now_ms: int) -> Impact:
 
 def overwriting_restore(machine: Machine, target: str) -> Impact:
     """Previews a restore in place of the file at `target`. Raises Refuse if the home or folder does not exist."""
-    _, tree, names = machine.inspection.locate(target)
-    inode = machine.retention.shelves.inode_at(tree, names)
+    _, tree, names = machine.browser.locate(target)
+    inode = machine.retention.trash_store.inode_at(tree, names)
     policy = machine.retention.policies.get(tree.uid)
     impact = Impact()
     for size, in machine.catalog.rows("SELECT size FROM inodes WHERE id = ? AND version > 0", inode):

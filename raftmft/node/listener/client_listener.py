@@ -29,7 +29,7 @@ from raftmft.logs.lines import fields
 from raftmft.node.host import filters
 from raftmft.node.listener import early_drop
 from raftmft.node.listener.origins import Origins
-from raftmft.node.listener.policy import DoorRules
+from raftmft.node.listener.policy import ListenerPolicy
 from raftmft.node.listener.throttle import AddressRates, drop_chance
 from raftmft.node.workers.workers import Worker, Workers
 from raftmft.store import descriptors
@@ -63,14 +63,15 @@ _WHY = {"banned": "connections of banned addresses are closed, the last from %s"
         "slow": "the connection of %s took too long at the front door"}
 
 
-class FrontDoor:
+class ClientListener:
     """`choose` names the member for a new connection, but none of those given (None: nobody can serve it); `relay`
     carries one to another member, owning it: when that member answers it asks, once, for the seconds that the client
     has left to log in, and tells them; it raises OSError, with the connection open and unread, if the member does not.
     `can_serve` returns whether this node could commit a login now.
     """
 
-    def __init__(self, me: str, workers: Workers, rules: DoorRules, choose: Callable[[Collection[str]], str | None],
+    def __init__(self, me: str, workers: Workers, rules: ListenerPolicy,
+                 choose: Callable[[Collection[str]], str | None],
                  relay: Callable[[socket.socket, str, str, Callable[[], float]], Awaitable[None]],
                  draw: Callable[[], float] = random.random, can_serve: Callable[[], bool] = lambda: True) -> None:
         self._me, self._workers, self._rules, self._choose, self._relay = me, workers, rules, choose, relay

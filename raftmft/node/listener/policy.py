@@ -10,7 +10,7 @@ from raftmft.core.options import Startups
 from raftmft.node.state import ReplicatedState
 
 
-class DoorRules(Protocol):
+class ListenerPolicy(Protocol):
     """Asked anew for each connection, so that a change counts at once."""
 
     def trusted(self) -> tuple[Network, ...]:
@@ -29,7 +29,7 @@ class DoorRules(Protocol):
         """Whether this client is closed without a word."""
 
 
-class StateRules:
+class ReplicatedPolicy:
     """The rules as of what is applied here."""
 
     def __init__(self, state: ReplicatedState) -> None:

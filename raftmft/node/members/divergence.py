@@ -15,7 +15,7 @@ from typing import Protocol
 import trio
 
 from raftmft.core.machine.database import digest, open_reader
-from raftmft.core.machine.divergence import Claim, Difference, Jury, Pace
+from raftmft.core.machine.divergence import Claim, Difference, DigestComparison, DigestSchedule
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.state import ReplicatedState
@@ -55,7 +55,7 @@ class Divergence:
 
     def __init__(self, me: str, state: ReplicatedState, raft: Raft, links: Links) -> None:
         self._me, self._state, self._raft, self._links = me, state, raft, links
-        self._jury, self._pace = Jury(me), Pace()
+        self._comparison, self._pace = DigestComparison(me), DigestSchedule()
         self._pinned: tuple[Claim, sqlite3.Connection] | None = None
         self._news, self._work = trio.Event(), trio.Event()
         self._limiter = trio.CapacityLimiter(1)
@@ -66,18 +66,18 @@ class Divergence:
     def heard(self, member: str, body: bytes) -> None:
         """A message of DIGESTS. FrameError if it is malformed."""
         for claim in decode_claims(body):
-            self._jury.add(member, claim)
+            self._comparison.add(member, claim)
         self._news.set()
 
     def link_up(self, member: str) -> None:
         """Tells a member that may have missed some."""
-        if claims := self._jury.own():
+        if claims := self._comparison.own():
             self._links.send(member, DIGESTS, encode_claims(claims))
 
     def _at_point(self, point: int, chain: bytes) -> None:
         """Between two transactions of the state machine: what a reader sees now is the state at `point`."""
         claim = Claim(point, chain)
-        self._jury.add(self._me, claim)
+        self._comparison.add(self._me, claim)
         self._news.set()
         if self._pinned is not None or not self._pace.is_due(
                 point, self._raft.status().commit_index, trio.current_time()):
@@ -106,7 +106,7 @@ class Divergence:
                     for member in voters:
                         if member != self._me:
                             self.link_up(member)
-                    for difference in self._jury.judge(voters):
+                    for difference in self._comparison.judge(voters):
                         self._tell(difference)
                     await trio.sleep(0.1)  # news come in bursts
         finally:
@@ -146,7 +146,7 @@ class Divergence:
                 self._pinned = None
                 reader.close()
                 self._pace.ended(began, took_s)
-            self._jury.add(self._me, Claim(claim.point, claim.chain, bytes.fromhex(rows)))
+            self._comparison.add(self._me, Claim(claim.point, claim.chain, bytes.fromhex(rows)))
             self._news.set()
 
 

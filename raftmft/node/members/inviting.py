@@ -10,7 +10,7 @@ from dataclasses import replace
 import trio
 
 from raftmft.cluster.certificates import CertificateFiles, fingerprint_of_pem
-from raftmft.cluster.discovery import LIMIT_S, Standing
+from raftmft.cluster.discovery import LIMIT_S, DiscoveryReply
 from raftmft.core.commands import TokenCreate
 from raftmft.errors import RaftmftError
 from raftmft.node.epoch import Epoch
@@ -41,10 +41,10 @@ class Inviting:
         made = await self._epoch.value(TokenCreate(token.hash, mode, ttl_s * 1000, actor))
         return replace(token, expires_ms=int(made["expires_ms"]))
 
-    async def standing(self) -> Standing:
+    async def standing(self) -> DiscoveryReply:
         """What is told to whoever has shown the join secret."""
         token = ""
         if self._view.has_quorum():
             with trio.move_on_after(LIMIT_S / 2), suppress(RaftmftError):
                 token = encode_token(await self.token("active", BY_SECRET_TTL_S, "join secret"))
-        return Standing(self._seed.member(self._seed.me).name, False, token)
+        return DiscoveryReply(self._seed.member(self._seed.me).name, False, token)

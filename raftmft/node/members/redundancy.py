@@ -31,7 +31,7 @@ def why_needed(facts: Facts, member: str) -> str:
     return "some files may have no copy on the others" if away >= facts.replicas else ""
 
 
-class Sparing:
+class RedundancyCheck:
     """`relays()`: how many lasting connections this member passes on to others."""
 
     def __init__(self, me: str, links: PeerLinks, facts: Callable[[], Facts], relays: Callable[[], int]) -> None:

@@ -32,7 +32,7 @@ class ClusterView:
         self._gossip: Gossip | None = None
         self._routed = routing.Routed()
         self._stored_in: tuple[MemberRow, ...] | None = None
-        self._storing: list[placement.Storing] = []
+        self._storing: list[placement.StorageMember] = []
 
     def listen_to(self, gossip: Gossip, my_load: Callable[[], Load], hears: Callable[[str], bool]) -> None:
         """Takes liveness and loads from here; the gossip itself asks this view for addresses, so it comes second.
@@ -48,20 +48,20 @@ class ClusterView:
         """One member."""
         return next((m for m in self.members() if m.id == member_id), None)
 
-    def storing(self) -> list[placement.Storing]:
+    def storing(self) -> list[placement.StorageMember]:
         """The members that store chunks."""
         rows = self._roster.rows()
         if rows is not self._stored_in:  # asked several times for each chunk
             self._stored_in = rows
-            self._storing = [placement.Storing(m.id, m.weight, m.zone) for m in rows if m.stores]
+            self._storing = [placement.StorageMember(m.id, m.weight, m.zone) for m in rows if m.stores]
         return self._storing
 
-    def placed(self) -> tuple[int, list[placement.Storing], int]:
+    def placed(self) -> tuple[int, list[placement.StorageMember], int]:
         """The placement epoch, who stores, and how many copies a chunk should have, all as of one state. `storing` may
         be a little behind that.
         """
         machine = self._state.machine
-        storing = [placement.Storing(m.id, m.weight, m.zone) for m in machine.members.list() if m.stores]
+        storing = [placement.StorageMember(m.id, m.weight, m.zone) for m in machine.members.list() if m.stores]
         return machine.settings.placement, storing, max(1, min(self._wanted_replicas(), len(storing)))
 
     def replicas(self) -> int:

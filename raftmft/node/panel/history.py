@@ -30,7 +30,7 @@ Sample = tuple[int, dict[str, Values]]
 """Seconds since the epoch; by member id."""
 
 
-class Pulse:
+class LoadHistory:
     """`counts()`: bytes in, bytes out and operations since the start, and sessions. `url`: this node's panel, "" if it
     cannot be reached from where others' can. `may_tell()`: whether all members know these messages.
     """

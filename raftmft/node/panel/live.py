@@ -16,10 +16,10 @@ from starlette.types import Receive, Scope, Send
 from raftmft.core.members.certificates import LISTED
 from raftmft.node.admin.api import MANAGER, TOO_OFTEN, Call, Operation, error
 from raftmft.node.admin.audit import iso
-from raftmft.node.admin.context import Parts
+from raftmft.node.admin.context import NodeContext
 from raftmft.node.admin.status import status_of
 from raftmft.node.host.clock import now_ms
-from raftmft.node.panel.history import Pulse
+from raftmft.node.panel.history import LoadHistory
 from raftmft.node.panel.tickets import Tickets
 
 EVERY_S = 2.0
@@ -32,8 +32,8 @@ LONGEST_S = 600.0
 class Live:
     """Serves signed-in browsers; a stream ends with its sign-in."""
 
-    def __init__(self, node: Parts, pulse: Pulse, tickets: Tickets) -> None:
-        self._node, self._pulse, self._tickets = node, pulse, tickets
+    def __init__(self, node: NodeContext, history: LoadHistory, tickets: Tickets) -> None:
+        self._node, self._history, self._tickets = node, history, tickets
         self._open: set[_Stream] = set()
 
     def operations(self) -> list[Operation]:
@@ -46,7 +46,7 @@ class Live:
     async def event(self, ticket: str, after: int | None) -> dict[str, Any] | None:
         """With the samples after that second, or all; None if the sign-in is over, or is a manager's by now."""
         if after is None:
-            await self._pulse.fetch_past()
+            await self._history.fetch_past()
         if (person := self._tickets.find(ticket)) is None or person.role == MANAGER:
             return None
         node = self._node
@@ -56,10 +56,10 @@ class Live:
                 ends[row.member] = max(row.not_after_ms, ends.get(row.member, 0))
         return {
             "status": status_of(node), "here": node.settings.name, "role": person.role, "now_ms": now_ms(),
-            "members": {m.name: {"id": m.id, "weight": m.weight, "panel": self._pulse.panels.get(m.id, ""),
+            "members": {m.name: {"id": m.id, "weight": m.weight, "panel": self._history.panels.get(m.id, ""),
                                  "certificate_end": iso(ends[m.id]) if m.id in ends else None}
                         for m in node.view.members()},
-            "is_first": after is None, "samples": [one for one in self._pulse.samples if one[0] > (after or 0)]}
+            "is_first": after is None, "samples": [one for one in self._history.samples if one[0] > (after or 0)]}
 
 
 class _Events(AsyncIterator[str]):

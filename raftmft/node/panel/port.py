@@ -11,7 +11,7 @@ from raftmft.core.command import THIRD
 from raftmft.node.admin import server
 from raftmft.node.admin.api import ANYBODY, MANAGER, Call, Operation, build
 from raftmft.node.admin.app import admin_api
-from raftmft.node.admin.context import Parts
+from raftmft.node.admin.context import NodeContext
 from raftmft.node.admin.fields import Field
 from raftmft.node.admin.guard import Guard
 from raftmft.node.admin.tokens import Tokens
@@ -20,7 +20,7 @@ from raftmft.node.host.sockets import Listeners
 from raftmft.node.panel import pages
 from raftmft.node.panel.attempts import Attempts
 from raftmft.node.panel.downloads import Downloads
-from raftmft.node.panel.history import Pulse
+from raftmft.node.panel.history import LoadHistory
 from raftmft.node.panel.live import Live
 from raftmft.node.panel.oidc import Oidc
 from raftmft.node.panel.passwords import Passwords
@@ -32,13 +32,13 @@ from raftmft.text.amounts import duration_of, size_of
 class AdminPort:
     """Made before the node's links run."""
 
-    def __init__(self, node: Parts, listeners: Listeners) -> None:
+    def __init__(self, node: NodeContext, listeners: Listeners) -> None:
         self._node, self._listeners = node, listeners
         state, epoch, url = node.state, node.epoch, node.admin_tls.url
         self._tokens = Tokens(node.data_dir.admin_token.read_bytes().strip(), state, epoch.barrier)
         tickets = self._tickets = Tickets(state, epoch, self._tokens, node.seed.cluster_id, url.startswith("https"))
         all_on_one_host = is_private_way(f"http://{node.settings.advertise}")
-        self._pulse = Pulse(
+        self._history = LoadHistory(
             node.seed.me, node.links, lambda: (*node.workers.moved, node.dispatch.operations, node.workers.sessions),
             url if tickets.is_secure or all_on_one_host else "", lambda: state.machine.settings.level >= THIRD)
         # Counted apart: a provider that hangs must not keep out who has a password.
@@ -46,7 +46,7 @@ class AdminPort:
         oidc = Oidc(state, epoch, node.vault, node.keys.present, tickets, at_provider, node.settings.admin_url)
         api, open_routes = admin_api(node)
         self._app = build([
-            *api, *oidc.operations(), *Downloads(api).operations(), *Live(node, self._pulse, tickets).operations(),
+            *api, *oidc.operations(), *Downloads(api).operations(), *Live(node, self._history, tickets).operations(),
             *Passwords(state, epoch, node.vault, self._tokens, tickets, attempts).operations(),
             Operation("GET", "/panel/me", "Who is signed in, or how one can", self._me, role=ANYBODY),
             Operation("POST", "/panel/sign-out", "Sign out", self._sign_out, role=MANAGER),
@@ -62,7 +62,7 @@ class AdminPort:
             nursery.start_soon(server.run, Guard(self._app, None), self._listeners.admin_unix)
             nursery.start_soon(server.run, guarded, self._listeners.admin, self._node.admin_tls)
             nursery.start_soon(self._node.admin_tls.run)
-            nursery.start_soon(self._pulse.run)
+            nursery.start_soon(self._history.run)
 
     async def _me(self, call: Call) -> Any:
         node, person = self._node, self._tickets.find(call.caller.ticket)

@@ -29,7 +29,7 @@ from raftmft.node.host.settings import Settings
 from raftmft.node.keys.vault import Vault
 from raftmft.node.rules import results, specs
 from raftmft.node.rules.facts import told
-from raftmft.node.rules.inspection import Screener
+from raftmft.node.rules.inspection import InspectionRunner
 from raftmft.text.amounts import duration_of
 
 
@@ -41,7 +41,7 @@ class Services:
     epoch: Epoch
     vault: Vault
     contents: Contents
-    screener: Screener
+    inspection_runner: InspectionRunner
     settings: Settings
     volume: results.Volume = lambda: (0, 0)
 
@@ -175,7 +175,7 @@ class Attempt:
         except Refuse as refusal:
             raise Failed(str(refusal)) from None
         left_s, self._limit.deadline = self._limit.deadline - trio.current_time(), math.inf
-        verdict = await self._services.screener.judge(case)
+        verdict = await self._services.inspection_runner.judge(case)
         self._limit.deadline = trio.current_time() + left_s
         if verdict.is_doubt:
             raise Failed(f"{action.target} could not be inspected by {verdict.text}")

@@ -47,7 +47,7 @@ MAX_RUNNING = 64
 LOOK_EVERY_S, PAUSE_S, MAX_DELAY_S, SETTLE_LIMIT_S = 1.0, 0.05, 300.0, 10.0
 
 
-class Screener:
+class InspectionRunner:
     """`run` until cancelled. `living` gives the members that store and are alive."""
 
     def __init__(self, me: str, state: ReplicatedState, epoch: Epoch, vault: Vault, contents: Contents,
@@ -75,11 +75,11 @@ class Screener:
 
     async def settled(self, user: str, path: Path) -> None:
         """Gives a held file of this user's some time for its verdict: clients open again what they just closed."""
-        if self._waiting < MAX_WAITING and self._machine.screening.held.own(user, path):
+        if self._waiting < MAX_WAITING and self._machine.inspection.held.own(user, path):
             self._waiting += 1
             try:
                 with trio.move_on_after(SETTLE_LIMIT_S):
-                    while self._machine.screening.held.own(user, path):
+                    while self._machine.inspection.held.own(user, path):
                         await trio.sleep(PAUSE_S)
             finally:
                 self._waiting -= 1
@@ -90,7 +90,7 @@ class Screener:
         async with trio.open_nursery() as nursery:
             while True:
                 self._wake = trio.Event()
-                owners, living, now = self._machine.screening.held.owners(), self._living(), trio.current_time()
+                owners, living, now = self._machine.inspection.held.owners(), self._living(), trio.current_time()
                 self._put_off = {number: when for number, when in self._put_off.items() if number in owners}
                 for number, member in owners.items():
                     owner = member if member in living or not living else living[number % len(living)]
@@ -103,7 +103,7 @@ class Screener:
                     await self._wake.wait()
 
     def _applied(self, entries: Sequence[Entry], _: object) -> None:
-        held = self._machine.screening.held
+        held = self._machine.inspection.held
         if self._put_off and any(type(entry.envelope.command) in (RuleSet, PlanStep) for entry in entries):
             self._put_off.clear()
         if held.is_stirred:
@@ -111,11 +111,11 @@ class Screener:
             self._wake.set()
 
     async def _attend(self, number: int) -> None:
-        screening = self._machine.screening
+        inspection = self._machine.inspection
         with suppress(RaftmftError):
             await self._epoch.barrier()
-            if (row := screening.held.get(number)) is not None:
-                case = screening.case_of_held(row)
+            if (row := inspection.held.get(number)) is not None:
+                case = inspection.case_of_held(row)
                 try:  # without an inspector nothing reads the content, and a lost file could replace a good one
                     await self._contents.require(case.content, f"held file {number}")
                 except RaftmftError as error:

@@ -32,7 +32,7 @@ DEAD_AFTER_S, CUT_OFF_AFTER_S = 3.0, 15.0
 """Without a Raft acknowledgement: with gossip's word, and without."""
 
 
-class Watch:
+class RuleScheduler:
     """`dead`: as for the leader's other duties. `ends_s`: when this host's other certificates end, by name."""
 
     def __init__(self, machine: Machine, epoch: Epoch, driver: RaftDriver, dead: Callable[[], Mapping[str, float]],

@@ -25,11 +25,11 @@ MAX_DELAYED, MAX_DELAYED_OF_ONE = 96, 16
 """Each holds a request of a worker's link, which sessions need too."""
 
 
-class Guesses:
+class FailedLogins:
     """`run` must be running."""
 
     def __init__(self, machine: Machine, epoch: Epoch) -> None:
-        self._guessing, self._epoch = machine.guessing, epoch
+        self._brute_force, self._epoch = machine.brute_force, epoch
         self._delayed: Counter[str] = Counter()
         self._untold: Batcher[tuple[str, str]] = Batcher(
             self._tell, delay_s=TOLD_WITHIN_S, most_at_once=MAX_UNTOLD, most_waiting=MAX_UNTOLD)
@@ -37,14 +37,14 @@ class Guesses:
 
     def refused(self, user: str, address: str, reason: str) -> None:
         """A login was refused."""
-        if (reason in WRONG or reason.startswith(BY_DIRECTORY)) and self._guessing.network_of(address):
+        if (reason in WRONG or reason.startswith(BY_DIRECTORY)) and self._brute_force.network_of(address):
             self._untold.add((address, user[:64]))
 
     async def delay(self, user: str, address: str) -> None:
         """Before a password is looked at, so that hanging up early tells nothing. Rejected if too many wait."""
-        if not (delay_ms := self._guessing.delay_ms(address, user[:64], now_ms())):
+        if not (delay_ms := self._brute_force.delay_ms(address, user[:64], now_ms())):
             return
-        network = self._guessing.network_of(address)
+        network = self._brute_force.network_of(address)
         if self._delayed.total() >= MAX_DELAYED or self._delayed[network] >= MAX_DELAYED_OF_ONE:
             raise Rejected(Code.LIMIT, "too many logins at once; try again")
         self._delayed[network] += 1

@@ -26,7 +26,7 @@ from raftmft.node.chunks.chunks import Chunks
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected
 from raftmft.node.host.clock import now_ms
-from raftmft.node.rules.inspection import Screener
+from raftmft.node.rules.inspection import InspectionRunner
 from raftmft.node.services.batches import Batcher
 from raftmft.node.services.digests import Digests
 from raftmft.node.services.reads import End, Reads
@@ -54,9 +54,9 @@ class Files:
     """Serves the fs.* and read.end requests of all workers."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, chunks: Chunks, reads: Reads,
-                 screener: Screener | None = None) -> None:
+                 inspection_runner: InspectionRunner | None = None) -> None:
         """Without a `screener`, what a rule wants inspected is refused."""
-        self._screener = screener
+        self._inspection_runner = inspection_runner
         self._state, self._epoch, self._chunks, self._reads = state, epoch, chunks, reads
         self._takeovers = Takeovers(chunks.worker_of)
         self._digests = Digests()
@@ -90,7 +90,7 @@ class Files:
         known = args.get("own")
         own = machine.uploads.seen_at(user, int(args["session"]), path, follow=follow, among=known) if known else 0
         looked = _answer(machine.namespace.look(user, path, follow=follow))
-        if (held := machine.screening.held.own(user, path, follow=follow)) is not None:
+        if (held := machine.inspection.held.own(user, path, follow=follow)) is not None:
             looked["entry"] = held.entry
         elif looked["entry"] is None and (found := machine.tombstones.at(user, path, now_ms())) is not None:
             looked["entry"] = found[0].entry
@@ -161,9 +161,9 @@ class Files:
 
     async def _publish_inspected(self, plain: c.Publish, attempts: int = MAX_INSPECTIONS) -> Any:
         command: c.Publish | ScreenedPublish = plain
-        if self._screener and (case := self._state.machine.screening.case_of_publish(plain)):
+        if self._inspection_runner and (case := self._state.machine.inspection.case_of_publish(plain)):
             command = ScreenedPublish(plain.session, plain.upload, plain.manifest, 0, plain.digest, plain.attrs,
-                                      plain.base, plain.goes_on, await self._screener.verdict(case))
+                                      plain.base, plain.goes_on, await self._inspection_runner.verdict(case))
         try:
             return _unless_refused(await self._under_one_placement(
                 plain.upload, plain.manifest, lambda placement: replace(command, placement=placement)))
@@ -177,15 +177,15 @@ class Files:
             return await self._epoch.value(plain)
         except Rejected as refusal:
             case = self._state.machine.guards.case_of_rename(plain) if refusal.code == Code.UNINSPECTED else None
-            if case is None or self._screener is None:
+            if case is None or self._inspection_runner is None:
                 raise
         return _unless_refused(await self._epoch.value(ScreenedRename(
             plain.session, plain.source, plain.target, plain.replace, case.version,
-            await self._screener.verdict(case))))
+            await self._inspection_runner.verdict(case))))
 
     async def _settled(self, worker: Worker, args: dict[str, Any]) -> None:
-        if self._screener:
-            await self._screener.settled(_user(worker, args), _path(args["path"]))
+        if self._inspection_runner:
+            await self._inspection_runner.settled(_user(worker, args), _path(args["path"]))
 
     async def _under_one_placement(self, upload: int, manifest: Manifest, command: Callable[[int], c.Command], *,
                                    is_prefix: bool = False) -> Any:

@@ -40,7 +40,7 @@ from raftmft.node.host.clock import now_ms
 from raftmft.node.keys.hashes import fits
 from raftmft.node.keys.vault import Vault
 from raftmft.node.services.batches import Batcher
-from raftmft.node.services.failed_logins import BY_DIRECTORY, Guesses
+from raftmft.node.services.failed_logins import BY_DIRECTORY, FailedLogins
 from raftmft.node.services.totp import DIGITS, Codes
 from raftmft.node.state import ReplicatedState
 from raftmft.node.tenants.proposing import arrange
@@ -69,8 +69,8 @@ class Logins:
     """Verifies passwords, commits logins, and records refusals folded to one record a second per address and user."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, member: str, cluster_key: Callable[[], bytes],
-                 vacancy: Callable[[str], Awaitable[None]] | None = None) -> None:
-        self._vacancy, self._guesses = vacancy, Guesses(state.machine, epoch)
+                 limit_waiter: Callable[[str], Awaitable[None]] | None = None) -> None:
+        self._limit_waiter, self._failed_logins = limit_waiter, FailedLogins(state.machine, epoch)
         self._state, self._epoch, self._member = state, epoch, member
         vault = Vault(state, epoch, cluster_key)
         self.codes = Codes(state, epoch, vault, member)
@@ -86,7 +86,7 @@ class Logins:
         """Commits refusals once a second until cancelled."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._refusals.run)
-            nursery.start_soon(self._guesses.run)
+            nursery.start_soon(self._failed_logins.run)
 
     async def finish(self) -> None:
         """Commits the refusals that wait, at a clean stop."""
@@ -126,7 +126,7 @@ class Logins:
 
     async def _proven(self, user: str, password: str, address: str) -> int:
         """The user's credential number, or 0 if the password is wrong, which is recorded."""
-        await self._guesses.delay(user, address)
+        await self._failed_logins.delay(user, address)
         if self.directories.speak_for(user):
             return await self._proven_to_directory(user, password, address)
         host, waiting = address.rpartition(":")[0], self._waiting.total()
@@ -206,8 +206,8 @@ class Logins:
         try:
             if credential and self.directories.speak_for(user):
                 credential = await self._still_vouched(user, address, credential, key)
-            if credential and self._vacancy is not None:
-                await self._vacancy(user)
+            if credential and self._limit_waiter is not None:
+                await self._limit_waiter(user)
             if code is not None:
                 step, method = await self.codes.check(user, address, credential, code), f"{method}+totp"
             if credential:
@@ -248,7 +248,7 @@ class Logins:
         """Counts a refused SFTP login, and records it."""
         self.refused_count += 1
         meters.LOGINS_REFUSED.inc()
-        self._guesses.refused(self.directories.account(self.known_as(user)), address, reason)
+        self._failed_logins.refused(self.directories.account(self.known_as(user)), address, reason)
         self.record_refusal(user, address, reason)
 
     def record_refusal(self, user: str, address: str, reason: str) -> None:

@@ -54,7 +54,8 @@ async def run_plan(epoch: Epoch, state: ReplicatedState, steps: Sequence[plans.S
             raise Rejected(Code.CONFLICT, not_yet(SEVENTH, level))
         return [] if dry_run else list((await arrange(epoch, changes, actor))["sessions"])
     await epoch.barrier()
-    sizes = {change[:3]: state.machine.arranging.names_removed(change) for change in changes if change.verb == "remove"}
+    sizes = {change[:3]: state.machine.config_changes.names_removed(change)
+             for change in changes if change.verb == "remove"}
     lines = await trio.to_thread.run_sync(plans.encode, steps, lambda change: sizes.get(change[:3], 0))
     if len(lines) == 1 and changes and not dry_run:
         return list((await arrange(epoch, changes, actor))["sessions"])

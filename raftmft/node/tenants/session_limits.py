@@ -23,7 +23,7 @@ ASK_LIMIT_S, WAIT_LIMIT_S, LOOK_EVERY_S = 1.0, 10.0, 0.1
 MAX_WAITING = 96
 
 
-class Vacancy:
+class SessionLimitWaiter:
     """`came_by` gives the member that relays a client's address, if any does."""
 
     def __init__(self, me: str, machine: Machine, links: PeerLinks, epoch: Epoch, workers: Workers,

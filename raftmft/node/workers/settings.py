@@ -31,7 +31,7 @@ ANSWER_LIMIT_S = 5.0
 _CHANGES = (Arrange, Bootstrap, ConfigSet, FeatureRaise, HostKeyChange, KeyRotate, PlanStep, Refound, VaultMake)
 
 
-class Briefing:
+class WorkerSettings:
     """`private` gives the private host keys by their public lines, `content_keys` those of stored content, the newest
     last; both or KeyMissing. `run` must be running.
     """
@@ -50,12 +50,12 @@ class Briefing:
     def greet(self, worker: Worker) -> dict[str, Any]:
         """The settings for a worker that begins."""
         self._refresh()
-        worker.briefing = self._read
+        worker.worker_settings = self._read
         return self._table
 
     def outdated(self) -> int:
         """How many live workers have not yet received the settings that are applied here."""
-        return sum(worker.briefing < self._version for worker in self._workers.live.values())
+        return sum(worker.worker_settings < self._version for worker in self._workers.live.values())
 
     async def settled(self) -> None:
         """Returns once all workers go by what is applied here now. Waits for a cluster key that is missing."""
@@ -63,11 +63,11 @@ class Briefing:
         while True:
             async with self._sending:
                 self._refresh()
-                late = [worker for worker in list(self._workers.live.values()) if worker.briefing < self._read]
+                late = [worker for worker in list(self._workers.live.values()) if worker.worker_settings < self._read]
                 async with trio.open_nursery() as nursery:
                     for worker in late:
                         nursery.start_soon(self._tell, worker, self._read, self._table)
-                if self._read >= wanted and all(w.briefing >= wanted for w in self._workers.live.values()):
+                if self._read >= wanted and all(w.worker_settings >= wanted for w in self._workers.live.values()):
                     return
             await trio.sleep(TRY_AGAIN_S)
 
@@ -108,7 +108,7 @@ class Briefing:
         try:
             with trio.fail_after(ANSWER_LIMIT_S):
                 await worker.link.request("settings", table)
-            worker.briefing = version
+            worker.worker_settings = version
         except (RaftmftError, trio.TooSlowError, trio.BrokenResourceError, trio.ClosedResourceError) as trouble:
             # One that is not ready yet, or ends; a live one is told again.
             log.info("worker %d does not go by the new settings yet: %s", worker.number, trouble,

@@ -56,7 +56,7 @@ class Worker:
         self._handed_over = 0
         self._at_door = trio.Lock()  # two that wait for room in one socket are an error to trio
         self.bytes_in = self.bytes_out = 0
-        self.briefing = -1  # the version of what it goes by (settings.py)
+        self.worker_settings = -1  # the version of what it goes by (settings.py)
         self.limited: list[tuple[int, str, int]] = []  # as it was last told (services/bandwidth.py)
 
     def about(self, session: int) -> dict[str, Any]:

@@ -62,7 +62,7 @@ def _taken_bytes(transport: Any) -> int:
     return int(_ACKED.unpack(info)[0]) if len(info) == _ACKED.size else 0
 
 
-class GuardedConnection(EncryptedConnection):
+class HardenedConnection(EncryptedConnection):
     """A server's connection whose client is not trusted. `budget` is the worker's, once the connection is made."""
 
     budget: WorkerBudget

@@ -29,7 +29,7 @@ LogIn = Callable[[dict[str, Any]], Awaitable[bool]]
 """True once the login is committed that this proof is for. Raises PasswordChangeRequired."""
 
 
-class Dialogue:
+class KeyboardInteractive:
     """What one user name's client has proven and is being asked."""
 
     def __init__(self, check_password: CheckPassword, log_in: LogIn) -> None:

@@ -20,7 +20,7 @@ import asyncssh
 from asyncssh.packet import SSHPacket
 
 from raftmft.protocols.ssh import mismatch
-from raftmft.protocols.ssh.quirks import Habitual
+from raftmft.protocols.ssh.quirks import TolerantConnection
 
 RSA = b"ssh-rsa"
 RSA_ALGORITHM = b"rsa-sha2-512"
@@ -40,7 +40,7 @@ def assert_patched_names() -> None:
         "asyncssh renamed its state")
 
 
-class Negotiating(Habitual):
+class NegotiatingConnection(TolerantConnection):
     """The part of a connection that this module is about. `address` is the client's, for the log."""
 
     address = ""

@@ -33,7 +33,7 @@ class Proven(NamedTuple):
     needs_code: bool
 
 
-class Proofs:
+class KeyVerifier:
     """Of one connection. `refused` is the user and reason that tell most of what was refused, for the audit log."""
 
     def __init__(self, link: Link, signatures: frozenset[bytes]) -> None:

@@ -20,7 +20,7 @@ import asyncssh
 from asyncssh.constants import MSG_REQUEST_FAILURE, MSG_REQUEST_SUCCESS, MSG_SERVICE_ACCEPT, MSG_SERVICE_REQUEST
 from asyncssh.packet import SSHPacket, String
 
-from raftmft.protocols.ssh.hardening import GuardedConnection
+from raftmft.protocols.ssh.hardening import HardenedConnection
 
 MAX_UNASKED_ANSWERS = 16
 """To requests that want none, over the whole connection: there is one, which tells of the host keys."""
@@ -38,7 +38,7 @@ def assert_patched_names() -> None:
         assert line in source, f"asyncssh's connection has changed: {line}"
 
 
-class Habitual(GuardedConnection):
+class TolerantConnection(HardenedConnection):
     """The part of a connection that this module is about."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, options: Any) -> None:
@@ -72,5 +72,5 @@ class Habitual(GuardedConnection):
         self.send_packet(MSG_SERVICE_ACCEPT, String(USERAUTH))
         return None
 
-    _packet_handlers: Any = {**GuardedConnection._packet_handlers, MSG_SERVICE_REQUEST: _take_service_request,
+    _packet_handlers: Any = {**HardenedConnection._packet_handlers, MSG_SERVICE_REQUEST: _take_service_request,
                              MSG_REQUEST_SUCCESS: _take_answer, MSG_REQUEST_FAILURE: _take_answer}

@@ -20,14 +20,14 @@ import asyncssh
 from raftmft.core.identity.credentials.password_policy import MUST_CHANGE
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
-from raftmft.files.handles import Session
+from raftmft.files.handles import UserSession
 from raftmft.logs.lines import fields
 from raftmft.protocols.ssh import channel, encryption, hardening, negotiation, quirks
 from raftmft.protocols.ssh.channel import WINDOW_BYTES, WindowedChannel
-from raftmft.protocols.ssh.keyboard_interactive import Challenge, Dialogue
-from raftmft.protocols.ssh.negotiation import Negotiating
+from raftmft.protocols.ssh.keyboard_interactive import Challenge, KeyboardInteractive
+from raftmft.protocols.ssh.negotiation import NegotiatingConnection
 from raftmft.protocols.ssh.options import MAX_PKTSIZE
-from raftmft.protocols.ssh.public_keys import Proofs
+from raftmft.protocols.ssh.public_keys import KeyVerifier
 from raftmft.protocols.ssh.scp.command_line import Command
 from raftmft.protocols.ssh.subsystem import Serving, SftpChannel
 from raftmft.worker.connections import Client, Connections
@@ -68,7 +68,7 @@ def assert_patched_names() -> None:
             "self._session_id"} <= names, "asyncssh renamed its state"
 
 
-class Connection(Negotiating):
+class Connection(NegotiatingConnection):
     """One SSH connection. `is_clear` is set while it can send: no key exchange runs and the peer takes what is sent."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, options: Any, client: Client) -> None:
@@ -144,11 +144,11 @@ class Server(asyncssh.SSHServer):
     def __init__(self, connections: Connections) -> None:
         self._connections = connections
         self._connection: Connection | None = None
-        self.proofs: Proofs  # from connection_made on
+        self.proofs: KeyVerifier  # from connection_made on
         self._passwords = self._attempts = self._channels = 0
         self._engines: set[Serving] = set()
         self._came_s = time.monotonic()
-        self.session: Session | None = None
+        self.session: UserSession | None = None
         self.begin_auth("")
 
     # --- asyncssh.SSHServer ----------------------------------------------------------------------
@@ -156,7 +156,7 @@ class Server(asyncssh.SSHServer):
         """The connection begins."""
         assert isinstance(conn, Connection)
         self._connection = conn
-        self.proofs = Proofs(self._connections.link, conn.signature_algorithms)
+        self.proofs = KeyVerifier(self._connections.link, conn.signature_algorithms)
         conn.budget = self._connections.memory
         self._connections.came(self)
 
@@ -174,7 +174,7 @@ class Server(asyncssh.SSHServer):
 
     def begin_auth(self, username: str) -> bool:
         """Everyone must prove who they are, and begins anew under another name."""
-        self.dialogue = Dialogue(functools.partial(self._check_password, username),
+        self.dialogue = KeyboardInteractive(functools.partial(self._check_password, username),
                                  functools.partial(self._log_in, "auth.login", username))
         return True
 
@@ -311,7 +311,7 @@ class Server(asyncssh.SSHServer):
                 raise asyncssh.PasswordChangeRequired(str(trouble)) from None
             self._not_judged(user, trouble)
             return False
-        self.session = Session(int(answer["session"]), user, int(answer["uid"]), client.address,
+        self.session = UserSession(int(answer["session"]), user, int(answer["uid"]), client.address,
                                self._connections.memory.budget())
         self._came_s = time.monotonic()
         self._connections.entered(self)

@@ -8,7 +8,7 @@ from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse, State
 
 
-class Who(NamedTuple):
+class Principal(NamedTuple):
     """A live session and its user, as they were when the command began."""
 
     session: int
@@ -20,7 +20,7 @@ class Who(NamedTuple):
     enabled: int
 
 
-class Room(NamedTuple):
+class Quota(NamedTuple):
     """What a home or folder may hold, 0 for no limit, and what it does."""
 
     quota_bytes: int
@@ -41,15 +41,15 @@ _WHO = """SELECT s.id, s.member, s.address, u.uid, u.name, u.read_only, u.enable
     FROM sessions s JOIN users u ON u.uid = s.uid WHERE s.id = ?"""
 
 
-def session_of(state: State, session: int) -> Who:
+def session_of(state: State, session: int) -> Principal:
     """The live session; raises Refuse(NO_SESSION). For what a session may do even of a disabled user: end things."""
     row = state.db.execute(_WHO, (session,)).fetchone()
     if row is None:
         raise Refuse(Code.NO_SESSION, "the session has ended; connect again")
-    return Who._make(row)
+    return Principal._make(row)
 
 
-def reader(state: State, session: int) -> Who:
+def reader(state: State, session: int) -> Principal:
     """The live session of an enabled user; raises Refuse (NO_SESSION, DISABLED)."""
     who = session_of(state, session)
     if not who.enabled:
@@ -57,7 +57,7 @@ def reader(state: State, session: int) -> Who:
     return who
 
 
-def writer(state: State, session: int) -> Who:
+def writer(state: State, session: int) -> Principal:
     """The live session of a user that may change things; raises Refuse (NO_SESSION, DISABLED, READ_ONLY)."""
     who = reader(state, session)
     if who.read_only:

@@ -28,14 +28,14 @@ _TIME = re.compile(r"([0-9]{8}(?:[0-9]{4}(?:[0-9]{2})?)?)(?:Z|UTC)?", re.ASCII |
 
 
 @dataclass(frozen=True, slots=True)
-class Limits:
+class KeyRestrictions:
     """`sources`: patterns as in `from`, () for anywhere; `expires_ms`: 0 for never."""
 
     sources: tuple[str, ...] = ()
     expires_ms: int = 0
 
 
-def parse_key_line(line: str) -> tuple[str, str, Limits]:
+def parse_key_line(line: str) -> tuple[str, str, KeyRestrictions]:
     """The key as `parse_key` gives it (tidied line without options, fingerprint), and its limits. Raises Refuse."""
     options, key = split_options(line) if len(line) <= MAX_LINE_CHARS else ("", line)
     return *parse_key(key), parse_limits(options)
@@ -55,7 +55,7 @@ def split_options(line: str) -> tuple[str, str]:
     return "", line
 
 
-def parse_limits(options: str) -> Limits:
+def parse_limits(options: str) -> KeyRestrictions:
     """What the options say. Raises Refuse(INVALID) with one line for what is wrong or not taken."""
     given: dict[str, str | None] = {}
     at = 0
@@ -68,7 +68,7 @@ def parse_limits(options: str) -> Limits:
         if name in given:
             raise Refuse(Code.INVALID, f"{clipped(name, 64)} is given twice for the key")
         given[name] = value if value is None else value.replace('\\"', '"')
-    limits = Limits()
+    limits = KeyRestrictions()
     for name, value in given.items():
         if name == "from":
             limits = replace(limits, sources=parse_sources(value or ""))

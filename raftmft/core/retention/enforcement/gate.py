@@ -49,7 +49,7 @@ class Protected(Refuse):
         self.path = path
 
 
-class Keeping:
+class RetentionGate:
     """Does nothing in a tree without a policy."""
 
     def __init__(self, state: State, policies: Policies, audit: AuditWriter) -> None:

@@ -16,16 +16,16 @@ from raftmft.core.arrival_commands import EventAction
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.fs.namespace import FILE, FILE_MODE, Namespace
 from raftmft.core.fs.uploads import Uploads
-from raftmft.core.identity.access.permissions import Who, charge
+from raftmft.core.identity.access.permissions import Principal, charge
 from raftmft.core.inspection.scope import Case
-from raftmft.core.inspection.verdicts import Screening, uninspected
+from raftmft.core.inspection.verdicts import Inspection, uninspected
 from raftmft.core.names import path_text
 from raftmft.core.outcome import Code
 from raftmft.core.rule_commands import EventFile, EventStep
 from raftmft.core.rules.actions.targets import OVERWRITE, WAIT, Targets
 from raftmft.core.rules.actions.tombstones import Tombstones
 from raftmft.core.rules.events import Event, Events
-from raftmft.core.rules.registry import Book, Facts
+from raftmft.core.rules.registry import Facts, RuleRegistry
 from raftmft.core.rules.triggers import DOWNLOAD, UPLOAD, Triggers
 from raftmft.core.state import Refuse, State
 
@@ -38,10 +38,11 @@ class FileActions:
     """Applies EventAction and EventFile. Rejected(INVALID) is final; other refusals may be temporary."""
 
     def __init__(self, state: State, namespace: Namespace, targets: Targets, uploads: Uploads, tombstones: Tombstones,
-                 book: Book, events: Events, triggers: Triggers, screening: Screening, audit: AuditWriter) -> None:
+                 registry: RuleRegistry, events: Events, triggers: Triggers, inspection: Inspection,
+                 audit: AuditWriter) -> None:
         self._state, self._namespace, self._fresh, self._targets = state, namespace, namespace.fresh, targets
-        self._uploads, self._tombstones, self._screening = uploads, tombstones, screening
-        self._book, self._events, self._triggers, self._audit = book, events, triggers, audit
+        self._uploads, self._tombstones, self._inspection = uploads, tombstones, inspection
+        self._registry, self._events, self._triggers, self._audit = registry, events, triggers, audit
 
     def case_of(self, command: EventAction) -> Case:
         """The inspection that the action's target needs. Raises Refuse if the turn is over."""
@@ -63,7 +64,7 @@ class FileActions:
             self._events.set_file(result._replace(facts=self._facts_at(result, command.target)), command.result)
             return {}
         if command.verdict.rule:
-            refusal = self._screening.refuse(_actor(event), self._case(event, command), command.verdict)["refused"]
+            refusal = self._inspection.refuse(_actor(event), self._case(event, command), command.verdict)["refused"]
             return self._events.step(EventStep(event.id, event.turn, f"{command.target}: {refusal}"))
         if command.verb == "delete":
             self._delete(event)
@@ -105,7 +106,7 @@ class FileActions:
         self._state.db.execute("UPDATE inodes SET size=?, depth=?, ids=?, digest=?, version=id WHERE id=?",
                                (copy.size, copy.depth, copy.ids, copy.facts["digest"], file))
         self._place(copy, parent, name, file)
-        self._namespace.keeping.set_author(file, self._uid(event))
+        self._namespace.gate.set_author(file, self._uid(event))
         facts = self._record(copy, "copy", event.facts["file"], self._targets.text(parent, name))
         self._triggers.fire(UPLOAD, facts, file)
         copy = copy._replace(file=file, file_version=file, facts=_for_later_actions(facts))
@@ -130,8 +131,8 @@ class FileActions:
         if leaves := (tree := namespace.tree_of(event.file)) != namespace.tree_of(parent):
             if namespace.count_names(event.file) > 1 or self._uploads.is_written(event.file):
                 raise Refuse(Code.CONFLICT, "the file is being written, or has several names")
-            namespace.keeping.leaving(tree, lambda: [
-                (event.file, path_text((*namespace.keeping.path_of(source[0]), source[1])))])
+            namespace.gate.leaving(tree, lambda: [
+                (event.file, path_text((*namespace.gate.path_of(source[0]), source[1])))])
             charge(self._state, tree, files=-1, file_bytes=-event.size)
             self._state.db.execute("UPDATE inodes SET uid = ? WHERE id = ?",
                                    (targets.charge(parent, event.content), event.file))
@@ -184,18 +185,18 @@ class FileActions:
         content = command.content or event.content
         facts = self._facts_at(event._replace(size=content.size), command.target)
         if command.content is not None:
-            return self._screening.scope.of_delivery({**facts, "digest": command.digest}, content)
-        return self._screening.scope.of_delivery(facts, content, event.facts, event.file_version)
+            return self._inspection.scope.of_delivery({**facts, "digest": command.digest}, content)
+        return self._inspection.scope.of_delivery(facts, content, event.facts, event.file_version)
 
     def _inspect(self, event: Event, command: EventAction) -> None:
         """Called last, so that no inspector is asked about a file that cannot be delivered anyway."""
         if self._fresh.is_on and (case := self._case(event, command)).rules:
             if case.without(command.verdict.passed).rules:
                 raise uninspected()
-            self._screening.accept(_actor(event), case)
+            self._inspection.accept(_actor(event), case)
 
     def _facts_at(self, event: Event, file: str) -> Facts:
-        return {**event.facts, **self._book.facts(user=event.facts["user"], address=event.facts["address"],
+        return {**event.facts, **self._registry.facts(user=event.facts["user"], address=event.facts["address"],
                                                   size=event.size, path="/" + file.split("/", 2)[-1], file=file)}
 
     def _record(self, event: Event, kind: str, file: str, target: str | None = None) -> Facts:
@@ -210,6 +211,6 @@ def _for_later_actions(facts: Facts) -> Facts:
     return {**facts, "chain": facts["chain"][:-1]}
 
 
-def _actor(event: Event) -> Who:
+def _actor(event: Event) -> Principal:
     """The inspection of what a rule delivers is recorded for the user who caused the event."""
-    return Who(event.session, event.member, event.facts["address"], 0, event.facts["user"], 0, 1)
+    return Principal(event.session, event.member, event.facts["address"], 0, event.facts["user"], 0, 1)

@@ -16,12 +16,12 @@ from raftmft.core.arrival_commands import OpenChecksum
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.commands import BeginUpload, Checkpoint, Path, Publish, Remove, Rename, SetStat
 from raftmft.core.fs.attributes import check_attrs, columns_of
-from raftmft.core.fs.namespace import FILE, Namespace, Spot, not_found
+from raftmft.core.fs.namespace import FILE, Namespace, Resolved, not_found
 from raftmft.core.fs.opens import Opens
 from raftmft.core.fs.uploads import Uploads
-from raftmft.core.identity.access.permissions import Who, reader, writer
+from raftmft.core.identity.access.permissions import Principal, reader, writer
 from raftmft.core.identity.access.rights import DELETE, OVERWRITE, RENAME
-from raftmft.core.inspection.verdicts import Handler, Screening, Value
+from raftmft.core.inspection.verdicts import Handler, Inspection, Value
 from raftmft.core.names import path_text
 from raftmft.core.outcome import Code
 from raftmft.core.retention.enforcement.gate import Protected
@@ -39,9 +39,9 @@ class Senders:
     """`handlers` replace those of `inner`, and differ from them only from feature level 6 on."""
 
     def __init__(self, state: State, namespace: Namespace, tombstones: Tombstones, uploads: Uploads, opens: Opens,
-                 events: Events, screening: Screening, audit: AuditWriter, inner: Mapping[Any, Handler]) -> None:
+                 events: Events, inspection: Inspection, audit: AuditWriter, inner: Mapping[Any, Handler]) -> None:
         self._state, self._namespace, self._fresh, self._tombstones = state, namespace, namespace.fresh, tombstones
-        self._uploads, self._opens, self._screening, self._audit = uploads, opens, screening, audit
+        self._uploads, self._opens, self._inspection, self._audit = uploads, opens, inspection, audit
         self._events, self._inner = events, dict(inner)
         self.handlers: dict[Any, Handler] = {
             OpenChecksum: self._open_checksum, BeginUpload: self._begin, SetStat: self._setstat, Remove: self._remove,
@@ -100,10 +100,10 @@ class Senders:
         self._record("setstat", who, tombstone.parent, tombstone.name, "ok, after a rule took the file")
         return {}
 
-    def _set_times(self, who: Who, tombstone: Tombstone, columns: dict[str, Any]) -> None:
+    def _set_times(self, who: Principal, tombstone: Tombstone, columns: dict[str, Any]) -> None:
         """The moved file gets the times that it would have had if the sender had been faster than the rule."""
         with suppress(Protected):
-            self._namespace.keeping.check(tombstone.file, finisher=who.uid)
+            self._namespace.gate.check(tombstone.file, finisher=who.uid)
             self._state.db.execute(
                 "UPDATE inodes SET atime = coalesce(?, atime), mtime = coalesce(?, mtime) WHERE id = ? AND version = ?",
                 (columns.get("atime"), columns.get("mtime"), tombstone.file, tombstone.version))
@@ -125,11 +125,11 @@ class Senders:
         self._record("remove", who, tombstone.parent, tombstone.name, "no effect: a rule had taken the file")
         return {"uploads": []}
 
-    def _tombstone(self, who: Who, path: Path) -> tuple[Tombstone, Spot] | None:
+    def _tombstone(self, who: Principal, path: Path) -> tuple[Tombstone, Resolved] | None:
         return self._tombstones.at(who.user, path, self._state.stamp_ms)
 
-    def _is_vacant(self, spot: Spot) -> bool:
-        return spot.kind is None and self._screening.held.at(spot.parent, spot.name) is None
+    def _is_vacant(self, spot: Resolved) -> bool:
+        return spot.kind is None and self._inspection.held.at(spot.parent, spot.name) is None
 
     # --- refusals ------------------------------------------------------------------------------------------------
     def _store(self, command: Checkpoint | Publish | ScreenedPublish) -> Value:
@@ -171,7 +171,7 @@ class Senders:
                 return target.inode
         return 0
 
-    def _after_inspection(self, who: Who, command: Rename | ScreenedRename, why: str) -> None:
+    def _after_inspection(self, who: Principal, command: Rename | ScreenedRename, why: str) -> None:
         """The rename was the end of an upload if the name is temporary, or if only its sender could ask for it."""
         source = self._namespace.find(who.user, command.source, follow=False)
         if self._fresh.is_sender(who.uid, source.inode, source.rights) and (
@@ -184,7 +184,7 @@ class Senders:
         who = writer(self._state, command.session)
         source = self._namespace.find(who.user, command.source, follow=False)
         target = self._namespace.find(who.user, command.target, follow=False)
-        held = self._screening.held.own(who.user, command.source, follow=False)
+        held = self._inspection.held.own(who.user, command.source, follow=False)
         file = source.inode or (held.id if held is not None else 0)
         is_final = source.rule == target.rule and not self._fresh.is_temporary(target.name)
         is_unlisted = (not source.rights & RENAME and _is_derived(source.name, target.name)
@@ -197,23 +197,24 @@ class Senders:
         if source.kind == FILE:
             self._discard(who, source, why)
         elif held is not None:
-            self._screening.drop(held, clipped(f"dropped, since its final rename was refused: {why}"))
+            self._inspection.drop(held, clipped(f"dropped, since its final rename was refused: {why}"))
 
-    def _is_protected(self, spot: Spot) -> bool:
+    def _is_protected(self, spot: Resolved) -> bool:
         try:
-            self._namespace.keeping.check(spot.inode)
+            self._namespace.gate.check(spot.inode)
         except Protected:
             return True
         return False
 
-    def _discard(self, who: Who, source: Spot, why: str) -> None:
+    def _discard(self, who: Principal, source: Resolved, why: str) -> None:
         """Raises Protected, before anything changes, if retention keeps the file: write-once does under a real name."""
         finisher = who.uid if self._fresh.is_temporary(source.name) else 0
         size = self._namespace.unlink(source.parent, source.name, source.inode, finisher=finisher)
         self._namespace.changed(source.parent)
         self._record("remove", who, source.parent, source.name, clipped(f"its final rename was refused: {why}"), size)
 
-    def _record(self, kind: str, who: Who, parent: int, name: bytes, outcome: str, size: int | None = None) -> None:
+    def _record(self, kind: str, who: Principal, parent: int, name: bytes, outcome: str,
+                size: int | None = None) -> None:
         place = self._namespace.place(who.user, parent, name)
         self._audit.record(kind, user=who.user, path=place.text, target=place.label, member=who.member,
                            address=who.address, session=who.session, size=size, outcome=outcome)

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 from raftmft.core.arrival_commands import TombstonesExpire
 from raftmft.core.command import Path
-from raftmft.core.fs.namespace import FILE, Entry, Namespace, Spot, entry_of
+from raftmft.core.fs.namespace import FILE, Entry, Namespace, Resolved, entry_of
 from raftmft.core.identity.access.rights import WRITE
 from raftmft.core.state import Refuse, State
 
@@ -55,7 +55,7 @@ class Tombstones:
     def __init__(self, state: State, namespace: Namespace) -> None:
         self._state, self._namespace, self._fresh = state, namespace, namespace.fresh
 
-    def at(self, user: str, path: Path, now_ms: int) -> tuple[Tombstone, Spot] | None:
+    def at(self, user: str, path: Path, now_ms: int) -> tuple[Tombstone, Resolved] | None:
         """The user's tombstone where a path leads, whatever else is there by now."""
         if self.is_empty():
             return None
