@@ -1,4 +1,4 @@
-"""The house stands as drawn (DESIGN.md): imports point down, files have one idea, nothing is ever unpickled."""
+"""The code follows the layers of DESIGN.md: imports point down, files are small, and nothing is ever unpickled."""
 
 from __future__ import annotations
 
@@ -15,27 +15,37 @@ import raftmft
 ROOT = Path(raftmft.__file__).parent
 MAX_LINES = 600
 STDLIB = set(sys.stdlib_module_names)
-# room -> (rooms below it that it may import, libraries it may import beside the standard library)
+BASE = {"errors", "text", "interpreter", "__version__"}
+"""Every package may import these."""
+STORAGE = {"core", "coordination", "wire", "store", "logs"}
+# package -> (the packages that it may import, the libraries that it may import besides the standard library)
 ALLOWED: dict[str, tuple[set[str], set[str]]] = {
+    "text": (set(), set()),
+    "logs": (set(), set()),
     "core": (set(), set()),
-    "wire": ({"core"}, {"msgpack", "blake3"}),
+    "coordination": (set(), set()),
+    "wire": ({"core", "coordination"}, {"msgpack", "blake3"}),
     "store": ({"core"}, {"blake3", "cryptography"}),
-    "raft": ({"core", "wire", "beat"}, {"pysyncobj", "trio", "msgpack"}),
-    "cluster": ({"core", "wire", "store", "beat"}, {"trio", "cryptography", "blake3", "msgpack"}),
-    "node": ({"core", "wire", "store", "raft", "cluster", "beat", "traces", "outbound_tls", "outbound_https"},
+    "outbound": (set(), {"asyncssh", "blake3", "cryptography", "requests", "urllib3"}),
+    "raft": ({"core", "wire", "logs", "wakeups"}, {"pysyncobj", "trio", "msgpack"}),
+    "cluster": (STORAGE | {"wakeups"}, {"trio", "cryptography", "blake3", "msgpack"}),
+    "node": (STORAGE | {"raft", "cluster", "wakeups", "traces", "outbound"},
              {"trio", "starlette", "hypercorn", "h11", "argon2", "msgpack", "blake3", "cryptography",
               "aiosmtplib", "aiormq", "aiokafka",
               "prometheus_client", "ifaddr", "segno", "authlib", "joserfc", "ldap3", "cronsim", "bcrypt",
               "pydantic", "pydantic_core"}),
-    "sftp": ({"core", "wire", "store", "traces"}, {"asyncssh", "uvloop", "blake3", "msgpack", "cryptography"}),
-    "bench": ({"core", "sftp"}, set()),
-    "drill": ({"core", "sftp", "bench"}, {"jinja2"}),
-    "cli": ({"core", "wire", "store", "raft", "cluster", "node", "sftp", "bench", "drill", "outbound_tls",
-             "outbound_https"},
+    "files": (STORAGE, {"blake3"}),
+    # A protocol reaches chunks only through files/.
+    "protocols": ({"core", "wire", "logs", "traces", "files"}, {"asyncssh", "cryptography"}),
+    "worker": (STORAGE | {"traces", "files", "protocols"}, {"uvloop"}),
+    "bench": ({"core", "files", "protocols"}, set()),
+    "drill": ({"core", "files", "protocols", "bench"}, {"jinja2"}),
+    "cli": (STORAGE | {"raft", "cluster", "node", "files", "protocols", "bench", "drill", "outbound"},
             {"click", "rich", "trio", "cryptography", "argon2", "msgpack", "yaml"}),
 }
-# The worker never shares the node's loop, and only core stays free of every clock, thread and socket.
-FORBIDDEN = {"sftp": {"trio"}, "core": {"time", "random", "threading", "socket", "asyncio", "secrets", "select"}}
+IMPURE = {"time", "random", "threading", "socket", "asyncio", "secrets", "select"}
+FORBIDDEN = {"core": IMPURE, "text": IMPURE, "coordination": IMPURE}
+"""Deterministic packages use no clock, randomness, thread or socket."""
 
 
 def modules() -> list[Path]:
@@ -70,23 +80,23 @@ def imports(path: Path) -> Iterator[tuple[int, str]]:
             yield node.lineno, prefix + alias.name
 
 
-def may_import(room: str, name: str) -> bool:
-    below, libraries = ALLOWED[room]
+def may_import(package: str, name: str) -> bool:
+    below, libraries = ALLOWED[package]
     top, *rest = name.split(".")
     if top == "raftmft":
-        return not rest or rest[0] in below | {room, "__version__", "interpreter"}
-    return top not in FORBIDDEN.get(room, ()) if top in STDLIB else top in libraries
+        return not rest or rest[0] in below | BASE | {package}
+    return top not in FORBIDDEN.get(package, ()) if top in STDLIB else top in libraries
 
 
 def wrong_imports(path: Path) -> Iterator[tuple[Path, int, str]]:
-    room = path.relative_to(ROOT).parts[0]
-    if room not in ALLOWED and path.parent != ROOT:
-        yield path, 1, f"the package {room} is not listed in ALLOWED"
+    package = path.relative_to(ROOT).parts[0]
+    if package not in ALLOWED and path.parent != ROOT:
+        yield path, 1, f"the package {package} is not listed in ALLOWED"
     for line, name in imports(path):
         if name.startswith("."):
             yield path, line, "relative import"
-        elif room in ALLOWED and not may_import(room, name):
-            yield path, line, f"{room} must not import {name}"
+        elif package in ALLOWED and not may_import(package, name):
+            yield path, line, f"{package} must not import {name}"
 
 
 def test_imports_point_down() -> None:
@@ -132,7 +142,7 @@ def test_tls_client_contexts_are_built_in_one_place() -> None:
                if path.relative_to(ROOT).parts[0] not in {"outbound/tls.py", "outbound/https.py", "cluster"}}
     # Walking every module would take seconds.
     suspect = re.compile(r"ssl|HTTPS|urllib(?!\.parse)|requests|httpx|aio(http|rmq|kafka)|smtplib|ftplib|ldap3|otlp")
-    assert_no_violations((path, line, f"{name} builds a TLS client context; use outbound_tls or outbound_https")
+    assert_no_violations((path, line, f"{name} builds a TLS client context; use outbound/tls.py")
                          for path, source in sources.items() if suspect.search(source)
                          for line, name in own_client_contexts(source))
 
@@ -168,6 +178,18 @@ def test_folders_import_each_other_in_no_circle() -> None:
     TopologicalSorter(folders).prepare()
 
 
-def test_only_the_worker_s_ssh_folder_knows_asyncssh() -> None:
+def test_no_protocol_imports_another() -> None:
+    assert_no_violations((path, line, f"imports {name}") for path in (ROOT / "protocols").glob("*/**/*.py")
+                         for line, name in imports(path) if name.startswith("raftmft.protocols.")
+                         and name.split(".")[2] != path.relative_to(ROOT).parts[1])
+
+
+def test_scp_and_sftp_do_not_import_each_other() -> None:
+    assert_no_violations((path, line, f"imports {name}") for one, other in (("scp", "sftp"), ("sftp", "scp"))
+                         for path in (ROOT / "protocols/ssh" / one).glob("*.py")
+                         for line, name in imports(path) if name.startswith(f"raftmft.protocols.ssh.{other}."))
+
+
+def test_only_the_ssh_server_and_the_sftp_client_import_asyncssh() -> None:
     assert {path.parent for path in modules() for _, name in imports(path)
-            if name.split(".")[0] == "asyncssh"} == {ROOT / "sftp" / "ssh"}
+            if name.split(".")[0] == "asyncssh"} == {ROOT / "protocols/ssh", ROOT / "outbound/sftp"}
