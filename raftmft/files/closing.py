@@ -13,11 +13,11 @@ from contextlib import suppress
 
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
+from raftmft.files.errors import Refused
 from raftmft.files.handles import UserSession
+from raftmft.files.limits import MAX_DATA
 from raftmft.files.lookup import Lookup
 from raftmft.files.write.upload import Upload
-from raftmft.protocols.ssh.sftp.extended import MAX_DATA
-from raftmft.worker.link import Refused
 
 LAST_CHECKPOINT_S = 4.0
 """What the last checkpoint of an interrupted upload may take; what earlier ones covered is kept anyway."""

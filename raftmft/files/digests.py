@@ -22,11 +22,12 @@ from blake3 import blake3
 
 from raftmft.core.manifest import CHUNK_SIZE
 from raftmft.files.handles import ReadFile, WriteHandle
+from raftmft.files.limits import MAX_DATA
+from raftmft.files.node_link import NodeLink
 from raftmft.files.read.content import ChunkReader, Content
 from raftmft.protocols.ssh.sftp import status
-from raftmft.protocols.ssh.sftp.extended import MAX_DATA, CheckFile
+from raftmft.protocols.ssh.sftp.extended import CheckFile
 from raftmft.protocols.ssh.sftp.status import Answer
-from raftmft.worker.link import Link
 
 ALGORITHMS: dict[str, Callable[[], Any]] = {
     "md5": lambda: hashlib.md5(usedforsecurity=False), "sha1": lambda: hashlib.sha1(usedforsecurity=False),
@@ -43,7 +44,7 @@ Source = ReadFile | WriteHandle
 class DigestService:
     """Computes digests for all sessions of one worker, one chunk at a time."""
 
-    def __init__(self, link: Link, reader: ChunkReader) -> None:
+    def __init__(self, link: NodeLink, reader: ChunkReader) -> None:
         self._link, self._reader = link, reader
         self._threads = ThreadPoolExecutor(1, "digest")
 

@@ -20,13 +20,13 @@ from raftmft.core.fs.ranges import Ranges
 from raftmft.core.manifest import CHUNK_SIZE, Manifest
 from raftmft.errors import RaftmftError
 from raftmft.files.attrs import FileAttrs, attrs_of
+from raftmft.files.node_link import NodeLink
 from raftmft.files.paths import Path
 from raftmft.files.read.content import ChunkReader, Content, places_of
 from raftmft.files.write.buffers import Budget
 from raftmft.files.write.upload import Upload
 from raftmft.protocols.ssh.sftp import status
 from raftmft.protocols.ssh.sftp.status import Answer
-from raftmft.worker.link import Link
 
 MAX_HANDLES = 4096
 """Open handles of one session, over all its channels: more than the state machine lets it have open files."""
@@ -84,7 +84,7 @@ class UserSession:
 class ReadFile:
     """A published version, open to read."""
 
-    def __init__(self, link: Link, reader: ChunkReader, session: int, opened: dict[str, Any]) -> None:
+    def __init__(self, link: NodeLink, reader: ChunkReader, session: int, opened: dict[str, Any]) -> None:
         """`opened` is the node's answer to fs.open."""
         self.size = int(opened["size"])
         self.attrs: FileAttrs = attrs_of(opened["attrs"])

@@ -13,13 +13,14 @@ from typing import Any
 
 from raftmft.files import operation_ids
 from raftmft.files.attrs import FileAttrs, attrs_of, longname
+from raftmft.files.errors import Refused
 from raftmft.files.handles import Directory, UserSession
+from raftmft.files.node_link import NodeLink
 from raftmft.files.paths import BadPath, Path, parse_path
 from raftmft.files.write.upload import Upload
 from raftmft.protocols.ssh.sftp import extended as x
 from raftmft.protocols.ssh.sftp import status
 from raftmft.protocols.ssh.sftp.status import Answer
-from raftmft.worker.link import Link, Refused
 
 PAGE_NAMES = 500
 MAX_NAMES_A_REPLY = 100
@@ -74,7 +75,7 @@ class Listing:
 class Lookup:
     """Questions of one session about names."""
 
-    def __init__(self, link: Link, session: UserSession) -> None:
+    def __init__(self, link: NodeLink, session: UserSession) -> None:
         self._link, self._session = link, session
 
     async def ask(self, operation: str, **args: Any) -> Any:

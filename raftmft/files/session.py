@@ -20,8 +20,10 @@ from raftmft.files import closing, sharing
 from raftmft.files.attrs import MODE_BITS, FileAttrs
 from raftmft.files.copying import copy
 from raftmft.files.digests import DigestService
+from raftmft.files.errors import Refused
 from raftmft.files.handles import MAX_HANDLES, Directory, Handle, Handles, ReadFile, UserSession, WriteHandle, readable
 from raftmft.files.lookup import Lookup, Slash
+from raftmft.files.node_link import NodeLink
 from raftmft.files.operation_ids import OperationIds
 from raftmft.files.paths import Path, path_bytes
 from raftmft.files.read.content import ChunkReader
@@ -33,7 +35,6 @@ from raftmft.protocols.ssh.sftp import packets as p
 from raftmft.protocols.ssh.sftp import status
 from raftmft.protocols.ssh.sftp.status import Answer
 from raftmft.wire.link import FAILED, INTERRUPTED, OK, REFUSED
-from raftmft.worker.link import Link, Refused
 
 Buffers = list[bytes | bytearray | memoryview]
 
@@ -45,7 +46,7 @@ _SLASHES = {p.REMOVE: Slash.ITSELF, p.RMDIR: Slash.IGNORED, p.OPENDIR: Slash.IGN
 class Operations:
     """The requests of one SFTP channel."""
 
-    def __init__(self, link: Link, writer: ChunkWriter, reader: ChunkReader, checker: DigestService,
+    def __init__(self, link: NodeLink, writer: ChunkWriter, reader: ChunkReader, checker: DigestService,
                  session: UserSession, window: int, traffic: Traffic) -> None:
         self._link, self._writer, self._reader, self._checker = link, writer, reader, checker
         self._session, self._window, self._traffic = session, window, traffic

@@ -22,12 +22,12 @@ from __future__ import annotations
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
 from raftmft.files import closing
+from raftmft.files.errors import Refused
 from raftmft.files.handles import WriteHandle
 from raftmft.files.lookup import Lookup
 from raftmft.files.paths import Path
 from raftmft.files.write.upload import Upload
 from raftmft.protocols.ssh.sftp import packets as p
-from raftmft.worker.link import Refused
 
 
 async def join(lookup: Lookup, uploads: list[Upload], own: Upload, path: Path, flags: int) -> WriteHandle | None:

@@ -14,6 +14,7 @@ from typing import Any, NamedTuple, Protocol
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
 from raftmft.files.digests import DigestService
+from raftmft.files.errors import Refused
 from raftmft.files.handles import UserSession
 from raftmft.files.lookup import Lookup
 from raftmft.files.pacing import Pacer
@@ -27,7 +28,7 @@ from raftmft.logs.lines import fields
 from raftmft.protocols.ssh.scp.command_line import Command
 from raftmft.protocols.ssh.scp.transfer import Scp
 from raftmft.protocols.ssh.sftp.engine import Channel, Engine
-from raftmft.worker.link import Link, Refused
+from raftmft.worker.link import Link
 
 log = logging.getLogger(__name__)
 

@@ -13,8 +13,8 @@ from collections.abc import Awaitable, Callable
 from typing import Any, cast
 
 from raftmft import traces
-from raftmft.core.outcome import Code
 from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
+from raftmft.files.errors import Refused
 from raftmft.logs.lines import fields
 from raftmft.wire import frames
 from raftmft.wire import link as wire
@@ -27,14 +27,6 @@ MAX_SERVED = 64
 """The node's requests in work at once; a node that asks more is broken."""
 
 Handler = Callable[[str, dict[str, Any]], Awaitable[Any]]
-
-
-class Refused(RaftmftError):
-    """The node, or the state machine, refused the request; `code` is a core.outcome.Code if it is a known one."""
-
-    def __init__(self, code: str, text: str) -> None:
-        super().__init__(text)
-        self.code: Code | str = Code(code) if code in Code._value2member_map_ else code
 
 
 class LinkLost(OutcomeUnknown):

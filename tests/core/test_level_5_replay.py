@@ -22,7 +22,7 @@ pytestmark = pytest.mark.skipif(not is_in_history(RELEASED_0_2), reason="the git
 NAMES = ("a.csv", "b", "d/b", "a.csv.filepart", "b.tmp", ".a.csv")
 REPLAY = """
 import sys, msgpack
-from raftmft.core.machine.state_machine import Entry, Machine
+from raftmft.core.machine import Entry, Machine
 from raftmft.wire.commands import decode_envelope, decode_outcome, encode_outcome
 for log in msgpack.unpack(sys.stdin.buffer):
     machine = Machine(":memory:", encode_outcome=encode_outcome, decode_outcome=decode_outcome)

@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
+from raftmft.files.limits import MAX_DATA
 from raftmft.files.write import checkpoint
-from raftmft.protocols.ssh.sftp.extended import MAX_DATA
 from tests.sftp.test_order import Account, make
 
 MIB = 1 << 20

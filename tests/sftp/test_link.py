@@ -11,9 +11,10 @@ import pytest
 
 from raftmft.core.outcome import Code
 from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
+from raftmft.files.errors import Refused
 from raftmft.wire import frames
 from raftmft.wire import link as wire
-from raftmft.worker.link import MAX_REQUESTS, Link, LinkLost, Refused
+from raftmft.worker.link import MAX_REQUESTS, Link, LinkLost
 
 
 class Node:

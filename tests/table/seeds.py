@@ -12,8 +12,8 @@ from unittest import mock
 
 from raftmft.core.manifest import CHUNK_SIZE
 from raftmft.files import closing
+from raftmft.files.limits import MAX_DATA
 from raftmft.files.write import checkpoint
-from raftmft.protocols.ssh.sftp.extended import MAX_DATA
 from raftmft.worker import connections
 from tests.table.model import Model
 from tests.table.play import Actor, Play, Synced

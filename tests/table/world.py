@@ -17,6 +17,7 @@ from typing import Any
 from raftmft.core import commands as c
 from raftmft.core.manifest import CHUNK_SIZE, ENCRYPTION_BYTES, Manifest, split_ids
 from raftmft.errors import RaftmftError
+from raftmft.files.errors import Refused
 from raftmft.files.handles import UserSession
 from raftmft.files.read.content import ChunkReader
 from raftmft.files.write.chunk_writer import ChunkWriter
@@ -28,7 +29,6 @@ from raftmft.protocols.ssh.sftp.status import status_of
 from raftmft.store.contentkeys import ContentKeys
 from raftmft.store.segments import Location, SegmentReader
 from raftmft.worker.connections import Connections
-from raftmft.worker.link import Refused
 from tests.core.machine_world import World
 from tests.sftp.raw_client import RawSftp, Status
 

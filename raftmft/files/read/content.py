@@ -15,12 +15,12 @@ from typing import Any
 
 from raftmft.core.manifest import CHUNK_SIZE, ID_SIZE, IDS_PER_INDEX, Manifest, chunk_count
 from raftmft.errors import RaftmftError
+from raftmft.files.node_link import NodeLink
 from raftmft.files.read.chunk_memory import ChunkMemory
 from raftmft.store.contentkeys import Bytes, ContentKeys, KeyUnknown
 from raftmft.store.errors import ChunkCorrupt
 from raftmft.store.reader import LARGEST_RECORD
 from raftmft.store.segments import Location, SegmentReader
-from raftmft.worker.link import Link
 
 CACHE_BYTES = 192 << 20
 """What all open files of one worker keep of verified chunks, index chunks among them."""
@@ -61,7 +61,7 @@ class ChunkCache:
 class ChunkReader:
     """Reads verified chunks for all sessions of one worker."""
 
-    def __init__(self, link: Link, directory: str, keys: ContentKeys | None = None) -> None:
+    def __init__(self, link: NodeLink, directory: str, keys: ContentKeys | None = None) -> None:
         self._link, self._keys = link, keys or ContentKeys()
         self._segments = SegmentReader(directory)
         self._threads = ThreadPoolExecutor(READ_THREADS, "read")

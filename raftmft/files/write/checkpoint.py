@@ -18,12 +18,12 @@ from typing import Any, Protocol
 
 from raftmft.core.manifest import CHUNK_SIZE, chunk_count
 from raftmft.errors import RaftmftError
+from raftmft.files.limits import MAX_DATA
+from raftmft.files.node_link import NodeLink
 from raftmft.files.write.buffers import Prefix, Slot
 from raftmft.files.write.chunk_writer import Buffer, ChunkWriter
 from raftmft.files.write.saves import Saves
 from raftmft.files.write.slots import UNCHANGED, SlotTable
-from raftmft.protocols.ssh.sftp.extended import MAX_DATA
-from raftmft.worker.link import Link
 
 EVERY_BYTES = 8 << 20
 EVERY_S = 1.0
@@ -42,7 +42,7 @@ class Checkpointed(Protocol):
     placement: int
     is_removed: bool
     begun_by: str
-    link: Link
+    link: NodeLink
     writer: ChunkWriter
     table: SlotTable
     prefix: Prefix

@@ -18,10 +18,10 @@ from blake3 import blake3
 
 from raftmft.core.manifest import MAX_STORED
 from raftmft.errors import RaftmftError
+from raftmft.files.node_link import NodeLink
 from raftmft.store.contentkeys import ContentKeys
 from raftmft.store.errors import StoreBroken, StoreFull
 from raftmft.store.segments import Location, SegmentWriter
-from raftmft.worker.link import Link
 
 log = logging.getLogger(__name__)
 
@@ -36,7 +36,7 @@ class ChunkWriter:
     asked after that is ever acknowledged, and the process should end (fsyncgate).
     """
 
-    def __init__(self, link: Link, directory: str, writer: str, segment_bytes: int,
+    def __init__(self, link: NodeLink, directory: str, writer: str, segment_bytes: int,
                  on_broken: Callable[[str], None], keys: ContentKeys | None = None) -> None:
         self._link, self._keys = link, keys or ContentKeys()
         self._segments = SegmentWriter(directory, writer, segment_bytes)

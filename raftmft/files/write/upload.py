@@ -26,6 +26,8 @@ from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
 from raftmft.files import operation_ids
 from raftmft.files.attrs import MODE_BITS, FileAttrs
+from raftmft.files.errors import Refused
+from raftmft.files.node_link import NodeLink
 from raftmft.files.paths import Path
 from raftmft.files.read.content import ChunkReader, Content, places_of
 from raftmft.files.write.buffers import Budget, Prefix, Slot
@@ -35,7 +37,6 @@ from raftmft.files.write.saves import Saves, SessionOver, StreamDigest
 from raftmft.files.write.slots import UNCHANGED, SlotTable, check_size
 from raftmft.logs.lines import fields
 from raftmft.store.contentkeys import Bytes
-from raftmft.worker.link import Link, Refused
 
 log = logging.getLogger(__name__)
 
@@ -43,7 +44,7 @@ log = logging.getLogger(__name__)
 class Upload:
     """One upload. Its methods are called by one session's engine, one at a time; checkpoints run beside them."""
 
-    def __init__(self, link: Link, writer: ChunkWriter, reader: ChunkReader, budget: Budget, session: int,
+    def __init__(self, link: NodeLink, writer: ChunkWriter, reader: ChunkReader, budget: Budget, session: int,
                  begun: dict[str, Any], *, window: int, is_append: bool, is_truncated: bool, path: Path = ()) -> None:
         """`begun` is the node's answer to fs.begin, `path` what was opened, for the log only: others may rename it."""
         self._path, self.begun_by = list(path), operation_ids.present()

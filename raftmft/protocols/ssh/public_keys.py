@@ -17,7 +17,7 @@ import asyncssh
 from raftmft.core.identity.credentials.key_authorization import MAX_KEY_BYTES
 from raftmft.core.identity.credentials.user_certificates import is_certificate, parse_certificate
 from raftmft.errors import RaftmftError
-from raftmft.worker.link import Link
+from raftmft.files.node_link import NodeLink
 
 UNKNOWN = "no key of this user"
 
@@ -36,7 +36,7 @@ class Proven(NamedTuple):
 class KeyVerifier:
     """Of one connection. `refused` is the user and reason that tell most of what was refused, for the audit log."""
 
-    def __init__(self, link: Link, signatures: frozenset[bytes]) -> None:
+    def __init__(self, link: NodeLink, signatures: frozenset[bytes]) -> None:
         self._link, self._signatures = link, signatures
         self._offered: tuple[Proven, asyncssh.SSHKey] | None = None
         self._proven: Proven | None = None

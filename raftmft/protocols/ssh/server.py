@@ -20,6 +20,7 @@ import asyncssh
 from raftmft.core.identity.credentials.password_policy import MUST_CHANGE
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
+from raftmft.files.errors import Refused
 from raftmft.files.handles import UserSession
 from raftmft.logs.lines import fields
 from raftmft.protocols.ssh import channel, encryption, hardening, negotiation, quirks
@@ -31,7 +32,6 @@ from raftmft.protocols.ssh.public_keys import KeyVerifier
 from raftmft.protocols.ssh.scp.command_line import Command
 from raftmft.protocols.ssh.subsystem import Serving, SftpChannel
 from raftmft.worker.connections import Client, Connections
-from raftmft.worker.link import Refused
 
 log = logging.getLogger(__name__)
 

@@ -14,12 +14,12 @@ from collections.abc import AsyncIterator
 from fnmatch import translate
 from typing import NamedTuple
 
+from raftmft.files.errors import Refused
 from raftmft.files.handles import DOTS, Directory
 from raftmft.files.lookup import Lookup
 from raftmft.files.paths import BadPath
 from raftmft.protocols.ssh.sftp import status
 from raftmft.protocols.ssh.sftp.status import Answer
-from raftmft.worker.link import Refused
 
 MAX_EXPANDED_BYTES = 2 << 20
 """What the paths of a command may take after patterns were expanded: as much as Linux lets a command have."""

@@ -25,6 +25,7 @@ from raftmft.core.manifest import MAX_FILE_SIZE
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
 from raftmft.files.attrs import MODE_BITS, FileAttrs
+from raftmft.files.errors import Refused
 from raftmft.files.handles import Directory, WriteHandle
 from raftmft.files.lookup import Lookup
 from raftmft.files.pacing import Pace
@@ -37,7 +38,6 @@ from raftmft.protocols.ssh.scp.command_line import Command, TooMany, expand, nam
 from raftmft.protocols.ssh.sftp import packets as p
 from raftmft.protocols.ssh.sftp import status
 from raftmft.protocols.ssh.sftp.engine import Channel
-from raftmft.worker.link import Refused
 
 log = logging.getLogger(__name__)
 

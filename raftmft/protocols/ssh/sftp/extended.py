@@ -11,11 +11,10 @@ import struct
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from raftmft.files.limits import MAX_DATA
 from raftmft.protocols.ssh.sftp.fields import HEAD, Short, pack, packet, string
 
 EXTENDED_REPLY = 201
-MAX_DATA = 261120
-"""The most bytes of a READ or WRITE; with its header it fits OpenSSH's 256 KiB packets."""
 
 OFFERED = (
     (b"posix-rename@openssh.com", b"1"), (b"statvfs@openssh.com", b"2"), (b"fstatvfs@openssh.com", b"2"),

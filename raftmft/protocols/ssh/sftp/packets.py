@@ -14,8 +14,8 @@ from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from raftmft.files.attrs import FileAttrs, decode_attrs, encode_attrs
+from raftmft.files.limits import MAX_DATA
 from raftmft.protocols.ssh.sftp import extended
-from raftmft.protocols.ssh.sftp.extended import MAX_DATA
 from raftmft.protocols.ssh.sftp.fields import HEAD, U32, Short, pack, packet, string
 
 VERSION = 3

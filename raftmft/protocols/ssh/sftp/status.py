@@ -10,9 +10,9 @@ from __future__ import annotations
 
 from raftmft.core.outcome import Code
 from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
+from raftmft.files.errors import Refused
 from raftmft.files.paths import BadPath
 from raftmft.store.errors import ChunkCorrupt, StoreFull
-from raftmft.worker.link import Refused
 
 OK, EOF, NO_SUCH_FILE, PERMISSION_DENIED, FAILURE, BAD_MESSAGE = 0, 1, 2, 3, 4, 5
 OP_UNSUPPORTED = 8
