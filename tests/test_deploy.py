@@ -1,4 +1,7 @@
-"""What cannot run without a container engine fits its schema, and says what the node understands."""
+"""Checks the image, the Compose file and the Helm chart without a container engine.
+
+They must match their schemas, and pass the node only settings that it accepts.
+"""
 
 import json
 import re
@@ -51,7 +54,7 @@ def test_compose_has_three_founders_of_an_image_whose_sources_exist():
 
 
 def test_image_and_package_have_the_optional_features():
-    """Every extra that the product itself can use, and the programs that actions run."""
+    """Both include every extra that the product uses at run time, and the programs that actions run."""
     setup = ConfigParser()
     setup.read(CHECKOUT / "setup.cfg")
     extras = set(setup["options.extras_require"]) - {"test", "test-all", "check", "bench", "package", "fuzz"}

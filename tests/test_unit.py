@@ -1,4 +1,4 @@
-"""The systemd unit: systemd takes it, and it says what the node relies on."""
+"""Checks that systemd accepts the units, and that they contain the settings that the node relies on."""
 
 from __future__ import annotations
 

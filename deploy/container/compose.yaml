@@ -1,10 +1,10 @@
-# Three members on one host, to try it out. docs/getting-started/containers.md has the commands.
+# A trial cluster of three members on one host. For the commands, see docs/getting-started/containers.md.
 name: raftmft
 
 x-environment: &environment
   RAFTMFT_PEERS: members
   RAFTMFT_CLUSTER_NAME: files
-  RAFTMFT_JOIN_SECRET: ${RAFTMFT_JOIN_SECRET:?put it into the file .env, see docs/getting-started/containers.md}
+  RAFTMFT_JOIN_SECRET: ${RAFTMFT_JOIN_SECRET:?set it in the file .env, see docs/getting-started/containers.md}
 
 x-member: &member
   build: {context: ../.., dockerfile: deploy/container/Containerfile}

@@ -1,14 +1,16 @@
-# Yours, built from deploy/container/Containerfile.
+# Required: the image that you built from deploy/container/Containerfile.
 image: ""
 imagePullSecrets: []
 
-# A Secret of yours with the key "secret": at least 32 random characters. Whoever has it can become a member.
+# Required: the name of an existing Secret whose key "secret" contains at least 32 random characters.
+# Anyone who has this secret can join the cluster as a member.
 joinSecret: ""
 
-# At least 3.
+# The number of pods, at least 3. With autoscaling, this is the minimum.
 replicas: 3
 clusterDomain: cluster.local
 
+# The volume of each pod. An empty className selects the default storage class.
 storage:
   size: 100Gi
   className: ""
@@ -16,7 +18,7 @@ storage:
 resources:
   requests: {cpu: "1", memory: 1Gi}
 
-# Keys of raftmft.toml, other than name, advertise and the ports.
+# Any settings of raftmft.toml except name, advertise and the ports. See docs/reference/settings.md.
 settings:
   workers: 2
   drain_timeout_s: 60
@@ -26,28 +28,30 @@ settings:
   # The programs in your image that rules may run. They run as the node's user, and can read its keys and data.
   # commands: [/usr/local/bin/import]
 
-# How long a stopping pod waits while the cluster needs it, and how long one that was scaled in may take to hand its
-# content over. After that the pod stops regardless.
+# How long a stopping pod keeps running while the cluster depends on it, and how long a pod that is scaled in may take
+# to copy its content to the others. After this time, the pod stops regardless.
 leaveTimeoutSeconds: 3600
 
+# The Service to which SFTP clients connect.
 service:
   type: LoadBalancer
   port: 22
   annotations: {}
 
-# With fewer machines than this, each runs at most one pod and the other pods stay Pending. The default is 3.
-# Set 1 for a single-machine test cluster.
+# The number of machines that the pods must be spread over; null means 3. If there are fewer machines, each runs at
+# most one pod and the other pods stay Pending. Set this to 1 for a single-machine test cluster.
 minHosts: null
-# ScheduleAnyway makes spreading a preference and ignores minHosts. The loss of one machine may then cost the quorum.
+# ScheduleAnyway makes spreading a preference and ignores minHosts. One machine failure may then break the quorum.
 spreadOverHosts: DoNotSchedule
 nodeSelector: {}
 tolerations: []
 
-# Needs raftmft_sessions in the custom metrics API, as from Prometheus and its adapter.
+# Scales by the number of SFTP sessions per member. This requires the metric raftmft_sessions in the custom metrics API,
+# for example from Prometheus and its adapter.
 autoscaling:
   enabled: false
   maxReplicas: 7
   sessionsPerMember: 200
-  # Omits spec.replicas, for tools that render the chart without access to the cluster. Read docs/getting-started/containers.md first:
-  # removing the field from a running StatefulSet can scale it to 1.
+  # Omits spec.replicas, for tools that render the chart without access to the Kubernetes cluster. Removing the field
+  # from a running StatefulSet can scale it to 1, so read docs/getting-started/containers.md first.
   omitReplicas: false

@@ -7,8 +7,9 @@
 {{- end }}
 
 {{/*
-Removing spec.replicas from a manifest resets it to 1, and a fixed number undoes the autoscaler's work. So with
-autoscaling the live number is repeated. `lookup` returns nothing on a first install and under `helm template`.
+Returns the number of pods. With autoscaling, this is the StatefulSet's current number: omitting spec.replicas would
+reset it to 1, and a fixed number would override the autoscaler. `lookup` returns nothing on a first install and under
+`helm template`, in which case .Values.replicas is used.
 */}}
 {{- define "raftmft.replicas" -}}
 {{- $live := 0 }}

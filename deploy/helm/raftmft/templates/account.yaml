@@ -1,4 +1,4 @@
-# A stopping pod reads its own StatefulSet, to distinguish a restart from a scale-in and from an uninstall.
+# A stopping pod reads its own StatefulSet to find out whether it is being restarted, scaled in or uninstalled.
 apiVersion: v1
 kind: ServiceAccount
 metadata: {{ include "raftmft.metadata" . }}

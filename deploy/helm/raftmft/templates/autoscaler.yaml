@@ -11,7 +11,7 @@ spec:
       pods:
         metric: {name: raftmft_sessions}
         target: {type: AverageValue, averageValue: {{ .Values.autoscaling.sessionsPerMember | quote }}}
-  # Slowly: each member that comes or goes moves its share of the content.
+  # Scale slowly, because content has to be copied whenever a member joins or leaves.
   behavior:
     scaleUp:
       stabilizationWindowSeconds: 120

@@ -1,4 +1,4 @@
-# Members find each other by this name, also before they are ready.
+# The headless Service through which members find each other, even before they are ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -21,7 +21,7 @@ metadata:
 spec:
   type: {{ .Values.service.type }}
   {{- if ne .Values.service.type "ClusterIP" }}
-  externalTrafficPolicy: Local  # keeps the clients' addresses, for the audit log and for bans
+  externalTrafficPolicy: Local  # preserves client addresses for the audit log and for bans
   {{- end }}
   selector: {{ include "raftmft.labels" . }}
   ports:

@@ -8,7 +8,7 @@ spec:
   {{- if not (and .Values.autoscaling.enabled .Values.autoscaling.omitReplicas) }}
   replicas: {{ include "raftmft.replicas" . }}
   {{- end }}
-  # No pod is ready before a majority runs. Updates still take one pod after another.
+  # Pods must start in parallel, because none is ready until a majority is running. Updates still replace one at a time.
   podManagementPolicy: Parallel
   minReadySeconds: 10
   selector:
@@ -20,14 +20,14 @@ spec:
     spec:
       serviceAccountName: {{ .Release.Name }}
       enableServiceLinks: false
-      # Covers the preStop hook, draining and closing the state. A pod that can be spared ends with its last session.
+      # Allows for the preStop hook, draining and shutdown. A pod that is not needed stops when its last session ends.
       terminationGracePeriodSeconds: {{ add .Values.leaveTimeoutSeconds .Values.settings.stop_notice_s .Values.settings.drain_timeout_s 40 }}
       securityContext:
         runAsNonRoot: true
         runAsUser: 10022
         runAsGroup: 10022
         fsGroup: 10022
-        fsGroupChangePolicy: OnRootMismatch  # else the keys are opened to the group at each start
+        fsGroupChangePolicy: OnRootMismatch  # otherwise every start makes the key files group-readable
         seccompProfile: {type: RuntimeDefault}
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
@@ -49,7 +49,7 @@ spec:
       tolerations: {{ toJson .Values.tolerations }}
       containers:
         - name: raftmft
-          image: {{ required "give --set image=...: see docs/getting-started/containers.md" .Values.image | quote }}
+          image: {{ required "image is required: pass --set image=NAME; see docs/getting-started/containers.md" .Values.image | quote }}
           args: [node, --auto]
           env:
             - {name: RAFTMFT_PEERS, value: "{{ .Release.Name }}-members.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}"}
@@ -59,13 +59,13 @@ spec:
             - {name: RAFTMFT_SET_{{ upper $key }}, value: {{ ternary (toJson $value) $value (kindIs "slice" $value) | quote }}}
             {{- end }}
             {{- if and .Values.settings.commands (not .Values.settings.command_user) }}
-            - {name: RAFTMFT_SET_COMMAND_USER, value: "10022"}  # runAsUser: the node cannot switch users
+            - {name: RAFTMFT_SET_COMMAND_USER, value: "10022"}  # same as runAsUser; the node cannot switch users
             {{- end }}
           ports:
             - {name: sftp, containerPort: 2222}
             - {name: peer, containerPort: 7400}
             - {name: admin, containerPort: 7480}
-          # An update goes on to the next pod when this one has fetched what it missed, which may take a day.
+          # An update proceeds to the next pod only after this one has caught up. The probe allows up to a day for that.
           startupProbe:
             httpGet: {path: /readyz, port: admin, scheme: HTTPS}
             periodSeconds: 3
@@ -98,7 +98,7 @@ spec:
         - {name: tmp, emptyDir: {}}
         - name: secret
           secret:
-            secretName: {{ required "give --set joinSecret=...: see docs/getting-started/containers.md" .Values.joinSecret | quote }}
+            secretName: {{ required "joinSecret is required: pass --set joinSecret=NAME; see docs/getting-started/containers.md" .Values.joinSecret | quote }}
             defaultMode: 288  # 0440
   volumeClaimTemplates:
     - metadata: {name: data}
