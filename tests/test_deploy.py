@@ -57,7 +57,8 @@ def test_image_and_package_have_the_optional_features():
     """Both include every extra that the product uses at run time, and the programs that actions run."""
     setup = ConfigParser()
     setup.read(CHECKOUT / "setup.cfg")
-    extras = set(setup["options.extras_require"]) - {"test", "test-all", "check", "bench", "package", "fuzz"}
+    development = {"test", "test-all", "check", "bench", "package", "fuzz", "docs"}
+    extras = set(setup["options.extras_require"]) - development
     image, script, control = ((CHECKOUT / path).read_text() for path in (
         "deploy/container/Containerfile", "scripts/package", "deploy/debian/control"))
     for text in (image, script):
