@@ -12,7 +12,7 @@ from click.testing import CliRunner
 
 from raftmft.cli import main
 from raftmft.cli.systemd import COMMAND, COMMAND_SOCKET
-from raftmft.node.actions import supervisor
+from raftmft.node.actions import keeper
 from raftmft.node.actions.running import KEEPER_SOCKET
 from raftmft.node.host.settings import COMMAND_USER
 from raftmft.node.host.systemd import STOP_EXTRA_S
@@ -51,7 +51,7 @@ def test_systemd_finds_no_fault(tmp_path: Path) -> None:
 def test_commands_have_a_user_of_their_own_and_only_the_node_starts_them() -> None:
     socket, command = (UNIT.resolve().with_name(name).read_text() for name in (COMMAND_SOCKET, COMMAND))
     assert f"ListenStream={KEEPER_SOCKET}\nSocketUser={service()['User']}\nSocketMode=0600\n" in socket
-    assert f"User={COMMAND_USER}\n" in command and f"-m {supervisor.__name__}\n" in command
+    assert f"User={COMMAND_USER}\n" in command and f"-m {keeper.__name__}\n" in command
 
 
 def test_the_installed_unit_has_the_hosts_directory_and_time_to_stop(tmp_path: Path) -> None:
