@@ -27,17 +27,17 @@ def service() -> configparser.SectionProxy:
     return unit["Service"]
 
 
-def test_who_was_removed_is_not_started_again() -> None:
+def test_a_removed_member_is_not_restarted() -> None:
     assert service()["RestartPreventExitStatus"] == str(main.REMOVED)
 
 
-def test_the_usual_stop_needs_no_more_time_than_the_unit_gives() -> None:
+def test_the_stop_timeout_covers_the_default_drain() -> None:
     assert int(service()["TimeoutStopSec"]) >= 20 + STOP_EXTRA_S
 
 
 @pytest.mark.slow
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd-analyze is missing")
-def test_systemd_finds_no_fault(tmp_path: Path) -> None:
+def test_systemd_accepts_the_unit(tmp_path: Path) -> None:
     text = UNIT.read_text()
     program = service()["ExecStart"].split()[0]
     assert program == "/opt/raftmft/bin/raftmft"
