@@ -1,13 +1,20 @@
-// All that the panel can change: the route of each action, and the command that does the same. Words are in texts.js.
+// Every action of the panel, with its API route and the equivalent command. The text is in texts.js.
 //
-// An action's values are those of its subject and its fields. {names} in `route` and `command` stand for them.
-// `body` is sent besides the fields. `confirm`: the value that must be typed. `result`: keys of the answer to show.
-// `run` takes the place of the one request. An action without `route` is done on a host, by its command.
-// `edits`: the fields begin with the subject's values, and only those that were changed count.
-// `confirmIf`: the field without which nothing must be typed. `trial`: the body of a dry run, which is shown first.
-// `reword` makes what is shown of the answer.
-// `impact`: the preview below /impact/ that the dialog shows first. Its parameters are `key`, which sends the value of
-// that name, `key={other}`, which sends another value, and `key=text`.
+// An action's values come from its subject (the row or page that it was started from) and from its fields.
+// A {name} in `route` or `command` is replaced by the value of that name. An action can have these properties:
+//
+//   route      the API request. Without a route, the dialog only shows the command to run on a host
+//   body       values that are sent in addition to the fields
+//   run        a function that is called instead of sending a single request
+//   edits      the fields start with the subject's values, and only changed fields are sent
+//   confirm    the name of the value that must be typed to confirm
+//   confirmIf  confirmation is required only if this field is set
+//   trial      the body of a dry run, whose result is shown first
+//   result     the keys of the response to show
+//   reword     a function that converts the response for display
+//   leadsTo    the page to open afterward
+//   impact     the preview below /impact/ that the dialog shows first. A parameter `key` sends the value of that name,
+//              `key={other}` sends another value, and `key=text` sends a constant
 
 import { ask } from "./api.js";
 import { exactSize, localTime, quoted } from "./format.js";
@@ -19,13 +26,13 @@ const MODES = ["active", "standby", "witness"];
 const RIGHTS = ["read-only", "drop-box", "pick-up", "all", "none"];
 export const MANAGER = "manager";
 
-/** A manager stands beside the ladder of ROLES: it does some of an operator's work, and sees less than a viewer. */
+/** The manager role is outside the order of ROLES: it has some operator permissions but sees less than a viewer. */
 export const mayDo = (role, needed) =>
   role === needed || ROLES.indexOf(role) >= ROLES.indexOf(needed === MANAGER ? "operator" : needed);
 
 /**
- * `option` is added to the command if the field is filled; {} in it stands for the value. If an edit empties the field,
- * `otherwise` is added, or `option` with the word `emptied`.
+ * `option` is added to the command if the field is filled, with {} replaced by the value. If an edit clears the field,
+ * `otherwise` is added instead, or `option` with `emptied` as its value.
  */
 const field = (name, option, more) => ({ name, option, ...more });
 const needed = (name, option, more) => field(name, option, { required: true, ...more });
@@ -260,7 +267,7 @@ function linesOf(text) {
   return text.split("\n").map((line) => line.trim()).filter(Boolean);
 }
 
-/** The node finds the keys in a text of any form, but takes no long one. */
+/** The node parses keys in any format but limits the length of each text, so a long text is sent line by line. */
 function keyTexts(text) {
   return text.length > 4096 ? linesOf(text) : [text];
 }
@@ -273,7 +280,7 @@ function documentOf(text) {
   }
 }
 
-/** A value of the API as somebody would type it into the field. */
+/** Formats an API value as it would be typed into the field. */
 export function typedOf({ type, amount }, value) {
   if (Array.isArray(value)) return value.join("\n");
   if (value && amount === "size") return exactSize(value);
@@ -288,11 +295,11 @@ function valueOf({ type, read }, typed) {
 const isFilled = (value) => (value ?? "") !== "" && value !== false;
 const isNumber = ({ type, amount }) => type === "number" || !!amount;
 
-/** Nothing else is sent: it would undo what others changed meanwhile, and an older cluster refuses newer fields. */
+/** The fields to send. Sending others would undo concurrent changes, and an older cluster rejects newer fields. */
 const given = (action, values, before) =>
   action.fields.filter(({ name }) => (action.edits ? values[name] !== before[name] : isFilled(values[name])));
 
-/** The words after "raftmft". Secrets are never among them. `before`: what the fields began with. */
+/** Returns the command's arguments, which never include secrets. `before` has the fields' initial values. */
 export function commandOf(action, values, before = {}) {
   const options = given(action, values, before).flatMap((one) => {
     if (!isFilled(values[one.name])) {
@@ -305,7 +312,7 @@ export function commandOf(action, values, before = {}) {
   return [action.command.replace(/{(\w+)}/g, word), ...options].filter(Boolean).join(" ");
 }
 
-/** Does it; `tell` gets lines of progress. */
+/** Performs the action and returns the response. `tell` receives progress messages. */
 export async function perform(action, values, before, tell, signal) {
   const [method, path] = action.route.replace(/{(\w+)}/g, (_, key) => encodeURIComponent(values[key])).split(" ");
   if (action.run) return action.run({ path, values, tell, signal });
@@ -343,6 +350,6 @@ function sent(one, typed) {
   if (typed === "" && isNumber(one)) return 0;
   if (one.amount) return ask("GET", "/panel/amount", { query: { kind: one.amount, text: typed } });
   if (one.type !== "number") return valueOf(one, typed);
-  // A serial number has 64 bits. Rounded it would be another certificate's; as text it is refused.
+  // Serial numbers have 64 bits. Rounding one would select another certificate, whereas a string is safely rejected.
   return Number.isSafeInteger(Number(typed)) ? Number(typed) : JSON.rawJSON?.(typed) ?? typed;
 }

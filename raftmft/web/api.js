@@ -1,17 +1,17 @@
-// Asking the node.
+// Requests to the node, and hooks that load data for pages.
 
 import { Panel, useContext, useEffect, useState } from "./preact.js";
 import { T } from "./texts.js";
 
 const READ_LIMIT_MS = 15_000;
 
-/** "?a=1&b=2" of the values that are given. */
+/** Returns a query string such as "?a=1&b=2", omitting empty values. */
 export function queryText(query = {}) {
   const given = Object.entries(query).filter(([, value]) => (value ?? "") !== "");
   return given.length ? `?${new URLSearchParams(given)}` : "";
 }
 
-/** The answer of the admin API, or of a route below /panel/. Throws an Error with one line. */
+/** Returns the response of the admin API or of a route below /panel/. Throws an Error with a one-line message. */
 export async function ask(method, path, { query, body, signal } = {}) {
   let response, value;
   try {
@@ -30,7 +30,10 @@ export async function ask(method, path, { query, body, signal } = {}) {
   return value;
 }
 
-/** `{value, error, time}` of `load(tell, signal)`, which may tell values before its last. Never that of another key. */
+/**
+ * Returns `{value, error, time}` for `load(tell, signal)`, which can report intermediate values by calling `tell`.
+ * A result that was loaded for a different key is never returned.
+ */
 export function useLoaded(key, load) {
   const { version } = useContext(Panel);
   const [state, setState] = useState({});

@@ -1,4 +1,5 @@
-// The last hour, a line for each member. Lines differ by their dashes too, and the present values stand there as text.
+// Charts of the last hour, with one line per member. For accessibility, the lines also differ in their dash patterns,
+// and the legend shows the current values as text.
 
 import { number, size, time } from "./format.js";
 import { html, useEffect, useRef } from "./preact.js";
@@ -11,7 +12,7 @@ const LEAST_S = 120;
 const GAP_S = 20;
 const rate = (bytes) => T.aSecond(size(bytes));
 const BINARY = Array.from({ length: 44 }, (_, power) => 2 ** power);
-/** In the order of a sample's values: how they are shown, the least top of the axis, and its steps. */
+/** For each value of a sample, in order: its formatter, the minimum top of the axis, and the axis increments. */
 const CHARTS = { received: [rate, 4096, BINARY], sent: [rate, 4096, BINARY], operations: [number, 4],
   sessions: [number, 4] };
 
@@ -34,7 +35,7 @@ function Chart({ live: { members, samples }, what, column }) {
     };
   }, [names.join("/")]);
   useEffect(() => {
-    // No line is drawn through a time of which nothing is known.
+    // Leave a gap in the line where samples are missing.
     const rows = samples.flatMap((one, at) =>
       (samples[at + 1]?.[0] > one[0] + GAP_S ? [one, [one[0] + 1, {}]] : [one]));
     plot.current.setData([rows.map(([second]) => second),

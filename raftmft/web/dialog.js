@@ -1,12 +1,12 @@
-// The one dialog of all actions: what will happen, the fields, the command, and what came of it.
+// The dialog that all actions share. It shows the effect, the fields, the equivalent command and the result.
 
 import { ACTIONS, commandOf, perform, typedOf } from "./actions.js";
 import { Impact, useImpact } from "./impact.js";
 import { html, useLayoutEffect, useRef, useState } from "./preact.js";
 import { T } from "./texts.js";
-import { code, command, facts, href, Input, lines, text, trouble, valuesOf, when } from "./widgets.js";
+import { code, command, errorNotice, facts, href, Input, lines, text, valuesOf, when } from "./widgets.js";
 
-/** `onDone(line)` is called if it was done, `onClose` in any case. */
+/** Calls `onDone(message)` if the action succeeds, and `onClose` whenever the dialog closes. */
 export function Dialog({ name, subject, about, onDone, onClose }) {
   const [action, words] = [ACTIONS[name], T.actions[name]];
   const dialog = useRef();
@@ -57,8 +57,8 @@ export function Dialog({ name, subject, about, onDone, onClose }) {
     <${Input} ...${{ name, type, choices, offers, required }} value=${typedOf({ type, amount }, subject[name])}
       hint=${words.hints?.[name]} autocomplete=${type === "password" ? "new-password" : "off"} />`;
   const folded = action.fields.filter(({ isFolded }) => isFolded);
-  const unfold = (event) => (event.currentTarget.open = true); // or the browser cannot say which field is wrong
-  const once = (event) => isTried && event.detail > 1 && event.preventDefault(); // a double click has read nothing
+  const unfold = (event) => (event.currentTarget.open = true); // so the browser can point to the invalid field
+  const once = (event) => isTried && event.detail > 1 && event.preventDefault(); // a double click skips the preview
   const hasCommand = action.route && !action.fields.some(({ name, hasNoCommand }) => hasNoCommand && typed[name]);
   const told = (answer) => facts(Object.fromEntries(action.result.map((key) => [key, shown(key, answer[key])])));
   const form = () => html`
@@ -71,12 +71,12 @@ export function Dialog({ name, subject, about, onDone, onClose }) {
       ${action.impact && html`<${Impact} ...${preview} />`}
       ${wanted && html`<${Input} name="confirmed" label=${T.confirm(wanted)} />`}
       ${hasCommand && command(commandOf(action, values, before) + (mustTry ? " --dry-run" : ""))}
-      ${trouble(error)}
+      ${errorNotice(error)}
       <p role="status">${busy}</p>
       <div class="buttons">
         <button type="button" onClick=${close}>${busy ? T.close : T.cancel}</button>
         <button class=${isDangerous ? "primary danger" : "primary"} disabled=${!mayGo} onClick=${once}>
-          ${mustTry ? T.tryFirst : words.label}
+          ${mustTry ? T.tryFirst : words.submit ?? words.label}
         </button>
       </div>
     </form>`;

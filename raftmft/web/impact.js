@@ -1,4 +1,4 @@
-// The part of a dialog that says what the action will destroy. It follows the fields while they are edited.
+// The part of a dialog that says what the action will destroy. It updates as the fields are edited.
 
 import { impactInput, impactOf } from "./actions.js";
 import { html, useEffect, useState } from "./preact.js";
@@ -8,7 +8,7 @@ import { text } from "./widgets.js";
 const TYPING_PAUSE_MS = 250;
 const LIMIT_MS = 60_000;
 
-/** Returns `{isPending}`, `{impact}` or `{error}` for the present values, or `{}` if there is nothing to preview. */
+/** Returns `{isPending}`, `{impact}` or `{error}` for the current values, or `{}` if there is nothing to preview. */
 export function useImpact(action, values) {
   const input = impactInput(action, values);
   const key = JSON.stringify(input);

@@ -1,4 +1,4 @@
-// Actions that take more than one request, or long. They end when their dialog is closed (`signal`).
+// Actions that need several requests or run for a long time. Closing the dialog aborts them through `signal`.
 
 import { ask } from "./api.js";
 import { T } from "./texts.js";
@@ -19,7 +19,7 @@ export async function removeMember({ path, values, tell, signal }) {
   return {};
 }
 
-/** The pages of /check put together; of the files that lack copies the first MAX_LACKING, and their `count`. */
+/** Combines all pages of /check. Returns the first MAX_LACKING files with missing copies, and their total `count`. */
 export async function survey(known, tell, signal) {
   const all = { files: 0, count: 0, lacking: [], silent: [] };
   let from;

@@ -1,4 +1,4 @@
-// What the node tells without being asked (node/panel/live.py), and since when it has not.
+// Receives the node's live status as server-sent events (node/panel/live.py), and detects when they stop.
 
 import { MANAGER } from "./actions.js";
 import { ask } from "./api.js";
@@ -9,13 +9,16 @@ const AGAIN_MS = 2000;
 const LOOK_MS = 5000;
 export const KEPT_S = 3600;
 
-/** Tells the frame if the sign-in has ended, or if the person became a manager or ceased to be one. */
+/** Dispatches an event if the sign-in has ended, or if the role has changed to or from manager. */
 const lookAtMe = (isManager) => ask("GET", "/panel/me").then(({ name, role }) => {
   if (!name) dispatchEvent(new Event("signedout"));
   else if (isManager !== (role === MANAGER)) dispatchEvent(new Event("rolechanged"));
 }, () => {});
 
-/** The last event, with the `samples` of the last hour, and `blindSince` while no node answers. None for a manager. */
+/**
+ * Returns the latest event with the `samples` of the last hour, and with `blindSince` while the node is not responding.
+ * Managers receive no events.
+ */
 export function useLive(isManager) {
   const [live, setLive] = useState({ samples: [] });
   useEffect(() => {
@@ -42,13 +45,13 @@ export function useLive(isManager) {
     const hear = ({ data }) => {
       const event = JSON.parse(data);
       heardAt = Date.now();
-      source.onerror = connect; // streams are ended now and then, and behind a balancer another node goes on
+      source.onerror = connect; // nodes close streams periodically, and a load balancer may switch nodes
       after(SILENT_MS, lose);
       setLive(({ samples }) => ({ ...event, samples: joined(event.is_first ? [] : samples, event) }));
     };
     function connect() {
       stop();
-      if (document.hidden) return; // a browser has six connections to a host, for all its tabs
+      if (document.hidden) return; // all tabs share the browser's six connections per host
       source = Object.assign(new EventSource("/panel/events"), { onmessage: hear, onerror: lose });
       after(SILENT_MS, lose);
     }

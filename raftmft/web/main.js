@@ -1,4 +1,4 @@
-// The frame: who is signed in, which page is shown, and whether what it shows can be believed.
+// The application frame: the signed-in administrator, the menu, the current page, and the warning about stale data.
 
 import { MANAGER, mayDo } from "./actions.js";
 import { ask } from "./api.js";
@@ -20,7 +20,7 @@ import { Invitation, SignIn } from "./pages/signin.js";
 import { Authorities, User, Users } from "./pages/users.js";
 import { html, Panel, render, useEffect, useLayoutEffect, useRef, useState } from "./preact.js";
 import { T } from "./texts.js";
-import { badge, href, Input, place, text, trouble, word } from "./widgets.js";
+import { badge, errorNotice, href, Input, place, text, word } from "./widgets.js";
 
 const MENU = [
   { cluster: Cluster, sessions: Sessions, audit: Audit },
@@ -51,7 +51,7 @@ function App() {
     look();
   }, []);
   if (!me) return null;
-  if (me.error) return html`<main class="door"><h1>raftmft</h1>${trouble(me.error)}</main>`;
+  if (me.error) return html`<main class="sign-in"><h1>raftmft</h1>${errorNotice(me.error)}</main>`;
   if (page === "invitation") {
     return html`<${Invitation} key=${query.token} me=${me} token=${query.token} onIn=${look} />`;
   }
@@ -73,7 +73,7 @@ function Frame({ me, page, query, onOut }) {
   const reload = () => setVersion((last) => last + 1);
   const isCutOff = verdict === "blind" || verdict === "no-quorum";
 
-  useEffect(() => (isCutOff ? reload : undefined), [isCutOff]); // when that is over
+  useEffect(() => (isCutOff ? reload : undefined), [isCutOff]); // reload when service resumes
   useLayoutEffect(() => {
     document.title = `${T.pages[page]} · ${me.cluster} · raftmft`;
     heading.current.focus();

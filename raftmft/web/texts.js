@@ -1,46 +1,60 @@
-// Every word of the panel; a translation replaces this file. Errors and the help of options come from the node.
+// All text of the panel. A translation replaces this file. Error messages and option descriptions come from the node.
 
 import { number, size } from "./format.js";
 
 const counted = (count, one, many = `${one}s`) => `${number(count)} ${count === 1 ? one : many}`;
 const listed = (names) => new Intl.ListFormat("en").format(names);
+/** Capitalizes a phrase from the node, and adds a period if it has none. */
+export const sentence = (phrase) => `${phrase[0].toUpperCase()}${phrase.slice(1)}${/[.?]$/.test(phrase) ? "" : "."}`;
+/**
+ * `label` is the text of the button, of the dialog's title and, unless `more.submit` is set, of its submit button.
+ * `effect` is a string, or a function of the subject.
+ */
 const action = (label, effect, more) =>
   ({ label, effect: typeof effect === "string" ? () => effect : effect, ...more });
-const ONCE = "Copy it now: it is shown this once.";
-const ROLES = "A viewer looks. An operator also steers users, sessions, bans and members. An admin does everything. "
-  + "A manager only looks after the users of the groups that name it.";
-const EDIT = "Only what you change is set. An emptied field is cleared.";
-const TOGETHER = "Limits of sessions and rates hold for all its users together, the others for each.";
-const GRANT = "It takes the place of an earlier grant for the same path.";
-const REVOKE = action("Revoke", "The files stay. Other grants decide from now on, and they may allow more.");
-const LINK = { after: `Send the person this link, privately. ${ONCE}`, hints: { ttl_s: "Like 2h. Empty: a day." } };
+const edit = (effect, more) => action("Edit", effect, { submit: "Save", ...more });
 
-const PERIOD = "Like 30d, 6mo or 7y. 0s: off.";
-const OF_POLICY = { hints: {
-  path: "/:FOLDER or /USER.", archive: "/:FOLDER.", expire_s: PERIOD, trash_s: PERIOD, write_once_s: PERIOD } };
+const ONCE = "Copy it now, because it will not be shown again.";
+const ROLES = "A viewer has read-only access. An operator can also manage users, sessions, bans and members. "
+  + "An admin has full access. A manager can only manage the users of assigned groups.";
+const EDIT = "Only the fields that you change are saved. Clear a field to remove its value.";
+const TOGETHER = "Session and rate limits are shared by all users of the group. The other limits apply to each user.";
+const GRANT = "The new grant replaces an existing one for the same path.";
+const REVOKE = action("Revoke", "No files are deleted. The remaining grants then apply, and they may allow more.");
+const NEW_KEY = "The cluster key is rotated, so you must export it again.";
+const LINK = {
+  after: `Send this link to the administrator over a private channel. ${ONCE}`,
+  hints: { ttl_s: "Example: 2h. Default: 1 day." },
+};
+const PERIOD = "Examples: 30d, 6mo, 7y. Enter 0s to turn it off.";
+const POLICY = { hints: {
+  path: "/:FOLDER for a shared folder, or /USER for a home directory.",
+  archive: "A shared folder, written as /:FOLDER.", expire_s: PERIOD, trash_s: PERIOD, write_once_s: PERIOD } };
+const WHICH_EVENTS = "Enter an event ID, or a rule to select all of its failed events.";
+const RATE = "Bytes per second. Example: 10MiB. Enter 0 for no limit.";
 
 export const T = {
   language: "en",
   pages: {
-    cluster: "Cluster", member: "Member", sessions: "Sessions", audit: "Audit log", users: "Users", user: "User",
-    authorities: "User authorities", bans: "Bans", files: "Files", file: "File", uploads: "Uploads under way",
-    retention: "Retention",
-    health: "Health of content", options: "Options", hostkeys: "Host keys", certificates: "Certificates",
-    admins: "Administrators", tokens: "API tokens", backups: "Backups", groups: "Groups", group: "Group",
-    folders: "Shared folders", folder: "Shared folder", documents: "Apply and export",
-    directories: "Directories", directory: "Directory", rules: "Rules", rule: "Rule", events: "Events",
-    held: "Held files",
+    cluster: "Cluster", member: "Member", sessions: "Sessions", audit: "Audit log",
+    users: "Users", user: "User", groups: "Groups", group: "Group", directories: "LDAP directories",
+    directory: "LDAP directory", authorities: "User CAs", bans: "Bans",
+    folders: "Shared folders", folder: "Shared folder", files: "Files", file: "File", uploads: "Active uploads",
+    health: "Storage health", retention: "Retention",
+    rules: "Rules", rule: "Rule", events: "Events", held: "Pending files",
+    options: "Options", documents: "Apply and export", hostkeys: "Host keys", certificates: "Certificates",
+    admins: "Administrators", tokens: "API tokens", backups: "Backups",
   },
 
-  // --- everywhere
+  // --- all pages
   yes: "yes", no: "no", none: "none", never: "never", anywhere: "anywhere", unknown: "–", you: "you",
-  skip: "Skip the menu", menu: "Menu", search: "Search", refresh: "Refresh", cancel: "Cancel", close: "Close",
+  skip: "Skip to content", menu: "Menu", search: "Search", refresh: "Refresh", cancel: "Cancel", close: "Close",
   firstPage: "First page", nextPage: "Next page", loading: "Loading…", working: "Working…",
-  nothing: "There are none.", asOf: "As of", sameAs: "As a command:",
-  noAnswer: "The node does not answer.",
-  outcomeUnknown: "The node gave no answer. Look whether it was done before you try again.",
-  more: "More settings", unchanged: "Nothing is changed. Change a field, or cancel.",
-  tryFirst: "Show the changes", tried: "Nothing is changed yet. This would be done:",
+  nothing: "No entries.", asOf: "Last updated", sameAs: "Command line:",
+  noAnswer: "The node is not responding.",
+  outcomeUnknown: "The node did not respond. Check whether the change was applied before you try again.",
+  more: "Advanced settings", unchanged: "There are no changes to save. Edit a field, or cancel.",
+  tryFirst: "Preview changes", tried: "Nothing has been changed yet. Applying the document has this result:",
   impact: {
     pending: "Checking what this affects…",
     harmless: "No data is deleted now.",
@@ -48,369 +62,461 @@ export const T = {
     refused: (reason) => `This will be refused: ${reason}.`,
     failed: (reason) => `No preview is available: ${reason}`,
   },
-  noJson: (why) => `This is not JSON (${why}). For YAML, use raftmft apply.`,
+  noJson: (why) => `This is not valid JSON (${why}). To apply YAML, use raftmft apply.`,
   confirm: (name) => `Type ${name} to confirm`,
-  gets: (file) => `    gets ${file}`,
-  waitsFor: (what) => `Waits for ${what}`,
-  done: (what) => `Done. ${what}`,
-  percent: (part) => `${Math.round(100 * part)}\u00a0%`,
+  gets: (file) => `    input: ${file}`,
+  waitsFor: (what) => `Waiting for ${what}`,
+  done: (what) => `Completed: ${what}`,
+  percent: (part) => `${Math.round(100 * part)}%`,
   aSecond: (amount) => `${amount}/s`,
-  blind: (since) => `No news from this node since ${since}. What you see is from then. The panel keeps trying.`,
-  goOn: (member) => `Go on at ${member}`,
+  blind: (since) => `No response from this node since ${since}. The data shown may be out of date. Reconnecting…`,
+  goOn: (member) => `Switch to ${member}`,
 
   // --- signing in
   signIn: "Sign in", signOut: "Sign out", atProvider: "Use single sign-on",
   signInTo: (cluster) => `Sign in to ${cluster}`,
   welcome: (cluster) => `Welcome to ${cluster}`,
-  signedOut: "Your sign-in has ended.",
-  noAccount: "No account yet? On any member, run",
-  noQuorumToSignIn: "This node reaches no majority of the members, so nobody can sign in here. "
-    + "Try another member, or run raftmft status on this one.",
+  signedOut: "You have been signed out.",
+  noAccount: "To create an account, run this on any node:",
+  noQuorumToSignIn: "You cannot sign in here because this node has no quorum. "
+    + "Try another node, or run raftmft status on this one.",
   newPassword: "At least 12 characters.",
-  passwordsDiffer: "The two passwords differ.",
-  scan: "Scan this with an authenticator app, or type the letters into it. Then enter the code that it shows.",
-  qrCode: "QR code of the letters below",
+  passwordsDiffer: "The passwords do not match.",
+  scan: "Scan the QR code with an authenticator app, or enter the setup key below it. "
+    + "Then enter the one-time code that the app shows.",
+  qrCode: "QR code of the setup key below",
   refused: {
-    permission: "Your identity provider gives you no role here. Ask an administrator.",
+    permission: "Your identity provider did not assign you a role for this cluster. Contact an administrator.",
     disabled: "Your account is disabled.",
-    exists: "Another account has your name. An administrator must remove that one first.",
-    group_overage: "You are in too many groups for single sign-on. Ask an administrator to use app roles.",
-    too_often: "Too many attempts. Wait a minute.",
-    invalid: "Single sign-on failed. The node's log says why.",
+    exists: "An account with your name already exists. An administrator must remove it before you can sign in.",
+    group_overage: "You belong to too many groups for single sign-on. Ask an administrator to configure app roles.",
+    too_often: "Too many sign-in attempts. Try again in a minute.",
+    invalid: "Single sign-on failed. An administrator can find the reason in the node's log.",
   },
 
-  // --- the cluster
-  members: "Members", lastHour: "The last hour", noSuchMember: "There is no such member.",
-  charts: { received: "Uploads", sent: "Downloads", operations: "Operations a second", sessions: "Sessions" },
+  // --- the Cluster and Member pages
+  members: "Members", lastHour: "Activity in the last hour", noSuchMember: "This member does not exist.",
+  charts: { received: "Uploads", sent: "Downloads", operations: "Operations per second", sessions: "Sessions" },
   room: (bytes) => `${bytes} free`,
   verdicts: {
-    ok: "All is well",
-    degraded: "The cluster serves, but needs attention",
-    "no-quorum": "No majority: this node serves nobody",
-    blind: "The state of the cluster is not known",
+    ok: "The cluster is healthy",
+    degraded: "The cluster is available but needs attention",
+    "no-quorum": "No quorum: this node cannot serve clients",
+    blind: "The cluster status is unknown",
   },
-  canLose: ({ members, disks }) =>
-    (members ? `It goes on serving if ${counted(members, "member fails", "members fail")}. `
-      : "It stops serving if one more member fails. ")
-    + (disks ? `All files outlive the loss of ${counted(disks, "disk")}.` : "One more lost disk may lose files."),
-  zone: ({ name, can_lose, reason }) => `Zone ${name} ${can_lose ? "can be lost." : `cannot be lost: ${reason}.`}`,
+  canLose: ({ members, disks }) => {
+    const [failures, losses] = [counted(members, "node failure"), `the loss of ${counted(disks, "disk")}`];
+    if (members && disks) return `Tolerates ${failures} and ${losses}.`;
+    return (members ? `Tolerates ${failures}. ` : "The next node failure will stop the service. ")
+      + (disks ? `Files survive ${losses}.` : "The next disk failure may cause data loss.");
+  },
+  zone: ({ name, can_lose, reason }) =>
+    (can_lose ? `Tolerates the loss of zone ${name}.` : `Does not tolerate the loss of zone ${name}: ${reason}.`),
+  serving: (members) => `New sessions are routed to ${
+    members.filter(({ serves }) => serves).map(({ name, why }) => `${name} (${why})`).join(", ") || "no member"}.`,
   advice: {
     noQuorum: (here, silent) => [
-      silent.length ? `${here} does not reach ${listed(silent)}. Start their nodes, or mend the network between them.`
-        : "The members are choosing a leader. If that takes more than a few seconds, look at their logs and disks.",
-      "If only this node is cut off, the others serve on. Service returns by itself with the majority.",
-      "Only if most hosts are lost for good: see Backups, Recover.",
+      silent.length ? `${here} cannot reach ${listed(silent)}. Start the stopped nodes, or fix the network.`
+        : "A leader election is in progress. If it takes more than a few seconds, check the nodes' logs and disks.",
+      "If only this node is isolated, the other nodes are still serving clients. "
+        + "Service resumes automatically when the quorum is restored.",
+      "If a majority of the hosts is permanently lost, use Recover cluster on the Backups page.",
     ],
-    dead: (name) => `${name} does not answer. Start its node; if the host is lost for good, remove the member.`,
-    suspect: (name) => `${name} answers late. If this lasts, look at its load and its network.`,
-    filling: (name) => `The disk of ${name} is nearly full. Free space, add a member, or lower its weight.`,
-    full: (name) => `The disk of ${name} takes no new content. Free space or add a member.`,
-    stalled: (name) => `The disk of ${name} does not answer. Look at the disk and the kernel's log.`,
-    stuck: (name) => `The disk of ${name} has no room even for the log. Free space; it then goes on by itself.`,
-    draining: (name) => `${name} is drained and takes no new sessions. Undrain it when its maintenance is over.`,
-    leaving: (name) => `${name} is leaving. Remove it to finish that, or undrain it to keep it.`,
-    certificate: (name) => `The certificate of ${name} ends soon and has not renewed. Run raftmft cert renew there.`,
+    dead: (name) => `${name} is not responding. Start its node, or remove the member if the host is permanently lost.`,
+    suspect: (name) => `${name} is responding slowly. If this continues, check its load and its network.`,
+    filling: (name) => `The disk of ${name} is nearly full. Free up space, add a member, or lower its weight.`,
+    full: (name) => `The disk of ${name} is too full to accept new content. Free up space, or add a member.`,
+    stalled: (name) => `The disk of ${name} is not responding. Check the disk and the kernel log.`,
+    stuck: (name) => `The disk of ${name} has no space for the Raft log. Free up space, and the node will resume.`,
+    draining: (name) => `${name} is drained and accepts no new sessions. Undrain it when maintenance is complete.`,
+    leaving: (name) => `${name} is leaving the cluster. Remove it to complete the removal, or undrain it to keep it.`,
+    certificate: (name) => `The certificate of ${name} expires soon and was not renewed automatically. `
+      + "Run raftmft cert renew on that node.",
     older: (name) => `${name} runs an older version. Upgrade it.`,
-    toCopy: ({ chunks, bytes, seconds }) => `${counted(chunks, "copy is", "copies are")} still to be made `
-      + `(${size(bytes)}). ${seconds === null ? "If this does not fall, see Health of content."
-        : `Wait for about ${counted(Math.ceil((seconds + 1) / 60), "minute")}.`}`,
+    toCopy: ({ chunks, bytes, seconds }) => `${counted(chunks, "chunk copy is", "chunk copies are")} waiting to be `
+      + `created (${size(bytes)}). ${seconds === null ? "If this number does not decrease, see Storage health."
+        : `This will take about ${counted(Math.ceil((seconds + 1) / 60), "minute")}.`}`,
   },
   leaving: ({ lacking, waiting_for, sessions }) => {
     if (!waiting_for.length) return `Waiting for ${counted(sessions, "session")} to end.`;
-    const said = lacking.map(({ name, state, chunks }) => ({
-      dead: `${name} is dead: start it, or remove it first.`,
-      silent: `${name} does not answer.`,
-      stuck: `${name} lacks content that no member gives: see Health of content.`,
+    const progress = lacking.map(({ name, state, chunks }) => ({
+      dead: `${name} is dead. Start it, or remove it first.`,
+      silent: `${name} is not responding.`,
+      stuck: `${name} needs content that no member can provide. See Storage health.`,
     })[state] ?? `${name} is copying${chunks ? ` ${counted(chunks, "chunk")}` : ""}.`);
-    return `${said.join(" ")} If you close this, copying goes on; remove the member again to finish.`;
+    return `${progress.join(" ")} Copying continues if you close this dialog. `
+      + "In that case, remove the member again later to finish.";
   },
-
-  // --- sharing
-  rightsInForce: "Rights in force", limitsInForce: "Limits in force", atPath: "Only at this path",
-  home: "the home", itself: "the user",
-  whichGrant: "The longest path wins, and a user's own grant before its groups'. What no grant gives is not allowed.",
-  grant: ({ kind, name, folder, at, path }) => `${folder}${path === "/" ? "" : path} at ${at} for ${kind} ${name}`,
-  attempts: "Wrong attempts to log in", banned: "(banned)",
-  mostAttempts: (rows) => `Those that count now, the highest counts first; at most ${rows} rows.`,
-  tested: ({ servers, problems }) => [...servers.flatMap(({ url, problem, took_ms, dn, groups, keys, bad_keys }) => [
-    `${url}: ${problem || "ok"} (${number(took_ms)} ms)`,
-    ...(dn ? [`  entry ${dn}`, `  groups ${groups.join(", ") || "none"}`] : []),
-    ...keys.map((key) => `  key ${key}`), ...bad_keys.map((why) => `  key left out: ${why}`)]), ...problems],
-  documents: {
-    what: "One document describes the configuration of the cluster. It contains no secret in plain text.",
-    leftOut: "Not included in the document",
-    export: "Download the document",
-    withHashes: "Download it with the hashes of passwords",
-  },
-
-  // --- other pages
-  findUser: "Part of the name", findSession: "User, address or member", findRecord: "Path, address or digest",
-  homes: "All users", copies: "Where its chunks are", lacking: "Files that lack copies", scrubs: "Checks of the disks",
-  partial: "This upload is not finished. Only its user sees it.",
-  partials: "Partial uploads", stillUploading: "Still uploading",
-  aboutPartials: "These unfinished uploads in and below this directory count in the quota until they finish or expire.",
-  withPartial: (used, partial) => `${used} (${partial} partial)`,
-  exactly: (rounded, bytes) => `${rounded} (${counted(bytes, "byte")})`,
-  firstOf: (shown, all) => `These are the first ${number(shown)} of ${number(all)}.`,
-  checking: (done, all) => `${number(done)} of ${counted(all, "file")}…`,
-  checked: ({ files, count, silent }) => `${counted(files, "file")} compared; ${number(count)} with too few copies.`
-    + (silent.length ? ` No answer from ${listed(silent)}.` : ""),
-  verified: ({ ok, count, head, bad_index }) => (ok
-    ? `The chain of ${counted(count, "record")} is unbroken. The last hash is ${head}.`
-    : `The record at index ${bad_index} does not fit those before it. Compare the members' chains.`),
-  searching: "Searching older records", exports: "Export",
-  exportFound: "All matches (CSV)", exportAll: "The whole log with its hashes (JSON lines)",
-  knownHosts: "Lines for your partners' known_hosts", provider: "Single sign-on (OpenID Connect)",
   examined: ({ findings }) => findings.filter(({ advice }) => advice)
     .map(({ check, found, advice }) => `${check}: ${found} – ${advice}.`).join(" ")
-    || `All ${findings.length} checks find nothing wrong.`,
-  serving: (members) => `New sessions go to ${
-    members.filter(({ serves }) => serves).map(({ name, why }) => `${name} (${why})`).join(", ") || "nobody"}.`,
-  backups: {
-    what: "A backup has users, names, options and the audit log as of now. It does not have the content of files.",
-    download: "Download a backup",
-    onHost: "On a host",
-    why: "These steps need a host's own files or a stopped node, so a browser cannot do them.",
-    verify: "Check a backup",
-    key: "Export the cluster key, which opens a backup's secrets",
-    restore: "Make a new cluster of a backup",
-  },
+    || `All ${findings.length} checks passed.`,
 
-  /** Of columns and fields, by the API's keys. */
-  inForce: "It is in force.", needsSecond: "Nothing is changed yet: a second keeper has to do the same within 7 days.",
-  policies: "Policies", requests: "Waiting for a second keeper", kept: "Versions and trash",
-  findKept: "A folder like /:inbox for its trash, or a file",
+  // --- users, groups, shared folders and bans
+  findUser: "Name contains", findSession: "User, address or member",
+  rightsInForce: "Effective rights", limitsInForce: "Effective limits", atPath: "Check a path",
+  home: "home directory", itself: "this user",
+  whichGrant: "The grant with the longest matching path applies, and a user's own grant takes precedence over group "
+    + "grants. Anything that is not granted is denied.",
+  grant: ({ kind, name, folder, at, path }) => `${folder}${path === "/" ? "" : path} at ${at} for ${kind} ${name}`,
+  attempts: "Failed logins", banned: "(banned)",
+  mostAttempts: (rows) => "Recent failures that count toward brute-force protection, highest count first "
+    + `(at most ${rows} rows).`,
+  tested: ({ servers, problems }) => [...servers.flatMap(({ url, problem, took_ms, dn, groups, keys, bad_keys }) => [
+    `${url}: ${problem || "ok"} (${number(took_ms)} ms)`,
+    ...(dn ? [`  entry: ${dn}`, `  groups: ${groups.join(", ") || "none"}`] : []),
+    ...keys.map((key) => `  key: ${key}`), ...bad_keys.map((why) => `  key ignored: ${why}`)]), ...problems],
 
-  syslog: "Syslog",
+  // --- files and storage
+  homes: "All users", copies: "Chunk locations", lacking: "Files with missing copies", scrubs: "Disk scrubs",
+  partial: "This upload is incomplete. Only the user who started it can see the file.",
+  partials: "Partial uploads", stillUploading: "Still uploading",
+  aboutPartials: "These unfinished uploads in this directory and its subdirectories count toward the quota until "
+    + "they finish or expire.",
+  withPartial: (used, partial) => `${used} (${partial} partial)`,
+  exactly: (rounded, bytes) => `${rounded} (${counted(bytes, "byte")})`,
+  firstOf: (shown, all) => `Showing the first ${number(shown)} of ${number(all)}.`,
+  checking: (done, all) => `Checked ${number(done)} of ${counted(all, "file")}…`,
+  checked: ({ files, count, silent }) => `Checked ${counted(files, "file")} and found ${number(count)} with missing `
+    + `copies.${silent.length ? ` No response from ${listed(silent)}.` : ""}`,
+
+  // --- retention
+  policies: "Policies", requests: "Requests awaiting approval", kept: "Versions and trash",
+  findKept: "Path, such as /:inbox",
+  inForce: "The change is in effect.",
+  needsSecond: "Nothing has been changed yet. A second keeper must make the same request within 7 days.",
+
+  // --- the audit log
+  findRecord: "Path, address or digest", searching: "Searching older records", exports: "Export",
+  exportFound: "Search results (CSV)", exportAll: "Full log with hashes (JSON Lines)",
+  verified: ({ ok, count, head, bad_index }) => (ok
+    ? `The hash chain of ${counted(count, "record")} is intact. The latest hash is ${head}.`
+    : `The hash chain is broken at index ${bad_index}. Compare it with the chains of the other members.`),
+  syslog: "Syslog forwarding",
   syslogState: ({ address, sent_index, last_index, error }) => (address
-    ? `${address} is at index ${sent_index} of ${last_index}.${error ? ` Records wait: ${error}` : ""}`
-    : "No receiver is set."),
+    ? `Sent to ${address} up to index ${sent_index} of ${last_index}.${error ? ` Forwarding is delayed: ${error}` : ""}`
+    : "No syslog receiver is configured."),
+
+  // --- settings
+  knownHosts: "known_hosts entries for your partners", provider: "Single sign-on (OpenID Connect)",
+  documents: {
+    what: "You can export the cluster's configuration as a document, and apply a document to change it. "
+      + "An export contains no plaintext secrets.",
+    leftOut: "Not included in the export",
+    export: "Export configuration",
+    withHashes: "Export with password hashes",
+  },
+  backups: {
+    what: "A backup contains the current users, file metadata, options and audit log. "
+      + "It does not contain the content of files.",
+    download: "Download backup",
+    onHost: "Command-line tasks",
+    why: "These tasks need access to a host's files or a stopped node, so they are not available in the panel.",
+    verify: "Verify a backup",
+    key: "Export the cluster key, which decrypts the secrets in a backup",
+    restore: "Restore a backup to a new cluster",
+  },
+
+  /** Column headings and field labels, by the API's keys. */
   labels: {
-    archive: "Archive", counts: "Counts", expire_s: "Files go after", holds: "Legal holds", keepers: "Keepers",
-    kept_bytes: "Kept", max_kept_bytes: "Keep at most", overdue: "Overdue", overwrite: "Also in place of a file",
-    to: "To", trash_s: "Trash", versions: "Former versions", write_once_s: "Write-once",
-
-    actions: "Actions", address: "Address", again: "Password again", at_once: "At once, for a dead or stolen host",
-    bad: "Damaged", by: "By", certificate_end: "Certificate ends", claim: "Claim", client_id: "Client ID",
-    client_secret: "Client secret", code: "One-time code", command: "Command", comment: "Comment",
-    current_from: "From", default: "Default", digest: "Digest (BLAKE3)", disk: "Disk", done_bytes: "This round",
-    expires: "Ends", feature_level: "Feature level", file: "Name", files: "Files", fingerprint: "Fingerprint",
-    force: "Even if it covers loopback or every address", from: "From", grants: "Grants", has_password: "Password",
-    has_totp: "One-time codes", health: "Health", help: "Meaning", here: "As seen by", holders: "Held by",
-    host: "Host", id: "ID", issuer: "Issuer", key: "Public key", key_id: "Key ID", keys: "Public keys", kind: "Kind",
-    lag: "Lag", last: "Last round", last_sign_in: "Last sign-in", lift: "Let them count again", link: "Link",
-    live_bytes: "Stored, with copies", load: "Load", max_sessions: "Session limit", member: "Member",
-    method: "Logged in by", missing: "Missing", missing_on: "Missing on", mode: "Mode", mtime: "Modified",
-    name: "Name", network: "Address or network", number: "Chunk", option: "Option", outcome: "Outcome",
-    overlap_s: "Overlap", owners: "Belongs on", password: "Password", path: "Path", private_key: "Private key",
-    quota_bytes: "Quota", read_only: "Read only", reason: "Reason", reclaimable_bytes: "Reclaimable",
-    redirect_uri: "Redirect URI to allow", repaired: "Repaired", replicas: "Copies wanted", revoked: "Revoked",
-    role: "Role", room_bytes: "Room for files", saved_bytes: "Saved so far", scope: "Scope", secret: "Seed",
-    serial: "Serial number", session: "Session", sessions: "Sessions", sftp_port: "SFTP port",
-    signs_in_by: "Signs in by", silent: "Members that did not answer", since: "Since", size: "Size", state: "State",
-    theme: "Colours", time: "Time", to_copy: "Copies to make", token: "Token", ttl_s: "Valid for", type: "Type",
-    until: "Until", uri: "For an authenticator app", used_bytes: "Used", user: "User", value: "Value",
-    version: "Version", weight: "Weight", what: "What", zone: "Zone",
-
-    after_index: "Begin after index", format: "Format", identity: "Client certificate and key (PEM)",
-    kept_until: "Kept until", uploader: "Uploader",
-    receiver_ca: "The receiver's authority (PEM)",
-
-    at: "Seen at", changes: "Changes", count: "Attempts", directory: "Directory", document: "Document",
-    download_rate: "Download rate", folder: "Folder", group: "Group", groups: "Groups", hours: "Hours",
-    inside: "Path in the folder", limit: "Limit", managers: "Managers", max_files: "File limit",
-    max_upload_bytes: "Largest upload", must_change_password: "Must choose a new password", names: "File names",
-    networks: "Networks", note: "Note", of: "Set for", only_new: "Leave alone what exists",
-    prune: "Remove what its sections do not list", rights: "Rights", rule: "Rule", skipped: "Left alone",
-    max_directories: "Directories and links", subdirectory: "Subdirectory",
-    losses: "Losses", secrets: "Secrets", warnings: "Warnings",
-    upload_rate: "Upload rate", users: "Users", with_files: "Also delete the files in it",
-
-    attempts: "Attempts", done: "Done", enabled: "Enabled", error: "Last error", failed: "Failed", folders: "Folders",
-    loops: "Loops stopped", max_bytes: "Largest size", min_bytes: "Least size", missed: "Missed", next_run: "Next run",
-    hold: "Hold files back", quarantine: "Quarantine folder",
-    on: "On", parallel: "At once, on each member", schedule: "Schedule", waiting: "Waiting",
-
+    // general
+    actions: "Actions", address: "Address", by: "Created by", command: "Command", comment: "Comment",
+    enabled: "Enabled", expires: "Expires", id: "ID", kind: "Type", name: "Name", note: "Note", outcome: "Result",
+    path: "Path", reason: "Reason", since: "Since", size: "Size", state: "State", task: "Task", theme: "Theme",
+    time: "Time", ttl_s: "Valid for", type: "Type", until: "Until", what: "Details",
+    // members
+    at_once: "Force removal (for a dead or stolen host)", certificate_end: "Certificate expires", disk: "Disk",
+    feature_level: "Feature level", here: "Reported by", host: "Host", lag: "Lag", live_bytes: "Used (all copies)",
+    load: "Load", member: "Member", mode: "Mode", reclaimable_bytes: "Reclaimable", role: "Role",
+    room_bytes: "Available for files", sftp_port: "SFTP port", to_copy: "Copies pending", version: "Version",
+    weight: "Weight", zone: "Zone",
+    // users, sessions and bans
+    count: "Failures", fingerprint: "Fingerprint", force: "Allow a ban that covers loopback or all addresses",
+    from: "Allowed from", has_password: "Password", has_totp: "TOTP", key: "Public key", key_id: "Key ID",
+    keys: "Public keys", lift: "Undo the revocation instead", method: "Login method",
+    must_change_password: "Require a password change at next login", network: "Address or network",
+    password: "Password", read_only: "Read-only", revoked: "Revoked", secret: "TOTP secret", serial: "Serial number",
+    session: "Session", sessions: "Sessions", uri: "Authenticator URI", user: "User", users: "Users",
+    // groups, shared folders and limits
+    at: "Mount path", download_rate: "Download rate", folder: "Folder", grants: "Grants", group: "Group",
+    granted_at: "Grant path", groups: "Groups", hours: "Login hours", inside: "Path in folder", limit: "Limit",
+    managers: "Managers", max_directories: "Directory limit", max_files: "File limit", max_sessions: "Session limit",
+    max_upload_bytes: "Maximum upload size", names: "File name patterns", networks: "Networks", of: "Source",
+    quota_bytes: "Quota", rights: "Rights", subdirectory: "Subdirectory", upload_rate: "Upload rate",
+    used_bytes: "Used", with_files: "Also delete its files",
+    // LDAP directories
     base: "Search base", bind_dn: "Bind DN", bind_password: "Bind password", bind_pattern: "Bind pattern",
-    ca_certificate: "Own authority", cache_seconds: "Seconds that an answer counts", filter: "User filter",
-    group_base: "Group base", group_filter: "Group filter", group_map: "Mapped groups",
-    key_attribute: "Attribute of keys", name_attribute: "Attribute of the name", plain: "Send passwords without TLS",
-    require_group: "Only members of a mapped group", servers: "Servers", template: "New accounts",
-    timeout_seconds: "Seconds that a server may take",
+    ca_certificate: "CA certificate", cache_seconds: "Cache lifetime (seconds)", directory: "LDAP directory",
+    filter: "User filter", group_base: "Group search base", group_filter: "Group filter", group_map: "Group mappings",
+    key_attribute: "Public key attribute", name_attribute: "User name attribute", plain: "Send passwords without TLS",
+    require_group: "Require membership in a mapped group", servers: "Servers", template: "Account template",
+    timeout_seconds: "Server timeout (seconds)",
+    // files and storage
+    bad: "Damaged", digest: "Digest (BLAKE3)", done_bytes: "Progress", file: "Name", files: "Files", health: "Health",
+    holders: "Stored on", kept_until: "Kept until", last: "Last completed", missing: "Missing",
+    missing_on: "Missing on", mtime: "Modified", number: "Chunk", owners: "Assigned to", repaired: "Repaired",
+    replicas: "Target copies", saved_bytes: "Saved so far", silent: "Members not responding", uploader: "Uploaded by",
+    // retention
+    archive: "Archive folder", counts: "Can approve", expire_s: "Expire after", holds: "Legal holds",
+    keepers: "Keepers", kept_bytes: "Retained", max_kept_bytes: "Maximum retained size", overdue: "Overdue",
+    overwrite: "Overwrite an existing file", to: "Restore to", trash_s: "Trash", versions: "Previous versions",
+    write_once_s: "Write-once",
+    // rules and events
+    attempts: "Maximum attempts", done: "Done", error: "Last error", failed: "Failed", folders: "Folders",
+    hold: "Keep files pending during inspection", loops: "Loops stopped", max_bytes: "Maximum file size",
+    min_bytes: "Minimum file size", missed: "Missed", next_run: "Next run", on: "Triggers",
+    parallel: "Concurrent events per member", quarantine: "Quarantine folder", rule: "Rule", schedule: "Schedule",
+    waiting: "Waiting",
+    // the audit log
+    after_index: "Start after index", format: "Format", identity: "Client certificate and key (PEM)",
+    receiver_ca: "CA certificate of the receiver (PEM)",
+    // options, documents and host keys
+    changes: "Changes", current_from: "Active from", default: "Default", document: "Document", help: "Description",
+    losses: "Destructive effects", only_new: "Skip items that already exist", option: "Option",
+    overlap_s: "Overlap period", private_key: "Private key", prune: "Remove items that are not listed",
+    secrets: "Secrets", skipped: "Skipped", value: "Value", warnings: "Warnings",
+    // administrators
+    again: "Confirm password", claim: "Role claim", client_id: "Client ID", client_secret: "Client secret",
+    code: "One-time code", issuer: "Issuer URL", last_sign_in: "Last sign-in", link: "Invitation link",
+    redirect_uri: "Redirect URI", scope: "Scopes", signs_in_by: "Sign-in method", token: "Token",
   },
+
+  /** The help text below a field, by the API's keys. An action's own `hints` take precedence. */
   hints: {
-    claim: "In the ID token or userinfo, like realm_access.roles. Empty: groups.",
-    client_secret: "Give it with every change. Empty: a public client.",
-    expires: "In your time zone. Empty: never.",
-    from: "Networks like 192.0.2.0/24. Empty: anywhere.",
-    grants: "One a line, like sftp-admins=admin.",
-    issuer: "Like https://login.example/realms/staff.",
-    max_sessions: "0: no limit.",
-    member: "Empty: all members.",
-    network: "Like 192.0.2.7 or 192.0.2.0/24.",
-    overlap_s: "Like 14d. Empty: 30 days.",
-    private_key: "Without a passphrase.",
-    quota_bytes: "Like 50GiB. 0: no limit.",
-    scope: "Empty: openid profile email.",
-    secret: "Empty: a new one is made.",
-    value: "Empty: the default.",
-
-    at: "Like /inbox, or / in place of the home. Empty: where they see it already, or else under its name.",
-    document: "JSON, as an export has it.",
-    download_rate: "In a second, like 10MiB. 0: no limit.",
-    groups: "One a line.",
-    hours: "Like Mon-Fri 08:00-18:00 Europe/Berlin. Empty: always.",
-    inside: "The rights hold there and below. Empty: the whole folder.",
-    managers: "One a line: an administrator with the role manager, or token:NAME.",
-    max_directories: "The most directories and links. 0: the cluster's limit, quota.max_directories.",
-    max_files: "0: no limit.",
-    max_upload_bytes: "Like 2GiB. 0: no limit.",
-    names: "Like *.csv,!tmp*. Empty: any.",
-    networks: "Like 192.0.2.0/24,!192.0.2.7. Empty: anywhere.",
-    rights: "A ready set: read-only, drop-box (write, mkdir), pick-up (list, read, delete), all or none. Or, with "
-      + "commas, some of list, read, write, overwrite, rename, delete, mkdir, attributes.",
-    secrets: 'The values of references to secrets, as JSON: {"env:NAME": "…", "file:PATH": "…"}.',
-    subdirectory: "Mount only this directory of the folder; {user} stands for the user's name. It is created when "
-      + "needed. Empty: as the mount is now, or else the whole folder.",
-    upload_rate: "In a second, like 10MiB. 0: no limit.",
-    users: "One a line.",
-
-    actions: "One a line, like: webhook url=https://example.com/in",
-    on: "One a line: upload, download, delete, rename, mkdir, login, login-refused, quota, expiry, member-down, "
-      + "schedule, inspect.",
-    schedule: "Like 30 6 * * mon-fri Europe/Berlin.",
-    waiting: "Also the rule's events that have not failed yet.",
-
-    base: "Where users are, like dc=example,dc=com.",
-    bind_dn: "The account that searches.",
-    bind_pattern: "To bind as the user, like uid={user},dc=example,dc=com.",
-    ca_certificate: "Its certificate in PEM. Empty: the authorities of the host.",
-    cache_seconds: "Usually 60. 0: no cache.",
-    filter: "What a user's entry must match, beside its name.",
-    group_base: "Where groups are. Empty: memberOf is read.",
-    group_filter: "Like (member={dn}).",
-    group_map: "One a line, like staff=cn=staff,dc=example,dc=com.",
-    key_attribute: "Usually sshPublicKey.",
-    name_attribute: "Empty: uid, or sAMAccountName in Active Directory.",
-    servers: "One a line: ldaps://HOST, or ldap://HOST for StartTLS.",
-    template: "One field a line, like quota_bytes=10GiB.",
-    timeout_seconds: "Usually 5.",
+    // users and bans
+    expires: "In your time zone. Leave empty for no expiry.",
+    from: "Networks, such as 192.0.2.0/24. Leave empty to allow any address.",
+    member: "Leave empty for all members.",
+    network: "Examples: 192.0.2.7, 192.0.2.0/24.",
+    secret: "Leave empty to generate a new secret.",
+    users: "One user per line.",
+    // groups, shared folders and limits
+    at: "Where the folder appears, such as /inbox. Enter / to replace the home directory. "
+      + "Default: the current mount path, or the folder's name.",
+    download_rate: RATE,
+    groups: "One group per line.",
+    hours: "Example: Mon-Fri 08:00-18:00 Europe/Berlin. Leave empty to allow any time.",
+    inside: "The rights apply to this path and everything below it. Default: the whole folder.",
+    managers: "One per line: an administrator with the manager role, or token:NAME.",
+    max_directories: "The maximum number of directories and links. Enter 0 to use the option quota.max_directories.",
+    max_files: "Enter 0 for no limit.",
+    max_sessions: "Enter 0 for no limit.",
+    max_upload_bytes: "Example: 2GiB. Enter 0 for no limit.",
+    names: "Example: *.csv,!tmp*. Leave empty for any name.",
+    networks: "Example: 192.0.2.0/24,!192.0.2.7. Leave empty for any address.",
+    quota_bytes: "Example: 50GiB. Enter 0 for no limit.",
+    rights: "A preset: read-only, drop-box (write, mkdir), pick-up (list, read, delete), all or none. "
+      + "Or a comma-separated list of list, read, write, overwrite, rename, delete, mkdir and attributes.",
+    subdirectory: "Mounts only this directory of the folder, and creates it when needed. {user} is replaced by the "
+      + "user name. Default: the current mount's subdirectory, or the whole folder.",
+    upload_rate: RATE,
+    // LDAP directories
+    base: "Where to search for users. Example: dc=example,dc=com.",
+    bind_dn: "The service account that is used for searches.",
+    bind_pattern: "Binds directly as the user. Example: uid={user},dc=example,dc=com.",
+    ca_certificate: "In PEM format. Leave empty to use the host's trusted CAs.",
+    cache_seconds: "Default: 60. Enter 0 to disable the cache.",
+    filter: "An LDAP filter that a user's entry must match in addition to the user name.",
+    group_base: "Where to search for groups. Leave empty to use the memberOf attribute.",
+    group_filter: "Example: (member={dn}).",
+    group_map: "One GROUP=DN per line. Example: staff=cn=staff,dc=example,dc=com.",
+    key_attribute: "Default: sshPublicKey.",
+    name_attribute: "Default: uid, or sAMAccountName for Active Directory.",
+    servers: "One per line: ldaps://HOST, or ldap://HOST for StartTLS.",
+    template: "Settings for new accounts, one per line. Example: quota_bytes=10GiB.",
+    timeout_seconds: "Default: 5.",
+    // rules and events
+    actions: "One per line, run in order. Example: webhook url=https://example.com/in",
+    on: "One per line: upload, download, delete, rename, mkdir, login, login-refused, quota, expiry, member-down, "
+      + "schedule or inspect.",
+    schedule: "A cron expression. Example: 30 6 * * mon-fri Europe/Berlin.",
+    waiting: "Also selects the rule's events that have not failed yet.",
+    // options, documents and host keys
+    document: "JSON, in the same format as an export.",
+    overlap_s: "Example: 14d. Default: 30 days.",
+    private_key: "The key must not have a passphrase.",
+    prune: "Applies only to the sections that the document contains.",
+    secrets: 'Values for the secret references in the document, as JSON: {"env:NAME": "…", "file:PATH": "…"}.',
+    value: "Leave empty to restore the default.",
+    // single sign-on
+    claim: "A claim in the ID token or userinfo response, such as realm_access.roles. Default: groups.",
+    client_secret: "Enter it again with every change. Leave empty for a public client.",
+    grants: "One VALUE=ROLE per line, mapping a value of the claim to a role. Example: sftp-admins=admin.",
+    issuer: "Example: https://login.example/realms/staff.",
+    scope: "Default: openid profile email.",
   },
-  /** For the API's values; those that are not here are shown as they are. */
+
+  /** Display names for the API's values. Other values are shown unchanged. */
   words: {
-    "": "any", "no-quorum": "no majority", blind: "no contact", system: "as the system", dir: "folder",
-    oidc: "single sign-on", password: "password and code", nothing: "needs an invitation",
-    login_refused: "refused login", ldap: "LDAP", ad: "Active Directory",
+    "": "any", "no-quorum": "no quorum", blind: "disconnected", system: "system", dir: "directory",
+    oidc: "single sign-on", password: "password and TOTP", nothing: "needs an invitation",
+    login_refused: "login refused", ldap: "LDAP", ad: "Active Directory",
     read_end: "download", publish: "upload", partial: "partial upload",
-    mkdir: "new folder", rmdir: "folder removed", setstat: "attributes", session_expired: "session expired",
-    session_killed: "session ended", inspect: "inspection",
+    mkdir: "directory created", rmdir: "directory removed", setstat: "attributes changed",
+    session_expired: "session expired", session_killed: "session terminated", inspect: "inspection",
   },
 
+  /** The text of each entry of ACTIONS in actions.js. `after` is shown above the result. */
   actions: {
-    join: action("Add a member", "Makes a token with which one host can join, once.", {
-      after: `Give it to raftmft join on the new host. ${ONCE}`, hints: { ttl_s: "Like 30m. Empty: an hour." } }),
-    drain: action("Drain", "New sessions go to other members. It keeps its sessions, its vote and its content."),
-    undrain: action("Undrain", "It takes part again. This also takes back a removal that is not finished."),
-    mode: action("Set mode", "A standby takes sessions only when no active member can. A witness stores nothing."),
-    weight: action("Set weight", "Its share of content and sessions; 100 is usual. Content moves by itself."),
-    zone: action("Set zone", "The rack or site that it is in. Copies go to different zones. Empty: none."),
-    lead: action("Make leader", "It leads from now on. Changes pause for a moment."),
-    memberRemove: action("Remove member", ({ name }) => `The content of ${name} is copied to the others, its sessions `
-      + "end, and it leaves for good. The cluster key changes: you need a new key export, and join tokens are void.", {
-      hints: { at_once: "Nothing is copied first. What lies on this member alone is lost." } }),
-    sessionEnd: action("End", ({ address }) => `The client at ${address} is disconnected. It can log in again, and `
-      + "continue what it was uploading."),
-    banAdd: action("Ban an address", "Its sessions end, and no member lets it in.", {
-      hints: { ttl_s: "Like 7d. Empty: for ever." } }),
-    retentionDelete: action("Delete old files", "Existing files that are already old enough are deleted at once.", OF_POLICY),
-    retentionArchive: action("Archive old files", "They move to the same path in another folder.", OF_POLICY),
-    retentionKeep: action("Keep versions and trash", "What you leave empty stays as it is.", OF_POLICY),
-    retentionLock: action("Set write-once", "No file changes or goes for so long. Less takes two keepers.", OF_POLICY),
-    retentionRemove: action("Remove policy", "Its versions and trash are deleted. Write-once takes two keepers."),
-    keepersSet: action("Name the keepers", "Two of them can release a hold or shorten write-once; nobody else can.", {
-      hints: { keepers: "Accounts or token:NAME, one a line. Name three or more." } }),
-    requestCancel: action("Cancel request", "Everything stays as it is."),
-    holdAdd: action("Place a hold", "Nothing at or below the path changes or goes until two keepers release it.", {
-      hints: { path: "Like /:inbox/acme or /USER." } }),
-    holdRelease: action("Release", "Once two keepers have done this, its files can change and expire again."),
-    fileRestore: action("Restore", "It becomes a file again.", { hints: { to: "Empty: where it was." } }),
-    banRemove: action("Lift", "Clients from there may connect again."),
-    userAdd: action("Add a user", "The user gets an empty home, and can log in at every member by key or password."),
-    userSet: action("Change", EDIT, { hints: { password: "Empty: it stays." } }),
-    userDisable: action("Disable", "The user's sessions end, and the user cannot log in. The files stay."),
-    userEnable: action("Enable", "The user may log in again."),
-    userRemove: action("Remove user", ({ name }) => `${name} is removed with its home. This cannot be undone.`),
-    keyAdd: action("Add a key", "Whoever has its private key can log in as this user."),
-    keyRemove: action("Remove key", ({ name }) => `${name} cannot log in by this key any more.`),
-    totpEnable: action("Ask for codes", "The user needs a one-time code at each login. An earlier seed is void.", {
-      after: ONCE }),
-    totpDisable: action("Ask for no codes", "A password or key is enough to log in."),
-    caAdd: action("Add an authority", "Users can log in by OpenSSH certificates that it signed for their names."),
-    caRevoke: action("Revoke", "Nobody can log in by the certificates that you name. Fill in one of the first three."),
-    caRemove: action("Remove", "Nobody can log in by any certificate of this authority any more."),
-    groupAdd: action("Add a group", `Its users get its grants and limits. ${TOGETHER}`),
-    groupSet: action("Change", `${EDIT} ${TOGETHER}`),
-    groupRemove: action("Remove group", "Its users stay, without its grants and limits."),
-    groupJoin: action("Add users", "They get the group's grants and limits."),
-    groupLeave: action("Take out", ({ name, user }) => `${user} loses the grants and limits of ${name}.`),
-    folderAdd: action("Add a folder", "Nobody sees it until you grant it to a group or a user."),
-    folderSet: action("Change", EDIT),
-    folderRemove: action("Remove folder", ({ name }) => `${name} is removed with its grants. This cannot be undone.`),
-    groupGrant: action("Grant to a group", GRANT),
-    userGrant: action("Grant to a user", GRANT),
+    // members
+    join: action("Add member", "Creates a single-use token that allows one host to join the cluster.", {
+      after: `Pass this token to raftmft join on the new host. ${ONCE}`,
+      hints: { ttl_s: "Example: 30m. Default: 1 hour." } }),
+    drain: action("Drain", "New sessions are routed to other members. "
+      + "This member keeps its current sessions, its vote and its content."),
+    undrain: action("Undrain", "The member returns to service. This also cancels an unfinished removal."),
+    mode: action("Set mode", "A standby accepts sessions only when no active member can. "
+      + "A witness votes but stores no content."),
+    weight: action("Set weight", "The weight sets the member's share of content and sessions. The default is 100. "
+      + "Content is rebalanced automatically."),
+    zone: action("Set zone", "A zone is a failure domain, such as a rack or a site. "
+      + "Copies are placed in different zones. Leave the field empty for no zone."),
+    lead: action("Make leader", "Transfers leadership to this member. Writes pause briefly."),
+    memberRemove: action("Remove member", ({ name }) => `Copies the content of ${name} to the other members, ends its `
+      + `sessions, and removes it permanently. ${NEW_KEY} Existing join tokens become invalid.`, {
+      hints: { at_once: "Content is not copied first. Anything that is stored only on this member is lost." } }),
+    doctor: action("Run diagnostics", "Checks this host's disk, resource limits, certificates and clock, "
+      + "and its connections to the other members."),
+    drill: action("Failover drill", "A drill makes members fail on purpose, one at a time, which ends their sessions. "
+      + "This dialog only shows the command and changes nothing.", {
+      after: "Run this command on the host of a member. It writes a report." }),
+    recover: action("Recover cluster", "Use this only if a majority of the members is permanently lost. One surviving "
+      + "member continues alone, all others are excluded permanently, and any change that it had not received is "
+      + "lost. This dialog only shows the command and changes nothing.", {
+      after: "Stop all nodes. Compare the survivors with raftmft recover --dry-run, "
+        + "and run this command on the most up-to-date one." }),
+
+    // sessions and bans
+    sessionEnd: action("Disconnect", ({ address }) => `Disconnects the client at ${address}. `
+      + "The client can log in again and resume its uploads."),
+    banAdd: action("Ban address", "Ends all sessions from the address and blocks new connections on every node.", {
+      hints: { ttl_s: "Example: 7d. Leave empty for a permanent ban." } }),
+    banRemove: action("Unban", "Clients at this address can connect again."),
+
+    // users
+    userAdd: action("Add user", "Creates a user with an empty home directory. "
+      + "The user can log in to any node with a public key or a password."),
+    userSet: edit(EDIT, { hints: { password: "Leave empty to keep the current password." } }),
+    userDisable: action("Disable", "Ends the user's sessions and blocks new logins. The user's files are kept."),
+    userEnable: action("Enable", "The user can log in again."),
+    userRemove: action("Remove user", ({ name }) => `Removes ${name} and deletes the user's home directory. `
+      + "This cannot be undone."),
+    keyAdd: action("Add key", "Anyone who has the matching private key can log in as this user."),
+    keyRemove: action("Remove key", ({ name }) => `${name} will no longer be able to log in with this key.`),
+    totpEnable: action("Set up TOTP", "The user must enter a one-time code at every login. "
+      + "Any previous TOTP secret stops working.", { after: `Give this secret to the user. ${ONCE}` }),
+    totpDisable: action("Disable TOTP", "The user can log in with only a password or a key."),
+    caAdd: action("Add CA", "Users can log in with OpenSSH certificates that this certificate authority (CA) "
+      + "has signed for their user names."),
+    caRevoke: action("Revoke", "Matching certificates can no longer be used to log in. "
+      + "Enter a serial number, a key ID or a fingerprint."),
+    caRemove: action("Remove", "Certificates signed by this CA can no longer be used to log in."),
+
+    // groups and shared folders
+    groupAdd: action("Add group", `A group's grants and limits apply to its users. ${TOGETHER}`),
+    groupSet: edit(`${EDIT} ${TOGETHER}`),
+    groupRemove: action("Remove group", "The group's users are kept, but they lose its grants and limits."),
+    groupJoin: action("Add users", "The group's grants and limits will apply to these users."),
+    groupLeave: action("Remove from group", ({ name, user }) =>
+      `The grants and limits of ${name} will no longer apply to ${user}.`),
+    folderAdd: action("Add folder", "Creates a shared folder. Users cannot see it until you grant them access."),
+    folderSet: edit(EDIT),
+    folderRemove: action("Remove folder", ({ name }) => `Removes ${name} and its grants. This cannot be undone.`),
+    groupGrant: action("Grant to group", `Gives the users of a group access to this folder. ${GRANT}`),
+    userGrant: action("Grant to user", `Gives a user access to this folder. ${GRANT}`),
     groupRevoke: REVOKE,
     userRevoke: REVOKE,
-    ruleAdd: action("Add a rule", "It holds for what happens from now on."),
-    ruleSet: action("Change", "Events that wait keep their actions until they are retried."),
-    ruleRemove: action("Remove rule", "Its events must be done or dropped."),
-    inspectionRelease: action("Release a file", "It is published without a verdict."),
-    inspectionDrop: action("Drop a file", "It is deleted, and its uploader is not told."),
-    eventRetry: action("Retry events", "One by its ID, or all failed ones of a rule. They follow the rule as it is now."),
-    eventDrop: action("Drop events", "One by its ID, or all failed ones of a rule. They are never delivered."),
-    directoryAdd: action("Add a directory", "Its users can log in. Their accounts are made at the first login."),
-    directorySet: action("Change", EDIT, { hints: { bind_password: "Empty: it stays." } }),
-    directoryTest: action("Test", "This node asks each server, past the cache. No account is made.", {
-      hints: { user: "To look one up.", password: "The user's, to try it." } }),
-    directoryRemove: action("Remove directory", "Its users can log in no more. Their accounts and files stay."),
-    apply: action("Apply a document", "You see the changes first. Then all of them are made in one step, or none.", {
-      after: "The document is applied." }),
-    scrub: action("Check the disks now", "Every copy is read and checked. Clients are somewhat slower meanwhile."),
-    checkFiles: action("Compare all files", "Every member is asked for every chunk, and fetches what it lacks."),
-    checkAudit: action("Verify the log", "Checks this node's whole chain of hashes. A long log takes minutes."),
-    auditKey: action("Show the audit key", "Give it to whoever verifies checkpoints and proofs."),
-    auditKeyRenew: action("Renew the audit key", "Verifiers need the new key, and the old one for what it signed."),
-    syslogSet: action("Send to syslog", "Each record is sent over TLS, at least once.", {
-      hints: { address: "HOST:PORT", after_index: "0 sends all. Empty: where the receiver before got to, or now." } }),
-    syslogShow: action("Show the receiver", "How far it has read, and why records wait."),
-    syslogRemove: action("Stop sending", "No more records are sent to syslog."),
-    optionSet: action("Set", ({ help, allowed }) => `Meaning: ${help}. Give ${allowed}.`),
-    hostKeyAdd: action("Add a key", "Makes a host key of this type, unless there is one."),
-    hostKeyImport: action("Import a key", "It replaces the key of its type at once. Clients that know that one warn."),
-    hostKeyRotate: action("Rotate", "New keys are made, and replace the present ones after the overlap. OpenSSH's "
-      + "clients learn them meanwhile; other clients must be given them, or refuse to connect."),
-    hostKeyNow: action("End the overlap", "The new keys are used now. Clients that lack them refuse to connect."),
-    hostKeyRemove: action("Remove", "The key is gone for good. Clients that know only this one refuse to connect."),
-    certRenew: action("Renew", ({ here }) => `${here ?? "This node"} gets a new certificate now. Nobody is disturbed.`),
-    certRevoke: action("Revoke", ({ name }) => `${name} is shut out at once, and counts as dead until it is removed or `
-      + "replaced. The cluster key changes: you need a new key export."),
-    tokenAdd: action("Make a token", `For programs that use the admin API. ${ROLES}`, { after: ONCE }),
-    tokenRevoke: action("Revoke", "Programs that use this token are refused from now on, by every member."),
-    adminAdd: action("Add an administrator", `Invite the person afterwards. ${ROLES}`),
-    adminInvite: action("Invite", "Makes a link by which the person chooses a password and one-time codes.", LINK),
-    adminReset: action("Reset", "The person is signed out, loses password and one-time codes, and needs a new link.",
-      LINK),
+
+    // LDAP directories
+    directoryAdd: action("Add directory", "Users in this LDAP directory can log in. "
+      + "Each account is created at its first login."),
+    directorySet: edit(EDIT, { hints: { bind_password: "Leave empty to keep the current password." } }),
+    directoryTest: action("Test", "This node queries each server, bypassing the cache. No account is created.", {
+      hints: { user: "Optional: a user to look up.", password: "Optional: that user's password, to test a login." } }),
+    directoryRemove: action("Remove directory", "Users from this LDAP directory can no longer log in. "
+      + "Their accounts and files are kept."),
+
+    // storage and retention
+    scrub: action("Scrub now", "Reads every stored copy and verifies its hash. "
+      + "Transfers are somewhat slower during the scrub."),
+    checkFiles: action("Check all files", "Checks that every member has the chunks that are assigned to it. "
+      + "Members fetch any chunks that they are missing."),
+    retentionDelete: action("Delete old files", "Deletes files when they reach the given age. "
+      + "Existing files that are already older are deleted immediately.", POLICY),
+    retentionArchive: action("Archive old files", "Moves files to the same path in another shared folder "
+      + "when they reach the given age.", POLICY),
+    retentionKeep: action("Keep versions and trash", "Keeps overwritten and deleted files so that you can restore "
+      + "them. Empty fields keep their current values.", POLICY),
+    retentionLock: action("Set write-once", "Files cannot be modified or deleted until they reach the given age. "
+      + "Shortening the period requires approval by two keepers.", POLICY),
+    retentionRemove: action("Remove policy", "Deletes the versions and trash that this policy has kept. "
+      + "Removing a write-once policy requires approval by two keepers."),
+    keepersSet: action("Set keepers", "Keepers are the only administrators who can release a legal hold or shorten a "
+      + "write-once period. Two of them must approve each such change.", {
+      hints: { keepers: "One administrator or token:NAME per line. Three or more are recommended." } }),
+    requestCancel: action("Cancel request", "Discards the request. The requested change is not made."),
+    holdAdd: action("Add legal hold", "Files at or below the path cannot be modified or deleted "
+      + "until two keepers release the hold.", { hints: { path: "Examples: /:inbox/acme, /USER." } }),
+    holdRelease: action("Release", "After two keepers have requested the release, "
+      + "the files can be modified and can expire again."),
+    fileRestore: action("Restore", "Restores a deleted file or a previous version.", {
+      hints: { to: "Leave empty to restore it to its original path." } }),
+
+    // rules and inspection
+    ruleAdd: action("Add rule", "The rule applies only to activity that occurs after it is added."),
+    ruleSet: edit("Events that are already waiting keep their old actions until you retry them."),
+    ruleRemove: action("Remove rule", "A rule can be removed only after all of its events are done or dropped."),
+    eventRetry: action("Retry events", `${WHICH_EVENTS} Retried events use the rule's current actions.`),
+    eventDrop: action("Drop events", `${WHICH_EVENTS} Dropped events are never delivered.`),
+    inspectionRelease: action("Release file", "Publishes the pending file without waiting for an inspection result."),
+    inspectionDrop: action("Drop file", "Deletes the pending file. The user who uploaded it is not notified."),
+
+    // the audit log
+    checkAudit: action("Verify log", "Verifies the entire hash chain on this node. A large log can take minutes."),
+    auditKey: action("Show audit key", "Give this public key to anyone who verifies audit checkpoints and proofs."),
+    auditKeyRenew: action("Renew audit key", "Verifiers will need the new key. "
+      + "They still need the old key for anything that it signed."),
+    syslogSet: action("Configure forwarding", "Sends each audit record to a syslog receiver over TLS, at least once.", {
+      hints: { address: "HOST:PORT", after_index: "Enter 0 to send all records. "
+        + "Default: continue where the previous receiver stopped, or start with new records." } }),
+    syslogShow: action("Show status", "Shows how far forwarding has progressed, and the reason for any delay."),
+    syslogRemove: action("Stop forwarding", "Audit records are no longer sent to syslog."),
+
+    // options, documents, host keys and certificates
+    optionSet: edit(({ help, allowed }) => `${sentence(help)} Allowed values: ${allowed}.`),
+    apply: action("Apply configuration", "You can preview the changes first. "
+      + "Then either all of them are applied, or none.", { after: "The configuration has been applied." }),
+    hostKeyAdd: action("Add key", "Generates a host key of this type, unless one already exists."),
+    hostKeyImport: action("Import key", "Immediately replaces the host key of the same type. "
+      + "Clients that know the old key will show a host key warning."),
+    hostKeyRotate: action("Rotate keys", "Generates new host keys, which replace the current keys after the overlap "
+      + "period. OpenSSH clients learn them during that period. Other clients must be given the new keys, "
+      + "or they will refuse to connect."),
+    hostKeyNow: action("Finish rotation", "Switches to the new host keys immediately. "
+      + "Clients that do not have them will refuse to connect."),
+    hostKeyRemove: action("Remove", "Deletes the host key permanently. "
+      + "Clients that know only this key will refuse to connect."),
+    certRenew: action("Renew certificate", ({ here }) => `Issues a new certificate for ${here ?? "this node"}. `
+      + "Service is not interrupted."),
+    certRevoke: action("Revoke", ({ name }) => `${name} is excluded from the cluster immediately, and is considered `
+      + `dead until you remove or replace it. ${NEW_KEY}`),
+
+    // administrators and API tokens
+    tokenAdd: action("Create token", `Creates a token for a program that uses the admin API. ${ROLES}`, {
+      after: `This is the new token. ${ONCE}` }),
+    tokenRevoke: action("Revoke", "Every node immediately rejects requests that use this token."),
+    adminAdd: action("Add administrator", `Creates an account. Then use Invite to get its sign-in link. ${ROLES}`),
+    adminInvite: action("Invite", "Creates a link at which the administrator sets a password and enrolls an "
+      + "authenticator app.", LINK),
+    adminReset: action("Reset", "Signs the administrator out, clears their password and TOTP secret, "
+      + "and creates a new invitation link.", LINK),
     adminRole: action("Set role", ROLES),
-    adminDisable: action("Disable", "The person is signed out, and cannot sign in. API tokens are not touched."),
-    adminEnable: action("Enable", "The person may sign in again."),
-    adminRemove: action("Remove", "The account is gone. Who comes by single sign-on gets a new one: disable those."),
-    oidcSet: action("Set the provider", "People sign in there, and get their role by a claim. Whoever came by single "
-      + "sign-on is signed out."),
-    oidcRemove: action("Remove the provider", "Whoever came by single sign-on is signed out, and cannot come back."),
-    doctor: action("Check this host", "Disk, limits, certificates, clocks, and the ways to the other members."),
-    drill: action("Drill", "Members fail on purpose, one at a time, and sessions on them end. You get the command; "
-      + "nothing is changed yet.", { after: "Run this on a member's host. It writes a report:" }),
-    recover: action("Recover", "Only if most members are lost for good. One survivor goes on alone; all others are "
-      + "shut out for ever, and whatever it had not received is lost. You get the command; nothing is changed yet.", {
-      after: "Stop all nodes. Compare the survivors by raftmft recover --dry-run, and run this on the best one:" }),
+    adminDisable: action("Disable", "Signs the administrator out and blocks new sign-ins. "
+      + "API tokens are not affected."),
+    adminEnable: action("Enable", "The administrator can sign in again."),
+    adminRemove: action("Remove", "Deletes the account. A single sign-on account is created again at the next "
+      + "sign-in, so disable such an account instead."),
+    oidcSet: action("Configure provider", "Administrators sign in at the identity provider, and a claim determines "
+      + "their role. Everyone who is signed in through single sign-on is signed out."),
+    oidcRemove: action("Remove provider", "Turns off single sign-on and signs out everyone who used it."),
   },
 };

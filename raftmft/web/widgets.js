@@ -1,4 +1,4 @@
-// What pages are made of.
+// The components that pages are built from.
 
 import { ACTIONS, mayDo } from "./actions.js";
 import { queryText, useAnswer } from "./api.js";
@@ -11,7 +11,7 @@ export const PAGE_ROWS = 50;
 export const href = (page, query) => `#/${page}${queryText(query)}`;
 const here = (query) => href(place().page, query);
 
-/** The page that the address names, and its query. */
+/** Returns the page and the query from the URL's fragment. */
 export function place() {
   const [, page, query] = location.hash.match(/^#?\/?([^?]*)(.*)$/);
   return { page, query: Object.fromEntries(new URLSearchParams(query)) };
@@ -23,7 +23,7 @@ export const link = (label, page, query) => html`<a href=${href(page, query)}>${
 export const when = (value, otherwise = T.never) => (value ? html`<time>${time(value)}</time>` : otherwise);
 export const word = (value) => T.words[value] ?? value;
 export const badge = (value) => html`<span class="badge" data-is=${value}>${word(value)}</span>`;
-export const trouble = (line) => line && html`<p role="alert" class="notice bad">${text(line)}</p>`;
+export const errorNotice = (line) => line && html`<p role="alert" class="notice bad">${text(line)}</p>`;
 export const command = (words) => html`<p class="command">${T.sameAs} ${code(`raftmft ${words}`)}</p>`;
 export const lines = (label, all) => (all.length
   ? html`<pre class="scrolled" role="group" aria-label=${label} tabindex="0">${all.map(plain).join("\n")}</pre>`
@@ -35,7 +35,7 @@ function shown(value) {
   return typeof value === "string" ? text(value) : value;
 }
 
-/** `columns`: key of T.labels -> how `(row[key], row)` is shown, or null for as it is. */
+/** `columns` maps each key of T.labels to a formatter `(row[key], row)`, or to null to show the value unchanged. */
 export function Table({ label, columns, rows }) {
   if (!rows.length) return html`<p class="empty">${T.nothing}</p>`;
   const keys = Object.keys(columns);
@@ -51,7 +51,7 @@ export function Table({ label, columns, rows }) {
     </div>`;
 }
 
-/** A page of rows that came all at once; its place is `query[by]`. */
+/** A table that is paginated in the browser. `query[by]` is the index of the first row shown. */
 export function PagedTable({ by = "first", rows, ...rest }) {
   const asked = Number(place().query[by]);
   const first = asked > 0 && asked < rows.length ? asked : 0;
@@ -59,25 +59,25 @@ export function PagedTable({ by = "first", rows, ...rest }) {
   return html`<${Table} rows=${rows.slice(first, next)} ...${rest} />${pager(by, next < rows.length && next)}`;
 }
 
-/** Key of T.labels -> value. */
+/** A description list. `values` maps keys of T.labels to values. */
 export const facts = (values) => html`
   <dl>
     ${Object.entries(values).map(([key, value]) => html`<div><dt>${T.labels[key]}</dt><dd>${shown(value)}</dd></div>`)}
   </dl>`;
 
-/** What `useLoaded` gave, and how old it is. */
+/** Shows the result of `useLoaded`, the equivalent command (`words`), and the time of loading. */
 export function Loaded({ state, show, words }) {
   const { reload } = useContext(Panel);
   if (!state.time) return html`<p class="empty" aria-busy="true">${T.loading}</p>`;
   return html`
-    ${state.error ? trouble(state.error) : show(state.value)}
+    ${state.error ? errorNotice(state.error) : show(state.value)}
     <div class="below">
       ${command(words)}
       <p>${T.asOf} ${when(state.time)} <button onClick=${reload}>${T.refresh}</button></p>
     </div>`;
 }
 
-/** The rows `answer[of]` of a route. With `pagedBy` a page of them, whose place is `query.after`. */
+/** A table of the rows `response[of]` from a route. With `pagedBy`, the node returns the page after `query.after`. */
 export function List({ path, of, query = {}, pagedBy, label, columns, words }) {
   const state = useAnswer(path, pagedBy ? { ...query, limit: PAGE_ROWS + 1 } : query);
   const show = ({ [of]: rows }) => html`
@@ -92,7 +92,7 @@ export const pager = (key, next, { query } = place()) => html`
     ${next ? html`<a class="button" href=${here({ ...query, [key]: next })}>${T.nextPage}</a>` : null}
   </p>`;
 
-/** Buttons that begin actions about `subject`, as far as the person may. `about` tells rows apart when read aloud. */
+/** Buttons for the actions on `subject` that the role permits. `about` identifies the row for screen readers. */
 export const buttons = (names, subject = {}, about = "") => html`<${Buttons} ...${{ names, subject, about }} />`;
 
 function Buttons({ names, subject, about }) {
@@ -105,7 +105,7 @@ function Buttons({ names, subject, about }) {
     </div>`;
 }
 
-/** One labelled control. The browser keeps its value; forms read it by `valuesOf`. `offers` are suggested. */
+/** A labeled, uncontrolled input, which forms read with `valuesOf`. `offers` lists suggested values. */
 export function Input({
   name, label = T.labels[name], hint = T.hints[name], type = "text", choices, offers, value, ...rest
 }) {
@@ -126,11 +126,11 @@ export function Input({
 export const valuesOf = (form) => Object.fromEntries(
   [...form.elements].filter(({ name }) => name).map((at) => [at.name, at.type === "checkbox" ? at.checked : at.value]));
 
-/** Its fields become the page's query, so that a search can be kept and sent. */
+/** A search form. Its fields become the page's query, so that a search can be bookmarked and shared. */
 export function Filter({ children }) {
   const { reload } = useContext(Panel);
   const form = useRef();
-  useLayoutEffect(() => form.current.reset(), [location.hash]); // to what the list below is filtered by
+  useLayoutEffect(() => form.current.reset(), [location.hash]); // show the filter that is in effect
   const submit = (event) => {
     event.preventDefault();
     const wanted = here(valuesOf(event.target));

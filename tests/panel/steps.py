@@ -1,5 +1,6 @@
-"""What a person does in the browser."""
+"""Helpers that operate the panel in a browser."""
 
+import json
 import os
 import subprocess
 from contextlib import contextmanager
@@ -9,17 +10,18 @@ import pytest
 from playwright.sync_api import Locator, Page, expect
 
 from tests.e2e.harness import Cluster
+from tests.panel.people import Person
 
 PICTURES = Path(__file__).parents[2] / "docs" / "pictures"
 MAKES_PICTURES = bool(os.environ.get("RAFTMFT_PICTURES"))
-FAST_STATUS = {"node.panel.live.EVERY_S": 0.5, "node.panel.history.EVERY_S": 1}
-"""Timings for tests that wait for the live status or the charts."""
+FAST_STATUS = {} if MAKES_PICTURES else {"node.panel.live.EVERY_S": 0.5, "node.panel.history.EVERY_S": 1}
+"""Timings for tests that wait for the live status or the charts. Pictures use the real timings."""
 ONE_NODE = pytest.mark.parametrize("cluster", [1], indirect=True, ids=["one node"])
 """For tests that involve no other member."""
 
 
 def visit(page: Page, place: str) -> None:
-    """Returns when the page has what it asked for."""
+    """Opens a page, and waits until it has loaded its data."""
     page.goto(f"/#/{place}")
     title = page.evaluate("async (name) => (await import('/static/texts.js')).T.pages[name]", place.partition("?")[0])
     expect(page.locator("h1")).to_have_text(title)
@@ -34,7 +36,7 @@ def begin(page: Page, button: str, fields: dict[str, str | bool] | None = None) 
         control = dialog.get_by_label(label, exact=True)
         control.wait_for(state="attached")
         if not control.is_visible():
-            dialog.get_by_text("More settings").click()
+            dialog.get_by_text("Advanced settings").click()
         if isinstance(value, bool):
             control.set_checked(value)
         elif label in ("Role", "Mode", "Type"):
@@ -45,7 +47,7 @@ def begin(page: Page, button: str, fields: dict[str, str | bool] | None = None) 
 
 
 def do(page: Page, button: str, fields: dict[str, str | bool] | None = None) -> str:
-    """The whole action, which must succeed; what it shows of its result."""
+    """Performs an action, asserts that it succeeds, and returns the first value of its result."""
     begin(page, button, fields).locator(".primary").click()
     expect(page.locator("dialog form:not(:has([role=alert]))")).to_have_count(0)
     assert not page.locator("dialog [role=alert]").all_inner_texts()
@@ -60,10 +62,16 @@ def row(page: Page, text: str) -> Locator:
     return page.locator(".table tbody tr", has_text=text)
 
 
+def samples(person: Person, node: str) -> list:
+    """Returns the chart samples that a node sends to a newly opened panel."""
+    with person.asking("GET", "/panel/events", node=node) as stream:
+        return json.loads(stream.readline().removeprefix(b"data: "))["samples"]
+
+
 def picture(page: Page, name: str) -> None:
-    """For the manual."""
+    """Saves a screenshot for the manual if RAFTMFT_PICTURES is set."""
     if MAKES_PICTURES:
-        page.screenshot(path=PICTURES / f"{name}.png", full_page=name == "cluster")
+        page.screenshot(path=PICTURES / f"{name}.png", full_page=name in ("cluster", "user"))
 
 
 @contextmanager

@@ -1,4 +1,4 @@
-"""What an administrator does in the panel is done in the cluster, under that person's name."""
+"""Actions in the panel take effect in the cluster, and are audited under the administrator's name."""
 
 import json
 import os
@@ -15,7 +15,8 @@ from tests.cli.test_commands import LEAVES
 from tests.core.machine_world import key_line
 from tests.e2e.harness import wait_for
 from tests.panel.people import PASSWORD, Person, code, invite
-from tests.panel.steps import FAST_STATUS, MAKES_PICTURES, ONE_NODE, begin, client, do, picture, row, visit
+from tests.panel.pictures import picture_busy_cluster, picture_user
+from tests.panel.steps import FAST_STATUS, MAKES_PICTURES, ONE_NODE, begin, client, do, row, visit
 
 pytestmark = pytest.mark.timings(FAST_STATUS)
 
@@ -33,10 +34,10 @@ def test_a_first_sign_in_and_a_second_by_keyboard_alone(stranger, cluster):
     page.goto(invite(cluster, "zoë", "operator"))
     seed = page.locator("#seed").inner_text()
     page.get_by_label("Password", exact=True).fill(PASSWORD)
-    page.get_by_label("Password again").fill(PASSWORD)
+    page.get_by_label("Confirm password").fill(PASSWORD)
     page.get_by_label("One-time code").fill(code(seed))
     page.get_by_role("button", name="Sign in").click()
-    expect(page.get_by_role("heading", name="All is well")).to_be_visible()
+    expect(page.get_by_role("heading", name="The cluster is healthy")).to_be_visible()
     assert "token" not in page.url and page.evaluate("document.cookie") == ""
     expect(page.get_by_role("link", name="Administrators")).to_have_count(0)
 
@@ -56,13 +57,13 @@ def test_a_first_sign_in_and_a_second_by_keyboard_alone(stranger, cluster):
     assert deeds(cluster, "zoë") == ["sign-in by invitation", "sign-out", "sign-in by password+totp"]
 
     cluster.run("admin", "disable", "zoë")
-    expect(page.get_by_text("Your sign-in has ended.")).to_be_visible()
+    expect(page.get_by_text("You have been signed out.")).to_be_visible()
 
 
 def test_a_user_is_added_logs_in_and_is_thrown_out(page, cluster):
     key = subprocess.check_output(["ssh-keygen", "-yf", cluster.about["users"][0]["key"]], text=True)
     visit(page, "users")
-    dialog = begin(page, "Add a user", {"Name": "acme", "Public keys": key, "Password": "sesame", "Quota": "lots"})
+    dialog = begin(page, "Add user", {"Name": "acme", "Public keys": key, "Password": "sesame", "Quota": "lots"})
     dialog.locator(".primary").click()
     expect(dialog.get_by_role("alert")).to_contain_text("is not a size")
     dialog.get_by_label("Quota").fill("1,5 GiB")
@@ -78,8 +79,8 @@ def test_a_user_is_added_logs_in_and_is_thrown_out(page, cluster):
         page.get_by_label("User, address or member").fill("ACM")
         page.keyboard.press("Enter")
         expect(row(page, "")).to_have_text([re.compile(r"acme.*\+05:30")])
-        do(page, f"End: acme ({found['id']})")
-        expect(page.get_by_text("There are none.")).to_be_visible()
+        do(page, f"Disconnect: acme ({found['id']})")
+        expect(page.get_by_text("No entries.")).to_be_visible()
         expect(page.get_by_label("User, address or member")).to_have_value("ACM")
         page.go_back()
         expect(page.get_by_label("User, address or member")).to_have_value("")
@@ -99,7 +100,7 @@ def test_a_user_is_added_logs_in_and_is_thrown_out(page, cluster):
 def test_a_member_is_drained_and_takes_part_again(page, cluster):
     visit(page, "cluster")
     do(page, "Drain: n2")
-    expect(page.get_by_text("n2 is drained and takes no new sessions")).to_be_visible()
+    expect(page.get_by_text("n2 is drained and accepts no new sessions")).to_be_visible()
     assert [member["mode"] for member in told(cluster, "member", "list")] == ["active", "draining", "active"]
     do(page, "Undrain: n2")
     expect(row(page, "n2")).to_contain_text("active")
@@ -108,11 +109,11 @@ def test_a_member_is_drained_and_takes_part_again(page, cluster):
 @ONE_NODE
 def test_the_host_is_checked(page):
     visit(page, "cluster")
-    found = do(page, "Check this host")
-    assert "nothing wrong" in found or " \N{EN DASH} " in found  # advice, where the machine is slow
+    found = do(page, "Run diagnostics")
+    assert "checks passed" in found or " \N{EN DASH} " in found  # advice, where the machine is slow
 
 
-def test_files_their_copies_uploads_and_charts(page, cluster, tmp_path):
+def test_files_their_copies_uploads_and_charts(page, cluster, ann, tmp_path):
     (tmp_path / "may.csv").write_bytes(os.urandom(2_500_000))
     with open(tmp_path / "big.iso", "wb") as file:
         file.truncate(1 << 30)
@@ -138,56 +139,54 @@ def test_files_their_copies_uploads_and_charts(page, cluster, tmp_path):
         chart = page.get_by_role("figure", name="Uploads")
         expect(chart).to_contain_text("iB/s")
         expect(chart).not_to_contain_text("–")
-    if MAKES_PICTURES:  # something to see
-        cluster.unpin()
-        cluster.run("bench", "--sessions", "7", "--sizes", "4k:60,1m:40", "--duration", "90s")
-        expect(page.get_by_role("heading", name="All is well")).to_be_visible()
-        picture(page, "cluster")
+    if MAKES_PICTURES:
+        picture_busy_cluster(page, cluster, ann)
+        picture_user(page, ann)
 
 
 @ONE_NODE
 def test_what_is_downloaded_passes_the_commands_checks(page, cluster):
-    for place, link, check in (("backups", "Download a backup", ("backup", "verify")),
-                               ("audit", "The whole log", ("audit", "verify", "--file"))):
+    for place, link, check in (("backups", "Download backup", ("backup", "verify")),
+                               ("audit", "Full log", ("audit", "verify", "--file"))):
         visit(page, place)
         with page.expect_download() as download:
             page.get_by_role("link", name=link).click()
         assert told(cluster, *check, str(download.value.path()))["ok"]
     assert '"user":"admin:ann","path":null,"target":"backup create"' in Path(download.value.path()).read_text()
-    assert "unbroken" in do(page, "Verify the log")
+    assert "is intact" in do(page, "Verify log")
 
 
 def test_the_less_usual_actions(page, cluster):
     visit(page, "authorities")
-    do(page, "Add an authority", {"Name": "ca", "Public key": key_line(7)})
+    do(page, "Add CA", {"Name": "ca", "Public key": key_line(7)})
     do(page, "Revoke: ca", {"Serial number": str(2**64 - 3), "Type ca to confirm": "ca"})
     assert told(cluster, "user-ca", "list")[0]["revoked"] == [f"serial {2**64 - 3}"]
     cluster.run("user", "add", "a #1?", "--quota", "5")
     visit(page, "user?name=a+%231%3F")
-    do(page, "Add a key: a #1?", {"Public key": key_line(8), "Ends": "2099-01-01T05:30"})
-    do(page, "Change: a #1?", {"Read only": True})
+    do(page, "Add key: a #1?", {"Public key": key_line(8), "Expires": "2099-01-01T05:30"})
+    do(page, "Edit: a #1?", {"Read-only": True})
     user = told(cluster, "user", "show", "a #1?")
     assert (user["read_only"], user["quota_bytes"], user["keys"][0]["expires"]) == (True, 5, "2099-01-01T00:00:00.000Z")
     do(page, f"Remove key: {user['keys'][0]['fingerprint']}")
-    expect(page.get_by_text("There are none.")).to_be_visible()
+    expect(page.get_by_text("No entries.")).to_be_visible()
     visit(page, "bans")
-    do(page, "Ban an address", {"Address or network": "192.0.2.0/24", "Valid for": "7 days"})
+    do(page, "Ban address", {"Address or network": "192.0.2.0/24", "Valid for": "7 days"})
     assert told(cluster, "ban", "list")[0]["until"]
-    do(page, "Lift: 192.0.2.0/24")
+    do(page, "Unban: 192.0.2.0/24")
     visit(page, "options")
     for typed, value in (("2h", b"7200\n"), ("", b"1800\n")):
-        do(page, "Set: panel.idle_s", {"Value": typed})
+        do(page, "Edit: panel.idle_s", {"Value": typed})
         assert cluster.run("config", "get", "panel.idle_s").stdout == value
     visit(page, "tokens")
-    token = do(page, "Make a token", {"Name": "script", "Role": "operator"})
+    token = do(page, "Create token", {"Name": "script", "Role": "operator"})
     assert Person(cluster).ask("DELETE", "/api/v1/user-cas/ca", authorization=f"Bearer {token}").status == 200
     visit(page, "admins")
-    do(page, "Add an administrator", {"Name": "bob"})
+    do(page, "Add administrator", {"Name": "bob"})
     assert Person(cluster).accept(do(page, "Invite: bob")).status == 200
     visit(page, "health")
-    assert "compared" in do(page, "Compare all files")
+    assert "with missing copies" in do(page, "Check all files")
     visit(page, "backups")
-    assert do(page, "Recover", {"Type dev to confirm": "dev"}).endswith("--i-accept-data-loss dev")
+    assert do(page, "Recover cluster", {"Type dev to confirm": "dev"}).endswith("--i-accept-data-loss dev")
 
 
 @ONE_NODE

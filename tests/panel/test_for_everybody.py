@@ -1,4 +1,4 @@
-"""Every page, as screen readers, phones and dark rooms have it."""
+"""Every page works with screen readers, on phones and with the dark theme."""
 
 import sys
 from pathlib import Path
@@ -27,7 +27,7 @@ def test_axe_finds_nothing_and_nothing_sticks_out_of_a_phone(stranger, cluster, 
     page = stranger
     for place in ("/", invite(cluster, "newcomer")):
         page.goto(place)
-        expect(page.get_by_label("One-time code" if place == "/" else "Password again")).to_be_visible()
+        expect(page.get_by_label("One-time code" if place == "/" else "Confirm password")).to_be_visible()
         assert not faults(page)
     cluster.sftp("n1", f"put {__file__} {'long' * 40}\n")
     long = "long" * 8

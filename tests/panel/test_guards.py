@@ -1,4 +1,4 @@
-"""What a web application is asked by those who should not: other origins, forged and old cookies, guesses, markup."""
+"""The panel rejects other origins, forged and expired cookies and password guessing, and it escapes markup."""
 
 import csv
 import io

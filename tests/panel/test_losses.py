@@ -1,6 +1,5 @@
-"""The panel stays true while members die, its own node too."""
+"""The panel shows the correct status while nodes fail, including the node that serves it."""
 
-import json
 import os
 import re
 import signal
@@ -11,15 +10,10 @@ from playwright.sync_api import expect
 
 from tests.e2e.harness import wait_for
 from tests.panel.people import Person
-from tests.panel.steps import FAST_STATUS, begin, do, picture, row, visit
+from tests.panel.steps import FAST_STATUS, begin, do, picture, row, samples, visit
 
 SILENT_MS = 7000
 """As in raftmft/web/live.js."""
-
-
-def samples(person, node):
-    with person.asking("GET", "/panel/events", node=node) as stream:
-        return json.loads(stream.readline().removeprefix(b"data: "))["samples"]
 
 
 @pytest.mark.timings(FAST_STATUS)
@@ -29,39 +23,39 @@ def test_its_node_dies_then_the_majority_and_both_come_back(stranger, cluster):
     page.clock.install()
     cluster.sftp("n1", f"put {__file__}\n")
     visit(page, "cluster")
-    expect(page.get_by_text("It goes on serving if 1 member fails.")).to_be_visible()
+    expect(page.get_by_text("Tolerates 1 node failure")).to_be_visible()
     expect(page.get_by_role("figure", name="Sessions")).to_have_text(re.compile("n10n20n30"))
 
-    os.kill(cluster.pid("n1"), signal.SIGSTOP)  # as a cut cable: no connection ends
+    os.kill(cluster.pid("n1"), signal.SIGSTOP)  # like a cut cable: connections stay open
     try:
         page.clock.fast_forward(SILENT_MS)
-        expect(page.get_by_role("alert")).to_contain_text(re.compile(r"No news from this node since .* \+05:30"))
-        expect(page.get_by_text("All is well")).to_have_count(0)
+        expect(page.get_by_role("alert")).to_contain_text(re.compile(r"No response from this node since .* \+05:30"))
+        expect(page.get_by_text("The cluster is healthy")).to_have_count(0)
     finally:
         cluster.kill("n1")
     killed_s = time.time()
-    page.get_by_role("link", name="Go on at n2").click()
-    expect(page.get_by_text("n1 does not answer. Start its node")).to_be_visible()
-    expect(page.get_by_text("It stops serving if one more member fails.")).to_be_visible()
+    page.get_by_role("link", name="Switch to n2").click()
+    expect(page.get_by_text("n1 is not responding. Start its node")).to_be_visible()
+    expect(page.get_by_text("The next node failure will stop the service.")).to_be_visible()
     expect(row(page, "n1")).to_contain_text("dead")
-    page.set_viewport_size({"width": 1280, "height": 590})
+    page.set_viewport_size({"width": 1280, "height": 800})
     picture(page, "degraded")
 
     cluster.kill("n3")
-    expect(page.get_by_role("heading", name="No majority")).to_be_visible()
-    expect(page.get_by_text("n2 does not reach n1 and n3")).to_be_visible()
+    expect(page.get_by_role("heading", name="No quorum")).to_be_visible()
+    expect(page.get_by_text("n2 cannot reach n1 and n3")).to_be_visible()
     page.get_by_role("link", name="Users").click()
     expect(page.get_by_role("alert")).to_contain_text("no quorum")
     cluster.restart("n1", "n3")
-    expect(row(page, "demo")).to_be_visible()  # by itself
+    expect(row(page, "demo")).to_be_visible()  # without a manual refresh
     cluster.settle()
     wait_for("the time before its start", lambda: any(second < killed_s for second, _ in samples(ann, "n1")))
 
     cluster.kill("n2")
-    expect(page.locator("#verdict")).to_have_text("no contact")
-    dialog = begin(page, "Add a user", {"Name": "late"})
+    expect(page.locator("#verdict")).to_have_text("disconnected")
+    dialog = begin(page, "Add user", {"Name": "late"})
     dialog.locator(".primary").click()
-    expect(dialog.get_by_role("alert")).to_contain_text("Look whether it was done")
+    expect(dialog.get_by_role("alert")).to_contain_text("Check whether the change was applied")
     page.keyboard.press("Escape")
     cluster.restart("n2")
     cluster.settle()

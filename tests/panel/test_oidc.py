@@ -1,4 +1,4 @@
-"""Signing in at an identity provider: the role is what its claim grants, and nothing else that it says gets in."""
+"""Single sign-on: the configured claim determines the role, and invalid tokens are rejected."""
 
 import pytest
 from playwright.sync_api import expect
@@ -43,7 +43,7 @@ def comes_as(person, path):
 
 def test_in_a_browser(stranger, cluster, provider):
     stranger.goto("/")
-    for roles, seen in (([], "gives you no role"), (EVE["realm"]["roles"], "eve (operator)")):
+    for roles, seen in (([], "did not assign you a role"), (EVE["realm"]["roles"], "eve (operator)")):
         provider.claims = {**EVE, "realm": {"roles": roles}}
         stranger.get_by_role("button", name="Use single sign-on").click()
         stranger.get_by_role("link", name="Continue").click()

@@ -11,4 +11,4 @@ def test_a_removed_file_is_found_in_the_trash_and_restored(page, cluster):
     visit(page, "retention?path=/demo")
     do(page, "Restore: /demo/missed")
     cluster.sftp("n1", "rm missed\n")
-    assert do(page, "Remove policy: /demo", {"Type /demo to confirm": "/demo"}) == "It is in force."
+    assert do(page, "Remove policy: /demo", {"Type /demo to confirm": "/demo"}) == "The change is in effect."

@@ -10,11 +10,11 @@ from tests.panel.test_for_everybody import faults
 @ONE_NODE
 def test_a_failed_event_is_seen_and_dropped(page, cluster):
     visit(page, "rules")
-    do(page, "Add a rule", {"Name": "r", "On": "upload", "Actions": "copy to=/:nowhere/", "Attempts": "1"})
+    do(page, "Add rule", {"Name": "r", "Triggers": "upload", "Actions": "copy to=/:nowhere/", "Maximum attempts": "1"})
     cluster.sftp("n1", f"put {__file__} '<b>ruled'\nrm '<b>ruled'\n")
     wait_for("it to fail", lambda: b"nowhere" in cluster.run("event", "list", "--failed").stdout)
     page.get_by_role("link", name="r", exact=True).click()
-    expect(page.get_by_role("main")).to_contain_text("copy to=/:nowhere/ gets the source file")
+    expect(page.get_by_role("main")).to_contain_text("copy to=/:nowhere/ input: the source file")
     assert not faults(page)
     visit(page, "events?state=failed")
     expect(row(page, "<b>ruled")).to_contain_text("no folder nowhere")

@@ -1,4 +1,4 @@
-"""Groups, folders, directories and documents in the panel, and the part of it that a manager has."""
+"""Groups, shared folders, LDAP directories and documents in the panel, and the pages that a manager sees."""
 
 import json
 import re
@@ -63,14 +63,14 @@ def check_that_partials_are_shown(page, cluster, ann):
 def test_a_folder_is_shared_with_a_group_and_taken_back(page, cluster, ann):
     team = "<img src=x> & #1"
     visit(page, "groups")
-    do(page, "Add a group", {"Name": team, "Upload rate": "50 MiB"})
+    do(page, "Add group", {"Name": team, "Upload rate": "50 MiB"})
     page.get_by_role("link", name=team).click()
     do(page, f"Add users: {team}", {"Users": "demo\n"})
     visit(page, "folders")
-    do(page, "Add a folder", {"Name": "inbox"})
+    do(page, "Add folder", {"Name": "inbox"})
     page.get_by_role("link", name="inbox").click()
-    do(page, "Grant to a group: inbox", {"Group": team, "Rights": "drop-box", "Seen at": "/in"})
-    do(page, "Grant to a group: inbox", {"Group": team, "Rights": "none", "Path in the folder": "closed"})
+    do(page, "Grant to group: inbox", {"Group": team, "Rights": "drop-box", "Mount path": "/in"})
+    do(page, "Grant to group: inbox", {"Group": team, "Rights": "none", "Path in folder": "closed"})
     do(page, f"Revoke: inbox/closed at /in for group {team}")
     expect(row(page, team)).to_have_text([re.compile("drop-box")])
     cluster.sftp("n2", f"put {__file__} /in/may.csv\n")
@@ -80,18 +80,18 @@ def test_a_folder_is_shared_with_a_group_and_taken_back(page, cluster, ann):
     check_that_partials_are_shown(page, cluster, ann)
 
     visit(page, "user?name=demo")
-    page.get_by_label("Only at this path").fill("/in/x")
+    page.get_by_label("Check a path").fill("/in/x")
     page.keyboard.press("Enter")
     expect(row(page, team)).to_have_text([re.compile("/in/xinboxwrite, mkdir"), re.compile(r"50\sMiB/s")])
     visit(page, f"group?name={quote(team)}")
-    do(page, "Take out: demo")
+    do(page, "Remove from group: demo")
     assert ann.ask("GET", "/api/v1/users/demo").json["groups"] == []
     do(page, f"Remove group: {team}", {f"Type {team} to confirm": team})
     visit(page, "folder?name=inbox")
     dialog = begin(page, "Remove folder: inbox", {"Type inbox to confirm": "inbox"})
     dialog.locator(".primary").click()
     expect(dialog.get_by_role("alert")).to_be_visible()
-    dialog.get_by_label("Also delete the files in it").check()
+    dialog.get_by_label("Also delete its files").check()
     dialog.locator(".primary").click()
     expect(page.locator("h1")).to_have_text("Shared folders")
     assert ann.ask("GET", "/api/v1/folders/inbox").status == 404
@@ -102,8 +102,8 @@ def test_a_change_sends_only_what_was_changed_or_emptied(page, ann):
     apply(ann, users={"edited": {"quota_bytes": 1537, "names": "*.csv", "max_files": 7, "read_only": True,
                                  "expires": "2099-01-01T23:59:59Z"}})
     visit(page, "user?name=edited")
-    dialog = begin(page, "Change: edited", {"Read only": False, "File names": "", "File limit": ""})
-    expect(dialog.get_by_label("Ends")).to_have_value("2099-01-02T05:29")
+    dialog = begin(page, "Edit: edited", {"Read-only": False, "File name patterns": "", "File limit": ""})
+    expect(dialog.get_by_label("Expires")).to_have_value("2099-01-02T05:29")
     expect(dialog.locator("code")).to_have_text("raftmft user set edited --read-write --max-files 0 --names none")
     with page.expect_response(lambda response: response.request.method == "PATCH") as sent:
         dialog.locator(".primary").click()
@@ -113,28 +113,28 @@ def test_a_change_sends_only_what_was_changed_or_emptied(page, ann):
 @ONE_NODE
 def test_a_document_is_applied_only_as_it_was_tried(page, ann):
     visit(page, "documents")
-    dialog = begin(page, "Apply a document", {"Document": "groups:"})
-    dialog.get_by_role("button", name="Show the changes").click()
-    expect(dialog.get_by_role("alert")).to_contain_text("not JSON")
+    dialog = begin(page, "Apply configuration", {"Document": "groups:"})
+    dialog.get_by_role("button", name="Preview changes").click()
+    expect(dialog.get_by_role("alert")).to_contain_text("not valid JSON")
     for name in ("tried", "applied"):
         dialog.get_by_label("Document").fill(json.dumps({"groups": {name: {"max_sessions": 3}}}))
-        expect(dialog.locator(".primary")).to_have_text("Show the changes")
+        expect(dialog.locator(".primary")).to_have_text("Preview changes")
         dialog.locator(".primary").click()
         expect(dialog.get_by_label("Changes")).to_contain_text(name)
         assert ann.ask("GET", f"/api/v1/groups/{name}").status == 404
     assert not faults(page)
-    dialog.get_by_role("button", name="Apply a document").click()
-    expect(dialog).to_contain_text("The document is applied.")
+    dialog.get_by_role("button", name="Apply configuration").click()
+    expect(dialog).to_contain_text("The configuration has been applied.")
     page.keyboard.press("Escape")
     with page.expect_download() as download:
-        page.get_by_role("link", name="Download the document").click()
+        page.get_by_role("link", name="Export configuration").click()
     assert json.loads(Path(download.value.path()).read_bytes())["groups"]["applied"] == {"max_sessions": 3}
 
-    dialog = begin(page, "Apply a document",
-                   {"Document": '{"groups": {}}', "Remove what its sections do not list": True})
+    dialog = begin(page, "Apply configuration",
+                   {"Document": '{"groups": {}}', "Remove items that are not listed": True})
     dialog.locator(".primary").click()
-    expect(dialog.get_by_role("button", name="Apply a document")).to_be_disabled()
-    expect(dialog.locator(".trial")).to_contain_text("Losses")
+    expect(dialog.get_by_role("button", name="Apply configuration")).to_be_disabled()
+    expect(dialog.locator(".trial")).to_contain_text("Destructive effects")
 
 
 @ONE_NODE
@@ -143,14 +143,14 @@ def test_a_directory_is_added_changed_and_tested(page, ann):
         closed.bind(("127.0.0.1", 0))
         url = f"ldaps://127.0.0.1:{closed.getsockname()[1]}"
         visit(page, "directories")
-        do(page, "Add a directory", {"Name": "corp", "Servers": url, "Search base": "dc=example",
+        do(page, "Add directory", {"Name": "corp", "Servers": url, "Search base": "dc=example",
                                      "Bind DN": "cn=reader,dc=example", "Bind password": "sesame"})
         page.get_by_role("link", name="corp").click()
-        do(page, "Change: corp", {"New accounts": "max_files=5"})
-        expect(page.get_by_label("New accounts")).to_have_text("max_files=5")
+        do(page, "Edit: corp", {"Account template": "max_files=5"})
+        expect(page.get_by_label("Account template")).to_have_text("max_files=5")
         assert ann.ask("GET", "/api/v1/directories/corp").json["has_bind_password"] and not faults(page)
         begin(page, "Test: corp").locator(".primary").click()
-        expect(page.get_by_label("Outcome")).to_contain_text(re.compile(f"{url}: (?!ok)"))
+        expect(page.get_by_label("Result")).to_contain_text(re.compile(f"{url}: (?!ok)"))
 
 
 @ONE_NODE
@@ -173,7 +173,7 @@ def test_a_manager_has_its_users_and_nothing_else(stranger, cluster, ann):
     meg.sit_down(page)
     page.goto("/#/audit")
     expect(page.get_by_role("navigation").get_by_role("link")).to_have_text(["Sessions", "Users", "Groups"])
-    do(page, "Add a user", {"Name": "supplier", "Quota": "1 GiB"})
+    do(page, "Add user", {"Name": "supplier", "Quota": "1 GiB"})
     expect(row(page, "")).to_have_text([re.compile("supplier.*hers")])
     visit(page, "user?name=supplier")
     expect(page.get_by_role("main").get_by_role("link")).to_have_text(["hers", "Sessions"])
@@ -197,9 +197,9 @@ def test_the_status_ends_for_one_who_becomes_a_manager(stranger, cluster):
     person.sit_down(page)
     visit(page, "users")
     expect(page.locator("#verdict")).not_to_be_empty()
-    expect(page.get_by_role("button", name="Add a user")).to_have_count(0)
+    expect(page.get_by_role("button", name="Add user")).to_have_count(0)
     with person.asking("GET", "/panel/events") as events:
         cluster.run("admin", "set-role", person.name, "manager")
         assert not any(b'"role":"manager"' in line for line in events)
-    expect(page.get_by_role("button", name="Add a user")).to_be_visible()
+    expect(page.get_by_role("button", name="Add user")).to_be_visible()
     expect(page.locator("#verdict")).to_be_empty()

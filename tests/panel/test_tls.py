@@ -1,4 +1,4 @@
-"""The panel and an identity provider as a site has them: both by HTTPS, with certificates of its own authority."""
+"""The panel and an identity provider both use HTTPS, with certificates from a private CA."""
 
 import ssl
 
@@ -40,6 +40,7 @@ def test_only_a_provider_of_a_known_authority_is_believed_and_the_cookie_is_secu
                 page.get_by_role("button", name="Use single sign-on").click()
                 if authority is site:
                     page.get_by_role("link", name="Continue").click()
-                expect(page.get_by_text("All is well" if authority is site else "CERTIFICATE_VERIFY")).to_be_visible()
+                wanted = "The cluster is healthy" if authority is site else "CERTIFICATE_VERIFY"
+                expect(page.get_by_text(wanted)).to_be_visible()
         (cookie,) = context.cookies()
         assert cookie["name"].startswith("__Host-") and cookie["secure"] and cookie["httpOnly"]

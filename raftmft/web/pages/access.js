@@ -1,4 +1,4 @@
-// Who may use the panel and the API.
+// The Administrators and API tokens pages.
 
 import { useAnswer } from "../api.js";
 import { html, Panel, useContext } from "../preact.js";
@@ -7,7 +7,7 @@ import { badge, buttons, code, facts, List, Loaded, when, word } from "../widget
 
 export function Admins() {
   const { me } = useContext(Panel);
-  // Nobody locks themselves out here by a slip; the commands can.
+  // Your own row has no actions, so that you cannot lock yourself out by accident. The commands still allow it.
   const actions = (_, one) => (one.name === me.name ? T.you : buttons([
     one.enabled && { password: "adminReset", invitation: "adminInvite", nothing: "adminInvite" }[one.signs_in_by],
     one.signs_in_by !== "oidc" && "adminRole", one.enabled ? "adminDisable" : "adminEnable", "adminRemove",

@@ -1,4 +1,4 @@
-// Who did what. A search goes back through the log in steps, and shows what it has found so far.
+// The Audit log page. A search reads the log backward in steps and shows its results as they arrive.
 
 import { ask, queryText, useLoaded } from "../api.js";
 import { offset, quoted, size } from "../format.js";

@@ -1,16 +1,15 @@
-// The cluster as this node sees it now, and what to do about it.
+// The Cluster and Member pages: the live status as this node sees it, and advice for each problem.
 
 import { useAnswer } from "../api.js";
 import { Charts } from "../charts.js";
 import { number, size, time } from "../format.js";
 import { html, Panel, useContext } from "../preact.js";
-import { T } from "../texts.js";
-import { badge, buttons, command, facts, link, Loaded, Table, text, trouble, when, word } from "../widgets.js";
+import { sentence, T } from "../texts.js";
+import { badge, buttons, command, errorNotice, facts, link, Loaded, Table, text, when, word } from "../widgets.js";
 
-/** A certificate renews 30 days before its end. */
+/** Certificates are renewed 30 days before they expire, so one that expires within this time is overdue. */
 const LATE_MS = 21 * 86_400_000;
 const isOut = (member) => ["draining", "leaving"].includes(member.mode);
-const sentence = (line) => `${line[0].toUpperCase()}${line.slice(1)}.`;
 const membersOf = (live) => live.status.members.map((member) => ({ ...member, ...live.members[member.name] }));
 
 export function Cluster() {
@@ -74,7 +73,7 @@ export function Member({ query: { name = "" } }) {
   const { live } = useContext(Panel);
   const show = ({ members }) => {
     const member = members.find((one) => one.name === name);
-    if (!member) return trouble(T.noSuchMember);
+    if (!member) return errorNotice(T.noSuchMember);
     const { id, mode, weight, zone, host, version, feature_level } = member;
     return html`
       <h2>${text(name)}</h2>

@@ -1,4 +1,4 @@
-// LDAP and Active Directory servers that vouch for users.
+// The pages for LDAP and Active Directory servers that authenticate users.
 
 import { useAnswer } from "../api.js";
 import { quoted } from "../format.js";

@@ -1,4 +1,4 @@
-// Names, and where their content lies. The panel never shows content.
+// The Files, Active uploads and Storage health pages. They show metadata and chunk locations, never file content.
 
 import { useAnswer, useLoaded } from "../api.js";
 import { quoted, size } from "../format.js";
@@ -11,7 +11,7 @@ import {
 import { used } from "./terms.js";
 
 const names = (all) => all.join(", ");
-/** Where a user's name would stand, a shared folder's has a colon before it. */
+/** A path starts with a user name, or with a colon and the name of a shared folder. */
 const isFolder = (owner) => owner?.startsWith(":");
 
 function trail(path) {
@@ -43,7 +43,7 @@ export function Files({ query }) {
     <${Partials} path=${path} after=${query.partial} />`;
 }
 
-/** Shown only if there are any. */
+/** Renders nothing if there are no partial uploads. */
 function Partials({ path, after }) {
   const state = useAnswer("/partials", { path, after, limit: PAGE_ROWS + 1 });
   const rows = state.value?.partials ?? [];

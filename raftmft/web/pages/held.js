@@ -1,4 +1,4 @@
-// Files that are held back for inspection.
+// The Pending files page: uploads that are awaiting inspection.
 
 import { html } from "../preact.js";
 import { T } from "../texts.js";

@@ -1,4 +1,4 @@
-// How long files stay, what is held, and what can be restored.
+// The Retention page: policies, versions and trash, legal holds, keepers and their requests.
 
 import { quoted, size } from "../format.js";
 import { html } from "../preact.js";
@@ -28,7 +28,8 @@ export const Retention = ({ query: { path, after } }) => html`
   }} />
   <h2>${T.kept}</h2>
   <${Filter}><${Input} name="path" label=${T.findKept} value=${path} /><//>
-  ${path && [kept("trash", T.labels.trash_s, { path, after }, "version"), kept("versions", T.labels.versions, { path })]}
+  ${path && [kept("trash", T.labels.trash_s, { path, after }, "version"),
+    kept("versions", T.labels.versions, { path })]}
   <h2>${T.labels.holds}</h2>
   <${List} path="/holds" of="holds" label=${T.labels.holds} words="hold list" columns=${{
     name: null, path: null, since, by: null, reason: null, actions: (_, row) => buttons(["holdRelease"], row, row.name),

@@ -1,4 +1,4 @@
-// Rules, and their events.
+// The Rules and Events pages.
 
 import { useAnswer } from "../api.js";
 import { quoted } from "../format.js";

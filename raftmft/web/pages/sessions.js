@@ -1,4 +1,4 @@
-// Who is connected, and who may not be.
+// The Sessions and Bans pages.
 
 import { html } from "../preact.js";
 import { T } from "../texts.js";

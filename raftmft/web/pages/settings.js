@@ -1,4 +1,4 @@
-// What is set once and seldom changed.
+// The Options, Apply and export, Host keys, Certificates and Backups pages.
 
 import { useAnswer } from "../api.js";
 import { html, Panel, useContext } from "../preact.js";
@@ -69,9 +69,9 @@ export const Backups = () => html`
   ${command("backup create")}
   <h2>${T.backups.onHost}</h2>
   <p>${T.backups.why}</p>
-  <${Table} label=${T.backups.onHost} columns=${{ what: null, command: code }} rows=${[
-    { what: T.backups.verify, command: "raftmft backup verify FILE" },
-    { what: T.backups.key, command: "raftmft key export --data-dir /var/lib/raftmft --passphrase-file - --out FILE" },
-    { what: T.backups.restore, command: "raftmft restore --help" },
+  <${Table} label=${T.backups.onHost} columns=${{ task: null, command: code }} rows=${[
+    { task: T.backups.verify, command: "raftmft backup verify FILE" },
+    { task: T.backups.key, command: "raftmft key export --data-dir /var/lib/raftmft --passphrase-file - --out FILE" },
+    { task: T.backups.restore, command: "raftmft restore --help" },
   ]} />
   ${buttons(["recover"])}`;

@@ -1,4 +1,4 @@
-// Groups, and the folders that people share.
+// The Groups and Shared folders pages.
 
 import { useAnswer } from "../api.js";
 import { quoted } from "../format.js";

@@ -1,13 +1,16 @@
-// The pages for somebody who is not signed in.
+// The sign-in and invitation pages.
 
 import { ask } from "../api.js";
 import { html, useEffect, useState } from "../preact.js";
 import { T } from "../texts.js";
-import { code, href, Input, text, trouble, valuesOf } from "../widgets.js";
+import { code, errorNotice, href, Input, text, valuesOf } from "../widgets.js";
 
 const codeInput = () => html`<${Input} name="code" required inputmode="numeric" autocomplete="one-time-code" />`;
 
-/** The last error, and what makes an event's handler of `work`. A second click would use up a code's only try. */
+/**
+ * Returns the last error, and a function that wraps `work` as an event handler. The handler ignores events while a
+ * request is in progress, because a one-time code can be used only once.
+ */
 function useAttempt() {
   const [{ error, isBusy }, setState] = useState({});
   return [error, (work) => (event) => {
@@ -18,17 +21,17 @@ function useAttempt() {
   }];
 }
 
-const door = (title, content) => html`
-  <main class="door"><img src="/static/icon.svg" alt="raftmft" /><h1>${text(title)}</h1>${content}</main>`;
+const card = (title, content) => html`
+  <main class="sign-in"><img src="/static/icon.svg" alt="raftmft" /><h1>${text(title)}</h1>${content}</main>`;
 
 export function SignIn({ me, refused, onIn }) {
   const [error, attempt] = useAttempt();
   const submit = attempt((form) => ask("POST", "/panel/sign-in", { body: valuesOf(form) }).then(onIn));
   const goToProvider = attempt(() => ask("POST", "/panel/oidc").then(({ url }) => location.assign(url)));
   const refusal = refused && T.refused[Object.hasOwn(T.refused, refused) ? refused : "invalid"];
-  return door(T.signInTo(me.cluster), html`
+  return card(T.signInTo(me.cluster), html`
     ${me.ended && html`<p role="status" class="notice">${T.signedOut}</p>`}
-    ${trouble(error ?? refusal ?? (!me.has_quorum && T.noQuorumToSignIn))}
+    ${errorNotice(error ?? refusal ?? (!me.has_quorum && T.noQuorumToSignIn))}
     ${me.has_provider && html`<p><button onClick=${goToProvider}>${T.atProvider}</button></p>`}
     <form onSubmit=${submit}>
       <${Input} name="name" required autofocus autocomplete="username" />
@@ -50,8 +53,8 @@ export function Invitation({ me, token = "", onIn }) {
     await onIn();
     location.replace(href("cluster"));
   });
-  if (!offer) return door(T.welcome(me.cluster), html`${trouble(error)}<a href=${href("cluster")}>${T.signIn}</a>`);
-  return door(T.welcome(me.cluster), html`
+  if (!offer) return card(T.welcome(me.cluster), html`${errorNotice(error)}<a href=${href("cluster")}>${T.signIn}</a>`);
+  return card(T.welcome(me.cluster), html`
     <form onSubmit=${submit}>
       <${Input} name="name" value=${offer.name} readonly autocomplete="username" />
       <${Input} name="password" type="password" required autocomplete="new-password" hint=${T.newPassword} />
@@ -60,7 +63,7 @@ export function Invitation({ me, token = "", onIn }) {
       <img class="qr" src=${offer.picture} alt=${T.qrCode} />
       <p id="seed">${code(offer.seed.match(/.{4}/g).join(" "))}</p>
       ${codeInput()}
-      ${trouble(error)}
+      ${errorNotice(error)}
       <button class="primary">${T.signIn}</button>
     </form>`);
 }

@@ -1,4 +1,4 @@
-// Limits and grants, as the pages of users, groups and folders all show them.
+// Limits and grants, shared by the pages for users, groups and folders.
 
 import { MANAGER } from "../actions.js";
 import { size } from "../format.js";
@@ -21,7 +21,7 @@ export function limit(key, value) {
   return key === "expires" ? when(value) : value;
 }
 
-/** Those that are set, for `facts`. */
+/** Returns the limits and settings that have a value, formatted for `facts`. */
 export const termsOf = (one) =>
   Object.fromEntries(TERMS.filter((key) => one[key]).map((key) => [key, limit(key, one[key])]));
 
@@ -31,7 +31,7 @@ export const groupLinks = (names) =>
 const FolderLink = ({ name }) => (useContext(Panel).role === MANAGER ? text(name) : link(name, "folder", { name }));
 export const folderLink = (name) => html`<${FolderLink} name=${name} />`;
 
-/** `rows` have the `folder`, and the `kind` and `name` of who holds the grant. `first`: the columns that differ. */
+/** Each row has the `folder` and the grantee's `kind` and `name`. `first` has the leading columns. */
 export const grantsTable = (rows, first) => html`
   <${PagedTable} by="grant" label=${T.labels.grants} rows=${rows} columns=${{
     ...first,

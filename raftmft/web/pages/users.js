@@ -1,4 +1,4 @@
-// Partners, and what they log in with.
+// The Users and User CAs pages: accounts, credentials, and effective rights and limits.
 
 import { MANAGER } from "../actions.js";
 import { useAnswer } from "../api.js";
@@ -72,7 +72,7 @@ function Effective({ name, at }) {
       path: null,
       folder: (folder) => (folder ? folderLink(folder) : T.home),
       rights: (rights) => rights.join(", ") || T.none,
-      rule: null,
+      granted_at: (_, { rule }) => rule,
       of: (_, { groups }) => (groups.length ? groupLinks(groups) : T.itself),
     }} />
     <h2>${T.limitsInForce}</h2>
