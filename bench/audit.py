@@ -21,12 +21,12 @@ from typing import Any
 
 from blake3 import blake3
 
+from raftmft.core.audit.commands import AuditPack
 from raftmft.core.audit.formats import json_line
 from raftmft.core.audit.log import AuditLog, AuditWriter
 from raftmft.core.audit.packs import fitting
 from raftmft.core.audit.proofs import draft, prove
 from raftmft.core.audit.query import AuditQuery
-from raftmft.core.evidence_commands import AuditPack
 from raftmft.core.manifest import Manifest
 from raftmft.core.options import KEEP_RECORDS_KEY, OPTIONS
 from raftmft.node.audit.access import who_did

@@ -9,12 +9,11 @@ machine; `install` turns a whole process into that version, before all else of r
 from __future__ import annotations
 
 import sys
-from dataclasses import dataclass
 from typing import Any
 
 from raftmft.core import commands as c
 from raftmft.core import features
-from raftmft.core.command import Command, Path
+from raftmft.core.command import Command, Path, command
 from raftmft.core.features import LEVELS, Features, Level
 from raftmft.core.machine import state_machine
 from raftmft.core.machine.state_machine import Machine
@@ -24,7 +23,7 @@ VERSION = "99.0"
 NUMBER = 999
 
 
-@dataclass(frozen=True, slots=True)
+@command(NUMBER, NEXT)
 class MarkedMkdir(Command):
     """Mkdir, and a row in `marks`. Value: {}."""
 
@@ -35,7 +34,7 @@ class MarkedMkdir(Command):
 
 
 FEATURES = Features((*LEVELS, Level(
-    NEXT, "marks", (MarkedMkdir,),
+    NEXT, "marks",
     ("CREATE TABLE marks (idx INTEGER PRIMARY KEY, text TEXT NOT NULL)",
      "ALTER TABLE members ADD COLUMN site TEXT NOT NULL DEFAULT 'here'"), {"marks": "idx"})))
 

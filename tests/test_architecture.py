@@ -168,12 +168,19 @@ def test_modules_import_each_other_in_no_circle() -> None:
 
 
 def test_folders_import_each_other_in_no_circle() -> None:
+    """A core domain's commands.py and tables.py import only base modules, so that any folder may import them."""
+    base = {"raftmft.core.command", "raftmft.core.layout", "raftmft.core.manifest"}
+    imported = graph()
+    declarations = {module for module in imported if re.fullmatch(r"raftmft\.core\..+\.(commands|tables)", module)}
+    assert not {module: imported[module] - base for module in declarations if imported[module] - base}
+
     def folder(module: str) -> str:
         path = ROOT.parent / module.replace(".", "/")
-        return module if path.is_dir() or module.count(".") < 3 else module.rpartition(".")[0]
+        is_separate = path.is_dir() or module.count(".") < 3 or module in declarations
+        return module if is_separate else module.rpartition(".")[0]
 
     folders: dict[str, set[str]] = {}
-    for module, below in graph().items():
+    for module, below in imported.items():
         folders.setdefault(folder(module), set()).update({folder(name) for name in below} - {folder(module)})
     TopologicalSorter(folders).prepare()
 

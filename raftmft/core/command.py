@@ -1,8 +1,16 @@
-"""What all commands (commands.py) are made of: identity, envelope, and the values that several of them carry."""
+"""The building blocks of commands: the `command` decorator, the envelope, and values that several commands carry.
+
+Paths are tuples of name bytes below the session's home, and () is the home itself. Times are integer milliseconds since
+the epoch. The leader stamps them on the log entry, outside the command. The atime and mtime that a client gives are
+integer seconds. The id of a `session`, `upload` or `open` is the Raft index at which it began. The docstring of each
+command describes the value of its outcome.
+"""
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from typing import Any, ClassVar, TypeVar, dataclass_transform
 
 Path = tuple[bytes, ...]
 FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH = 1, 2, 3, 4, 5, 6, 7
@@ -19,9 +27,41 @@ class CommandId:
 
 
 class Command:
-    """Base of all commands."""
+    """The base class of all commands. The `command` decorator sets the class attributes."""
 
     __slots__ = ()
+    wire_number: ClassVar[int]
+    feature_level: ClassVar[int] = FIRST
+
+
+_C = TypeVar("_C", bound=Command)
+Handler = Callable[[Any], dict[str, Any]]
+"""Applies one command and returns the value of its outcome, or raises Refuse."""
+Handlers = dict[type[Command], Handler]
+
+
+@dataclass_transform(frozen_default=True, field_specifiers=(field,))
+def command(wire_number: int, feature_level: int) -> Callable[[type[_C]], type[_C]]:
+    """Declares a command, as a frozen dataclass with slots.
+
+    `wire_number` identifies the command in the log and in peer messages. It is never changed or reused, and a command
+    with different fields needs a new number. The command is refused while the cluster is below `feature_level`.
+    """
+    def declare(cls: type[_C]) -> type[_C]:
+        declared = dataclass(frozen=True, slots=True)(cls)
+        declared.wire_number, declared.feature_level = wire_number, feature_level
+        return declared
+    return declare
+
+
+def by_wire_number(candidates: Iterable[object]) -> dict[int, type[Command]]:
+    """Returns the command classes among `candidates` by their numbers. Raises TypeError if two share a number."""
+    found: dict[int, type[Command]] = {}
+    for cls in candidates:
+        if isinstance(cls, type) and issubclass(cls, Command) and cls is not Command:
+            if (other := found.setdefault(cls.wire_number, cls)) is not cls:
+                raise TypeError(f"{other.__name__} and {cls.__name__} both have the wire number {cls.wire_number}")
+    return dict(sorted(found.items()))
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,3 +98,18 @@ class Attrs:
     gid: int | None = None
     atime: int | None = None
     mtime: int | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Verdict:
+    """The versions of the rules that accepted; or the `rule` that objects, or whose inspector did not say."""
+
+    passed: tuple[int, ...] = ()
+    rule: str = ""
+    reason: str = ""
+    is_doubt: bool = False
+
+    @property
+    def text(self) -> str:
+        """For operators."""
+        return f"{self.rule}: {self.reason}"

@@ -9,7 +9,8 @@ Below its level a command is turned away by all alike, and leaves no trace in th
 
 A program that knows less than the level in force takes no part: it stops before it applies what it does not know.
 
-To add a level, append it to LEVELS. A command whose fields change is another command, with a number of its own; of a
+To add a level, append it to LEVELS. Its commands and tables are declared in the domains (commands.py and tables.py).
+A command whose fields change is another command, with a number of its own; of a
 rule that changes, `apply` has both forms, and asks `settings.level`. Levels are never taken away: a log that is
 replayed from its begin passes through all of them.
 """
@@ -19,16 +20,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
-from raftmft.core import (
-    arrival_commands,
-    evidence_commands,
-    retention_commands,
-    rule_commands,
-    safety_commands,
-    screening_commands,
-)
-from raftmft.core.admin_commands import ADMIN_COMMANDS
-from raftmft.core.cluster_commands import MemberReturn, MemberZone
+from raftmft.core.audit import tables as audit
 from raftmft.core.command import FIFTH as FIFTH
 from raftmft.core.command import FIRST as FIRST
 from raftmft.core.command import FOURTH as FOURTH
@@ -37,7 +29,13 @@ from raftmft.core.command import SEVENTH as SEVENTH
 from raftmft.core.command import SIXTH as SIXTH
 from raftmft.core.command import THIRD as THIRD
 from raftmft.core.command import Command
-from raftmft.core.tenant_commands import LAYOUT, TABLES, TENANT_COMMANDS
+from raftmft.core.fs import tables as fs
+from raftmft.core.identity import tables as identity
+from raftmft.core.inspection import tables as inspection
+from raftmft.core.machine import tables as machine
+from raftmft.core.members import tables as members
+from raftmft.core.retention import tables as retention
+from raftmft.core.rules import tables as rules
 
 LEVEL = "feature_level"
 """The key in the table `settings` of the feature level in force."""
@@ -45,15 +43,12 @@ LEVEL = "feature_level"
 
 @dataclass(frozen=True, slots=True)
 class Level:
-    """`brings`: one line for people. `changes`: SQL that the entry which raises the level runs, in its transaction and
-    so at the same index on every member; each statement must be quick whatever the state holds (a new table; a column
-    with a default, where all INSERTs name their columns). `tables`: those that it adds, with the order of their rows in
-    the digest.
+    """A feature level. `brings` is a one-line description. `changes` is the SQL that the entry which raises the level
+    runs in its transaction. `tables` maps the tables that it adds, in digest order, to the order of their rows.
     """
 
     number: int
     brings: str
-    commands: tuple[type[Command], ...] = ()
     changes: tuple[str, ...] = ()
     tables: Mapping[str, str] = field(default_factory=dict)
 
@@ -63,9 +58,8 @@ class Features:
 
     def __init__(self, levels: Sequence[Level]) -> None:
         assert [level.number for level in levels] == list(range(FIRST, FIRST + len(levels))), "levels have no gaps"
-        assert not levels[0].commands and not levels[0].changes, "all begin with the first level, without being raised"
+        assert not levels[0].changes, "all begin with the first level, without being raised"
         self._levels = tuple(levels)
-        self._level_of = {command: level.number for level in levels for command in level.commands}
 
     @property
     def newest(self) -> int:
@@ -74,63 +68,38 @@ class Features:
 
     def level_of(self, command: type[Command]) -> int:
         """From which level on a command may be used."""
-        return self._level_of.get(command, FIRST)
+        return command.feature_level
 
     def between(self, low: int, high: int) -> tuple[Level, ...]:
         """The levels above `low` up to `high`."""
         return tuple(level for level in self._levels if low < level.number <= high)
 
     def tables(self, level: int) -> dict[str, str]:
-        """The tables that levels up to `level` added -> order of their rows in the digest."""
-        return {name: order for step in self.between(FIRST, level) for name, order in step.tables.items()}
+        """Maps all tables of a state at `level`, in digest order, to the order of their rows."""
+        return {name: order for step in (INITIAL, *self.between(FIRST, level)) for name, order in step.tables.items()}
 
 
+def _collect(number: int, brings: str) -> Level:
+    """Returns a level with the layouts that the domains declare for it."""
+    domains = (machine, members, identity, fs, audit, retention, rules, inspection)
+    layouts = [domain.LAYOUTS[number] for domain in domains if number in domain.LAYOUTS]
+    changes = tuple(statement for layout in layouts for statement in layout.statements)
+    tables = sorted((table for layout in layouts for table in layout.tables),
+                    key=lambda table: (table.position, table.name))
+    return Level(number, brings, changes, {table.name: table.order_by for table in tables})
+
+
+INITIAL = _collect(FIRST, "the tables of a new state")
+"""A new state is created with this layout. The first level is never raised, so it has no changes in LEVELS."""
 LEVELS: tuple[Level, ...] = (
     Level(FIRST, "all that the first release has"),
-    Level(SECOND, "the option session.keepalive_s; exclusive create holds the name; zones; damaged members come back; "
-                  "content is encrypted on disks",
-          (MemberZone, MemberReturn), (
-              "CREATE INDEX uploads_by_name ON uploads (parent, name) WHERE file = 0",
-              "ALTER TABLE members ADD COLUMN zone TEXT",  # NULL: nobody said anything of it yet
-              "INSERT INTO settings SELECT 'default.content.encryption', 'on' "
-              "WHERE NOT EXISTS (SELECT 1 FROM inodes WHERE version > 0)",
-          )),
-    Level(THIRD, "administrators sign in to the control panel", tuple(ADMIN_COMMANDS.values()), (
-        """CREATE TABLE admins (
-            name TEXT PRIMARY KEY, role TEXT NOT NULL, credential INTEGER NOT NULL, subject TEXT NOT NULL,
-            enabled INTEGER NOT NULL DEFAULT 1, password_hash TEXT NOT NULL DEFAULT '',
-            sealed BLOB NOT NULL DEFAULT x'', step INTEGER NOT NULL DEFAULT 0, busy_ms INTEGER NOT NULL DEFAULT 0,
-            invitation TEXT, invited_until_ms INTEGER NOT NULL DEFAULT 0, seen_ms INTEGER NOT NULL DEFAULT 0)
-            WITHOUT ROWID""",
-        """CREATE TABLE sign_ins (
-            ticket TEXT PRIMARY KEY, name TEXT NOT NULL, since_ms INTEGER NOT NULL, used_ms INTEGER NOT NULL,
-            until_ms INTEGER NOT NULL) WITHOUT ROWID""",
-        """CREATE TABLE provider (
-            since INTEGER PRIMARY KEY, issuer TEXT NOT NULL, client_id TEXT NOT NULL, sealed_secret BLOB NOT NULL,
-            scope TEXT NOT NULL, claim TEXT NOT NULL, grants TEXT NOT NULL)""",
-    ), {"admins": "name", "sign_ins": "ticket", "provider": "since"}),
-    Level(FOURTH, "groups, shared folders, directories, limits, bans for guessing", tuple(TENANT_COMMANDS.values()),
-          LAYOUT, TABLES),
-    Level(FIFTH, "rules and events, inspection of uploads, retention, evidence", (
-        *retention_commands.RETENTION_COMMANDS.values(),
-        *evidence_commands.EVIDENCE_COMMANDS.values(),
-        *rule_commands.RULE_COMMANDS.values(),
-        *screening_commands.SCREENING_COMMANDS.values(),
-    ), (
-        *retention_commands.LAYOUT,
-        *evidence_commands.LAYOUT,
-        *rule_commands.LAYOUT,
-        *screening_commands.LAYOUT,
-    ), {
-        **retention_commands.TABLES,
-        **evidence_commands.TABLES,
-        **rule_commands.TABLES,
-        **screening_commands.TABLES,
-    }),
-    Level(SIXTH, "temporary names, complete downloads, events in order, results of actions",
-          tuple(arrival_commands.ARRIVAL_COMMANDS.values()), arrival_commands.LAYOUT, arrival_commands.TABLES),
-    Level(SEVENTH, "safer trash and expiry, large changes in steps, per-user subdirectories, directory limits",
-          tuple(safety_commands.SAFETY_COMMANDS.values()), safety_commands.LAYOUT, safety_commands.TABLES),
+    _collect(SECOND, "the option session.keepalive_s; exclusive create holds the name; zones; "
+                     "damaged members come back; content is encrypted on disks"),
+    _collect(THIRD, "administrators sign in to the control panel"),
+    _collect(FOURTH, "groups, shared folders, directories, limits, bans for guessing"),
+    _collect(FIFTH, "rules and events, inspection of uploads, retention, evidence"),
+    _collect(SIXTH, "temporary names, complete downloads, events in order, results of actions"),
+    _collect(SEVENTH, "safer trash and expiry, large changes in steps, per-user subdirectories, directory limits"),
 )
 CURRENT = Features(LEVELS)
 """What this program knows."""

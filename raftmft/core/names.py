@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from raftmft.core.commands import Path
+from raftmft.core.command import Path
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse
 from raftmft.text.display import one_line

@@ -13,7 +13,6 @@ from dataclasses import dataclass
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.commands import ConfigSet
 from raftmft.core.features import FIFTH, FIRST, FOURTH, SECOND, SEVENTH, SIXTH, THIRD
 from raftmft.core.identity.credentials.host_keys import (
     ALGORITHMS_KEY,
@@ -23,6 +22,7 @@ from raftmft.core.identity.credentials.host_keys import (
     check_users,
     listed,
 )
+from raftmft.core.machine.commands import ConfigSet
 from raftmft.core.outcome import Code
 from raftmft.core.settings import MAX_REPLICAS, Settings
 from raftmft.core.state import Refuse, State

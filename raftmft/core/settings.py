@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TypeVar
 
-from raftmft.core.commands import Bootstrap
 from raftmft.core.features import FIRST, LEVEL
+from raftmft.core.members.commands import Bootstrap
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse, State
 

@@ -46,11 +46,10 @@ from raftmft.cluster.replicator import Replicator
 from raftmft.coordination.swim import Load
 from raftmft.core.commands import ConfigSet
 from raftmft.core.features import SECOND
+from raftmft.core.identity.commands import Arrange, PlanStep
 from raftmft.core.machine.state_machine import Entry
 from raftmft.core.options import REPAIR_KEY, SCRUB_KEY
 from raftmft.core.outcome import Outcome
-from raftmft.core.safety_commands import PlanStep
-from raftmft.core.tenant_commands import Arrange
 from raftmft.errors import ConfigError, MemberRemoved, PromisesLost, RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.admin.tls import AdminTls

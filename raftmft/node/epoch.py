@@ -25,9 +25,9 @@ from raftmft import __version__, traces
 from raftmft.core import features
 from raftmft.core.commands import Command, Envelope, ExpireMember, Login, MemberBoot
 from raftmft.core.features import FIRST
+from raftmft.core.identity.credentials.commands import TotpTry
 from raftmft.core.machine.state_machine import Entry
 from raftmft.core.outcome import Code, Outcome, Rejection
-from raftmft.core.totp_commands import TotpTry
 from raftmft.errors import NotApplied, OutcomeUnknown
 from raftmft.logs.lines import fields
 from raftmft.node import meters, oplog

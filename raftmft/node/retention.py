@@ -11,13 +11,13 @@ from contextlib import closing
 
 import trio
 
+from raftmft.core.identity.commands import PlanStep
 from raftmft.core.machine.database import open_reader
 from raftmft.core.machine.state_machine import Entry
 from raftmft.core.outcome import Outcome
 from raftmft.core.retention import eviction
+from raftmft.core.retention.commands import HoldAdd, HoldRelease, RetentionSet, RetentionStep, RetentionTick, TrashEvict
 from raftmft.core.retention.expiry import FILES_AT_ONCE
-from raftmft.core.retention_commands import HoldAdd, HoldRelease, RetentionSet, RetentionStep, RetentionTick
-from raftmft.core.safety_commands import PlanStep, TrashEvict
 from raftmft.errors import RaftmftError
 from raftmft.node.epoch import Epoch
 from raftmft.node.state import ReplicatedState

@@ -20,10 +20,10 @@ from typing import Any
 
 import msgpack
 
+from raftmft.core.command import Verdict
 from raftmft.core.commands import COMMANDS, Attrs, Command, CommandId, Envelope, MemberSpec
 from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Code, Outcome, Rejection
-from raftmft.core.screening_commands import Verdict
 from raftmft.wire.frames import FrameError, unpack
 
 VERSION = 1

@@ -8,15 +8,16 @@ from collections.abc import Callable
 from typing import Any
 
 from raftmft.core import commands as c
-from raftmft.core.arrival_commands import EventAction
+from raftmft.core.audit.commands import AuditPack
 from raftmft.core.audit.proofs import draft
-from raftmft.core.evidence_commands import AuditPack
+from raftmft.core.command import Verdict
+from raftmft.core.inspection.commands import HeldDecide, ScreenedPublish
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.manifest import Manifest
-from raftmft.core.retention_commands import FileRestore, RetentionSet
-from raftmft.core.rule_commands import EventRetry, EventStep, RuleSet
+from raftmft.core.retention.commands import FileRestore, RetentionSet
+from raftmft.core.rules.actions.commands import EventAction
+from raftmft.core.rules.commands import EventRetry, EventStep, RuleSet
 from raftmft.core.rules.registry import READ_HERE
-from raftmft.core.screening_commands import HeldDecide, ScreenedPublish, Verdict
 
 USERS = ("plain", "kept", "ruled", "scanned")
 Step = Callable[[], object]

@@ -4,11 +4,11 @@ from machine_world import path
 from tenant_world import Tenants
 
 from raftmft.core import commands as c
-from raftmft.core import retention_commands as r
+from raftmft.core.retention import commands as r
 from raftmft.core.retention import eviction
+from raftmft.core.retention.commands import TrashEvict
 from raftmft.core.retention.enforcement.policies import MAX_GAP_MS
 from raftmft.core.retention.expiry import FILES_AT_ONCE
-from raftmft.core.safety_commands import TrashEvict
 
 ONE, TWO = "admin token one", "admin token two"
 HOUR = 3600

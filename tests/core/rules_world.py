@@ -6,10 +6,10 @@ from machine_world import content, path
 from retention_world import Keeps
 
 from raftmft.core import commands as c
-from raftmft.core.arrival_commands import EventAction
-from raftmft.core.rule_commands import RuleSet
+from raftmft.core.command import Verdict
+from raftmft.core.rules.actions.commands import EventAction
+from raftmft.core.rules.commands import RuleSet
 from raftmft.core.rules.registry import READ_HERE
-from raftmft.core.screening_commands import Verdict
 
 
 class Ruled(Keeps):

@@ -3,7 +3,7 @@
 from machine_world import World
 
 from raftmft.core.identity.access.fields import Change, encode
-from raftmft.core.tenant_commands import Arrange
+from raftmft.core.identity.commands import Arrange
 
 
 def change(words, actor="", **fields):

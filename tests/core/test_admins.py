@@ -3,7 +3,7 @@
 import pytest
 from machine_world import HOUR_MS, World
 
-from raftmft.core import admin_commands as c
+from raftmft.core.identity.admins import commands as c
 from raftmft.core.identity.admins.sign_ins import MAX_SIGN_INS
 from raftmft.core.identity.credentials.totp import MAX_TRIES, STEP_MS
 from raftmft.core.outcome import Code

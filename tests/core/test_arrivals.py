@@ -4,14 +4,15 @@ import pytest
 from machine_world import content, path
 
 from raftmft.core import commands as c
-from raftmft.core.arrival_commands import OpenChecksum, TombstonesExpire
+from raftmft.core.command import Verdict
 from raftmft.core.fs.content_registry import all_contents
 from raftmft.core.fs.fresh_uploads import FRESH_MS
+from raftmft.core.inspection.commands import ScreenedPublish, ScreenedRename
 from raftmft.core.outcome import Code
-from raftmft.core.retention_commands import HoldAdd
+from raftmft.core.retention.commands import HoldAdd
+from raftmft.core.rules.actions.commands import OpenChecksum, TombstonesExpire
 from raftmft.core.rules.actions.tombstones import GRACE_MS, SHORT_GRACE_MS
 from raftmft.core.rules.uploads import PROVISIONAL_MS
-from raftmft.core.screening_commands import ScreenedPublish, ScreenedRename, Verdict
 
 UUID = "0f8fad5b-d9cb-469f-a165-70867728950e"
 TEMPORARY = ("a.csv.filepart", "a.csv.1a2b3c4d.partial", ".in.a.csv", f"a.csv-restic-temp-{'0' * 32}", f"a.csv-{UUID}",

@@ -8,11 +8,11 @@ import pytest
 
 from raftmft.core import commands as c
 from raftmft.core.audit import packs
+from raftmft.core.audit.commands import AuditPack
 from raftmft.core.audit.log import FIELDS, AuditLog, ChainBroken, line_of
 from raftmft.core.audit.merkle import climb, leaf_of, salt_of
 from raftmft.core.audit.proofs import draft, prove
 from raftmft.core.audit.query import AuditQuery
-from raftmft.core.evidence_commands import AuditPack
 from raftmft.core.fs.content_registry import all_contents
 from raftmft.core.machine import database
 from raftmft.core.manifest import Manifest

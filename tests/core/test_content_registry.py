@@ -7,7 +7,7 @@ from machine_world import World, content
 
 from raftmft.core.features import LEVELS, SEVENTH
 from raftmft.core.fs import content_registry
-from raftmft.core.safety_commands import FIRST_SYNTHETIC_VERSION
+from raftmft.core.retention.tables import FIRST_SYNTHETIC_VERSION
 from raftmft.node.chunks.health import content_totals
 from tests.core.reference_world import Scenes, referenced, tables_with_manifests
 

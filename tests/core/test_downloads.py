@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 from machine_world import path
 
 from raftmft.core import commands as c
-from raftmft.core.arrival_commands import ReadReport
+from raftmft.core.fs.commands import ReadReport
 from raftmft.core.fs.downloads import CHECKSUM, CLOSED, FAILED, KEEP_MS, LOST, STALLED
 from raftmft.core.fs.ranges import MAX_RANGES, Ranges
 from raftmft.core.outcome import Code

@@ -4,11 +4,11 @@ import pytest
 from machine_world import content, path
 
 from raftmft.core import commands as c
-from raftmft.core.arrival_commands import EventProgress
+from raftmft.core.command import Verdict
 from raftmft.core.fs.content_registry import all_contents
+from raftmft.core.inspection.commands import HeldVerdict, ScreenedPublish
 from raftmft.core.outcome import Code
-from raftmft.core.rule_commands import EventRetry, EventStep
-from raftmft.core.screening_commands import HeldVerdict, ScreenedPublish, Verdict
+from raftmft.core.rules.commands import EventProgress, EventRetry, EventStep
 
 HOUR_MS = 3_600_000
 

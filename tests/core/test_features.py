@@ -99,7 +99,7 @@ def test_nobody_raises_the_level_of_a_cluster_that_is_not_made(tmp_path: Path) -
 
 
 def test_levels_have_no_gap_and_the_first_brings_nothing() -> None:
-    for wrong in ([Level(2, "x")], [Level(1, "x"), Level(3, "y")], [Level(1, "x", (c.NoOp,))]):
+    for wrong in ([Level(2, "x")], [Level(1, "x"), Level(3, "y")], [Level(1, "x", ("CREATE TABLE x (x)",))]):
         with pytest.raises(AssertionError):
             Features(wrong)
 
@@ -221,7 +221,7 @@ def test_at_one_level_two_versions_have_the_same_state(
         author = BusyAuthor(world, level)
         for step in steps:
             author.step(*step)
-        later = Level(NEXT + 1, "later", (), ("CREATE TABLE later (x)",))
+        later = Level(NEXT + 1, "later", ("CREATE TABLE later (x)",))
         known = Features((*LEVELS, *FEATURES.between(BEFORE, NEXT), later))
         newer = Machine(f"{name}/newer", encode_outcome=encode_outcome, decode_outcome=decode_outcome, known=known)
         teach(newer)

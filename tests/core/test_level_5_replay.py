@@ -13,7 +13,8 @@ from test_rules_together import MOVES, Play, set_rule
 
 from raftmft.core import commands as c
 from raftmft.core.features import FIFTH
-from raftmft.core.rule_commands import EventFile, EventStep
+from raftmft.core.rules.actions.commands import EventFile
+from raftmft.core.rules.commands import EventStep
 from raftmft.wire.commands import encode_envelope
 from tests.e2e.released import RELEASED_0_2, is_in_history, unpack
 from tests.tiers import scaled

@@ -10,9 +10,9 @@ from raftmft.core import commands as c
 from raftmft.core.identity import brute_force
 from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.identity.access.hours import parse_hours
+from raftmft.core.identity.commands import Arrange, Guessed, PasswordChange, Stage
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse
-from raftmft.core.tenant_commands import Arrange, Guessed, PasswordChange, Stage
 
 HERE, THERE = "192.0.2.1:5000", "198.51.100.1:5000"
 

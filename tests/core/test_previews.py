@@ -9,10 +9,11 @@ from machine_world import content, key_line
 from retention_world import HOUR, Keeps
 
 from raftmft.core import commands as c
-from raftmft.core import retention_commands as r
-from raftmft.core.rule_commands import RuleSet
+from raftmft.core.command import Verdict
+from raftmft.core.inspection.commands import ScreenedPublish
+from raftmft.core.retention import commands as r
+from raftmft.core.rules.commands import RuleSet
 from raftmft.core.rules.registry import READ_HERE
-from raftmft.core.screening_commands import ScreenedPublish, Verdict
 from raftmft.node.admin.api import V1, Caller
 from raftmft.node.admin.impact import ImpactApi
 from raftmft.node.admin.sharing import SharingApi

@@ -7,12 +7,13 @@ from rules_world import Ruled
 from tenant_world import change
 
 from raftmft.core import commands as c
-from raftmft.core import retention_commands as rc
+from raftmft.core.command import Verdict
 from raftmft.core.features import SIXTH
+from raftmft.core.inspection.commands import HeldDecide, HeldVerdict, ScreenedPublish
 from raftmft.core.outcome import Code
+from raftmft.core.retention import commands as rc
 from raftmft.core.retention.enforcement.policies import OFF
-from raftmft.core.rule_commands import RuleSet
-from raftmft.core.screening_commands import HeldDecide, HeldVerdict, ScreenedPublish, Verdict
+from raftmft.core.rules.commands import RuleSet
 
 SIZES = {"file": 1, "version": 2, "trash": 3, "held file": 4, "event": 5, "partial": 6}
 ALL = set(SIZES)

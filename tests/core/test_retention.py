@@ -8,15 +8,16 @@ from machine_world import content, path
 from retention_world import HOUR, ONE, TWO, Keeps
 from tenant_world import change
 
-from raftmft.core import admin_commands as a
 from raftmft.core import commands as c
-from raftmft.core import retention_commands as r
 from raftmft.core.fs.content_registry import all_contents
+from raftmft.core.identity.admins import commands as a
 from raftmft.core.machine.database import open_reader
 from raftmft.core.outcome import Code
+from raftmft.core.retention import commands as r
 from raftmft.core.retention.enforcement.policies import OFF
 from raftmft.core.retention.expiry import FILES_AT_ONCE
-from raftmft.core.rule_commands import EventFile, RuleSet
+from raftmft.core.rules.actions.commands import EventFile
+from raftmft.core.rules.commands import RuleSet
 from raftmft.core.rules.registry import READ_HERE
 
 YEAR_MS = 365 * 86_400_000

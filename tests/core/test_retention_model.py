@@ -9,7 +9,7 @@ from machine_world import open_machine, path
 from retention_world import HOUR, Keeps
 
 from raftmft.core import commands as c
-from raftmft.core import retention_commands as r
+from raftmft.core.retention import commands as r
 from tests.tiers import scaled
 
 NAMES = ("a", "b", "d/a", "d/b")

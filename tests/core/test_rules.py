@@ -8,7 +8,8 @@ from machine_world import content, open_machine, path
 from raftmft.core import commands as c
 from raftmft.core.fs.content_registry import all_contents
 from raftmft.core.outcome import Code
-from raftmft.core.rule_commands import EventFile, EventRetry, EventsTake, EventStep, Happened, RuleSet
+from raftmft.core.rules.actions.commands import EventFile
+from raftmft.core.rules.commands import EventRetry, EventsTake, EventStep, Happened, RuleSet
 from raftmft.core.rules.registry import READ_HERE
 from raftmft.core.rules.triggers import INSPECT, TRIGGERS
 

@@ -9,13 +9,14 @@ from machine_world import content, open_machine, path
 from retention_world import HOUR, Keeps
 
 from raftmft.core import commands as c
-from raftmft.core import retention_commands as r
-from raftmft.core.arrival_commands import EventAction
+from raftmft.core.command import Verdict
+from raftmft.core.inspection.commands import HeldDecide, HeldVerdict, ScreenedPublish, ScreenedRename
 from raftmft.core.outcome import Code
-from raftmft.core.rule_commands import EventRetry, EventStep, RuleSet
+from raftmft.core.retention import commands as r
+from raftmft.core.rules.actions.commands import EventAction
 from raftmft.core.rules.actions.targets import EXISTS
+from raftmft.core.rules.commands import EventRetry, EventStep, RuleSet
 from raftmft.core.rules.registry import READ_HERE
-from raftmft.core.screening_commands import HeldDecide, HeldVerdict, ScreenedPublish, ScreenedRename, Verdict
 from tests.tiers import scaled
 
 TREES = {"f/": "/:f/", "g/": "/:g/", "": "/ann/"}

@@ -6,11 +6,12 @@ import pytest
 from machine_world import content, path
 
 from raftmft.core import commands as c
+from raftmft.core.command import Verdict
 from raftmft.core.fs.content_registry import all_contents
+from raftmft.core.inspection.commands import HeldDecide, HeldVerdict, ScreenedPublish, ScreenedRename
 from raftmft.core.outcome import Code
-from raftmft.core.rule_commands import RuleSet
+from raftmft.core.rules.commands import RuleSet
 from raftmft.core.rules.registry import READ_HERE
-from raftmft.core.screening_commands import HeldDecide, HeldVerdict, ScreenedPublish, ScreenedRename, Verdict
 
 BAD, DOUBT, NONE = Verdict((), "scan", "a virus"), Verdict((), "scan", "10.0.0.1 is down", True), Verdict()
 

@@ -6,12 +6,13 @@ from retention_world import HOUR
 from tenant_world import change
 
 from raftmft.core import commands as c
-from raftmft.core import retention_commands as rc
 from raftmft.core.outcome import Code
+from raftmft.core.retention import commands as rc
+from raftmft.core.retention.commands import TrashEvict
 from raftmft.core.retention.enforcement import gate
 from raftmft.core.retention.enforcement.policies import OFF
 from raftmft.core.retention.forecast import forecast
-from raftmft.core.safety_commands import FIRST_SYNTHETIC_VERSION, TrashEvict
+from raftmft.core.retention.tables import FIRST_SYNTHETIC_VERSION
 
 DAY = 24 * HOUR
 

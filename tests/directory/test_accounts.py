@@ -13,7 +13,7 @@ import trio
 from raftmft.core import commands as c
 from raftmft.core.command import FOURTH
 from raftmft.core.identity.access.fields import Change, encode
-from raftmft.core.tenant_commands import Arrange
+from raftmft.core.identity.commands import Arrange
 from raftmft.errors import NotApplied
 from raftmft.node.admin.directories import DirectoriesApi
 from raftmft.node.directory import accounts

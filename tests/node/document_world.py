@@ -12,7 +12,7 @@ from raftmft.cli.yaml_file import read_document, yaml_text
 from raftmft.core import commands as c
 from raftmft.core.features import CURRENT
 from raftmft.core.outcome import Outcome
-from raftmft.core.retention_commands import KeepersSet
+from raftmft.core.retention.commands import KeepersSet
 from raftmft.node.admin.admins import AdminsApi
 from raftmft.node.admin.api import V1, Caller
 from raftmft.node.admin.bans import BansApi

@@ -8,7 +8,7 @@ from api_world import MEMBERS, Client, World
 from raftmft.core import commands as c
 from raftmft.core.features import SEVENTH, SIXTH
 from raftmft.core.identity.access.fields import MAX_TEXT, Change, encode
-from raftmft.core.tenant_commands import Arrange
+from raftmft.core.identity.commands import Arrange
 from raftmft.node.admin.rules import RulesApi
 from raftmft.node.keys.vault import Vault
 from raftmft.node.rules.problems import MAX_PROBLEMS, RuleChecker

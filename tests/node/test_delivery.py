@@ -7,12 +7,12 @@ import trio
 from api_world import MEMBERS, NOW_MS, Client, World
 
 from raftmft.core import commands as c
-from raftmft.core.arrival_commands import EventAction
 from raftmft.core.features import FIFTH, SIXTH
 from raftmft.core.identity.access.fields import Change, encode
+from raftmft.core.identity.commands import Arrange
 from raftmft.core.manifest import Manifest
-from raftmft.core.rule_commands import EventStep
-from raftmft.core.tenant_commands import Arrange
+from raftmft.core.rules.actions.commands import EventAction
+from raftmft.core.rules.commands import EventStep
 from raftmft.errors import NoQuorum
 from raftmft.node.actions.base import PLACEHOLDERS, Failed, Kind
 from raftmft.node.actions.files import target_of

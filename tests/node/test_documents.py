@@ -19,9 +19,9 @@ from raftmft.cli import rule as rule_command
 from raftmft.cluster.certificates import SealBroken
 from raftmft.core import commands as c
 from raftmft.core.features import SIXTH
+from raftmft.core.identity.commands import PlanStep
 from raftmft.core.retention.enforcement.policies import OFF
 from raftmft.core.rules.registry import READ_HERE
-from raftmft.core.safety_commands import PlanStep
 from raftmft.node.admin.api import V1, Caller
 from raftmft.node.documents.left_out import ALWAYS_LEFT_OUT, EXPORTED, LEFT_OUT
 from raftmft.node.errors import Rejected

@@ -12,8 +12,8 @@ import trio.testing
 from raftmft.coordination.swim import Load
 from raftmft.core import features
 from raftmft.core.commands import Envelope, ExpireMember, Login, MemberBoot, NoOp
+from raftmft.core.identity.credentials.commands import TotpTry
 from raftmft.core.outcome import Code, Outcome, Rejection
-from raftmft.core.totp_commands import TotpTry
 from raftmft.errors import NotApplied, OutcomeUnknown
 from raftmft.node.app import Node
 from raftmft.node.epoch import OPERATION_LIMIT_S, Epoch

@@ -10,13 +10,12 @@ from raftmft.core.features import SEVENTH, SIXTH
 from raftmft.core.fs import tree_removal
 from raftmft.core.identity import plans
 from raftmft.core.identity.access.fields import Change, encode
+from raftmft.core.identity.commands import Arrange, PlanStep
 from raftmft.core.manifest import Manifest
 from raftmft.core.names import check_path
-from raftmft.core.retention_commands import RetentionSet
-from raftmft.core.rule_commands import RuleSet
+from raftmft.core.retention.commands import RetentionSet
+from raftmft.core.rules.commands import RuleSet
 from raftmft.core.rules.registry import READ_HERE
-from raftmft.core.safety_commands import PlanStep
-from raftmft.core.tenant_commands import Arrange
 from raftmft.errors import NoQuorum, OutcomeUnknown
 from raftmft.node.admin.sharing import SharingApi
 from raftmft.node.admin.users import UsersApi

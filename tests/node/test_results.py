@@ -10,8 +10,8 @@ from api_world import MEMBERS, NOW_MS, Client, World
 from raftmft.core import commands as c
 from raftmft.core.features import FIFTH, SIXTH
 from raftmft.core.identity.access.fields import Change, encode
+from raftmft.core.identity.commands import Arrange
 from raftmft.core.manifest import CHUNK_SIZE, Manifest
-from raftmft.core.tenant_commands import Arrange
 from raftmft.node.actions.base import Failed, Kind
 from raftmft.node.actions.files import TARGET_OPTIONS
 from raftmft.node.admin.events import EventsApi

@@ -11,15 +11,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftmft.core import admin_commands as a
-from raftmft.core import arrival_commands as ar
 from raftmft.core import commands as c
-from raftmft.core import evidence_commands as ev
-from raftmft.core import retention_commands as k
-from raftmft.core import rule_commands as r
-from raftmft.core import safety_commands as sa
-from raftmft.core import screening_commands as sc
-from raftmft.core import tenant_commands as t
 from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.wire.commands import (
@@ -53,34 +45,34 @@ JUNK = st.recursive(st.none() | st.booleans() | st.integers(-9, 50) | st.floats(
 MANIFEST, ATTRS = Manifest(1, 0, b"i" * 32), c.Attrs(1, 2, None, 4, 5, 6)
 SPEC = c.MemberSpec("id", "n1", "host", 1, 2, 3, "ff", "standby", 7)
 FULL: dict[type[c.Command], c.Command] = {type(x): x for x in (
-    a.AdminAdd("ann", "admin", "root"),
-    a.AdminSet("ann", "viewer", False, "root"),
-    a.AdminRemove("ann", "root"),
-    a.AdminInvite("ann", "ab", 1000, True, "root"),
-    a.AdminTry("ann", 7),
-    a.AdminSignIn("ann", 7, 9, "cd", "192.0.2.1:5", "hash", b"sealed"),
-    a.AdminVouched(3, "sub", "eve", "viewer", "cd", "192.0.2.1:5"),
-    a.AdminStay("cd"),
-    a.AdminSignOut("cd"),
-    a.AdminDid("backup create", "root"),
-    ar.OpenChecksum(1, (b"a",)), ar.TombstonesExpire(5), ar.ReadReport(((1, 2, 3, 4, "closed", ((0, 3),)),)),
-    ar.EventAction(1, 2, "write", "/ann/a", "number", 1, Manifest(0), "d", 3, sc.Verdict((1,))),
-    ar.EventProgress(1, 2, "half"),
-    sa.PlanStart("p", 1, b"[]", "root"), sa.PlanStep("p", True), sa.TrashEvict(-1001, (4, 1 << 52)),
-    sc.MemberWrites("m"), sc.HeldVerdict(1, sc.Verdict((1,), "r", "no", True)), sc.HeldDecide(1, True, "root"),
-    sc.ScreenedPublish(1, 2, Manifest(0), 3, "d", c.Attrs(), 4, True, sc.Verdict()),
-    sc.ScreenedRename(1, (b"a",), (b"b",), True, 2, sc.Verdict()),
-    ev.AuditPack(8, b"h", b"r", b"b", Manifest(1, 0, bytes(32)), 1), ev.AuditKeySet("k", b"s", True, "root"),
-    ev.SyslogSet("h:1", "ca", b"s", "cef", 0, "root"), ev.SyslogSent(1, 2, "no"),
-    t.Arrange(b"[]", "root", "plan", 2), t.Stage("plan", 1, b"["), t.PasswordChange("ann", 2, "$h", "192.0.2.1:5"),
-    t.Guessed((("192.0.2.1:5", "ann"),)),
-    k.RetentionSet("/:f", 1, "/:g", None, 2, 3, 4, "root"), k.RetentionTick(), k.RetentionStep(-5),
-    k.HoldAdd("h", "/:f", "why", "root"), k.HoldRelease("h", "root"), k.KeepersSet(("a", "b"), "root"),
-    k.RequestCancel(1, "root"), k.FileRestore("/:f/a", 1, "/:f/b", True, "root"),
-    r.RuleSet("a", "{}", 1, "root"), r.Happened("a", "expiry", "ann", 5, "soon", "ann"), r.EventStep(1, 2, "no", 3),
-    r.EventFile(1, 2, "write", "/ann/a", True, Manifest(0), "d", 3), r.EventsTake("m", ("n",)),
-    r.EventRetry((1,), True, "root"),
-    a.ProviderSet("https://login.example", "id", b"x", "openid", "groups", (("a", "admin"),), "root"),
+    c.AdminAdd("ann", "admin", "root"),
+    c.AdminSet("ann", "viewer", False, "root"),
+    c.AdminRemove("ann", "root"),
+    c.AdminInvite("ann", "ab", 1000, True, "root"),
+    c.AdminTry("ann", 7),
+    c.AdminSignIn("ann", 7, 9, "cd", "192.0.2.1:5", "hash", b"sealed"),
+    c.AdminVouched(3, "sub", "eve", "viewer", "cd", "192.0.2.1:5"),
+    c.AdminStay("cd"),
+    c.AdminSignOut("cd"),
+    c.AdminDid("backup create", "root"),
+    c.OpenChecksum(1, (b"a",)), c.TombstonesExpire(5), c.ReadReport(((1, 2, 3, 4, "closed", ((0, 3),)),)),
+    c.EventAction(1, 2, "write", "/ann/a", "number", 1, Manifest(0), "d", 3, c.Verdict((1,))),
+    c.EventProgress(1, 2, "half"),
+    c.PlanStart("p", 1, b"[]", "root"), c.PlanStep("p", True), c.TrashEvict(-1001, (4, 1 << 52)),
+    c.MemberWrites("m"), c.HeldVerdict(1, c.Verdict((1,), "r", "no", True)), c.HeldDecide(1, True, "root"),
+    c.ScreenedPublish(1, 2, Manifest(0), 3, "d", c.Attrs(), 4, True, c.Verdict()),
+    c.ScreenedRename(1, (b"a",), (b"b",), True, 2, c.Verdict()),
+    c.AuditPack(8, b"h", b"r", b"b", Manifest(1, 0, bytes(32)), 1), c.AuditKeySet("k", b"s", True, "root"),
+    c.SyslogSet("h:1", "ca", b"s", "cef", 0, "root"), c.SyslogSent(1, 2, "no"),
+    c.Arrange(b"[]", "root", "plan", 2), c.Stage("plan", 1, b"["), c.PasswordChange("ann", 2, "$h", "192.0.2.1:5"),
+    c.Guessed((("192.0.2.1:5", "ann"),)),
+    c.RetentionSet("/:f", 1, "/:g", None, 2, 3, 4, "root"), c.RetentionTick(), c.RetentionStep(-5),
+    c.HoldAdd("h", "/:f", "why", "root"), c.HoldRelease("h", "root"), c.KeepersSet(("a", "b"), "root"),
+    c.RequestCancel(1, "root"), c.FileRestore("/:f/a", 1, "/:f/b", True, "root"),
+    c.RuleSet("a", "{}", 1, "root"), c.Happened("a", "expiry", "ann", 5, "soon", "ann"), c.EventStep(1, 2, "no", 3),
+    c.EventFile(1, 2, "write", "/ann/a", True, Manifest(0), "d", 3), c.EventsTake("m", ("n",)),
+    c.EventRetry((1,), True, "root"),
+    c.ProviderSet("https://login.example", "id", b"x", "openid", "groups", (("a", "admin"),), "root"),
     c.NoOp(b"p"), c.Bootstrap("c", "i", (SPEC, SPEC), "k", b"h", b"a", 2), c.MemberBoot("m", b"n", "v"),
     c.ExpireMember("m", 1), c.UserAdd("u", None, ("k",), 1, 2, True, "a"),
     c.UserSet("u", "", 1, None, False, None, "a"),

@@ -1,14 +1,14 @@
-"""What the state knows of the audit log's packs, its signing key and its receiver; applies evidence_commands.py."""
+"""What the state knows of the audit log's packs, its signing key and its receiver; applies audit/commands.py."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
+from raftmft.core.audit.commands import AuditKeySet, AuditPack, SyslogSent, SyslogSet
 from raftmft.core.audit.log import AuditLog, AuditWriter
 from raftmft.core.audit.packs import fitting
 from raftmft.core.command import FIFTH, Command
-from raftmft.core.evidence_commands import AuditKeySet, AuditPack, SyslogSent, SyslogSet
 from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftmft.core.commands import Attrs
+from raftmft.core.command import Attrs
 from raftmft.core.fs.namespace import PERMISSION_BITS
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse

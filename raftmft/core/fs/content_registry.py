@@ -24,7 +24,8 @@ from functools import lru_cache
 from typing import NamedTuple
 
 from raftmft.core.manifest import Manifest
-from raftmft.core.safety_commands import FIRST_SYNTHETIC_VERSION, RESULT_POSITION, SYNTHETIC_VERSION
+from raftmft.core.retention.tables import FIRST_SYNTHETIC_VERSION, SYNTHETIC_VERSION
+from raftmft.core.rules.tables import RESULT_POSITION
 from raftmft.core.state import State
 
 PAGE = 1000

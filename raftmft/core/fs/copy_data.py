@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.commands import CopyData
+from raftmft.core.fs.commands import CopyData
 from raftmft.core.fs.namespace import Namespace
 from raftmft.core.fs.partials import Partials
 from raftmft.core.fs.uploads import Upload, Uploads

@@ -1,7 +1,7 @@
 """The limit on directories and links in a home or folder. Feature level 7.
 
 They take no space in a quota, but each is a row in the memory and on the disk of every member. Directories, symbolic
-links and every name of a file after its first count. Triggers on `inodes` (safety_commands.py) maintain the counts, so
+links and every name of a file after its first count. Triggers on `inodes` (tables.py) maintain the counts, so
 no handler can forget to. Inodes from before the level are counted in bounded steps, in the order of their ids; the
 triggers ignore those that the scan has not reached.
 """

@@ -12,8 +12,9 @@ from __future__ import annotations
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.commands import Link, Mkdir, Path, Remove, Rename, Rmdir, SetStat, Symlink
+from raftmft.core.command import Path
 from raftmft.core.fs.attributes import check_attrs, columns_of
+from raftmft.core.fs.commands import Link, Mkdir, Remove, Rename, Rmdir, SetStat, Symlink
 from raftmft.core.fs.moves import Moves
 from raftmft.core.fs.namespace import (
     DIRECTORY,

@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from raftmft.core.commands import Path
+from raftmft.core.command import Path
 from raftmft.core.fs.directory_limits import DirectoryLimits
 from raftmft.core.fs.fresh_uploads import FreshUploads
 from raftmft.core.identity.access.fields import FOLDER

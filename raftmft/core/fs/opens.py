@@ -19,10 +19,10 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftmft.core.arrival_commands import ReadReport
 from raftmft.core.audit.log import AuditWriter, Subject
-from raftmft.core.commands import OpenRead, Path, ReadEnd, RecordOpens
+from raftmft.core.command import Path
 from raftmft.core.fs import downloads
+from raftmft.core.fs.commands import OpenRead, ReadEnd, ReadReport, RecordOpens
 from raftmft.core.fs.namespace import FILE, Namespace, entry_of, not_found
 from raftmft.core.fs.ranges import Range
 from raftmft.core.identity.access.permissions import Principal, reader

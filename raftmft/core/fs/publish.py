@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter, Subject
-from raftmft.core.commands import Publish
 from raftmft.core.fs.attributes import check_attrs, columns_of
+from raftmft.core.fs.commands import Publish
 from raftmft.core.fs.namespace import DIRECTORY, FILE, Namespace, Place
 from raftmft.core.fs.partials import Partials
 from raftmft.core.fs.uploads import Upload, Uploads

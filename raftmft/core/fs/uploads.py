@@ -18,8 +18,9 @@ from collections.abc import Container
 from typing import Any, NamedTuple
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.commands import BeginUpload, Checkpoint, EndUpload, Path
+from raftmft.core.command import Path
 from raftmft.core.features import FIFTH, SECOND
+from raftmft.core.fs.commands import BeginUpload, Checkpoint, EndUpload
 from raftmft.core.fs.namespace import FILE, FILE_MODE, LINK, PERMISSION_BITS, S_IFREG, Namespace, not_found
 from raftmft.core.fs.partials import Partials
 from raftmft.core.identity.access.permissions import Principal, session_of, writer

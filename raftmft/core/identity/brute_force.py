@@ -10,12 +10,13 @@ from __future__ import annotations
 import ipaddress
 from typing import Any
 
-from raftmft.core.commands import BanAdd, BanRemove, ConfigSet
 from raftmft.core.identity.access.catalog import Catalog
+from raftmft.core.identity.commands import Guessed
 from raftmft.core.identity.credentials.bans import MAX_BANS, Bans, covers, parse_host, parse_network
+from raftmft.core.identity.credentials.commands import BanAdd, BanRemove
+from raftmft.core.machine.commands import ConfigSet
 from raftmft.core.options import ALWAYS_KEY, BAN_AFTER_KEY, BAN_KEY, WINDOW_KEY, Options
 from raftmft.core.state import State
-from raftmft.core.tenant_commands import Guessed
 from raftmft.text.display import clipped
 
 ACTOR = "cluster:guessing"

@@ -7,7 +7,6 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.commands import ConfigSet, UserRemove
 from raftmft.core.features import SEVENTH, not_yet
 from raftmft.core.fs.namespace import Namespace
 from raftmft.core.fs.tree_removal import TreeRemoval
@@ -29,13 +28,14 @@ from raftmft.core.identity.access.fields import (
     needs_level_7,
     told,
 )
+from raftmft.core.identity.commands import Arrange, PasswordChange, UserRemove
 from raftmft.core.identity.managers import Managers
 from raftmft.core.identity.staging import Staging
 from raftmft.core.identity.users import Users
+from raftmft.core.machine.commands import ConfigSet
 from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse, State
-from raftmft.core.tenant_commands import Arrange, PasswordChange
 from raftmft.text.display import clipped, counted
 
 _OF_ACCOUNT = {*COLUMNS, "keys"}

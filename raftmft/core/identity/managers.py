@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from raftmft.core.commands import SessionKill
 from raftmft.core.identity.access.catalog import Catalog, missing
 from raftmft.core.identity.access.fields import GROUP, USER, Change
 from raftmft.core.identity.access.permissions import session_of
 from raftmft.core.identity.admins.tokens import MANAGER
+from raftmft.core.identity.commands import SessionKill
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse, State
 

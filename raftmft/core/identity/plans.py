@@ -21,18 +21,25 @@ import json
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
-from raftmft.core import commands as c
-from raftmft.core.admin_commands import ProviderSet
+from raftmft.core.audit.commands import SyslogSet
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import SEVENTH, Command
-from raftmft.core.evidence_commands import SyslogSet
 from raftmft.core.identity.access.fields import Change
+from raftmft.core.identity.admins.commands import ProviderSet
+from raftmft.core.identity.commands import PlanStart, PlanStep
 from raftmft.core.identity.config_changes import ConfigChanges
+from raftmft.core.identity.credentials.commands import (
+    BanAdd,
+    BanRemove,
+    UserCaAdd,
+    UserCaRemove,
+    UserCaRevoke,
+    UserTotp,
+)
 from raftmft.core.identity.staging import KEPT_MS, Staging
 from raftmft.core.outcome import Code
-from raftmft.core.retention_commands import RetentionSet
-from raftmft.core.rule_commands import RuleSet
-from raftmft.core.safety_commands import PlanStart, PlanStep
+from raftmft.core.retention.commands import RetentionSet
+from raftmft.core.rules.commands import RuleSet
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
 
@@ -45,8 +52,8 @@ STOPPED = ". Because of this concurrent change, only a part was done: "
 Step = Change | Command
 Handler = Callable[[Any], dict[str, Any]]
 _COMMANDS = {kind.__name__: kind for kind in (
-    RuleSet, RetentionSet, ProviderSet, SyslogSet, c.UserTotp, c.UserCaAdd, c.UserCaRemove, c.UserCaRevoke, c.BanAdd,
-    c.BanRemove)}
+    RuleSet, RetentionSet, ProviderSet, SyslogSet, UserTotp, UserCaAdd, UserCaRemove, UserCaRevoke, BanAdd,
+    BanRemove)}
 _ALONE = (RuleSet, RetentionSet, ProviderSet, SyslogSet)
 """These use the Raft index of their entry as an id."""
 

@@ -10,13 +10,14 @@ from dataclasses import dataclass
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.commands import BanAdd, Login, LoginRefused, Logout, SessionKill, TotpTry
 from raftmft.core.fs.opens import Opens
 from raftmft.core.fs.uploads import Uploads
 from raftmft.core.identity.access.permissions import Principal, session_of
 from raftmft.core.identity.access.profiles import Profiles
 from raftmft.core.identity.brute_force import BruteForceProtection
+from raftmft.core.identity.commands import Login, LoginRefused, Logout, SessionKill
 from raftmft.core.identity.credentials.bans import Bans, covers, parse_host
+from raftmft.core.identity.credentials.commands import BanAdd, TotpTry
 from raftmft.core.identity.credentials.key_authorization import KeyAuthorization
 from raftmft.core.identity.credentials.totp import Totp
 from raftmft.core.options import SESSIONS_KEY, Options

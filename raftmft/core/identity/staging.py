@@ -6,9 +6,9 @@ import json
 from typing import Any
 
 from raftmft.core.identity.access.fields import Change
+from raftmft.core.identity.commands import Arrange, Stage
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse, State
-from raftmft.core.tenant_commands import Arrange, Stage
 
 PART_BYTES, MAX_PARTS = 256 << 10, 128
 MAX_CHANGES = 15_000

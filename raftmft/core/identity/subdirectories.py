@@ -12,13 +12,14 @@ from contextlib import suppress
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.commands import BeginUpload, Link, Login, Mkdir, Rename, Symlink
+from raftmft.core.fs.commands import BeginUpload, Link, Mkdir, Rename, Symlink
 from raftmft.core.fs.namespace import VIRTUAL, Namespace
 from raftmft.core.identity.access.permissions import Principal, session_of
 from raftmft.core.identity.access.views import Mount, View
+from raftmft.core.identity.commands import Login
+from raftmft.core.inspection.commands import ScreenedRename
 from raftmft.core.names import path_text
 from raftmft.core.retention.trash import TrashStore
-from raftmft.core.screening_commands import ScreenedRename
 from raftmft.core.state import Refuse, State
 
 MAX_CREATED_AT_LOGIN = 32

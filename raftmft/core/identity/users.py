@@ -11,11 +11,11 @@ from dataclasses import dataclass
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.commands import UserAdd, UserKeyAdd, UserKeyRemove, UserRemove, UserSet
 from raftmft.core.fs.namespace import DIRECTORY, DIRECTORY_MODE, Namespace
 from raftmft.core.fs.partials import Partials
 from raftmft.core.identity.access.catalog import COLUMNS
 from raftmft.core.identity.access.fields import USER, Fields
+from raftmft.core.identity.commands import UserAdd, UserKeyAdd, UserKeyRemove, UserRemove, UserSet
 from raftmft.core.identity.credentials.key_restrictions import KeyRestrictions, parse_key_line
 from raftmft.core.identity.sessions import Ids, Sessions
 from raftmft.core.names import user_name_problem

@@ -7,19 +7,20 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from raftmft.core.commands import Link, Remove, Rename, Rmdir, SetStat, Symlink
+from raftmft.core.command import Verdict
 from raftmft.core.fs.attributes import check_attrs, columns_of
+from raftmft.core.fs.commands import Link, Remove, Rename, Rmdir, SetStat, Symlink
 from raftmft.core.fs.moves import Moves
 from raftmft.core.fs.namespace import DIRECTORY, FILE, Namespace, Resolved
 from raftmft.core.fs.uploads import Uploads
 from raftmft.core.identity.access.permissions import Principal, writer
 from raftmft.core.identity.access.rights import ATTRIBUTES, DELETE, WRITE, need
+from raftmft.core.inspection.commands import ScreenedRename
 from raftmft.core.inspection.pending import PendingFile
 from raftmft.core.inspection.scope import Case
 from raftmft.core.inspection.verdicts import Handler, Inspection, Value, uninspected
 from raftmft.core.names import path_text, text_of
 from raftmft.core.outcome import Code
-from raftmft.core.screening_commands import ScreenedRename, Verdict
 from raftmft.core.state import Refuse, State
 
 _NO_LINK = "files of this name are inspected, and a link cannot be; upload or rename the file"

@@ -12,8 +12,8 @@ from contextlib import AbstractContextManager
 from typing import Any, NamedTuple
 
 from raftmft.core.command import FIFTH, SEVENTH, Attrs, Path
-from raftmft.core.commands import Publish
 from raftmft.core.fs.attributes import columns_of
+from raftmft.core.fs.commands import Publish
 from raftmft.core.fs.namespace import FILE, Entry, Namespace, entry_of
 from raftmft.core.fs.uploads import Upload
 from raftmft.core.identity.access.permissions import Principal, charge

@@ -11,7 +11,8 @@ from contextlib import contextmanager
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.commands import Publish
+from raftmft.core.command import Verdict
+from raftmft.core.fs.commands import Publish
 from raftmft.core.fs.namespace import FILE, FILE_MODE, Namespace
 from raftmft.core.fs.partials import Partials
 from raftmft.core.fs.publish import Publisher
@@ -19,13 +20,13 @@ from raftmft.core.fs.uploads import Upload, Uploads
 from raftmft.core.identity.access.fields import FOLDER
 from raftmft.core.identity.access.permissions import Principal, writer
 from raftmft.core.identity.access.rights import WRITE
+from raftmft.core.inspection.commands import HeldDecide, HeldVerdict, ScreenedPublish
 from raftmft.core.inspection.pending import MAX_HELD, PendingFile, PendingFiles
 from raftmft.core.inspection.scope import Case, Scope
 from raftmft.core.names import MAX_NAME_BYTES, bytes_of, text_of
 from raftmft.core.outcome import Code
 from raftmft.core.rules.registry import RuleRegistry
 from raftmft.core.rules.triggers import INSPECT
-from raftmft.core.screening_commands import HeldDecide, HeldVerdict, ScreenedPublish, Verdict
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped

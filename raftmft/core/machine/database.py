@@ -1,13 +1,9 @@
-"""The tables of the replicated state, and opening, discarding and fingerprinting the SQLite file that holds them.
+"""Opens, copies, discards and digests the SQLite file of the replicated state. Each domain declares its own tables.
 
 The file is changed only by `Machine.apply_batch`, one transaction a batch. It is a cache of the Raft journal: it is
 written with synchronous=OFF and made again from the journal after an unclean stop, so no commit waits for a disk.
 journal_mode is WAL and not memory: a process killed in the middle of a commit leaves a whole database, and a second
 connection can pin a snapshot (for copies, digests and long queries in a thread) while batches go on being applied.
-
-Ids of inodes, sessions, opens and uploads are the Raft indexes of the entries that made them, so they are never used
-twice. Roots of trees that Arrange makes have negative ids.
-Names are BLOBs: they need be no text. A partial stands only where no published name does.
 """
 
 from __future__ import annotations
@@ -25,117 +21,6 @@ APPLICATION_ID = 0x724D4654  # "rMFT" in the SQLite header
 FORMAT_VERSION = 7
 MAX_FREE_PAGES = 1024
 """With more, and most of the file unused, a copy leaves them out."""
-
-_DDL = (
-    """CREATE TABLE clock (
-        one INTEGER PRIMARY KEY CHECK (one = 1), applied INTEGER NOT NULL, time_ms INTEGER NOT NULL,
-        next_sweep_ms INTEGER NOT NULL, next_uid INTEGER NOT NULL, audit_count INTEGER NOT NULL,
-        audit_head BLOB NOT NULL, chain BLOB NOT NULL)""",
-    "INSERT INTO clock VALUES (1, 0, 0, 0, 1000, 0, zeroblob(32), zeroblob(32))",
-    """CREATE TABLE bans (
-        network TEXT PRIMARY KEY, until_ms INTEGER NOT NULL, reason TEXT NOT NULL, actor TEXT NOT NULL,
-        since_ms INTEGER NOT NULL) WITHOUT ROWID""",
-    "CREATE TABLE settings (key TEXT PRIMARY KEY, value NOT NULL) WITHOUT ROWID",
-    """CREATE TABLE host_keys (
-        line TEXT PRIMARY KEY, state TEXT NOT NULL, since_ms INTEGER NOT NULL, due_ms INTEGER NOT NULL)
-        WITHOUT ROWID""",
-    """CREATE TABLE members (
-        id TEXT PRIMARY KEY, name TEXT NOT NULL, host TEXT NOT NULL, peer_port INTEGER NOT NULL,
-        gossip_port INTEGER NOT NULL, sftp_port INTEGER NOT NULL, fingerprint TEXT NOT NULL, mode TEXT NOT NULL,
-        weight INTEGER NOT NULL, version TEXT NOT NULL, epoch INTEGER NOT NULL, nonce BLOB NOT NULL,
-        nonce_epoch INTEGER NOT NULL, acked_below INTEGER NOT NULL, joined INTEGER NOT NULL, home_mode TEXT NOT NULL,
-        supports INTEGER NOT NULL, opens_recorded INTEGER NOT NULL, reads_from INTEGER NOT NULL)
-        WITHOUT ROWID""",
-    """CREATE TABLE certificates (
-        fingerprint TEXT PRIMARY KEY, member TEXT NOT NULL, name TEXT NOT NULL, not_after_ms INTEGER NOT NULL,
-        added_ms INTEGER NOT NULL, state TEXT NOT NULL) WITHOUT ROWID""",
-    # A used token keeps the member that it admitted, and the key of that host, until it expires.
-    """CREATE TABLE tokens (
-        token TEXT PRIMARY KEY, mode TEXT NOT NULL, expires_ms INTEGER NOT NULL, member TEXT NOT NULL,
-        key TEXT NOT NULL) WITHOUT ROWID""",
-    """CREATE TABLE outcomes (
-        member TEXT NOT NULL, seq INTEGER NOT NULL, outcome BLOB NOT NULL, PRIMARY KEY (member, seq)) WITHOUT ROWID""",
-    """CREATE TABLE users (
-        uid INTEGER PRIMARY KEY, name TEXT NOT NULL UNIQUE, home INTEGER NOT NULL, password_hash TEXT,
-        quota_bytes INTEGER NOT NULL, max_sessions INTEGER NOT NULL, read_only INTEGER NOT NULL,
-        enabled INTEGER NOT NULL, credential INTEGER NOT NULL, files INTEGER NOT NULL, file_bytes INTEGER NOT NULL,
-        partial_bytes INTEGER NOT NULL)""",
-    """CREATE TABLE user_keys (
-        uid INTEGER NOT NULL, fingerprint TEXT NOT NULL, line TEXT NOT NULL, added_ms INTEGER NOT NULL,
-        sources TEXT NOT NULL, expires_ms INTEGER NOT NULL, PRIMARY KEY (uid, fingerprint)) WITHOUT ROWID""",
-    """CREATE TABLE user_cas (
-        fingerprint TEXT PRIMARY KEY, name TEXT NOT NULL UNIQUE, line TEXT NOT NULL, added_ms INTEGER NOT NULL,
-        added_by TEXT NOT NULL) WITHOUT ROWID""",
-    """CREATE TABLE revoked_proofs (
-        authority TEXT NOT NULL, what TEXT NOT NULL, PRIMARY KEY (authority, what)) WITHOUT ROWID""",
-    """CREATE TABLE totp (
-        uid INTEGER PRIMARY KEY, sealed BLOB NOT NULL, step INTEGER NOT NULL, busy_ms INTEGER NOT NULL,
-        credential INTEGER NOT NULL)""",
-    """CREATE TABLE sessions (
-        id INTEGER PRIMARY KEY, member TEXT NOT NULL, epoch INTEGER NOT NULL, uid INTEGER NOT NULL,
-        address TEXT NOT NULL, method TEXT NOT NULL, started_ms INTEGER NOT NULL)""",
-    "CREATE INDEX sessions_by_member ON sessions (member)",
-    "CREATE INDEX sessions_by_user ON sessions (uid)",
-    # An open outlives its session (left_ms > 0) until the member reports its end or is known to be dead.
-    # `id` is the Raft index of its entry, or, recorded afterwards, minus its number; `at` is the index that it reads.
-    """CREATE TABLE opens (
-        session INTEGER NOT NULL, id INTEGER NOT NULL, member TEXT NOT NULL, user TEXT NOT NULL,
-        address TEXT NOT NULL, inode INTEGER NOT NULL, version INTEGER NOT NULL, path TEXT NOT NULL,
-        digest TEXT NOT NULL, at INTEGER NOT NULL, left_ms INTEGER NOT NULL, PRIMARY KEY (session, id))
-        WITHOUT ROWID""",
-    "CREATE INDEX opens_by_member ON opens (member, at)",
-    "CREATE INDEX opens_by_inode ON opens (inode)",
-    "CREATE INDEX opens_left ON opens (left_ms) WHERE left_ms > 0",
-    """CREATE TABLE inodes (
-        id INTEGER PRIMARY KEY, kind INTEGER NOT NULL, mode INTEGER NOT NULL, uid INTEGER NOT NULL,
-        gid INTEGER NOT NULL, atime INTEGER NOT NULL, mtime INTEGER NOT NULL, ctime INTEGER NOT NULL,
-        size INTEGER NOT NULL, depth INTEGER NOT NULL, ids BLOB NOT NULL, digest TEXT NOT NULL,
-        version INTEGER NOT NULL, nlink INTEGER NOT NULL, target BLOB NOT NULL)""",
-    "CREATE INDEX inodes_by_version ON inodes (version) WHERE version > 0",
-    "CREATE INDEX inodes_by_user ON inodes (uid, version) WHERE version > 0",
-    """CREATE TABLE dentries (
-        parent INTEGER NOT NULL, name BLOB NOT NULL, inode INTEGER NOT NULL, kind INTEGER NOT NULL,
-        PRIMARY KEY (parent, name)) WITHOUT ROWID""",
-    "CREATE INDEX dentries_by_inode ON dentries (inode)",
-    """CREATE TABLE uploads (
-        id INTEGER PRIMARY KEY, session INTEGER NOT NULL, uid INTEGER NOT NULL, parent INTEGER NOT NULL,
-        name BLOB NOT NULL, file INTEGER NOT NULL, base INTEGER NOT NULL, truncate INTEGER NOT NULL,
-        exclusive INTEGER NOT NULL, append INTEGER NOT NULL, mode INTEGER NOT NULL)""",
-    "CREATE INDEX uploads_by_session ON uploads (session)",
-    "CREATE INDEX uploads_by_file ON uploads (file) WHERE file > 0",
-    # Versions that a live upload took chunks from (copy-data): their chunks are in use until it ends.
-    """CREATE TABLE sources (
-        upload INTEGER NOT NULL, inode INTEGER NOT NULL, version INTEGER NOT NULL, size INTEGER NOT NULL,
-        depth INTEGER NOT NULL, ids BLOB NOT NULL, PRIMARY KEY (upload, inode, version)) WITHOUT ROWID""",
-    # `upload` is the live upload that the prefix belongs to, 0 when none does; `begun` is kept to order writers.
-    """CREATE TABLE partials (
-        uid INTEGER NOT NULL, parent INTEGER NOT NULL, name BLOB NOT NULL, upload INTEGER NOT NULL,
-        begun INTEGER NOT NULL, size INTEGER NOT NULL, depth INTEGER NOT NULL, ids BLOB NOT NULL,
-        mode INTEGER NOT NULL, version INTEGER NOT NULL, touched_ms INTEGER NOT NULL,
-        PRIMARY KEY (uid, parent, name)) WITHOUT ROWID""",
-    "CREATE INDEX partials_by_upload ON partials (upload) WHERE upload > 0",
-    "CREATE INDEX partials_by_parent ON partials (parent)",
-    "CREATE INDEX partials_by_version ON partials (version)",
-    "CREATE INDEX partials_idle ON partials (touched_ms) WHERE upload = 0",
-    """CREATE TABLE admin_tokens (
-        name TEXT PRIMARY KEY, token_hash TEXT NOT NULL UNIQUE, role TEXT NOT NULL, added_ms INTEGER NOT NULL,
-        added_by TEXT NOT NULL) WITHOUT ROWID""",
-    """CREATE TABLE audit (
-        idx INTEGER NOT NULL, n INTEGER NOT NULL, time INTEGER NOT NULL, kind TEXT NOT NULL, user TEXT, path TEXT,
-        target TEXT, member TEXT, address TEXT, session INTEGER, size INTEGER, digest TEXT, outcome TEXT NOT NULL,
-        hash BLOB NOT NULL, PRIMARY KEY (idx, n)) WITHOUT ROWID""",
-)
-
-# Table -> order of its rows in the digest. The audit table is represented by the head of its hash chain and its
-# count, which stand in `clock`: else a digest would cost as much as the cluster is old.
-_DIGEST_ORDER = {
-    "clock": "one", "settings": "key", "host_keys": "line", "bans": "network", "admin_tokens": "name", "members": "id",
-    "certificates": "fingerprint", "tokens": "token", "outcomes": "member, seq", "users": "uid",
-    "user_keys": "uid, fingerprint", "user_cas": "fingerprint", "revoked_proofs": "authority, what",
-    "totp": "uid", "sessions": "id", "opens": "session, id", "inodes": "id",
-    "dentries": "parent, name",
-    "uploads": "id", "sources": "upload, inode, version", "partials": "uid, parent, name",
-}
 
 
 def open_state(path: str, known: Features | None = None) -> sqlite3.Connection:
@@ -264,7 +149,7 @@ def digest(db: sqlite3.Connection, known: Features | None = None) -> str:
     thread, in a read transaction of `open_reader`.
     """
     sha = hashlib.sha256()
-    tables = _DIGEST_ORDER | (known or features.CURRENT).tables(_level(db))
+    tables = (known or features.CURRENT).tables(_level(db))
     for table, order in tables.items():
         sha.update(b"%s\n" % table.encode())
         for row in db.execute(f"SELECT * FROM {table} ORDER BY {order}"):
@@ -301,7 +186,7 @@ def _check_level(path: str, db: sqlite3.Connection, known: Features) -> None:
 
 def _create(db: sqlite3.Connection) -> None:
     db.execute("BEGIN IMMEDIATE")  # all or nothing, the format numbers included
-    for statement in _DDL:
+    for statement in features.INITIAL.changes:
         db.execute(statement)
     db.execute(f"PRAGMA application_id={APPLICATION_ID}")
     db.execute(f"PRAGMA user_version={FORMAT_VERSION}")

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import sqlite3
 
-from raftmft.core.commands import CommandId
+from raftmft.core.command import CommandId
 from raftmft.core.outcome import Code, Rejection
 from raftmft.text.display import clipped
 

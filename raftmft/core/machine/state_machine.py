@@ -15,15 +15,31 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from raftmft.core import arrival_commands as a
-from raftmft.core import commands as c
 from raftmft.core import features
-from raftmft.core import rule_commands as r
 from raftmft.core.audit.archive import AuditArchive
+from raftmft.core.audit.commands import AuditPack
 from raftmft.core.audit.log import AuditLog, AuditWriter
-from raftmft.core.evidence_commands import AuditPack
+from raftmft.core.command import Command, Envelope
 from raftmft.core.features import Features
 from raftmft.core.fs.browser import FileBrowser
+from raftmft.core.fs.commands import (
+    BeginUpload,
+    Checkpoint,
+    CopyData,
+    EndUpload,
+    Link,
+    Mkdir,
+    OpenRead,
+    Publish,
+    ReadEnd,
+    ReadReport,
+    RecordOpens,
+    Remove,
+    Rename,
+    Rmdir,
+    SetStat,
+    Symlink,
+)
 from raftmft.core.fs.copy_data import DataCopies
 from raftmft.core.fs.directory_limits import DirectoryLimits
 from raftmft.core.fs.fresh_uploads import FreshUploads
@@ -38,11 +54,39 @@ from raftmft.core.fs.uploads import Uploads
 from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.identity.access.profiles import Profiles
 from raftmft.core.identity.admins.accounts import Admins
+from raftmft.core.identity.admins.commands import AdminTokenAdd, AdminTokenRemove
 from raftmft.core.identity.admins.sign_ins import SignIns
 from raftmft.core.identity.admins.tokens import AdminTokens
 from raftmft.core.identity.brute_force import BruteForceProtection
+from raftmft.core.identity.commands import (
+    Arrange,
+    Guessed,
+    Login,
+    LoginRefused,
+    Logout,
+    PasswordChange,
+    PlanStart,
+    PlanStep,
+    SessionKill,
+    Stage,
+    UserAdd,
+    UserKeyAdd,
+    UserKeyRemove,
+    UserRemove,
+    UserSet,
+)
 from raftmft.core.identity.config_changes import ConfigChanges
 from raftmft.core.identity.credentials.bans import Bans
+from raftmft.core.identity.credentials.commands import (
+    BanAdd,
+    BanRemove,
+    HostKeyChange,
+    TotpTry,
+    UserCaAdd,
+    UserCaRemove,
+    UserCaRevoke,
+    UserTotp,
+)
 from raftmft.core.identity.credentials.host_keys import ALGORITHMS_KEY, HostKeys
 from raftmft.core.identity.credentials.totp import Totp
 from raftmft.core.identity.credentials.user_cas import UserCas
@@ -56,11 +100,31 @@ from raftmft.core.identity.users import Users
 from raftmft.core.inspection.guards import Guards
 from raftmft.core.inspection.verdicts import Inspection
 from raftmft.core.machine import database
+from raftmft.core.machine.commands import ConfigSet, NoOp
 from raftmft.core.machine.database import discard, open_reader
 from raftmft.core.machine.divergence import POINT_EVERY
 from raftmft.core.machine.outcome_cache import OutcomeCache
 from raftmft.core.members.admission import Admission
 from raftmft.core.members.certificates import Certificates
+from raftmft.core.members.commands import (
+    Bootstrap,
+    CertAdd,
+    CertRetire,
+    CertRevoke,
+    ExpireMember,
+    FeatureRaise,
+    KeyRotate,
+    MemberAdmit,
+    MemberBoot,
+    MemberReady,
+    MemberRemove,
+    MemberReturn,
+    MemberSet,
+    MemberWrites,
+    MemberZone,
+    Refound,
+    TokenCreate,
+)
 from raftmft.core.members.recovery import ClusterRecovery
 from raftmft.core.members.registry import Members
 from raftmft.core.members.rejoin import MemberRejoin
@@ -71,26 +135,25 @@ from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.core.retention.enforcement.gate import Protected, RetentionGate
 from raftmft.core.retention.enforcement.policies import Policies
 from raftmft.core.retention.management import Retention
+from raftmft.core.rules.actions.commands import EventAction, EventFile, TombstonesExpire
 from raftmft.core.rules.actions.files import FileActions
 from raftmft.core.rules.actions.senders import Senders
 from raftmft.core.rules.actions.targets import Targets
 from raftmft.core.rules.actions.tombstones import Tombstones
+from raftmft.core.rules.commands import EventProgress, EventRetry, EventsTake, EventStep, Happened, RuleSet
 from raftmft.core.rules.events import Events
 from raftmft.core.rules.move_budget import MoveBudget
 from raftmft.core.rules.registry import RuleRegistry
 from raftmft.core.rules.triggers import Triggers
-from raftmft.core.safety_commands import PlanStart, PlanStep
-from raftmft.core.screening_commands import MemberWrites
 from raftmft.core.settings import Settings
 from raftmft.core.state import Mark, Refuse, State
-from raftmft.core.tenant_commands import Arrange, Guessed, PasswordChange, Stage
 from raftmft.errors import ProgramTooOld, RaftmftError
 
 log = logging.getLogger(__name__)
 
 MAX_TIME_MS = 1 << 53
 """A stamp beyond this (the year 287,000) is cut: it would not fit the database."""
-_ENDS_EPOCH = (c.MemberBoot, c.ExpireMember, c.MemberRemove, c.MemberReturn)
+_ENDS_EPOCH = (MemberBoot, ExpireMember, MemberRemove, MemberReturn)
 SWEEP_EVERY_MS = 60_000
 """How often, in state time, partials and unreported reads are looked through for what is due."""
 
@@ -101,7 +164,7 @@ class Entry:
 
     index: int
     stamp_ms: int
-    envelope: c.Envelope
+    envelope: Envelope
 
 
 class Machine:
@@ -167,81 +230,81 @@ class Machine:
         publisher = Publisher(state, self.namespace, self.partials, self.uploads, audit)
         tree = NameChanges(state, self.namespace, self.partials, self.uploads, audit)
         copies = DataCopies(state, self.namespace, self.partials, self.uploads, audit)
-        self._handlers: dict[type[c.Command], Callable[[Any], dict[str, Any]]] = {
-            c.NoOp: _nothing,
-            c.Bootstrap: self.members.bootstrap,
-            c.Refound: ClusterRecovery(state, self.settings, self.members, audit).refound,
-            c.MemberBoot: self.members.boot,
-            c.ExpireMember: self.members.expire,
+        self._handlers: dict[type[Command], Callable[[Any], dict[str, Any]]] = {
+            NoOp: _nothing,
+            Bootstrap: self.members.bootstrap,
+            Refound: ClusterRecovery(state, self.settings, self.members, audit).refound,
+            MemberBoot: self.members.boot,
+            ExpireMember: self.members.expire,
             MemberWrites: self.writers.add,
-            c.MemberAdmit: self.admission.admit,
-            c.MemberReturn: MemberRejoin(state, self.settings, self.members, self.certificates, audit).take_back,
-            c.MemberReady: self.members.ready,
-            c.MemberSet: self.members.set,
-            c.MemberZone: self.members.set_zone,
-            c.MemberRemove: self.members.remove,
-            c.KeyRotate: self.certificates.rotate,
-            c.HostKeyChange: self.host_keys.change,
-            c.FeatureRaise: upgrading.raise_level,
-            c.TokenCreate: self.admission.create_token,
-            c.CertAdd: self.certificates.add_command,
-            c.CertRetire: self.certificates.retire,
-            c.CertRevoke: self.certificates.revoke,
-            c.UserAdd: self.users.add,
-            c.UserSet: self.users.set,
-            c.UserRemove: self.users.remove,
-            c.UserKeyAdd: self.users.add_key,
-            c.UserKeyRemove: self.users.remove_key,
-            c.UserCaAdd: self.user_cas.add,
-            c.UserCaRemove: self.user_cas.remove,
-            c.UserCaRevoke: self.user_cas.revoke,
+            MemberAdmit: self.admission.admit,
+            MemberReturn: MemberRejoin(state, self.settings, self.members, self.certificates, audit).take_back,
+            MemberReady: self.members.ready,
+            MemberSet: self.members.set,
+            MemberZone: self.members.set_zone,
+            MemberRemove: self.members.remove,
+            KeyRotate: self.certificates.rotate,
+            HostKeyChange: self.host_keys.change,
+            FeatureRaise: upgrading.raise_level,
+            TokenCreate: self.admission.create_token,
+            CertAdd: self.certificates.add_command,
+            CertRetire: self.certificates.retire,
+            CertRevoke: self.certificates.revoke,
+            UserAdd: self.users.add,
+            UserSet: self.users.set,
+            UserRemove: self.users.remove,
+            UserKeyAdd: self.users.add_key,
+            UserKeyRemove: self.users.remove_key,
+            UserCaAdd: self.user_cas.add,
+            UserCaRemove: self.user_cas.remove,
+            UserCaRevoke: self.user_cas.revoke,
             **self.totp.handlers,
             **self.retention.handlers,
-            c.TotpTry: self.sessions.attempt,
-            c.Login: self.sessions.login,
-            c.LoginRefused: self.sessions.login_refused,
-            c.Logout: self.sessions.logout,
-            c.SessionKill: self.sessions.kill,
-            c.OpenRead: self.opens.open,
-            c.ReadEnd: self.opens.read_end,
-            c.RecordOpens: self.opens.record,
-            a.ReadReport: self.opens.report,
-            a.TombstonesExpire: self.tombstones.expire,
-            c.BeginUpload: self.triggers.beginning(self.uploads.begin),
-            c.Checkpoint: self.uploads.checkpoint,
-            c.Publish: self.triggers.publishing(publisher.publish),
-            c.EndUpload: self.triggers.ending(self.uploads.end),
-            c.Mkdir: tree.mkdir,
-            c.Rmdir: tree.rmdir,
-            c.Remove: tree.remove,
-            c.Rename: tree.rename,
-            c.SetStat: tree.setstat,
-            c.Symlink: tree.symlink,
-            c.Link: tree.link,
-            c.CopyData: copies.copy,
-            c.ConfigSet: self.brute_force.set_option,
-            c.BanAdd: self.sessions.ban,
-            c.BanRemove: self.bans.remove,
-            c.AdminTokenAdd: self.admin_tokens.add,
-            c.AdminTokenRemove: self.admin_tokens.remove,
+            TotpTry: self.sessions.attempt,
+            Login: self.sessions.login,
+            LoginRefused: self.sessions.login_refused,
+            Logout: self.sessions.logout,
+            SessionKill: self.sessions.kill,
+            OpenRead: self.opens.open,
+            ReadEnd: self.opens.read_end,
+            RecordOpens: self.opens.record,
+            ReadReport: self.opens.report,
+            TombstonesExpire: self.tombstones.expire,
+            BeginUpload: self.triggers.beginning(self.uploads.begin),
+            Checkpoint: self.uploads.checkpoint,
+            Publish: self.triggers.publishing(publisher.publish),
+            EndUpload: self.triggers.ending(self.uploads.end),
+            Mkdir: tree.mkdir,
+            Rmdir: tree.rmdir,
+            Remove: tree.remove,
+            Rename: tree.rename,
+            SetStat: tree.setstat,
+            Symlink: tree.symlink,
+            Link: tree.link,
+            CopyData: copies.copy,
+            ConfigSet: self.brute_force.set_option,
+            BanAdd: self.sessions.ban,
+            BanRemove: self.bans.remove,
+            AdminTokenAdd: self.admin_tokens.add,
+            AdminTokenRemove: self.admin_tokens.remove,
             **self.admins.handlers,
             **self.audit_archive.handlers,
             **self.sign_ins.handlers,
-            r.RuleSet: self.rules.set,
-            r.Happened: self.triggers.happened,
-            r.EventStep: self.events.step,
-            r.EventsTake: self.events.take,
-            r.EventRetry: self.events.retry,
-            a.EventProgress: self.events.save_progress,
+            RuleSet: self.rules.set,
+            Happened: self.triggers.happened,
+            EventStep: self.events.step,
+            EventsTake: self.events.take,
+            EventRetry: self.events.retry,
+            EventProgress: self.events.save_progress,
             Arrange: self.config_changes.arrange,
             Stage: self._staging.stage,
             PasswordChange: self.config_changes.change_password,
             Guessed: self.brute_force.guessed,
         }
-        for kind in (c.UserAdd, c.UserSet, c.UserRemove, c.UserKeyAdd, c.UserKeyRemove, c.UserTotp, c.SessionKill):
+        for kind in (UserAdd, UserSet, UserRemove, UserKeyAdd, UserKeyRemove, UserTotp, SessionKill):
             self._handlers[kind] = self.managers.guarded(self._handlers[kind])
         self.inspection = Inspection(state, self.settings, self.namespace, self.partials, self.uploads, publisher,
-                                   self._handlers[c.Publish], self.rules, audit)
+                                   self._handlers[Publish], self.rules, audit)
         self.guards = Guards(state, self.namespace, self.uploads, self.inspection, self._handlers)
         self._handlers |= self.inspection.handlers | self.guards.handlers
         self.inspection.held.on_drop = self.events.held_file_left
@@ -252,7 +315,7 @@ class Machine:
         self.file_actions = FileActions(state, self.namespace, targets, self.uploads, self.tombstones, self.rules,
                                         self.events, self.triggers, self.inspection, audit)
         self._handlers |= self.senders.handlers
-        self._handlers |= {r.EventFile: self.file_actions.apply_level_5, a.EventAction: self.file_actions.apply}
+        self._handlers |= {EventFile: self.file_actions.apply_level_5, EventAction: self.file_actions.apply}
         self._handlers |= MoveBudget(state, self.settings, self.namespace, self.rules, self._handlers).handlers
         self._handlers |= Subdirectories(state, self.namespace, self.retention.trash_store, audit,
                                          self._handlers).handlers
@@ -378,7 +441,7 @@ class Machine:
 
     def _apply(self, entry: Entry) -> Outcome:
         state = self._state
-        level = self._known.level_of(type(entry.envelope.command))
+        level = entry.envelope.command.feature_level
         if level > self.settings.level:
             # A member of an older version cannot even decode it, so that it must not leave a trace: no index, no time.
             return Outcome(entry.index, {}, Rejection(
@@ -394,8 +457,8 @@ class Machine:
         command, identity = envelope.command, envelope.id
         kind = type(command)
         # What makes the cluster or an epoch stands before any id can be valid, and is harmless to repeat.
-        if identity is None or kind is c.Bootstrap or kind is c.MemberBoot:
-            if kind is c.NoOp:
+        if identity is None or kind is Bootstrap or kind is MemberBoot:
+            if kind is NoOp:
                 return Outcome(entry.index)
             outcome, encoded = self._run(entry.index, command)
         elif (known := self._outcomes.look_up(identity, envelope.acked_below)) is None:
@@ -409,10 +472,10 @@ class Machine:
         state.extend_chain(encoded)
         return outcome
 
-    def _run(self, index: int, command: c.Command) -> tuple[Outcome, bytes]:
+    def _run(self, index: int, command: Command) -> tuple[Outcome, bytes]:
         """Applies one command in a savepoint; its outcome, and that encoded."""
         kind = type(command)
-        if kind is c.NoOp:
+        if kind is NoOp:
             outcome = Outcome(index)
             return outcome, self._encode(outcome)
         db = self._db
@@ -444,9 +507,9 @@ class Machine:
             db.execute("RELEASE entry")
             if isinstance(command, _ENDS_EPOCH) and epoch != self.members.epoch(command.member):
                 self._outcomes.forget(command.member)
-            elif isinstance(command, c.MemberAdmit) and command.replaces:
+            elif isinstance(command, MemberAdmit) and command.replaces:
                 self._outcomes.forget(command.replaces)
-            elif kind is c.Refound:
+            elif kind is Refound:
                 self._outcomes.forget_all()
         return outcome, encoded
 
@@ -510,7 +573,7 @@ class Machine:
             log.exception("the state %s cannot even be rolled back", self.path)
 
 
-def _nothing(_: c.NoOp) -> dict[str, Any]:
+def _nothing(_: NoOp) -> dict[str, Any]:
     return {}
 
 

@@ -10,8 +10,8 @@ from dataclasses import replace
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.commands import MemberAdmit, MemberRemove, TokenCreate
 from raftmft.core.members.certificates import Certificates
+from raftmft.core.members.commands import MemberAdmit, MemberRemove, TokenCreate
 from raftmft.core.members.registry import Members
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse, State

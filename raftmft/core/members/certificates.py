@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.commands import CertAdd, CertRetire, CertRevoke, KeyRotate
+from raftmft.core.members.commands import CertAdd, CertRetire, CertRevoke, KeyRotate
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State

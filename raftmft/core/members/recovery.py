@@ -11,8 +11,8 @@ from __future__ import annotations
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.commands import Refound
 from raftmft.core.members.certificates import MAX_TIME_MS
+from raftmft.core.members.commands import Refound
 from raftmft.core.members.registry import Members, check_spec
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings

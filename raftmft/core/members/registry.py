@@ -10,19 +10,19 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.commands import (
+from raftmft.core.command import MemberSpec
+from raftmft.core.features import SECOND, too_old
+from raftmft.core.identity.sessions import Sessions
+from raftmft.core.members.certificates import Certificates
+from raftmft.core.members.commands import (
     Bootstrap,
     ExpireMember,
     MemberBoot,
     MemberReady,
     MemberRemove,
     MemberSet,
-    MemberSpec,
     MemberZone,
 )
-from raftmft.core.features import SECOND, too_old
-from raftmft.core.identity.sessions import Sessions
-from raftmft.core.members.certificates import Certificates
 from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings

@@ -10,8 +10,9 @@ from dataclasses import fields, replace
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.commands import MemberRemove, MemberReturn, MemberSet, MemberSpec
+from raftmft.core.command import MemberSpec
 from raftmft.core.members.certificates import Certificates
+from raftmft.core.members.commands import MemberRemove, MemberReturn, MemberSet
 from raftmft.core.members.registry import Members
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings

@@ -6,9 +6,9 @@ from typing import Any
 
 from raftmft.core import features
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.commands import FeatureRaise
 from raftmft.core.features import Features
 from raftmft.core.fs.directory_limits import DirectoryLimits
+from raftmft.core.members.commands import FeatureRaise
 from raftmft.core.members.registry import Members
 from raftmft.core.options import Options
 from raftmft.core.outcome import Code

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Any
 
 from raftmft.core.command import FIFTH
-from raftmft.core.screening_commands import MemberWrites
+from raftmft.core.members.commands import MemberWrites
 from raftmft.core.settings import Settings
 from raftmft.core.state import State
 

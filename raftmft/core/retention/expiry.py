@@ -12,10 +12,9 @@ from typing import Any
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.fs.namespace import Namespace
 from raftmft.core.names import path_text
+from raftmft.core.retention.commands import RetentionStep, RetentionTick, TrashEvict
 from raftmft.core.retention.enforcement.policies import OFF, RESTORABLE_MS, TICK_MS, Policy
 from raftmft.core.retention.trash import TrashStore
-from raftmft.core.retention_commands import RetentionStep, RetentionTick
-from raftmft.core.safety_commands import TrashEvict
 from raftmft.core.state import Refuse, State
 
 FILES_AT_ONCE = 100

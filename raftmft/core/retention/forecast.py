@@ -7,8 +7,8 @@ from dataclasses import dataclass
 
 from raftmft.core.command import FIFTH, SEVENTH
 from raftmft.core.retention import eviction
+from raftmft.core.retention.commands import RetentionSet
 from raftmft.core.retention.enforcement.policies import MAX_GAP_MS, OFF, RESTORABLE_MS, Policies, Policy
-from raftmft.core.retention_commands import RetentionSet
 from raftmft.core.settings import Settings
 from raftmft.core.state import State
 from raftmft.text.amounts import size_text

@@ -12,9 +12,9 @@ from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.outcome import Code
+from raftmft.core.retention.commands import KeepersSet, RequestCancel
 from raftmft.core.retention.enforcement.gate import Protected
 from raftmft.core.retention.enforcement.policies import Policies
-from raftmft.core.retention_commands import KeepersSet, RequestCancel
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from raftmft.core import retention_commands as c
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Command
 from raftmft.core.fs.browser import FileBrowser
@@ -14,11 +13,11 @@ from raftmft.core.fs.partials import Partials
 from raftmft.core.fs.uploads import Uploads
 from raftmft.core.names import NAME_RULE, path_text, user_name_problem
 from raftmft.core.outcome import Code
+from raftmft.core.retention import commands as c
 from raftmft.core.retention.enforcement.policies import FOREVER_S, MAX_VERSIONS, OFF, Policy, period_text
 from raftmft.core.retention.expiry import Expiry
 from raftmft.core.retention.keepers import Keepers
 from raftmft.core.retention.trash import TrashStore
-from raftmft.core.safety_commands import TrashEvict
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
 
@@ -40,7 +39,7 @@ class Retention:
         self.handlers: dict[type[Command], Callable[[Any], dict[str, Any]]] = {
             c.RetentionSet: self._set, c.RetentionTick: expiry.tick, c.RetentionStep: expiry.step,
             c.HoldAdd: self._hold, c.HoldRelease: self._release, c.KeepersSet: self.keepers.set,
-            c.RequestCancel: self.keepers.cancel, c.FileRestore: self.trash_store.restore, TrashEvict: expiry.evict}
+            c.RequestCancel: self.keepers.cancel, c.FileRestore: self.trash_store.restore, c.TrashEvict: expiry.evict}
 
     def is_in_use(self) -> bool:
         """Whether any tree has a policy."""

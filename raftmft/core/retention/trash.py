@@ -14,8 +14,8 @@ from raftmft.core.identity.access.permissions import Principal, charge
 from raftmft.core.identity.access.views import View
 from raftmft.core.names import MAX_NAME_BYTES, check_path, path_text
 from raftmft.core.outcome import Code, Rejection
+from raftmft.core.retention.commands import FileRestore
 from raftmft.core.retention.enforcement.policies import Policy
-from raftmft.core.retention_commands import FileRestore
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
 

@@ -13,14 +13,13 @@ import json
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
-from raftmft.core.arrival_commands import EventProgress
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import SIXTH
 from raftmft.core.manifest import Manifest
 from raftmft.core.members.registry import Members
 from raftmft.core.options import QUEUE_KEY, Options
 from raftmft.core.outcome import Code
-from raftmft.core.rule_commands import EventRetry, EventsTake, EventStep
+from raftmft.core.rules.commands import EventProgress, EventRetry, EventsTake, EventStep
 from raftmft.core.rules.order import SessionOrder
 from raftmft.core.rules.registry import Facts, Rule, RuleRegistry
 from raftmft.core.settings import Settings

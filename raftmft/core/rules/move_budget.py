@@ -11,17 +11,17 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from raftmft.core.command import SEVENTH
-from raftmft.core.commands import Rename
+from raftmft.core.fs.commands import Rename
 from raftmft.core.fs.moves import MAX_MOVED, Moves
 from raftmft.core.fs.namespace import DIRECTORY, Namespace, Resolved
 from raftmft.core.identity.access.patterns import compiled
 from raftmft.core.identity.access.permissions import Principal, writer
+from raftmft.core.inspection.commands import ScreenedRename
 from raftmft.core.names import path_text
 from raftmft.core.outcome import Code
 from raftmft.core.rules.registry import RuleRegistry
 from raftmft.core.rules.triggers import INSPECT, UPLOAD
 from raftmft.core.rules.uploads import for_any_file
-from raftmft.core.screening_commands import ScreenedRename
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
 

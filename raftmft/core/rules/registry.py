@@ -18,8 +18,8 @@ from raftmft.core.identity.credentials.bans import parse_host
 from raftmft.core.identity.credentials.key_restrictions import admits, parse_sources
 from raftmft.core.names import NAME_RULE, bytes_of, user_name_problem
 from raftmft.core.outcome import Code
-from raftmft.core.rule_commands import RuleSet
 from raftmft.core.rules.changes import audit_records
+from raftmft.core.rules.commands import RuleSet
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped

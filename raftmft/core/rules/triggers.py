@@ -12,12 +12,12 @@ from collections.abc import Callable
 from typing import Any
 
 from raftmft.core.audit.log import FIELDS, Subject
-from raftmft.core.commands import BeginUpload, EndUpload, Publish
+from raftmft.core.fs.commands import BeginUpload, EndUpload, Publish
 from raftmft.core.fs.namespace import Namespace
 from raftmft.core.identity.access.fields import FOLDER, USER
 from raftmft.core.identity.access.permissions import session_of
 from raftmft.core.names import bytes_of
-from raftmft.core.rule_commands import Happened
+from raftmft.core.rules.commands import Happened
 from raftmft.core.rules.events import Events
 from raftmft.core.rules.registry import Facts, Rule, RuleRegistry
 from raftmft.core.rules.uploads import LEVEL_5_SUFFIXES, RENAME, UploadEvents, is_level_5_finish

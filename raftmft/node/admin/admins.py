@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftmft.core import admin_commands as c
+from raftmft.core.identity.admins import commands as c
 from raftmft.core.identity.admins.accounts import MAX_INVITATION_MS, AdminRow
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.node.admin.api import ADMIN, ROLES, V1, Call, Operation

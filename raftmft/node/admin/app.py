@@ -7,7 +7,7 @@ from typing import Any
 
 from starlette.routing import Route
 
-from raftmft.core.admin_commands import AdminDid
+from raftmft.core.identity.admins.commands import AdminDid
 from raftmft.core.options import SCRUB_KEY
 from raftmft.node.admin.admin_tokens import TokensApi
 from raftmft.node.admin.admins import AdminsApi

@@ -19,9 +19,9 @@ from typing import Any
 
 import trio
 
-from raftmft.core.admin_commands import AdminDid
 from raftmft.core.audit.packs import Pack
 from raftmft.core.features import THIRD
+from raftmft.core.identity.admins.commands import AdminDid
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields

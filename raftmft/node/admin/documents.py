@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 
 import trio
 
-from raftmft.core.admin_commands import AdminDid
+from raftmft.core.identity.admins.commands import AdminDid
 from raftmft.core.outcome import Code
 from raftmft.node.admin.api import ADMIN, OPERATOR, V1, Call, Operation
 from raftmft.node.admin.fields import SECRETS, Field

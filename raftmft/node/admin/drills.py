@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from raftmft.core.admin_commands import AdminDid
+from raftmft.core.identity.admins.commands import AdminDid
 from raftmft.core.members.registry import MemberRow
 from raftmft.core.outcome import Code
 from raftmft.node.admin.api import V1, Call, Operation

@@ -7,7 +7,7 @@ from typing import Any
 
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.outcome import Code
-from raftmft.core.rule_commands import EventRetry
+from raftmft.core.rules.commands import EventRetry
 from raftmft.core.rules.events import AT_ONCE, DONE, FAILED, STATES, WAITING, Event
 from raftmft.node.admin.api import OPERATOR, V1, Call, Operation
 from raftmft.node.admin.audit import iso

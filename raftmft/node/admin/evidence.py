@@ -8,10 +8,10 @@ import trio
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from raftmft.cluster.certificates import SealBroken
+from raftmft.core.audit.commands import AuditKeySet, SyslogSet
 from raftmft.core.audit.formats import iso
 from raftmft.core.audit.proofs import prove
 from raftmft.core.audit.query import AuditQuery
-from raftmft.core.evidence_commands import AuditKeySet, SyslogSet
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.identity.access.fields import FOLDER
 from raftmft.core.outcome import Code

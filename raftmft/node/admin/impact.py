@@ -21,9 +21,9 @@ from raftmft.core.identity.users import UserRow
 from raftmft.core.members.registry import MemberRow
 from raftmft.core.options import OPTIONS
 from raftmft.core.outcome import Code
+from raftmft.core.retention.commands import RetentionSet
 from raftmft.core.retention.enforcement.policies import OFF
 from raftmft.core.retention.keepers import TOKEN
-from raftmft.core.retention_commands import RetentionSet
 from raftmft.core.state import Refuse
 from raftmft.node.admin.api import ADMIN, OPERATOR, V1, Call, Operation
 from raftmft.node.admin.fields import Field

@@ -5,8 +5,8 @@ from __future__ import annotations
 from functools import partial
 from typing import Any
 
+from raftmft.core.inspection.commands import HeldDecide
 from raftmft.core.inspection.pending import PendingFile
-from raftmft.core.screening_commands import HeldDecide
 from raftmft.node.admin.api import ADMIN, V1, Call, Operation
 from raftmft.node.admin.audit import iso
 from raftmft.node.admin.fields import LIMIT, Field

@@ -5,8 +5,8 @@ from __future__ import annotations
 from functools import partial
 from typing import Any
 
-from raftmft.core import retention_commands as c
 from raftmft.core.outcome import Rejection
+from raftmft.core.retention import commands as c
 from raftmft.core.retention.enforcement.policies import OFF
 from raftmft.node.admin.api import OPERATOR, V1, Call, Operation
 from raftmft.node.admin.audit import iso

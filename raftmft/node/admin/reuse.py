@@ -11,7 +11,7 @@ from dataclasses import replace
 
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.outcome import Rejection
-from raftmft.core.retention_commands import FileRestore
+from raftmft.core.retention.commands import FileRestore
 from raftmft.core.rules.events import Event
 from raftmft.node.chunks.presence import ContentLost, ContentUnreachable, Presence
 from raftmft.node.rules.attempt import content_for_retry

@@ -10,7 +10,7 @@ from raftmft.core.identity.access.catalog import missing
 from raftmft.core.identity.access.fields import FOLDER, GROUP, SECTIONS
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.outcome import Code
-from raftmft.core.rule_commands import RuleSet
+from raftmft.core.rules.commands import RuleSet
 from raftmft.core.rules.registry import COUNTS, Facts, Rule
 from raftmft.core.rules.triggers import INSPECT, WITH_FILE
 from raftmft.node.actions.base import Failed

@@ -7,11 +7,11 @@ from collections.abc import AsyncIterator, Callable
 
 import trio
 
+from raftmft.core.audit.commands import AuditPack
 from raftmft.core.audit.log import AuditLog
 from raftmft.core.audit.packs import fitting
 from raftmft.core.audit.proofs import Draft, draft
 from raftmft.core.command import FIFTH
-from raftmft.core.evidence_commands import AuditPack
 from raftmft.core.options import KEEP_RECORDS_KEY
 from raftmft.errors import RaftmftError
 from raftmft.node.audit.reading import AuditReader

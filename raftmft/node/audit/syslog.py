@@ -24,11 +24,11 @@ import trio
 from raftmft import __version__
 from raftmft.cluster.certificates import SealBroken
 from raftmft.core.audit.archive import Receiver
+from raftmft.core.audit.commands import SyslogSent, SyslogSet
 from raftmft.core.audit.formats import cef_line, json_line, syslog_frame
 from raftmft.core.audit.log import AuditLog
-from raftmft.core.evidence_commands import SyslogSent, SyslogSet
+from raftmft.core.identity.commands import PlanStep
 from raftmft.core.machine.state_machine import Entry
-from raftmft.core.safety_commands import PlanStep
 from raftmft.errors import ConfigError, RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.audit.reading import AuditReader

@@ -18,9 +18,9 @@ from blake3 import blake3
 from raftmft.cluster.fetcher import Fetcher
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.manifest import CHUNK_SIZE, MAX_FILE_SIZE, MAX_STORED, Manifest, pack_ids, split_ids
+from raftmft.core.members.commands import MemberWrites
 from raftmft.core.options import ENCRYPTION_KEY, ON
 from raftmft.core.outcome import Code
-from raftmft.core.screening_commands import MemberWrites
 from raftmft.errors import OutcomeUnknown, RaftmftError
 from raftmft.node.chunks.coverage import Coverage
 from raftmft.node.chunks.inuse import InUse, Used, key_of

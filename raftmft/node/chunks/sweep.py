@@ -34,14 +34,14 @@ import trio
 from raftmft.cluster.links import PeerLinks
 from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.core import commands as c
-from raftmft.core.evidence_commands import SyslogSent
+from raftmft.core.audit.commands import SyslogSent
 from raftmft.core.features import SECOND
 from raftmft.core.fs.content_registry import all_contents
 from raftmft.core.machine.database import open_reader
 from raftmft.core.machine.state_machine import Entry
 from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Outcome
-from raftmft.core.retention_commands import RetentionTick
+from raftmft.core.retention.commands import RetentionTick
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.chunks.cpu_throttle import WORK_SHARE, CpuThrottle

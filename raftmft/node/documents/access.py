@@ -6,10 +6,10 @@ from functools import partial
 from typing import Any
 
 from raftmft.core import commands as c
-from raftmft.core.admin_commands import ProviderSet
-from raftmft.core.evidence_commands import SyslogSet
+from raftmft.core.audit.commands import SyslogSet
 from raftmft.core.features import FIFTH, not_yet
 from raftmft.core.identity.access.fields import Fields, told
+from raftmft.core.identity.admins.commands import ProviderSet
 from raftmft.core.identity.credentials.bans import MAX_REASON_CHARS
 from raftmft.core.identity.credentials.public_keys import parse_key
 from raftmft.errors import ConfigError

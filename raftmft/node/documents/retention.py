@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Any
 
 from raftmft.core.identity.access.fields import FOLDER, SECTIONS, USER, Fields, told
+from raftmft.core.retention.commands import RetentionSet
 from raftmft.core.retention.enforcement.policies import FOREVER_S, OFF
 from raftmft.core.retention.forecast import forecast
-from raftmft.core.retention_commands import RetentionSet
 from raftmft.node.documents.plan import Phase, Plan, about, differences
 from raftmft.node.resources.retention import RetentionPolicy, tree_of
 from raftmft.text.amounts import duration_text

@@ -6,7 +6,7 @@ import json
 from functools import partial
 
 from raftmft.core.identity.access.fields import Fields
-from raftmft.core.rule_commands import RuleSet
+from raftmft.core.rules.commands import RuleSet
 from raftmft.core.rules.triggers import INSPECT
 from raftmft.node.documents.plan import Phase, Plan, about, differences
 from raftmft.node.resources.common.references import in_option, is_escaped

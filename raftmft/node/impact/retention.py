@@ -5,9 +5,9 @@ from __future__ import annotations
 from raftmft.core.command import FIFTH
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.outcome import Code
+from raftmft.core.retention.commands import RetentionSet
 from raftmft.core.retention.enforcement.policies import FOREVER_S, MAX_GAP_MS, Policy
 from raftmft.core.retention.forecast import forecast
-from raftmft.core.retention_commands import RetentionSet
 from raftmft.core.state import Refuse
 from raftmft.node.impact.report import Amount, Impact
 from raftmft.node.impact.view import StateView

@@ -24,12 +24,11 @@ from raftmft.cluster.renewing import utc
 from raftmft.cluster.succession import WAS_REMOVED, objection
 from raftmft.core import commands as c
 from raftmft.core.commands import MemberSpec
+from raftmft.core.identity.commands import Arrange, PlanStep
 from raftmft.core.machine.state_machine import Entry
 from raftmft.core.members.certificates import LISTED
 from raftmft.core.members.registry import MAX_MEMBERS, MemberRow
 from raftmft.core.outcome import Outcome
-from raftmft.core.safety_commands import PlanStep
-from raftmft.core.tenant_commands import Arrange
 from raftmft.logs.lines import fields
 from raftmft.node.host.datadir import Seed
 from raftmft.node.host.spare import Other

@@ -18,8 +18,8 @@ from starlette.routing import Route
 
 from raftmft.cluster.certificates import SealBroken, seal, unseal
 from raftmft.cluster.limited_log import LimitedLog
-from raftmft.core.admin_commands import AdminVouched
 from raftmft.core.identity.admins.accounts import Provider
+from raftmft.core.identity.admins.commands import AdminVouched
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
 from raftmft.node.admin.admins import CALLBACK

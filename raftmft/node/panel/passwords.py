@@ -13,8 +13,8 @@ import trio
 from starlette.responses import JSONResponse
 
 from raftmft.cluster.certificates import SealBroken
-from raftmft.core.admin_commands import AdminSignIn, AdminTry
 from raftmft.core.identity.admins.accounts import AdminRow, actor_of
+from raftmft.core.identity.admins.commands import AdminSignIn, AdminTry
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.identity.credentials.totp import STEP_MS
 from raftmft.core.outcome import Code

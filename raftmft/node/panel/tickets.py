@@ -12,9 +12,9 @@ import trio
 from starlette.requests import HTTPConnection
 from starlette.responses import Response
 
-from raftmft.core.admin_commands import AdminSignOut, AdminStay
 from raftmft.core.command import Command
 from raftmft.core.identity.admins.accounts import actor_of
+from raftmft.core.identity.admins.commands import AdminSignOut, AdminStay
 from raftmft.core.identity.admins.sign_ins import SignIn
 from raftmft.errors import RaftmftError
 from raftmft.node.admin.api import V1, Caller

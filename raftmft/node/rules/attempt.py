@@ -10,14 +10,14 @@ from functools import partial
 
 import trio
 
-from raftmft.core.arrival_commands import EventAction, EventProgress
 from raftmft.core.features import SIXTH, not_yet
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.manifest import EMPTY, Manifest
 from raftmft.core.outcome import Code
-from raftmft.core.rule_commands import EventFile
+from raftmft.core.rules.actions.commands import EventAction, EventFile
 from raftmft.core.rules.actions.files import NO_FILE
 from raftmft.core.rules.actions.targets import OVERWRITE
+from raftmft.core.rules.commands import EventProgress
 from raftmft.core.rules.events import Event
 from raftmft.core.state import Refuse
 from raftmft.node.actions.base import Failed, Job

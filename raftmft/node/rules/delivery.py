@@ -13,7 +13,7 @@ from dataclasses import replace
 import trio
 
 from raftmft.core.outcome import Code
-from raftmft.core.rule_commands import EventStep
+from raftmft.core.rules.commands import EventStep
 from raftmft.core.rules.events import MAX_REQUESTED_DELAY_MS, WAITING, Event
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields

@@ -15,14 +15,15 @@ from functools import partial
 
 import trio
 
+from raftmft.core.command import Verdict
 from raftmft.core.commands import Path
+from raftmft.core.identity.commands import PlanStep
+from raftmft.core.inspection.commands import HeldVerdict
 from raftmft.core.inspection.scope import Case
 from raftmft.core.machine.state_machine import Entry
-from raftmft.core.rule_commands import RuleSet
+from raftmft.core.rules.commands import RuleSet
 from raftmft.core.rules.registry import Rule
 from raftmft.core.rules.triggers import INSPECT
-from raftmft.core.safety_commands import PlanStep
-from raftmft.core.screening_commands import HeldVerdict, Verdict
 from raftmft.errors import RaftmftError
 from raftmft.node.actions.base import Failed, Job
 from raftmft.node.actions.inspectors import INSPECTORS, Objection

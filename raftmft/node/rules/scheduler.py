@@ -11,11 +11,11 @@ from datetime import UTC, datetime
 
 import trio
 
-from raftmft.core.arrival_commands import TombstonesExpire
 from raftmft.core.identity.access.fields import moment_ms
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.members.certificates import LISTED
-from raftmft.core.rule_commands import EventsTake, Happened
+from raftmft.core.rules.actions.commands import TombstonesExpire
+from raftmft.core.rules.commands import EventsTake, Happened
 from raftmft.core.rules.triggers import EXPIRY, MEMBER_DOWN, SCHEDULE
 from raftmft.errors import RaftmftError
 from raftmft.node.epoch import Epoch

@@ -7,9 +7,9 @@ from contextlib import suppress
 
 import trio
 
+from raftmft.core.identity.commands import Guessed
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.outcome import Code
-from raftmft.core.tenant_commands import Guessed
 from raftmft.errors import RaftmftError
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected

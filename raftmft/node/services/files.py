@@ -14,13 +14,13 @@ from typing import Any
 import trio
 
 from raftmft.core import commands as c
-from raftmft.core.arrival_commands import OpenChecksum
 from raftmft.core.fs import downloads
 from raftmft.core.fs.namespace import ROW
 from raftmft.core.identity.access.rights import READ
+from raftmft.core.inspection.commands import ScreenedPublish, ScreenedRename
 from raftmft.core.manifest import Manifest, split_ids
 from raftmft.core.outcome import Code, Rejection
-from raftmft.core.screening_commands import ScreenedPublish, ScreenedRename
+from raftmft.core.rules.actions.commands import OpenChecksum
 from raftmft.errors import RaftmftError
 from raftmft.node.chunks.chunks import Chunks
 from raftmft.node.epoch import Epoch

@@ -23,13 +23,13 @@ from argon2 import PasswordHasher, Type
 
 from raftmft.core.commands import Login, LoginRefused
 from raftmft.core.identity.access.fields import USER
+from raftmft.core.identity.commands import PasswordChange
 from raftmft.core.identity.credentials.bans import parse_host
 from raftmft.core.identity.credentials.password_policy import MUST_CHANGE, problem_of
 from raftmft.core.identity.credentials.saslprep import decomposed, password_forms, password_of
 from raftmft.core.identity.credentials.user_certificates import is_certificate
 from raftmft.core.options import KINDS_KEY, LENGTH_KEY, Options
 from raftmft.core.outcome import Code
-from raftmft.core.tenant_commands import PasswordChange
 from raftmft.errors import OutcomeUnknown
 from raftmft.logs.lines import fields
 from raftmft.node import meters

@@ -19,10 +19,10 @@ from typing import Any, NamedTuple
 
 import trio
 
-from raftmft.core.arrival_commands import ReadReport
 from raftmft.core.commands import OpenRead, Path, ReadEnd, RecordOpens
 from raftmft.core.features import SIXTH
 from raftmft.core.fs import downloads
+from raftmft.core.fs.commands import ReadReport
 from raftmft.core.fs.ranges import Range
 from raftmft.core.outcome import Rejection
 from raftmft.errors import RaftmftError

@@ -15,12 +15,11 @@ from raftmft.core.commands import Envelope
 from raftmft.core.features import SEVENTH, not_yet
 from raftmft.core.identity import plans
 from raftmft.core.identity.access.fields import Change
+from raftmft.core.identity.commands import PlanStart, PlanStep, Stage
 from raftmft.core.identity.staging import PART_BYTES
 from raftmft.core.machine.database import open_reader
 from raftmft.core.machine.state_machine import Entry, Machine
 from raftmft.core.outcome import Code, Outcome
-from raftmft.core.safety_commands import PlanStart, PlanStep
-from raftmft.core.tenant_commands import Stage
 from raftmft.errors import NotApplied, OutcomeUnknown, RaftmftError
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected, value_of

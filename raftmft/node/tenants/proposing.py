@@ -9,9 +9,9 @@ from typing import Any
 
 from raftmft.core.features import SEVENTH, not_yet
 from raftmft.core.identity.access.fields import Change, Fields, encode, needs_level_7
+from raftmft.core.identity.commands import Arrange, Stage
 from raftmft.core.identity.staging import PART_BYTES
 from raftmft.core.outcome import Code
-from raftmft.core.tenant_commands import Arrange, Stage
 from raftmft.errors import NotApplied, OutcomeUnknown, RaftmftError
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected

@@ -10,11 +10,10 @@ from collections.abc import Callable, Sequence
 import trio
 
 from raftmft.core.commands import BanAdd, SessionKill, UserRemove, UserSet
+from raftmft.core.identity.commands import Arrange, PlanStep
 from raftmft.core.identity.credentials.bans import Network, covers, parse_host, parse_network
 from raftmft.core.machine.state_machine import Entry
 from raftmft.core.outcome import Outcome
-from raftmft.core.safety_commands import PlanStep
-from raftmft.core.tenant_commands import Arrange
 from raftmft.logs.lines import fields
 from raftmft.node.workers.workers import Workers
 

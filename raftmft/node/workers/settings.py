@@ -13,12 +13,11 @@ import trio
 
 from raftmft.cluster.keyring import KeyMissing
 from raftmft.core.commands import Bootstrap, ConfigSet, FeatureRaise, HostKeyChange, KeyRotate, Refound, VaultMake
+from raftmft.core.identity.commands import Arrange, PlanStep
 from raftmft.core.identity.credentials.host_keys import ALGORITHMS_KEY, NEXT
 from raftmft.core.machine.state_machine import Entry
 from raftmft.core.options import ENCRYPTION_KEY, KEEPALIVE_KEY, ON
 from raftmft.core.outcome import Outcome
-from raftmft.core.safety_commands import PlanStep
-from raftmft.core.tenant_commands import Arrange
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.state import ReplicatedState

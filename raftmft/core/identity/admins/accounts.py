@@ -11,9 +11,9 @@ import json
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from raftmft.core import admin_commands as c
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import SEVENTH, THIRD, Command
+from raftmft.core.identity.admins import commands as c
 from raftmft.core.identity.admins.tokens import check_role
 from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.core.outcome import Code

@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from raftmft.core import admin_commands as c
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import THIRD, Command
+from raftmft.core.identity.admins import commands as c
 from raftmft.core.identity.admins.accounts import AdminRow, Admins, actor_of
 from raftmft.core.identity.credentials.totp import TRY_EVERY_MS, busy_after_try, check_step
 from raftmft.core.options import IDLE_KEY, Options

@@ -10,7 +10,7 @@ from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import FOURTH
-from raftmft.core.commands import AdminTokenAdd, AdminTokenRemove
+from raftmft.core.identity.admins.commands import AdminTokenAdd, AdminTokenRemove
 from raftmft.core.names import user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings

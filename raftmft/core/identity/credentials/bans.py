@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.commands import BanAdd, BanRemove
+from raftmft.core.identity.credentials.commands import BanAdd, BanRemove
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped

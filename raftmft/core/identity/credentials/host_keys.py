@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.commands import HostKeyChange
+from raftmft.core.identity.credentials.commands import HostKeyChange
 from raftmft.core.identity.credentials.public_keys import parse_key
 from raftmft.core.outcome import Code
 from raftmft.core.settings import CURRENT as CURRENT

@@ -24,10 +24,10 @@ from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Command
+from raftmft.core.identity.credentials.commands import UserTotp, VaultMake
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
-from raftmft.core.totp_commands import UserTotp, VaultMake
 from raftmft.text.display import clipped
 
 STEP_MS = 30_000

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.commands import UserCaAdd, UserCaRemove, UserCaRevoke
+from raftmft.core.identity.credentials.commands import UserCaAdd, UserCaRemove, UserCaRevoke
 from raftmft.core.identity.credentials.public_keys import parse_key
 from raftmft.core.names import user_name_problem
 from raftmft.core.outcome import Code

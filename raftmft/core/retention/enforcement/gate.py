@@ -23,7 +23,7 @@ from raftmft.core.identity.access.permissions import session_of
 from raftmft.core.names import MAX_PATH_BYTES, path_text
 from raftmft.core.outcome import Code
 from raftmft.core.retention.enforcement.policies import GRACE_MS, OFF, RESTORABLE_MS, Policies, Policy
-from raftmft.core.safety_commands import FIRST_SYNTHETIC_VERSION
+from raftmft.core.retention.tables import FIRST_SYNTHETIC_VERSION
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
 

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftmft.core.arrival_commands import EventAction
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.fs.namespace import FILE, FILE_MODE, Namespace
 from raftmft.core.fs.uploads import Uploads
@@ -21,9 +20,10 @@ from raftmft.core.inspection.scope import Case
 from raftmft.core.inspection.verdicts import Inspection, uninspected
 from raftmft.core.names import path_text
 from raftmft.core.outcome import Code
-from raftmft.core.rule_commands import EventFile, EventStep
+from raftmft.core.rules.actions.commands import EventAction, EventFile
 from raftmft.core.rules.actions.targets import OVERWRITE, WAIT, Targets
 from raftmft.core.rules.actions.tombstones import Tombstones
+from raftmft.core.rules.commands import EventStep
 from raftmft.core.rules.events import Event, Events
 from raftmft.core.rules.registry import Facts, RuleRegistry
 from raftmft.core.rules.triggers import DOWNLOAD, UPLOAD, Triggers

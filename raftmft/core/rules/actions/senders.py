@@ -12,22 +12,23 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from raftmft.core.arrival_commands import OpenChecksum
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.commands import BeginUpload, Checkpoint, Path, Publish, Remove, Rename, SetStat
+from raftmft.core.command import Path
 from raftmft.core.fs.attributes import check_attrs, columns_of
+from raftmft.core.fs.commands import BeginUpload, Checkpoint, Publish, Remove, Rename, SetStat
 from raftmft.core.fs.namespace import FILE, Namespace, Resolved, not_found
 from raftmft.core.fs.opens import Opens
 from raftmft.core.fs.uploads import Uploads
 from raftmft.core.identity.access.permissions import Principal, reader, writer
 from raftmft.core.identity.access.rights import DELETE, OVERWRITE, RENAME
+from raftmft.core.inspection.commands import ScreenedPublish, ScreenedRename
 from raftmft.core.inspection.verdicts import Handler, Inspection, Value
 from raftmft.core.names import path_text
 from raftmft.core.outcome import Code
 from raftmft.core.retention.enforcement.gate import Protected
+from raftmft.core.rules.actions.commands import OpenChecksum
 from raftmft.core.rules.actions.tombstones import Tombstone, Tombstones
 from raftmft.core.rules.events import Events
-from raftmft.core.screening_commands import ScreenedPublish, ScreenedRename
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
 

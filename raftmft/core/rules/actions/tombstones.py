@@ -12,10 +12,10 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from raftmft.core.arrival_commands import TombstonesExpire
 from raftmft.core.command import Path
 from raftmft.core.fs.namespace import FILE, Entry, Namespace, Resolved, entry_of
 from raftmft.core.identity.access.rights import WRITE
+from raftmft.core.rules.actions.commands import TombstonesExpire
 from raftmft.core.state import Refuse, State
 
 GRACE_MS, SHORT_GRACE_MS = 30_000, 10_000

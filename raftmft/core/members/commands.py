@@ -1,20 +1,11 @@
-"""Commands about the cluster itself: members, keys, certificates, join tokens, options, bans (see commands.py)."""
+"""Commands for the cluster itself: members, join tokens, certificates, the cluster key and the feature level."""
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
-from raftmft.core.command import FIRST, Command, MemberSpec
+from raftmft.core.command import FIFTH, FIRST, SECOND, Command, MemberSpec, command
 
 
-@dataclass(frozen=True, slots=True)
-class NoOp(Command):
-    """Changes nothing; may be proposed without an id. Serves as the read barrier and for benchmarks. Value: {}."""
-
-    payload: bytes = b""
-
-
-@dataclass(frozen=True, slots=True)
+@command(2, FIRST)
 class Bootstrap(Command):
     """Makes the cluster; Rejected(EXISTS) if there is one. Secrets are sealed with the cluster key. Value: {}."""
 
@@ -27,7 +18,7 @@ class Bootstrap(Command):
     replicas: int = 3
 
 
-@dataclass(frozen=True, slots=True)
+@command(70, FIRST)
 class Refound(Command):
     """`member` alone makes up the cluster, under another `cluster_id`: by `how` "recover" or "restore", which is for
     the audit log. Never proposed: stopped members' journals are made to hold it (raft/offline.py). The cluster key
@@ -47,7 +38,7 @@ class Refound(Command):
     sealed_vault: bytes = b""
 
 
-@dataclass(frozen=True, slots=True)
+@command(3, FIRST)
 class MemberBoot(Command):
     """A member's process began. Ends its sessions of earlier epochs. The same `nonce` twice gives the same epoch.
 
@@ -61,7 +52,7 @@ class MemberBoot(Command):
     supports: int = FIRST
 
 
-@dataclass(frozen=True, slots=True)
+@command(15, FIRST)
 class FeatureRaise(Command):
     """The feature level (features.py) is `level` from the next entry on; CONFLICT unless all listed members know it. A
     level that is in force already changes nothing. Value: {"level": int}, the one in force.
@@ -70,7 +61,7 @@ class FeatureRaise(Command):
     level: int
 
 
-@dataclass(frozen=True, slots=True)
+@command(4, FIRST)
 class ExpireMember(Command):
     """The leader found `member` dead: its sessions of `epoch` end ("finish unknown"), its epoch is raised."""
 
@@ -78,7 +69,7 @@ class ExpireMember(Command):
     epoch: int
 
 
-@dataclass(frozen=True, slots=True)
+@command(5, FIRST)
 class MemberAdmit(Command):
     """A host that showed a join token becomes a member, as a learner without chunks. `token` is the hash of the token's
     secret; `key` names the host's public key, so that the same host asking twice is admitted once. `member.mode` is
@@ -95,7 +86,7 @@ class MemberAdmit(Command):
     replaces: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@command(17, SECOND)
 class MemberReturn(Command):
     """`member`, which shows its listed `certificate` (fingerprint), lost its log: it goes, and `spec` takes its place
     and name as a learner. Of `spec` only id, certificate, host and ports count. Asked twice it is done once. `version`
@@ -110,14 +101,14 @@ class MemberReturn(Command):
     supports: int
 
 
-@dataclass(frozen=True, slots=True)
+@command(6, FIRST)
 class MemberReady(Command):
     """The leader made `member` a voter: it counts in the placement from here on. Value: {}."""
 
     member: str
 
 
-@dataclass(frozen=True, slots=True)
+@command(7, FIRST)
 class MemberSet(Command):
     """Changes the fields that are not None. mode "undrain" goes back to the mode before draining. Value: {}."""
 
@@ -131,7 +122,7 @@ class MemberSet(Command):
     actor: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@command(16, SECOND)
 class MemberZone(Command):
     """`member` stands in `zone`; "": in none. With `is_first` only if that was never said of it: the host's own word
     counts until somebody says otherwise. Value: {"zone": str}, as it is now. From feature level 2 on.
@@ -143,7 +134,7 @@ class MemberZone(Command):
     actor: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@command(8, FIRST)
 class MemberRemove(Command):
     """Takes `member` and its certificates off the list; its sessions end; a rotation of keys is owed. Value: {}."""
 
@@ -151,7 +142,14 @@ class MemberRemove(Command):
     actor: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@command(140, FIFTH)
+class MemberWrites(Command):
+    """The member is a writer (writers.py) in its present epoch. Value: {}."""
+
+    member: str
+
+
+@command(9, FIRST)
 class KeyRotate(Command):
     """The cluster key `key` takes the place of `base`; the sealed secrets come with it. CONFLICT if `base` is not the
     present one, if anybody was cut off since `owed` (settings.owes_rotation): he may have been given `key`, or if the
@@ -167,23 +165,7 @@ class KeyRotate(Command):
     sealed_vault: bytes = b""
 
 
-@dataclass(frozen=True, slots=True)
-class HostKeyChange(Command):
-    """Changes the SSH host keys (hostkeys.py) by `change`: add, rotate, lead or remove the keys with these public
-    `lines`. `sealed_host_key` holds all private keys that are left, sealed with the cluster key `key`; CONFLICT if that
-    is not in force, or if the host keys were changed since `base` (settings.host_keys_at). Value: {}.
-    """
-
-    change: str
-    lines: tuple[str, ...]
-    overlap_ms: int
-    base: int
-    key: str
-    sealed_host_key: bytes
-    actor: str = ""
-
-
-@dataclass(frozen=True, slots=True)
+@command(50, FIRST)
 class TokenCreate(Command):
     """A join token, good once and for `ttl_ms` of the state's time. `token` is the hash of its secret. Value:
     {"expires_ms": int}.
@@ -195,7 +177,7 @@ class TokenCreate(Command):
     actor: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@command(52, FIRST)
 class CertAdd(Command):
     """Lists another certificate of a member, beside those it has. Twice changes nothing. Value: {}."""
 
@@ -204,7 +186,7 @@ class CertAdd(Command):
     not_after_ms: int
 
 
-@dataclass(frozen=True, slots=True)
+@command(53, FIRST)
 class CertRetire(Command):
     """A member does not use this certificate of its own any more. Value: {}."""
 
@@ -212,85 +194,9 @@ class CertRetire(Command):
     fingerprint: str
 
 
-@dataclass(frozen=True, slots=True)
+@command(54, FIRST)
 class CertRevoke(Command):
     """A certificate is no longer listed; a rotation of keys is owed. Value: {"member": id}."""
 
     fingerprint: str
-    actor: str = ""
-
-
-@dataclass(frozen=True, slots=True)
-class ConfigSet(Command):
-    """Sets a cluster-wide option (options.py); "" gives it its default back. Value: {"value": str}, as it is now."""
-
-    key: str
-    value: str
-    actor: str = ""
-
-
-@dataclass(frozen=True, slots=True)
-class BanAdd(Command):
-    """Bans an address or network (bans.py) until a time, 0 for ever; its live sessions end. A ban of the same network
-    is replaced. Value: {"network": str, "sessions": [ids]}.
-    """
-
-    network: str
-    until_ms: int = 0
-    reason: str = ""
-    actor: str = ""
-
-
-@dataclass(frozen=True, slots=True)
-class BanRemove(Command):
-    """Lifts a ban. Value: {"network": str}."""
-
-    network: str
-    actor: str = ""
-
-
-@dataclass(frozen=True, slots=True)
-class UserCaAdd(Command):
-    """Certificates of this authority (an OpenSSH public key line) let users in. Value: {"fingerprint": str}."""
-
-    name: str
-    key: str
-    actor: str = ""
-
-
-@dataclass(frozen=True, slots=True)
-class UserCaRemove(Command):
-    """They do no more. Value: {"fingerprint": str}."""
-
-    name: str
-    actor: str = ""
-
-
-@dataclass(frozen=True, slots=True)
-class UserCaRevoke(Command):
-    """Certificates of one authority no longer count; with `lift` they count again. `what` is "serial N", "id TEXT" (the
-    key id, as names.text_of has it) or "key SHA256:...". Value: {}.
-    """
-
-    name: str
-    what: str
-    lift: bool = False
-    actor: str = ""
-
-
-@dataclass(frozen=True, slots=True)
-class AdminTokenAdd(Command):
-    """A token for the admin API, in a role; `token_hash` is the SHA-256 (hex) of its secret. Value: {}."""
-
-    name: str
-    role: str
-    token_hash: str
-    actor: str = ""
-
-
-@dataclass(frozen=True, slots=True)
-class AdminTokenRemove(Command):
-    """The admin token of this name is worth nothing from now on. Value: {}."""
-
-    name: str
     actor: str = ""

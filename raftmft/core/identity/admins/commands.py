@@ -1,15 +1,33 @@
-"""Commands about administrators (admins.py) and their sign-ins (sign_ins.py); see commands.py. Values are {} unless
-a docstring says otherwise. `invitation` and `ticket` are SHA-256 hashes of secrets that only a browser has.
+"""Commands for administrator accounts, their sign-ins and API tokens.
+
+The value of an outcome is {} unless a docstring says otherwise. `invitation` and `ticket` are SHA-256 hashes of secrets
+that only a browser has.
 """
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
-from raftmft.core.command import Command
+from raftmft.core.command import FIRST, THIRD, Command, command
 
 
-@dataclass(frozen=True, slots=True)
+@command(63, FIRST)
+class AdminTokenAdd(Command):
+    """A token for the admin API, in a role; `token_hash` is the SHA-256 (hex) of its secret. Value: {}."""
+
+    name: str
+    role: str
+    token_hash: str
+    actor: str = ""
+
+
+@command(64, FIRST)
+class AdminTokenRemove(Command):
+    """The admin token of this name is worth nothing from now on. Value: {}."""
+
+    name: str
+    actor: str = ""
+
+
+@command(100, THIRD)
 class AdminAdd(Command):
     """An account that nobody can sign in to yet."""
 
@@ -18,7 +36,7 @@ class AdminAdd(Command):
     actor: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@command(101, THIRD)
 class AdminSet(Command):
     """Changes what is not None."""
 
@@ -28,7 +46,7 @@ class AdminSet(Command):
     actor: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@command(102, THIRD)
 class AdminRemove(Command):
     """Removes an account."""
 
@@ -36,7 +54,7 @@ class AdminRemove(Command):
     actor: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@command(103, THIRD)
 class AdminInvite(Command):
     """Whoever has this invitation may choose password and seed, once. An account that has them loses them, and is
     CONFLICT without `resets`. Value: {"until_ms": int}.
@@ -49,7 +67,7 @@ class AdminInvite(Command):
     actor: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@command(104, THIRD)
 class AdminTry(Command):
     """Somebody who proved password or invitation against `credential` gives a code, which is looked at after this.
     Value: {"time_ms": the cluster's present time}.
@@ -59,7 +77,7 @@ class AdminTry(Command):
     credential: int
 
 
-@dataclass(frozen=True, slots=True)
+@command(105, THIRD)
 class AdminSignIn(Command):
     """By the code of `step`. With an invitation the password's hash and the sealed seed come, too."""
 
@@ -72,7 +90,7 @@ class AdminSignIn(Command):
     sealed: bytes = b""
 
 
-@dataclass(frozen=True, slots=True)
+@command(106, THIRD)
 class AdminVouched(Command):
     """The identity provider that was set at Raft index `provider` says that `subject` is here, and has this role."""
 
@@ -84,21 +102,21 @@ class AdminVouched(Command):
     address: str
 
 
-@dataclass(frozen=True, slots=True)
+@command(107, THIRD)
 class AdminStay(Command):
     """A sign-in is in use, and lasts longer."""
 
     ticket: str
 
 
-@dataclass(frozen=True, slots=True)
+@command(108, THIRD)
 class AdminSignOut(Command):
     """A sign-in ends."""
 
     ticket: str
 
 
-@dataclass(frozen=True, slots=True)
+@command(109, THIRD)
 class AdminDid(Command):
     """Records something that changes nothing in the state, as a backup does."""
 
@@ -106,7 +124,7 @@ class AdminDid(Command):
     actor: str
 
 
-@dataclass(frozen=True, slots=True)
+@command(110, THIRD)
 class ProviderSet(Command):
     """The OpenID Connect provider; none if `issuer` is "". `grants`: (value of the claim, role)."""
 
@@ -117,8 +135,3 @@ class ProviderSet(Command):
     claim: str = ""
     grants: tuple[tuple[str, str], ...] = ()
     actor: str = ""
-
-
-ADMIN_COMMANDS: dict[int, type[Command]] = {
-    100: AdminAdd, 101: AdminSet, 102: AdminRemove, 103: AdminInvite, 104: AdminTry, 105: AdminSignIn,
-    106: AdminVouched, 107: AdminStay, 108: AdminSignOut, 109: AdminDid, 110: ProviderSet}

@@ -1,0 +1,34 @@
+"""The tables of the audit log, its packs and its syslog receiver.
+
+The table `audit` is not part of the digest, which would otherwise take longer the older the cluster is. The head of its
+hash chain and its number of records, which are both in `clock`, represent it.
+"""
+
+from __future__ import annotations
+
+from raftmft.core.command import FIFTH, FIRST
+from raftmft.core.layout import Layout, Table
+
+_LEVEL_1 = (
+    """CREATE TABLE audit (
+        idx INTEGER NOT NULL, n INTEGER NOT NULL, time INTEGER NOT NULL, kind TEXT NOT NULL, user TEXT, path TEXT,
+        target TEXT, member TEXT, address TEXT, session INTEGER, size INTEGER, digest TEXT, outcome TEXT NOT NULL,
+        hash BLOB NOT NULL, PRIMARY KEY (idx, n)) WITHOUT ROWID""",
+)
+
+_LEVEL_5 = (
+    """CREATE TABLE audit_packs (
+        version INTEGER PRIMARY KEY, start INTEGER NOT NULL, records INTEGER NOT NULL, first INTEGER NOT NULL,
+        last INTEGER NOT NULL, first_ms INTEGER NOT NULL, last_ms INTEGER NOT NULL, previous BLOB NOT NULL,
+        head BLOB NOT NULL, root BLOB NOT NULL, size INTEGER NOT NULL, ids BLOB NOT NULL)""",
+    "CREATE TABLE audit_blooms (version INTEGER PRIMARY KEY, bloom BLOB NOT NULL)",
+    """CREATE TABLE syslog (
+        version INTEGER PRIMARY KEY, address TEXT NOT NULL, ca TEXT NOT NULL, sealed_identity BLOB NOT NULL,
+        format TEXT NOT NULL, sent INTEGER NOT NULL, error TEXT NOT NULL)""",
+)
+
+LAYOUTS = {
+    FIRST: Layout(_LEVEL_1),
+    FIFTH: Layout(_LEVEL_5, [
+        Table("audit_packs", "version", 8), Table("audit_blooms", "version", 9), Table("syslog", "version", 10)]),
+}

@@ -1,0 +1,104 @@
+"""The tables of files, directories, uploads and downloads.
+
+The id of an inode, open or upload is the Raft index of the entry that created it, so an id is never used twice. The
+roots of the trees that Arrange creates have negative ids. Names are BLOBs, because they need not be valid text. A
+partial upload exists only where no published name does.
+"""
+
+from __future__ import annotations
+
+from raftmft.core.command import FIRST, SECOND, SEVENTH, SIXTH
+from raftmft.core.layout import Layout, Table
+
+
+def _count(row: str, sign: str) -> str:
+    """SQL for a trigger: adds or subtracts all names of a directory or link, or all but one of a file."""
+    return (f"INSERT INTO directory_counts SELECT {row}.uid, {sign}({row}.nlink - ({row}.kind = 1)) "
+            f"WHERE {row}.nlink > ({row}.kind = 1) AND {row}.id <= (SELECT inode FROM directory_scan) "
+            "ON CONFLICT (tree) DO UPDATE SET names = names + excluded.names;")
+
+
+_LEVEL_1 = (
+    # An open outlives its session (left_ms > 0) until the member reports its end or is known to be dead.
+    # `id` is the Raft index of its entry, or, recorded afterwards, minus its number; `at` is the index that it reads.
+    """CREATE TABLE opens (
+        session INTEGER NOT NULL, id INTEGER NOT NULL, member TEXT NOT NULL, user TEXT NOT NULL,
+        address TEXT NOT NULL, inode INTEGER NOT NULL, version INTEGER NOT NULL, path TEXT NOT NULL,
+        digest TEXT NOT NULL, at INTEGER NOT NULL, left_ms INTEGER NOT NULL, PRIMARY KEY (session, id))
+        WITHOUT ROWID""",
+    "CREATE INDEX opens_by_member ON opens (member, at)",
+    "CREATE INDEX opens_by_inode ON opens (inode)",
+    "CREATE INDEX opens_left ON opens (left_ms) WHERE left_ms > 0",
+    """CREATE TABLE inodes (
+        id INTEGER PRIMARY KEY, kind INTEGER NOT NULL, mode INTEGER NOT NULL, uid INTEGER NOT NULL,
+        gid INTEGER NOT NULL, atime INTEGER NOT NULL, mtime INTEGER NOT NULL, ctime INTEGER NOT NULL,
+        size INTEGER NOT NULL, depth INTEGER NOT NULL, ids BLOB NOT NULL, digest TEXT NOT NULL,
+        version INTEGER NOT NULL, nlink INTEGER NOT NULL, target BLOB NOT NULL)""",
+    "CREATE INDEX inodes_by_version ON inodes (version) WHERE version > 0",
+    "CREATE INDEX inodes_by_user ON inodes (uid, version) WHERE version > 0",
+    """CREATE TABLE dentries (
+        parent INTEGER NOT NULL, name BLOB NOT NULL, inode INTEGER NOT NULL, kind INTEGER NOT NULL,
+        PRIMARY KEY (parent, name)) WITHOUT ROWID""",
+    "CREATE INDEX dentries_by_inode ON dentries (inode)",
+    """CREATE TABLE uploads (
+        id INTEGER PRIMARY KEY, session INTEGER NOT NULL, uid INTEGER NOT NULL, parent INTEGER NOT NULL,
+        name BLOB NOT NULL, file INTEGER NOT NULL, base INTEGER NOT NULL, truncate INTEGER NOT NULL,
+        exclusive INTEGER NOT NULL, append INTEGER NOT NULL, mode INTEGER NOT NULL)""",
+    "CREATE INDEX uploads_by_session ON uploads (session)",
+    "CREATE INDEX uploads_by_file ON uploads (file) WHERE file > 0",
+    # Versions that a live upload took chunks from (copy-data): their chunks are in use until it ends.
+    """CREATE TABLE sources (
+        upload INTEGER NOT NULL, inode INTEGER NOT NULL, version INTEGER NOT NULL, size INTEGER NOT NULL,
+        depth INTEGER NOT NULL, ids BLOB NOT NULL, PRIMARY KEY (upload, inode, version)) WITHOUT ROWID""",
+    # `upload` is the live upload that the prefix belongs to, 0 when none does; `begun` is kept to order writers.
+    """CREATE TABLE partials (
+        uid INTEGER NOT NULL, parent INTEGER NOT NULL, name BLOB NOT NULL, upload INTEGER NOT NULL,
+        begun INTEGER NOT NULL, size INTEGER NOT NULL, depth INTEGER NOT NULL, ids BLOB NOT NULL,
+        mode INTEGER NOT NULL, version INTEGER NOT NULL, touched_ms INTEGER NOT NULL,
+        PRIMARY KEY (uid, parent, name)) WITHOUT ROWID""",
+    "CREATE INDEX partials_by_upload ON partials (upload) WHERE upload > 0",
+    "CREATE INDEX partials_by_parent ON partials (parent)",
+    "CREATE INDEX partials_by_version ON partials (version)",
+    "CREATE INDEX partials_idle ON partials (touched_ms) WHERE upload = 0",
+)
+
+_LEVEL_2 = (
+    "CREATE INDEX uploads_by_name ON uploads (parent, name) WHERE file = 0",
+    "INSERT INTO settings SELECT 'default.content.encryption', 'on' "
+    "WHERE NOT EXISTS (SELECT 1 FROM inodes WHERE version > 0)",
+)
+
+_LEVEL_6 = (
+    """CREATE TABLE fresh (
+        file INTEGER PRIMARY KEY, version INTEGER NOT NULL, uid INTEGER NOT NULL, session INTEGER NOT NULL,
+        period_ms INTEGER NOT NULL, until_ms INTEGER NOT NULL)""",
+    "CREATE INDEX fresh_by_end ON fresh (until_ms)",
+    """CREATE TABLE downloads (
+        version INTEGER NOT NULL, user TEXT NOT NULL, touched_ms INTEGER NOT NULL, progress TEXT NOT NULL,
+        PRIMARY KEY (version, user)) WITHOUT ROWID""",
+    "CREATE INDEX downloads_by_age ON downloads (touched_ms)",
+)
+
+_LEVEL_7 = (
+    # See directory_limits.py.
+    "CREATE TABLE directory_counts (tree INTEGER PRIMARY KEY, names INTEGER NOT NULL)",
+    "CREATE TABLE directory_scan (inode INTEGER NOT NULL)",
+    f"INSERT INTO directory_scan VALUES ({-1 << 62})",
+    f"CREATE TRIGGER count_inserted AFTER INSERT ON inodes WHEN new.kind != 1 BEGIN {_count('new', '+')} END",
+    "CREATE TRIGGER count_deleted AFTER DELETE ON inodes WHEN old.nlink > (old.kind = 1) "
+    f"BEGIN {_count('old', '-')} END",
+    "CREATE TRIGGER count_updated AFTER UPDATE OF uid, nlink ON inodes WHEN max(old.nlink, new.nlink) > (old.kind = 1) "
+    f"BEGIN {_count('old', '-')} {_count('new', '+')} END",
+    # An upgrade must not stop partners who have more than the default already.
+    "INSERT INTO settings SELECT 'default.quota.max_directories', '0' WHERE EXISTS (SELECT 1 FROM users)",
+)
+
+LAYOUTS = {
+    FIRST: Layout(_LEVEL_1, [
+        Table("opens", "session, id", 16), Table("inodes", "id", 17), Table("dentries", "parent, name", 18),
+        Table("uploads", "id", 19), Table("sources", "upload, inode, version", 20),
+        Table("partials", "uid, parent, name", 21)]),
+    SECOND: Layout(_LEVEL_2),
+    SIXTH: Layout(_LEVEL_6, [Table("fresh", "file", 1), Table("downloads", "version, user", 3)]),
+    SEVENTH: Layout(_LEVEL_7, [Table("directory_counts", "tree", 4), Table("directory_scan", "inode", 5)]),
+}

@@ -1,0 +1,106 @@
+"""The tables of users, groups, folders, credentials, sessions and administrators."""
+
+from __future__ import annotations
+
+from raftmft.core.command import FIRST, FOURTH, SEVENTH, THIRD
+from raftmft.core.layout import Layout, Table
+
+_LEVEL_1 = (
+    """CREATE TABLE bans (
+        network TEXT PRIMARY KEY, until_ms INTEGER NOT NULL, reason TEXT NOT NULL, actor TEXT NOT NULL,
+        since_ms INTEGER NOT NULL) WITHOUT ROWID""",
+    """CREATE TABLE host_keys (
+        line TEXT PRIMARY KEY, state TEXT NOT NULL, since_ms INTEGER NOT NULL, due_ms INTEGER NOT NULL)
+        WITHOUT ROWID""",
+    """CREATE TABLE users (
+        uid INTEGER PRIMARY KEY, name TEXT NOT NULL UNIQUE, home INTEGER NOT NULL, password_hash TEXT,
+        quota_bytes INTEGER NOT NULL, max_sessions INTEGER NOT NULL, read_only INTEGER NOT NULL,
+        enabled INTEGER NOT NULL, credential INTEGER NOT NULL, files INTEGER NOT NULL, file_bytes INTEGER NOT NULL,
+        partial_bytes INTEGER NOT NULL)""",
+    """CREATE TABLE user_keys (
+        uid INTEGER NOT NULL, fingerprint TEXT NOT NULL, line TEXT NOT NULL, added_ms INTEGER NOT NULL,
+        sources TEXT NOT NULL, expires_ms INTEGER NOT NULL, PRIMARY KEY (uid, fingerprint)) WITHOUT ROWID""",
+    """CREATE TABLE user_cas (
+        fingerprint TEXT PRIMARY KEY, name TEXT NOT NULL UNIQUE, line TEXT NOT NULL, added_ms INTEGER NOT NULL,
+        added_by TEXT NOT NULL) WITHOUT ROWID""",
+    """CREATE TABLE revoked_proofs (
+        authority TEXT NOT NULL, what TEXT NOT NULL, PRIMARY KEY (authority, what)) WITHOUT ROWID""",
+    """CREATE TABLE totp (
+        uid INTEGER PRIMARY KEY, sealed BLOB NOT NULL, step INTEGER NOT NULL, busy_ms INTEGER NOT NULL,
+        credential INTEGER NOT NULL)""",
+    """CREATE TABLE sessions (
+        id INTEGER PRIMARY KEY, member TEXT NOT NULL, epoch INTEGER NOT NULL, uid INTEGER NOT NULL,
+        address TEXT NOT NULL, method TEXT NOT NULL, started_ms INTEGER NOT NULL)""",
+    "CREATE INDEX sessions_by_member ON sessions (member)",
+    "CREATE INDEX sessions_by_user ON sessions (uid)",
+    """CREATE TABLE admin_tokens (
+        name TEXT PRIMARY KEY, token_hash TEXT NOT NULL UNIQUE, role TEXT NOT NULL, added_ms INTEGER NOT NULL,
+        added_by TEXT NOT NULL) WITHOUT ROWID""",
+)
+
+_LEVEL_3 = (
+    """CREATE TABLE admins (
+            name TEXT PRIMARY KEY, role TEXT NOT NULL, credential INTEGER NOT NULL, subject TEXT NOT NULL,
+            enabled INTEGER NOT NULL DEFAULT 1, password_hash TEXT NOT NULL DEFAULT '',
+            sealed BLOB NOT NULL DEFAULT x'', step INTEGER NOT NULL DEFAULT 0, busy_ms INTEGER NOT NULL DEFAULT 0,
+            invitation TEXT, invited_until_ms INTEGER NOT NULL DEFAULT 0, seen_ms INTEGER NOT NULL DEFAULT 0)
+            WITHOUT ROWID""",
+    """CREATE TABLE sign_ins (
+            ticket TEXT PRIMARY KEY, name TEXT NOT NULL, since_ms INTEGER NOT NULL, used_ms INTEGER NOT NULL,
+            until_ms INTEGER NOT NULL) WITHOUT ROWID""",
+    """CREATE TABLE provider (
+            since INTEGER PRIMARY KEY, issuer TEXT NOT NULL, client_id TEXT NOT NULL, sealed_secret BLOB NOT NULL,
+            scope TEXT NOT NULL, claim TEXT NOT NULL, grants TEXT NOT NULL)""",
+)
+
+_LEVEL_4 = (
+    # The fields that have no table or column of their own, as JSON. A user needs no row.
+    "CREATE TABLE terms (kind TEXT NOT NULL, name TEXT NOT NULL, fields TEXT NOT NULL, PRIMARY KEY (kind, name)) "
+    "WITHOUT ROWID",
+    # `id` is negative. It is the root's inode, and stands as `uid` in every inode of the tree.
+    """CREATE TABLE folders (
+        id INTEGER PRIMARY KEY, name TEXT NOT NULL UNIQUE, files INTEGER NOT NULL, file_bytes INTEGER NOT NULL,
+        partial_bytes INTEGER NOT NULL)""",
+    "CREATE TABLE memberships (user TEXT NOT NULL, of_group TEXT NOT NULL, PRIMARY KEY (user, of_group)) WITHOUT ROWID",
+    "CREATE INDEX memberships_by_group ON memberships (of_group)",
+    """CREATE TABLE grants (
+        kind TEXT NOT NULL, name TEXT NOT NULL, folder TEXT NOT NULL, at TEXT NOT NULL, path TEXT NOT NULL,
+        rights TEXT NOT NULL, PRIMARY KEY (kind, name, at, path)) WITHOUT ROWID""",
+    "CREATE INDEX grants_by_folder ON grants (folder)",
+    """CREATE TABLE staged (
+        plan TEXT NOT NULL, part INTEGER NOT NULL, since_ms INTEGER NOT NULL, data BLOB NOT NULL,
+        PRIMARY KEY (plan, part))""",
+    """CREATE TABLE guesses (
+        network TEXT NOT NULL, user TEXT NOT NULL, count INTEGER NOT NULL, until_ms INTEGER NOT NULL,
+        PRIMARY KEY (network, user)) WITHOUT ROWID""",
+    "CREATE INDEX guesses_by_user ON guesses (user)",
+    "CREATE INDEX guesses_by_time ON guesses (until_ms)",
+    "CREATE TABLE offenders (network TEXT PRIMARY KEY, bans INTEGER NOT NULL, until_ms INTEGER NOT NULL) WITHOUT ROWID",
+    # Behind a balancer that hides addresses, one guesser would shut out all partners of a cluster that is upgraded.
+    "INSERT INTO settings SELECT 'default.guess.ban_after', '0' WHERE EXISTS (SELECT 1 FROM users)",
+)
+
+_LEVEL_7 = (
+    # `done` of `steps` are applied, by so many `entries`. `code` and `error` say why the plan stopped.
+    """CREATE TABLE plans (
+        plan TEXT PRIMARY KEY, actor TEXT NOT NULL, steps INTEGER NOT NULL, done INTEGER NOT NULL,
+        entries INTEGER NOT NULL, code TEXT NOT NULL, error TEXT NOT NULL, touched_ms INTEGER NOT NULL)
+        WITHOUT ROWID""",
+    "CREATE TABLE plan_steps (step INTEGER PRIMARY KEY, data BLOB NOT NULL)",
+    "ALTER TABLE grants ADD COLUMN subdirectory TEXT NOT NULL DEFAULT ''",
+    "CREATE INDEX grants_with_subdirectory ON grants (folder) WHERE subdirectory != ''",
+)
+
+LAYOUTS = {
+    FIRST: Layout(_LEVEL_1, [
+        Table("host_keys", "line", 3), Table("bans", "network", 4), Table("admin_tokens", "name", 5),
+        Table("users", "uid", 10), Table("user_keys", "uid, fingerprint", 11), Table("user_cas", "fingerprint", 12),
+        Table("revoked_proofs", "authority, what", 13), Table("totp", "uid", 14), Table("sessions", "id", 15)]),
+    THIRD: Layout(_LEVEL_3, [
+        Table("admins", "name", 1), Table("sign_ins", "ticket", 2), Table("provider", "since", 3)]),
+    FOURTH: Layout(_LEVEL_4, [
+        Table("terms", "kind, name", 1), Table("folders", "id", 2), Table("memberships", "user, of_group", 3),
+        Table("grants", "kind, name, at, path", 4), Table("staged", "plan, part", 5),
+        Table("guesses", "network, user", 6), Table("offenders", "network", 7)]),
+    SEVENTH: Layout(_LEVEL_7, [Table("plans", "plan", 1), Table("plan_steps", "step", 2)]),
+}

@@ -1,0 +1,29 @@
+"""The table of files that are pending inspection."""
+
+from __future__ import annotations
+
+from raftmft.core.command import FIFTH, SEVENTH, SIXTH
+from raftmft.core.layout import Layout, Table
+
+_LEVEL_5 = (
+    """CREATE TABLE held (
+        id INTEGER PRIMARY KEY, parent INTEGER NOT NULL, name BLOB NOT NULL, session INTEGER NOT NULL,
+        member TEXT NOT NULL, address TEXT NOT NULL, user TEXT NOT NULL, passed TEXT NOT NULL,
+        since_ms INTEGER NOT NULL, error TEXT NOT NULL)""",
+    "CREATE UNIQUE INDEX held_by_name ON held (parent, name)",
+)
+
+_LEVEL_6 = (
+    "CREATE INDEX held_by_session ON held (session)",
+)
+
+_LEVEL_7 = (
+    "ALTER TABLE held ADD COLUMN uploader TEXT NOT NULL DEFAULT ''",  # JSON: inspection/uploaders.py
+    "CREATE INDEX held_without_uploader ON held (id) WHERE uploader = ''",
+)
+
+LAYOUTS = {
+    FIFTH: Layout(_LEVEL_5, [Table("held", "id", 17)]),
+    SIXTH: Layout(_LEVEL_6),
+    SEVENTH: Layout(_LEVEL_7),
+}

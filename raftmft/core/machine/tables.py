@@ -1,0 +1,22 @@
+"""The tables of the state machine itself: the replicated clock, the settings and the stored outcomes."""
+
+from __future__ import annotations
+
+from raftmft.core.command import FIRST
+from raftmft.core.layout import Layout, Table
+
+_LEVEL_1 = (
+    """CREATE TABLE clock (
+        one INTEGER PRIMARY KEY CHECK (one = 1), applied INTEGER NOT NULL, time_ms INTEGER NOT NULL,
+        next_sweep_ms INTEGER NOT NULL, next_uid INTEGER NOT NULL, audit_count INTEGER NOT NULL,
+        audit_head BLOB NOT NULL, chain BLOB NOT NULL)""",
+    "INSERT INTO clock VALUES (1, 0, 0, 0, 1000, 0, zeroblob(32), zeroblob(32))",
+    "CREATE TABLE settings (key TEXT PRIMARY KEY, value NOT NULL) WITHOUT ROWID",
+    """CREATE TABLE outcomes (
+        member TEXT NOT NULL, seq INTEGER NOT NULL, outcome BLOB NOT NULL, PRIMARY KEY (member, seq)) WITHOUT ROWID""",
+)
+
+LAYOUTS = {
+    FIRST: Layout(_LEVEL_1, [
+        Table("clock", "one", 1), Table("settings", "key", 2), Table("outcomes", "member, seq", 9)]),
+}

@@ -1,0 +1,38 @@
+"""The tables of members, their certificates and join tokens."""
+
+from __future__ import annotations
+
+from raftmft.core.command import FIFTH, FIRST, SECOND
+from raftmft.core.layout import Layout, Table
+
+_LEVEL_1 = (
+    """CREATE TABLE members (
+        id TEXT PRIMARY KEY, name TEXT NOT NULL, host TEXT NOT NULL, peer_port INTEGER NOT NULL,
+        gossip_port INTEGER NOT NULL, sftp_port INTEGER NOT NULL, fingerprint TEXT NOT NULL, mode TEXT NOT NULL,
+        weight INTEGER NOT NULL, version TEXT NOT NULL, epoch INTEGER NOT NULL, nonce BLOB NOT NULL,
+        nonce_epoch INTEGER NOT NULL, acked_below INTEGER NOT NULL, joined INTEGER NOT NULL, home_mode TEXT NOT NULL,
+        supports INTEGER NOT NULL, opens_recorded INTEGER NOT NULL, reads_from INTEGER NOT NULL)
+        WITHOUT ROWID""",
+    """CREATE TABLE certificates (
+        fingerprint TEXT PRIMARY KEY, member TEXT NOT NULL, name TEXT NOT NULL, not_after_ms INTEGER NOT NULL,
+        added_ms INTEGER NOT NULL, state TEXT NOT NULL) WITHOUT ROWID""",
+    # A used token keeps the member that it admitted, and the key of that host, until it expires.
+    """CREATE TABLE tokens (
+        token TEXT PRIMARY KEY, mode TEXT NOT NULL, expires_ms INTEGER NOT NULL, member TEXT NOT NULL,
+        key TEXT NOT NULL) WITHOUT ROWID""",
+)
+
+_LEVEL_2 = (
+    "ALTER TABLE members ADD COLUMN zone TEXT",  # NULL: nobody said anything of it yet
+)
+
+_LEVEL_5 = (
+    "CREATE TABLE writers (id TEXT PRIMARY KEY, epoch INTEGER NOT NULL) WITHOUT ROWID",
+)
+
+LAYOUTS = {
+    FIRST: Layout(_LEVEL_1, [
+        Table("members", "id", 6), Table("certificates", "fingerprint", 7), Table("tokens", "token", 8)]),
+    SECOND: Layout(_LEVEL_2),
+    FIFTH: Layout(_LEVEL_5, [Table("writers", "id", 16)]),
+}

@@ -1,0 +1,62 @@
+"""The tables of retention policies, former versions, the trash, legal holds and keepers.
+
+`time_ms` is a date to show to people. All other times are on the retention clock (enforcement/policies.py).
+"""
+
+from __future__ import annotations
+
+from raftmft.core.command import FIFTH, SEVENTH
+from raftmft.core.layout import Layout, Table
+
+FIRST_SYNTHETIC_VERSION = 1 << 52
+SYNTHETIC_VERSION = f"(version < 0 OR version >= {FIRST_SYNTHETIC_VERSION})"
+"""SQL: the `version` of a row in `kept` is not a Raft index."""
+
+_LEVEL_5 = (
+    "CREATE TABLE retention (clock_ms INTEGER NOT NULL, stamp_ms INTEGER NOT NULL, directories INTEGER NOT NULL)",
+    "INSERT INTO retention VALUES (0, 0, 0)",
+    """CREATE TABLE policies (
+        tree INTEGER PRIMARY KEY, path TEXT NOT NULL, offset_ms INTEGER NOT NULL, expire_s INTEGER NOT NULL,
+        archive TEXT NOT NULL, versions INTEGER NOT NULL, trash_s INTEGER NOT NULL, max_kept_bytes INTEGER NOT NULL,
+        write_once_s INTEGER NOT NULL, holds INTEGER NOT NULL, kept_files INTEGER NOT NULL, kept_bytes INTEGER NOT NULL,
+        scanned INTEGER)""",
+    # Expiry counts from `turn_ms`: that is `since_ms`, later for a file that was put off, NULL for one found held.
+    "CREATE TABLE ages (file INTEGER PRIMARY KEY, tree INTEGER NOT NULL, since_ms INTEGER NOT NULL, turn_ms INTEGER)",
+    "CREATE INDEX ages_by_turn ON ages (tree, turn_ms)",
+    "CREATE INDEX ages_put_off ON ages (tree) WHERE turn_ms > since_ms",
+    # A former version of `file`, or trash if that is 0. `at` is the Raft index at which it was replaced or removed.
+    """CREATE TABLE kept (
+        version INTEGER PRIMARY KEY, tree INTEGER NOT NULL, file INTEGER NOT NULL, path TEXT NOT NULL,
+        at INTEGER NOT NULL, time_ms INTEGER NOT NULL, gone_ms INTEGER NOT NULL, maker INTEGER NOT NULL,
+        mode INTEGER NOT NULL, mtime INTEGER NOT NULL, digest TEXT NOT NULL, size INTEGER NOT NULL,
+        depth INTEGER NOT NULL, ids BLOB NOT NULL)""",
+    "CREATE INDEX kept_by_tree ON kept (tree)",
+    "CREATE INDEX kept_by_path ON kept (tree, path, at)",
+    "CREATE INDEX kept_by_file ON kept (file, at) WHERE file > 0",
+    "CREATE INDEX kept_in_trash ON kept (tree, gone_ms) WHERE file = 0",
+    """CREATE TABLE holds (
+        id INTEGER PRIMARY KEY, name TEXT NOT NULL UNIQUE, tree INTEGER NOT NULL, inode INTEGER NOT NULL,
+        path TEXT NOT NULL, reason TEXT NOT NULL, actor TEXT NOT NULL, time_ms INTEGER NOT NULL)""",
+    "CREATE INDEX holds_by_inode ON holds (inode)",
+    "CREATE TABLE keepers (name TEXT PRIMARY KEY, proof TEXT NOT NULL) WITHOUT ROWID",
+    """CREATE TABLE keeper_requests (
+        id INTEGER PRIMARY KEY, subject TEXT NOT NULL UNIQUE, what TEXT NOT NULL, proofs TEXT NOT NULL,
+        keeper TEXT NOT NULL, time_ms INTEGER NOT NULL, until_ms INTEGER NOT NULL)""",
+)
+
+_LEVEL_7 = (
+    f"CREATE INDEX kept_synthetic ON kept (at) WHERE {SYNTHETIC_VERSION}",
+    # Who supplied a content, if that is not the user who created the file: see enforcement/gate.py.
+    "ALTER TABLE ages ADD COLUMN author INTEGER",
+    "ALTER TABLE kept ADD COLUMN author INTEGER",
+    # Content from before the Raft index `changed_at` stays restorable if it is due by `until_ms`: retention/expiry.py.
+    "CREATE TABLE expiry_grace (tree INTEGER PRIMARY KEY, changed_at INTEGER NOT NULL, until_ms INTEGER NOT NULL)",
+)
+
+LAYOUTS = {
+    FIFTH: Layout(_LEVEL_5, [
+        Table("retention", "clock_ms", 1), Table("policies", "tree", 2), Table("ages", "file", 3),
+        Table("kept", "version", 4), Table("holds", "id", 5), Table("keepers", "name", 6),
+        Table("keeper_requests", "id", 7)]),
+    SEVENTH: Layout(_LEVEL_7, [Table("expiry_grace", "tree", 3)]),
+}

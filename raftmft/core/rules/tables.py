@@ -1,0 +1,70 @@
+"""The tables of rules, their events, and the results and tombstones of their actions."""
+
+from __future__ import annotations
+
+from raftmft.core.command import FIFTH, SEVENTH, SIXTH
+from raftmft.core.layout import Layout, Table
+
+RESULT_POSITION = "max(file_version, 1)"
+"""SQL: a result that was never published has no version, and is visited at the start of a walk (contents.py)."""
+
+_LEVEL_5 = (
+    """CREATE TABLE rules (
+        name TEXT PRIMARY KEY, version INTEGER NOT NULL, since_ms INTEGER NOT NULL, waiting INTEGER NOT NULL DEFAULT 0,
+        failed INTEGER NOT NULL DEFAULT 0, done INTEGER NOT NULL DEFAULT 0, missed INTEGER NOT NULL DEFAULT 0,
+        loops INTEGER NOT NULL DEFAULT 0) WITHOUT ROWID""",
+    # A version is kept while an event names it.
+    "CREATE TABLE rule_specs (version INTEGER PRIMARY KEY, spec TEXT NOT NULL)",
+    "CREATE TABLE rule_marks (rule TEXT NOT NULL, subject TEXT NOT NULL, mark INTEGER NOT NULL, "
+    "PRIMARY KEY (rule, subject)) WITHOUT ROWID",
+    # Until it is done, an event keeps the content that it tells of from being deleted.
+    """CREATE TABLE events (
+        id INTEGER PRIMARY KEY, rule TEXT NOT NULL, version INTEGER NOT NULL, facts TEXT NOT NULL, member TEXT NOT NULL,
+        file INTEGER NOT NULL, file_version INTEGER NOT NULL, tree INTEGER NOT NULL, size INTEGER NOT NULL,
+        depth INTEGER NOT NULL, ids BLOB NOT NULL, state TEXT NOT NULL DEFAULT 'waiting',
+        step INTEGER NOT NULL DEFAULT 0, turn INTEGER NOT NULL DEFAULT 0, attempts INTEGER NOT NULL DEFAULT 0,
+        due_ms INTEGER NOT NULL DEFAULT 0, error TEXT NOT NULL DEFAULT '')""",
+    "CREATE INDEX events_due ON events (member, rule, due_ms) WHERE state = 'waiting'",
+    "CREATE INDEX events_by_state ON events (state)",
+    "CREATE INDEX events_by_version ON events (version)",
+    # Uploads that an fsync has published: their event comes with their CLOSE.
+    "CREATE TABLE unclosed (upload INTEGER PRIMARY KEY, facts TEXT NOT NULL)",
+)
+
+_LEVEL_6 = (
+    """CREATE TABLE tombstones (
+        uid INTEGER NOT NULL, parent INTEGER NOT NULL, name BLOB NOT NULL, file INTEGER NOT NULL,
+        version INTEGER NOT NULL, mode INTEGER NOT NULL, atime INTEGER NOT NULL, mtime INTEGER NOT NULL,
+        size INTEGER NOT NULL, depth INTEGER NOT NULL, ids BLOB NOT NULL, digest TEXT NOT NULL, tree INTEGER NOT NULL,
+        session INTEGER NOT NULL, since_ms INTEGER NOT NULL, PRIMARY KEY (uid, parent, name)) WITHOUT ROWID""",
+    "CREATE INDEX tombstones_by_age ON tombstones (since_ms)",
+    # Events that exist when the level rises have no session, and stay unordered.
+    "ALTER TABLE events ADD COLUMN session INTEGER NOT NULL DEFAULT 0",
+    "ALTER TABLE events ADD COLUMN sequence INTEGER NOT NULL DEFAULT 0",
+    "ALTER TABLE events ADD COLUMN blocked INTEGER NOT NULL DEFAULT 0",
+    "ALTER TABLE events ADD COLUMN delay_ms INTEGER NOT NULL DEFAULT 0",
+    "ALTER TABLE events ADD COLUMN progress TEXT NOT NULL DEFAULT ''",
+    "CREATE INDEX events_ready ON events (member, rule, due_ms) WHERE state = 'waiting' AND blocked = 0",
+    "CREATE INDEX events_in_order ON events (session, rule, blocked, sequence) WHERE state = 'waiting' AND session > 0",
+    "CREATE INDEX events_provisional ON events (file) WHERE turn = 0 AND due_ms > 0",
+    # Until its event is done, a result keeps its content from being deleted.
+    """CREATE TABLE event_results (
+        event INTEGER NOT NULL, step INTEGER NOT NULL, facts TEXT NOT NULL, file INTEGER NOT NULL,
+        file_version INTEGER NOT NULL, tree INTEGER NOT NULL, size INTEGER NOT NULL, depth INTEGER NOT NULL,
+        ids BLOB NOT NULL, PRIMARY KEY (event, step)) WITHOUT ROWID""",
+)
+
+_LEVEL_7 = (
+    # For the walks of contents.py.
+    "CREATE INDEX events_by_content ON events (file_version) WHERE size > 0",
+    f"CREATE INDEX event_results_by_content ON event_results ({RESULT_POSITION})",
+    "CREATE INDEX tombstones_by_content ON tombstones (version)",
+)
+
+LAYOUTS = {
+    FIFTH: Layout(_LEVEL_5, [
+        Table("rules", "name", 11), Table("rule_specs", "version", 12), Table("rule_marks", "rule, subject", 13),
+        Table("events", "id", 14), Table("unclosed", "upload", 15)]),
+    SIXTH: Layout(_LEVEL_6, [Table("tombstones", "uid, parent, name", 2), Table("event_results", "event, step", 4)]),
+    SEVENTH: Layout(_LEVEL_7),
+}
