@@ -1,1 +1,1 @@
-"""`raftmft bench`: real SFTP sessions against a cluster, and what they measure."""
+"""`raftmft bench`: runs real SFTP sessions against a cluster and measures them."""

@@ -1,4 +1,4 @@
-"""What processes of this host use of its processors."""
+"""Measures the CPU time of processes on this host."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ _TICKS = os.sysconf("SC_CLK_TCK")
 
 
 def cpu_s(pids: Iterable[int]) -> float:
-    """CPU seconds of these processes and their children so far; what has ended counts nothing."""
+    """Returns the CPU seconds that these processes and their children have used. Skips any that have exited."""
     total, todo = 0, list(pids)
     while todo:
         pid = todo.pop()

@@ -1,4 +1,4 @@
-"""What a benchmark counts, and the document that it gives."""
+"""The counters of a benchmark, and its result document."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ UP, DOWN = "write", "read"
 
 
 class Member:
-    """What one member did; `sessions` counts those that were opened anew, too."""
+    """The counters of one member. `sessions` includes reconnections."""
 
     def __init__(self) -> None:
         self.sessions = self.up = self.down = self.puts = self.gets = 0
 
 
 class Figures:
-    """Counts only between `begin` and `end`, and all logins. `cpu_s()`: what the servers used so far, if known."""
+    """Counts operations between `begin` and `end`, and all logins. `cpu_s()` is the servers' CPU time, if known."""
 
     def __init__(self, cpu_s: Callable[[], float]) -> None:
         self._cpu_s, self._used_s = cpu_s, 0.0
@@ -32,17 +32,17 @@ class Figures:
         self._began = self._ended = 0.0
 
     def begin(self) -> None:
-        """All sessions are there."""
+        """Starts counting, once all sessions are open."""
         self._began, self._used_s = time.monotonic(), -self._cpu_s()
 
     def end(self) -> None:
-        """What is under way counts no more."""
+        """Stops counting. Operations in progress are not counted."""
         self._ended = time.monotonic()
         self._used_s += self._cpu_s()
 
     @property
     def is_counting(self) -> bool:
-        """Whether it is between the two."""
+        """Whether the measurement has begun and not ended."""
         return bool(self._began) and not self._ended
 
     @property
@@ -51,7 +51,7 @@ class Figures:
         return (self._ended or time.monotonic()) - self._began if self._began else 0.0
 
     def took(self, member: str, operation: str, seconds: float, size: int) -> None:
-        """An operation of a session at this member."""
+        """Records one operation of a session on this member."""
         if operation == "login" or self.is_counting:
             self.latencies[operation].add(seconds)
         if not self.is_counting:
@@ -69,14 +69,14 @@ class Figures:
             row.gets += 1
 
     def line(self) -> str:
-        """How it goes now, for people who wait."""
+        """Returns a progress line."""
         up, down = self.seconds.get(int(self.elapsed_s) - 1, (0, 0))
         files = sum(row.puts + row.gets for row in self.members.values())
         return (f"{self.elapsed_s:.0f} s, {up / 1e6:.0f} MB/s up, {down / 1e6:.0f} MB/s down, {files} files, "
                 f"{sum(self.errors.values())} errors")
 
     def document(self) -> dict[str, Any]:
-        """All figures."""
+        """Returns the result document."""
         elapsed, rows = max(self.elapsed_s, 1e-9), self.members.values()
 
         def rates(up: int, down: int, puts: int, gets: int) -> dict[str, float]:

@@ -1,4 +1,4 @@
-"""Which files a benchmark transfers: sizes, and how often each comes."""
+"""The file sizes that a benchmark transfers, and their relative frequencies."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ class Mix:
 
     @classmethod
     def of(cls, text: str) -> Mix:
-        """Reads `4k:80,1m:15`; without weights all sizes come equally often. ValueError is a line for people."""
+        """Parses `4k:80,1m:15`. An omitted weight is 1. Raises ValueError with a message for the user."""
         parts = [part.strip() for part in text.split(",") if part.strip()]
         if not 1 <= len(parts) <= MAX_KINDS:
             raise ValueError(f"give 1 to {MAX_KINDS} sizes, like {DEFAULT}")
@@ -29,7 +29,8 @@ class Mix:
         for part in parts:
             size, _, weight = part.partition(":")
             if weight and not (weight.isascii() and weight.isdigit() and 1 <= int(weight) <= MAX_WEIGHT):
-                raise ValueError(f"{weight!r} is no weight: give a whole number from 1 on, as in {DEFAULT}")
+                raise ValueError(f"{weight!r} is not a valid weight: give a whole number from 1 to {MAX_WEIGHT}, as in "
+                                 f"{DEFAULT}")
             sizes.append(size_of(size))
             weights.append(int(weight or 1))
         if max(sizes) > MAX_FILE_SIZE:
@@ -37,5 +38,5 @@ class Mix:
         return cls(tuple(sizes), tuple(weights))
 
     def pick(self, chance: random.Random) -> int:
-        """The size of the next file."""
+        """Returns the size of the next file."""
         return chance.choices(self.sizes, self.weights)[0]

@@ -1,7 +1,6 @@
-"""Runs sessions against a cluster for a while: they come one after the other, and each uploads and downloads on and on.
+"""Runs sessions against a cluster. They are opened one at a time, and each uploads and downloads continuously.
 
-A session that is lost is opened anew at the next address, as a partner's client would be. At the end all that was
-uploaded is removed.
+A lost session is reopened at the next address, as a real client would do. All uploads are removed at the end.
 """
 
 from __future__ import annotations
@@ -19,17 +18,17 @@ from raftmft.bench.session import Refused, Session, SessionLost, Stored
 from raftmft.errors import RaftmftError
 
 KEPT = 4
-"""Files of each session that stay to be downloaded; older ones are overwritten."""
+"""The number of files that each session keeps for downloading. Older ones are overwritten."""
 PAUSE_S = 0.5
-"""After a session was lost."""
+"""The delay before a lost session is reopened."""
 LAST_FILE_S = 10.0
-"""How long what is under way at the end may take; then it is cut off."""
+"""How long transfers in progress may take to finish at the end, before they are canceled."""
 TELL_EVERY_S = 0.5
 
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """`commands`: a command line of ssh for each address. `folder`: where the files lie in the user's home."""
+    """A benchmark. `commands` has an ssh command line per address. `folder` is a directory in the user's home."""
 
     commands: Sequence[Sequence[str]]
     folder: str
@@ -41,9 +40,7 @@ class Plan:
 
 
 class Load:
-    """One run of a plan. `member_of_newest()` names the member of the session that was opened last; `cpu_s` as in
-    Figures.
-    """
+    """One run of a plan. `member_of_newest()` returns the member of the newest session; `cpu_s` is as in Figures."""
 
     def __init__(self, plan: Plan, member_of_newest: Callable[[], Awaitable[str]], tell: Callable[[str], None],
                  cpu_s: Callable[[], float]) -> None:
@@ -52,7 +49,7 @@ class Load:
         self._over, self._paths = asyncio.Event(), set[str]()
 
     async def run(self) -> Figures:
-        """Returns once all is measured and removed. RaftmftError if no session can be had."""
+        """Measures, and then removes the uploads. Raises RaftmftError if no session can be opened."""
         plan, tasks = self._plan, list[asyncio.Task[None]]()
         await self._with_any(lambda session: session.make_folder(plan.folder))
         try:
@@ -77,7 +74,7 @@ class Load:
         return self._figures
 
     async def _opened(self) -> tuple[Session, str]:
-        """A session at the next address, and its member. SessionLost."""
+        """Opens a session at the next address, and returns it with its member. Raises SessionLost."""
         async with self._opening:
             member, commands = "", self._plan.commands
             session = await Session.open(
@@ -100,8 +97,8 @@ class Load:
             ready.set()
             try:
                 await self._transfer(session, member, f"{self._plan.folder}/{number}", chance)
-            except (SessionLost, Refused) as trouble:
-                self._figures.errors[str(trouble)] += 1
+            except (SessionLost, Refused) as error:
+                self._figures.errors[str(error)] += 1
                 await asyncio.sleep(PAUSE_S)
             finally:
                 await session.close()
@@ -129,12 +126,12 @@ class Load:
 
         try:
             await self._with_any(remove)
-        except RaftmftError as trouble:
-            raise RaftmftError(f"what was uploaded is still there, remove the folder {self._plan.folder}: "
-                               f"{trouble}") from None
+        except RaftmftError as error:
+            raise RaftmftError(f"the uploaded files could not be removed; delete the directory {self._plan.folder} "
+                               f"manually: {error}") from None
 
     async def _with_any(self, work: Callable[[Session], Awaitable[None]]) -> None:
-        """Does it in a session at the first address that gives one."""
+        """Runs `work` in a session at the first address that accepts one."""
         for left in reversed(range(len(self._plan.commands))):
             try:
                 session, _ = await self._opened()

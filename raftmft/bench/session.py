@@ -1,8 +1,8 @@
-"""One SFTP session through OpenSSH's client: what lies between it and the server is what users have.
+"""One SFTP session through the OpenSSH client, so that the transport is the one that real users have.
 
-`ssh -s HOST sftp` does the encryption in a process of its own; here the packets are made and counted. Files are
-transferred as OpenSSH's `sftp` does it: pieces of 32 KiB, 64 of them under way. Each mebibyte of a file begins with
-bytes that no other has, or the server would store it once.
+`ssh -s HOST sftp` does the encryption in its own process, and this module builds and counts the packets. Files are
+transferred as OpenSSH's `sftp` does it: in 32 KiB pieces, with 64 in flight. Each mebibyte of a file begins with unique
+bytes, to defeat deduplication.
 """
 
 from __future__ import annotations
@@ -28,15 +28,15 @@ _TO_READ = struct.pack(">II", packets.FXF_READ, 0)
 _TO_WRITE = struct.pack(">II", packets.FXF_WRITE | packets.FXF_CREAT | packets.FXF_TRUNC, 0)
 
 Took = Callable[[str, float, int], None]
-"""Is told of each operation: its name, the seconds it took, and the bytes of files that it moved."""
+"""Called for each operation with its name, its duration in seconds, and the file bytes that it transferred."""
 
 
 class SessionLost(RaftmftError):
-    """The session could not begin, or ended."""
+    """The session could not be opened, or has ended."""
 
 
 class Refused(RaftmftError):
-    """The server answered an operation with something else than what was asked for."""
+    """The server responded to an operation with an error or with wrong data."""
 
     def __init__(self, code: int, text: str) -> None:
         super().__init__(text)
@@ -52,7 +52,7 @@ class Stored:
 
 
 class Session:
-    """`took` hears of everything. One operation at a time; all raise SessionLost and Refused."""
+    """Runs one operation at a time and reports it to `took`. All operations can raise SessionLost and Refused."""
 
     def __init__(self, process: asyncio.subprocess.Process, took: Took) -> None:
         assert process.stdin is not None and process.stdout is not None
@@ -62,7 +62,7 @@ class Session:
 
     @classmethod
     async def open(cls, command: Sequence[str], took: Took) -> Session:
-        """Begins a session by this command line of ssh."""
+        """Opens a session with this ssh command line."""
         began = time.perf_counter()
         process = await asyncio.create_subprocess_exec(
             *command, stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.PIPE,
@@ -72,7 +72,7 @@ class Session:
             async with asyncio.timeout(START_LIMIT_S):
                 self._stdin.write(b"\0\0\0\x05\x01\0\0\0\x03")
                 await self._packet()
-        except SessionLost:  # ssh ends by itself, and says why
+        except SessionLost:  # ssh exits and prints the reason
             raise SessionLost(await self._last_words()) from None
         except BaseException as error:
             process.kill()
@@ -84,7 +84,7 @@ class Session:
         return self
 
     async def close(self) -> None:
-        """Ends the session, and its process if it does not end with it."""
+        """Closes the session, and kills its process if it does not exit in time."""
         self._stdin.close()
         try:
             async with asyncio.timeout(END_LIMIT_S):
@@ -138,11 +138,11 @@ class Session:
             await self._stdin.drain()
             data = await self._answer()
             if not got and not data.startswith(stored.stamp):
-                raise Refused(status.FAILURE, f"{path} came back with other bytes")
+                raise Refused(status.FAILURE, f"{path} was downloaded with different content")
             got += len(data)
             self._took("read", time.perf_counter() - sent.popleft(), len(data))
         if got != stored.size:
-            raise Refused(status.FAILURE, f"{path} came back with {got} of {stored.size} bytes")
+            raise Refused(status.FAILURE, f"{path} was downloaded with {got} of {stored.size} bytes")
         await self._timed("close", packets.CLOSE, _text(handle))
 
     async def write(self, path: str, data: bytes) -> None:
@@ -153,7 +153,7 @@ class Session:
         await self._call(packets.CLOSE, handle)
 
     async def read(self, path: str) -> bytes:
-        """All of a file, a piece at a time."""
+        """Downloads a whole file, one piece at a time."""
         handle, data = _text(await self._call(packets.OPEN, _text(path), _TO_READ)), bytearray()
         try:
             while piece := await self._call(packets.READ, handle, struct.pack(">QI", len(data), PIECE)):
@@ -165,18 +165,18 @@ class Session:
         return bytes(data)
 
     async def size(self, path: str) -> int | None:
-        """None if the server tells of no such file."""
+        """Returns the size of a file, or None if the server refuses the request."""
         try:
             return int.from_bytes((await self._call(packets.STAT, _text(path)))[:8], "big")
         except Refused:
             return None
 
     async def make_folder(self, path: str) -> None:
-        """MKDIR."""
+        """Creates a directory."""
         await self._call(packets.MKDIR, _text(path), b"\0\0\0\0")
 
     async def remove(self, path: str, *, is_folder: bool = False) -> None:
-        """Removes a file or a folder; it may be gone already."""
+        """Removes a file or directory, if it exists."""
         try:
             await self._call(packets.RMDIR if is_folder else packets.REMOVE, _text(path))
         except Refused as refusal:
@@ -203,7 +203,7 @@ class Session:
         self._stdin.write(b"".join((struct.pack(">IBI", 5 + sum(map(len, fields)), kind, self._number), *fields)))
 
     async def _answer(self) -> bytes:
-        """What the next reply holds: a handle, or bytes; b"" for OK."""
+        """Returns the payload of the next reply: a handle, data, or b"" for OK."""
         body = await self._packet()
         if body[0] == packets.STATUS:
             code, length = struct.unpack_from(">II", body, 5)
@@ -216,7 +216,7 @@ class Session:
         try:
             (length,) = struct.unpack(">I", await self._stdout.readexactly(4))
             if not 1 <= length <= MAX_REPLY:
-                raise SessionLost("what answers speaks no SFTP")
+                raise SessionLost("the server does not speak SFTP")
             return await self._stdout.readexactly(length)
         except (asyncio.IncompleteReadError, ConnectionError):
             raise SessionLost("the session ended") from None

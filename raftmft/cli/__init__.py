@@ -1,1 +1,1 @@
-"""click commands. They talk to a running node through its admin API; dev and node start processes."""
+"""The click commands. Most call a running node's admin API; `dev` and `node` start processes."""

@@ -18,33 +18,42 @@ from raftmft.core.identity.admins.tokens import ADMIN_ROLES
 
 ROLE = click.Choice(ADMIN_ROLES)
 _ttl = click.option("--ttl", type=Duration(MAX_INVITATION_MS // 86_400_000), default="1d", show_default=True,
-                    help="How long the link is valid, like 30m or 2d.")
+                    help="How long the link is valid, such as 30m or 2d.")
 
 
 @click.group(cls=CommandGroup, epilog="Example: raftmft admin invite ann --role admin")
 def admin() -> None:
-    """Manage who may sign in to the control panel."""
+    """Manage administrator accounts for the control panel."""
 
 
 @admin.command(epilog="Example: raftmft admin add ann --role operator")
 @click.argument("name")
 @click.option("--role", type=ROLE, required=True,
-              help="viewer looks; operator also steers users, sessions and bans; admin does everything; "
-                   "manager only looks after the users of the groups that name it.")
+              help="viewer: read-only. operator: can also manage users, sessions and bans. admin: full access. "
+                   "manager: manages only the users of groups that list this account as a manager.")
 @node_options
 def add(client: Client, output: str, name: str, role: str) -> None:
-    """Add an administrator. The person chooses password and one-time codes by an invitation."""
+    """Add an administrator account.
+
+    NAME is the name of the new account. It cannot sign in until its owner has opened a link from 'raftmft admin invite'
+    and set up a password and one-time codes.
+    """
     say(output, client.call("POST", "/api/v1/admins", {"name": name, "role": role}),
-        f"administrator {name} added; for the link to a first sign-in: raftmft admin invite {shlex.quote(name)}")
+        f"administrator {name} added; to get the link for the first sign-in, run: raftmft admin invite "
+        f"{shlex.quote(name)}")
 
 
 @admin.command(epilog="Example: raftmft admin invite ann --role admin")
 @click.argument("name")
-@click.option("--role", type=ROLE, help="Add the administrator first, with this role.")
+@click.option("--role", type=ROLE,
+              help="Create the account first, with this role. See 'raftmft admin add' for the roles.")
 @_ttl
 @node_options
 def invite(client: Client, output: str, name: str, role: str | None, ttl: int) -> None:
-    """Print the link for a first sign-in, alone on its line. It works once; an earlier one works no more."""
+    """Print the link for an administrator's first sign-in.
+
+    NAME is the account. The link works once and replaces any earlier link. It is the only text on standard output.
+    """
     if role and (name, role) not in [(one["name"], one["role"]) for one in client.get("/api/v1/admins")["admins"]]:
         client.call("POST", "/api/v1/admins", {"name": name, "role": role})
     _link(client, output, name, {"ttl_s": ttl})
@@ -56,15 +65,20 @@ def invite(client: Client, output: str, name: str, role: str | None, ttl: int) -
 @node_options
 @previewed
 def reset(client: Client, output: str, preview: Preview, name: str, ttl: int) -> None:
-    """For a lost password or phone: take both away, sign the person out, and print a new link."""
-    preview.confirm("admin remove", f"Reset administrator {name}?", name=name)  # a keeper is lost in the same way
+    """Reset an administrator's password and one-time codes.
+
+    Use this after a password or phone is lost. It deletes the password and one-time codes of the account NAME, signs
+    the account out, and prints a new invitation link.
+    """
+    # a reset removes a keeper just as a removal does
+    preview.confirm("admin remove", f"Reset administrator {name}?", name=name)
     _link(client, output, name, {"ttl_s": ttl, "reset": True})
 
 
 @admin.command("list", epilog="Example: raftmft admin list")
 @node_options
 def list_admins(client: Client, output: str) -> None:
-    """List the administrators."""
+    """List the administrator accounts."""
     admins = client.get("/api/v1/admins")["admins"]
     if output == "json":
         print_json(admins)
@@ -79,7 +93,11 @@ def list_admins(client: Client, output: str) -> None:
 @click.argument("role", type=ROLE)
 @node_options
 def set_role(client: Client, output: str, name: str, role: str) -> None:
-    """Give an administrator another role, at once."""
+    """Change an administrator's role.
+
+    NAME is the account, and the last argument is its new role, which takes effect immediately. See 'raftmft admin add'
+    for the roles.
+    """
     say(output, client.call("PATCH", _path(name), {"role": role}), f"{name} has the role {role}")
 
 
@@ -87,7 +105,10 @@ def set_role(client: Client, output: str, name: str, role: str) -> None:
 @click.argument("name")
 @node_options
 def disable(client: Client, output: str, name: str) -> None:
-    """Sign an administrator out everywhere, and forbid signing in."""
+    """Disable an administrator account.
+
+    The account NAME is signed out everywhere and cannot sign in until it is enabled again.
+    """
     say(output, client.call("PATCH", _path(name), {"enabled": False}), f"administrator {name} disabled")
 
 
@@ -95,7 +116,10 @@ def disable(client: Client, output: str, name: str) -> None:
 @click.argument("name")
 @node_options
 def enable(client: Client, output: str, name: str) -> None:
-    """Let a disabled administrator sign in again."""
+    """Enable a disabled administrator account.
+
+    The account NAME can sign in again.
+    """
     say(output, client.call("PATCH", _path(name), {"enabled": True}), f"administrator {name} enabled")
 
 
@@ -104,57 +128,71 @@ def enable(client: Client, output: str, name: str) -> None:
 @node_options
 @previewed
 def remove(client: Client, output: str, preview: Preview, name: str) -> None:
-    """Remove an account. Somebody whom the identity provider vouches for gets a new one: disable those instead."""
+    """Remove an administrator account.
+
+    NAME is the account. Anyone who signs in through the identity provider gets a new account at the next sign-in, so
+    disable such an account instead.
+    """
     preview.confirm("admin remove", f"Remove administrator {name}?", name=name)
     say(output, client.call("DELETE", _path(name)), f"administrator {name} removed")
 
 
 @admin.group(epilog="Example: raftmft admin oidc show")
 def oidc() -> None:
-    """Let administrators sign in at your identity provider (OpenID Connect)."""
+    """Manage single sign-on with OpenID Connect."""
 
 
 @oidc.command("set", epilog="Example: raftmft admin oidc set https://login.example --client-id raftmft "
                             "--secret-file secret.txt --grant sftp-admins=admin")
 @click.argument("issuer")
-@click.option("--client-id", required=True, help="As the provider knows this cluster.")
-@click.option("--secret-file", type=click.Path(), help="File with the client's secret; without: a public client.")
+@click.option("--client-id", required=True,
+              help="The client ID under which this cluster is registered at the provider.")
+@click.option("--secret-file", type=click.Path(),
+              help="File that contains the client secret. Omit it for a public client.")
 @click.option("--grant", "grants", multiple=True, required=True, metavar="VALUE=ROLE",
-              help="Who has this value in the claim has this role; may be repeated.")
-@click.option("--claim", default="groups", show_default=True, help="In the ID token or userinfo, like roles.")
-@click.option("--scope", default="openid profile email", show_default=True, help="What the provider is asked for.")
+              help="Give ROLE to anyone whose claim contains VALUE. Can be repeated.")
+@click.option("--claim", default="groups", show_default=True,
+              help="The claim in the ID token or userinfo that --grant is matched against, such as roles.")
+@click.option("--scope", default="openid profile email", show_default=True,
+              help="The scopes to request from the provider.")
 @node_options
 def set_provider(client: Client, output: str, secret_file: str | None, **provider: Any) -> None:
-    """Name the provider. Whoever signed in by the one before is signed out."""
-    secret = read_text(secret_file, "the secret's file").strip() if secret_file else ""
+    """Set the OpenID Connect provider.
+
+    ISSUER is the provider's issuer URL. Administrators who signed in through the previous provider are signed out.
+    """
+    secret = read_text(secret_file, "the secret file").strip() if secret_file else ""
     _tell_provider(output, client.call("PUT", "/api/v1/oidc", {**provider, "client_secret": secret}))
 
 
 @oidc.command(epilog="Example: raftmft admin oidc show")
 @node_options
 def show(client: Client, output: str) -> None:
-    """Show the provider, and the address that it must allow for the way back."""
+    """Show the provider and the redirect URI that it must allow."""
     _tell_provider(output, client.get("/api/v1/oidc"))
 
 
 @oidc.command("remove", epilog="Example: raftmft admin oidc remove")
 @node_options
 def remove_provider(client: Client, output: str) -> None:
-    """Let nobody sign in by the provider, and sign out who did."""
-    say(output, client.call("DELETE", "/api/v1/oidc"), "nobody signs in by an identity provider any more")
+    """Remove the OpenID Connect provider.
+
+    Administrators who signed in through it are signed out.
+    """
+    say(output, client.call("DELETE", "/api/v1/oidc"), "identity provider removed")
 
 
 def _tell_provider(output: str, value: dict[str, Any]) -> None:
     found = value["provider"]
     text = "no identity provider; see raftmft admin oidc set --help" if found is None else (
         f"{found['issuer']}, as client {found['client_id']}\nroles by {found['claim']}: {', '.join(found['grants'])}")
-    say(output, value, f"{text}\nredirect URI to allow there: {value['redirect_uri']}")
+    say(output, value, f"{text}\nredirect URI to allow at the provider: {value['redirect_uri']}")
 
 
 def _link(client: Client, output: str, name: str, body: dict[str, Any]) -> None:
     value = client.call("POST", f"{_path(name)}/invitation", body)
     if output != "json":
-        click.echo(f"For {name} to open in a browser, once, until {value['expires']}:", err=True)
+        click.echo(f"Send this link to {name}. It can be opened once, until {value['expires']}:", err=True)
     say(output, value, value["link"])
 
 

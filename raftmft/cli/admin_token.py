@@ -15,17 +15,24 @@ from raftmft.core.identity.admins.tokens import ADMIN_ROLES
 
 @click.group(cls=CommandGroup, epilog="Example: raftmft admin-token create grafana --role viewer")
 def admin_token() -> None:
-    """Manage tokens for the admin API over TCP; the Unix socket needs none."""
+    """Manage tokens for the admin API.
+
+    A token is needed to reach the API over TCP, as --admin does. The Unix socket that --data-dir uses needs none.
+    """
 
 
 @admin_token.command(epilog="Example: raftmft admin-token create ops --role operator > ops.token")
 @click.argument("name")
 @click.option("--role", type=click.Choice(ADMIN_ROLES), required=True,
-              help="viewer looks; operator also steers users, sessions and bans; admin does everything; "
-                   "manager only looks after the users of the groups that name it as token:NAME.")
+              help="viewer: read-only. operator: can also manage users, sessions and bans. admin: full access. "
+                   "manager: manages only the users of groups that list token:NAME as a manager.")
 @node_options
 def create(client: Client, output: str, name: str, role: str) -> None:
-    """Make a token; it is printed this once, alone on its line, and kept nowhere."""
+    """Create a token and print it.
+
+    NAME identifies the token in listings and in the audit log. The token is printed on a line of its own, and cannot be
+    shown again.
+    """
     value = client.call("POST", "/api/v1/admin-tokens", {"name": name, "role": role})
     print_json(value) if output == "json" else click.echo(value["token"])
 
@@ -46,7 +53,10 @@ def list_tokens(client: Client, output: str) -> None:
 @node_options
 @previewed
 def revoke(client: Client, output: str, preview: Preview, name: str) -> None:
-    """Revoke a token; from now on no node takes it."""
+    """Revoke a token.
+
+    All nodes reject the token NAME from now on.
+    """
     preview.confirm("admin-token revoke", f"Revoke token {name}?", name=name)
     value = client.call("DELETE", f"/api/v1/admin-tokens/{quote(name, safe='')}")
     print_json(value) if output == "json" else click.echo(f"admin token {name} revoked")

@@ -30,18 +30,24 @@ def _print_schema(context: click.Context, _: click.Parameter, is_wanted: bool) -
 
 
 @click.command(epilog="Example: raftmft apply -f cluster.yaml --dry-run")
-@click.option("-f", "--file", type=click.File("rb"), required=True, help="YAML or JSON; - for standard input.")
-@click.option("--dry-run", is_flag=True, help="Show the changes and what they would destroy, and change nothing.")
-@click.option("--prune", is_flag=True, help="Remove what the file's sections do not list, unless it has files.")
+@click.option("-f", "--file", type=click.File("rb"), required=True,
+              help="The configuration file, in YAML or JSON. Use - for standard input.")
+@click.option("--dry-run", is_flag=True,
+              help="Show the changes and any data that they would delete, without changing anything.")
+@click.option("--prune", is_flag=True,
+              help="Also remove items that are missing from a section of the file, unless they contain files.")
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @click.option("--schema", is_flag=True, is_eager=True, expose_value=False, callback=_print_schema,
-              help="Print the JSON Schema of the file, and exit. Needs no cluster.")
+              help="Print the JSON Schema of the file and exit. This does not need a cluster.")
 @node_options
 def apply(client: Client, output: str, file: IO[bytes], dry_run: bool, prune: bool, yes: bool) -> None:
-    """Configure the cluster as a file says: all changes, or none. raftmft export writes such a file.
+    """Configure the cluster from a YAML or JSON file.
 
-    An omitted field gets its default; passwords, secrets and second factors stay. A secret is a reference to a file or
-    an environment variable. At a terminal, this asks before it removes or destroys anything.
+    Either all changes are applied or none. Use 'raftmft export' to get a file to start from.
+
+    An omitted field is reset to its default, except for passwords, secrets and second factors, which are kept. Secrets
+    are given as references to a file or an environment variable. On a terminal, the command asks for confirmation
+    before it removes anything.
     """
     with progress("reading"):
         document = read_document(file.read(MAX_FILE_BYTES + 1), file.name)
@@ -68,12 +74,14 @@ def apply(client: Client, output: str, file: IO[bytes], dry_run: bool, prune: bo
 
 
 @click.command(epilog="Example: raftmft export > cluster.yaml")
-@click.option("--with-hashes", is_flag=True, help="With the hashes of passwords, for another cluster. Keep it private.")
+@click.option("--with-hashes", is_flag=True,
+              help="Include password hashes, for moving users to another cluster. Keep the output private.")
 @node_options
 def export(client: Client, output: str, with_hashes: bool) -> None:
-    """Print the cluster's configuration, as raftmft apply reads it, with references in place of secrets.
+    """Print the cluster's configuration as YAML or JSON.
 
-    What the file does not contain is named on standard error.
+    The output is a file for 'raftmft apply', with references in place of secrets. It is YAML unless -o json is given.
+    Anything that cannot be exported is listed on standard error.
     """
     query = "?hashes=true" if with_hashes else ""
     with progress("exporting"):
@@ -92,7 +100,7 @@ def export(client: Client, output: str, with_hashes: bool) -> None:
 
 
 def _directory_of(file: IO[bytes]) -> Path:
-    """References are relative to the file; to the current directory if it is standard input or a pipe."""
+    """Returns the base of relative references: the file's directory, or the current directory for a pipe."""
     path = Path(str(file.name))
     return path.parent if path.is_file() and not path.is_relative_to("/dev") else Path()
 

@@ -25,14 +25,15 @@ COLUMNS = ("index", "time", "kind", "user", "path", "target", "member", "address
 
 @click.group(cls=CommandGroup, epilog="Example: raftmft audit query --user acme --kind publish")
 def audit() -> None:
-    """Ask who transferred what."""
+    """Search, export and verify the audit log."""
 
 
 def _filters(command: Any) -> Any:
     for option in (
-        click.option("--path", help="Only this path in the user's home, like reports/may.csv."),
-        click.option("--kind", type=click.Choice(KINDS), metavar="KIND", help=f"Only this kind: {', '.join(KINDS)}."),
-        click.option("--user", help="Only this user's records."),
+        click.option("--path", help="Only records for this path in the user's home, such as reports/may.csv."),
+        click.option("--kind", type=click.Choice(KINDS), metavar="KIND",
+                     help=f"Only records of this kind: {', '.join(KINDS)}."),
+        click.option("--user", help="Only records of this user."),
     ):
         command = option(command)
     return command
@@ -40,9 +41,11 @@ def _filters(command: Any) -> Any:
 
 def _times(command: Any) -> Any:
     until = click.option("--until", type=Moment(WHOLE_DAY, back=True), metavar="TIME",
-                         help="Before this time; 2026-01-31 and yesterday are to the end of that day.")
+                         help="Only records before this time (UTC). A day, such as 2026-01-31 or yesterday, is "
+                              "included to its end.")
     since = click.option("--since", type=Moment(back=True), metavar="TIME",
-                         help="Not before this time (UTC), like 2026-01-31T08:00:00Z, yesterday, or 2h (ago).")
+                         help="Only records from this time (UTC) on, such as 2026-01-31T08:00:00Z, yesterday, or 2h "
+                              "for two hours ago.")
     return since(until(command))
 
 
@@ -53,9 +56,12 @@ def _rooted(path: str | None) -> str | None:
 @audit.command(epilog="Example: raftmft audit query --user acme --since 2026-01-31T08:00:00Z -o json")
 @_filters
 @_times
-@click.option("--after", type=click.IntRange(min=0), help="The first records after this index; 0 is the beginning.")
+@click.option("--after", type=click.IntRange(min=0),
+              help="Print the first records after this index instead of the newest. 0 starts at the beginning of the "
+                   "log.")
 @click.option("--before", type=click.IntRange(min=0), help="Only records before this index.")
-@click.option("--limit", type=click.IntRange(1, MAX_QUERY_RECORDS), default=1000, show_default=True)
+@click.option("--limit", type=click.IntRange(1, MAX_QUERY_RECORDS), default=1000, show_default=True,
+              help="Maximum number of records to print.")
 @node_options
 def query(
     client: Client,
@@ -69,7 +75,11 @@ def query(
     before: int | None,
     limit: int,
 ) -> None:
-    """Print the newest audit records, oldest first, and say if there are more; as JSON, one record a line."""
+    """Search the audit log.
+
+    Prints the newest matching records, oldest first. If more records match, a note on standard error shows how to get
+    them. JSON output has one record per line.
+    """
     wanted = {"user": user, "kind": kind, "path": _rooted(path), "since": since, "until": until, "before": before}
     page = ask(client, "", **wanted, after=after, limit=limit, newest="true" if after is None else None)
     if after is None and page.get("more"):
@@ -81,12 +91,12 @@ def query(
     else:
         print_table(COLUMNS, [[record[column] for column in COLUMNS] for record in records])
     if page.get("more"):
-        click.echo(f"there are older records: go on with --before {records[0]['index']}" if after is None else
-                   f"there are more records: go on with --after {records[-1]['index']}", err=True)
+        click.echo(f"there are older records: continue with --before {records[0]['index']}" if after is None else
+                   f"there are more records: continue with --after {records[-1]['index']}", err=True)
 
 
 def _with_whole_index(client: Client, page: dict[str, Any], wanted: dict[str, Any]) -> dict[str, Any]:
-    """The newest records may begin within an index, whose rest --before would pass over."""
+    """Completes the oldest index of the page. Otherwise the next query, with --before, would skip its other records."""
     index = page["records"][0]["index"]
     records = ask(client, "", **{**wanted, "after": index - 1, "before": index + 1})["records"]
     records += [record for record in page["records"] if record["index"] > index]
@@ -99,16 +109,16 @@ def _with_whole_index(client: Client, page: dict[str, Any], wanted: dict[str, An
 @audit.command(epilog="Example: raftmft audit tail --follow --kind publish")
 @_filters
 @click.option("-n", "--lines", type=click.IntRange(0, MAX_QUERY_RECORDS), default=10, show_default=True,
-              help="How many of the last records to print first.")
-@click.option("-f", "--follow", is_flag=True, help="Go on with new records until Ctrl-C.")
+              help="Number of recent records to print first.")
+@click.option("-f", "--follow", is_flag=True, help="Keep printing new records until Ctrl-C.")
 @node_options
 def tail(
     client: Client, output: str, user: str | None, kind: str | None, path: str | None, lines: int, follow: bool
 ) -> None:
-    """Print the last audit records, one a line, and with --follow those that come."""
+    """Print the latest audit records, one per line."""
     wanted = {"user": user, "kind": kind, "path": _rooted(path)}
     try:
-        last = client.get("/api/v1/audit", limit=1, newest="true")["records"]  # of any kind: from there on it is new
+        last = client.get("/api/v1/audit", limit=1, newest="true")["records"]  # unfiltered: later records are new
         records = client.get("/api/v1/audit", **wanted, limit=lines, newest="true")["records"] if lines else []
         at = max(record["index"] for record in [*last, *records]) if last else 0
         while True:
@@ -124,7 +134,7 @@ def tail(
 
 
 def _next(client: Client, at: int, wanted: dict[str, str | None]) -> list[dict[str, Any]]:
-    """What came after index `at`; waits POLL_S first. Without a quorum there is nothing new."""
+    """Waits POLL_S and returns the records after index `at`. Returns none while there is no quorum."""
     time.sleep(POLL_S)
     try:
         records: list[dict[str, Any]] = client.get("/api/v1/audit", **wanted, after=at)["records"]
@@ -141,17 +151,21 @@ def _print_line(record: dict[str, Any], output: str) -> None:
 
 
 @audit.command(epilog="Example: raftmft audit export --file audit.jsonl")
-@click.option("--file", "target", type=click.Path(dir_okay=False), help="Where to; standard output unless given.")
-@click.option("--after", type=click.IntRange(min=0), default=0, show_default=True, help="Only after this index.")
+@click.option("--file", "target", type=click.Path(dir_okay=False),
+              help="The file to write.  [default: standard output]")
+@click.option("--after", type=click.IntRange(min=0), default=0, show_default=True,
+              help="Only records after this index.")
 @_times
 @click.option("--format", "form", type=click.Choice(list(FORMATS)), default="jsonl", show_default=True,
-              help="csv is safe to open in a spreadsheet, cef is for a SIEM; only jsonl can be verified.")
+              help="jsonl: one JSON record per line, and the only format that can be verified. csv: safe to open in a "
+                   "spreadsheet. cef: for a SIEM.")
 @node_options
 def export(client: Client, output: str, target: str | None, after: int, since: str | None, until: str | None,
            form: str) -> None:
-    """Write the audit log as it is hashed, one JSON record a line: times in milliseconds, members by id.
+    """Export the audit log.
 
-    FILE stands only when all is in it. `raftmft audit verify --file FILE` checks it anywhere, without a cluster.
+    The jsonl format has the records exactly as they are hashed, with times in milliseconds and members by ID. It can be
+    checked without a cluster by 'raftmft audit verify --file FILE'. The file appears only once it is complete.
     """
     done = export_to(client, target, after, form, since=since, until=until)
     if target is None:
@@ -165,8 +179,12 @@ def export(client: Client, output: str, target: str | None, after: int, since: s
 @_times
 @node_options
 def access(client: Client, output: str, folder: str, since: str | None, until: str | None) -> None:
-    """Show who may read the shared FOLDER now, and who opened files in it to read."""
-    with progress("going through the audit log"):
+    """Show who can read a shared folder, and who did.
+
+    Lists the users who currently have read access to the shared folder FOLDER, and those who opened files in it for
+    reading.
+    """
+    with progress("searching the audit log"):
         report = ask(client, "/access", folder=folder.strip("/:"), since=since, until=until)
     if output == "json":
         print_json(report)

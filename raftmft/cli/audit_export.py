@@ -1,6 +1,6 @@
-"""Audit exports: written whole or not at all, and checked without a cluster.
+"""Writes audit exports atomically, and verifies them without a cluster.
 
-An export that can be checked holds one JSON record a line, as core/audit/log.py hashes it, and its hash in hex.
+A verifiable export has one JSON record per line, in the form in which it is hashed, with its hash in hex.
 """
 
 from __future__ import annotations
@@ -32,15 +32,15 @@ FORMATS: dict[str, Callable[[Record], str]] = {
 
 
 def ask(client: Client, route: str, /, **query: Any) -> Any:
-    """As Client.get below /api/v1/audit, with time to go through the whole log."""
+    """Like Client.get for a route below /api/v1/audit, but with enough time to read the whole log."""
     given = urlencode({name: value for name, value in query.items() if value is not None})
     return client.call("GET", f"/api/v1/audit{route}?{given}".removesuffix("?"), timeout_s=READ_LIMIT_S)
 
 
 def export_to(client: Client, target: str | None, after: int, form: str, **times: str | None) -> dict[str, int]:
-    """All records after an index, as of now, into the file or to standard output; how many, and the last one's index.
+    """Writes all current records after an index to a file or standard output. Returns their count and last index.
 
-    The file gets its name only when it is whole and on disk.
+    The file gets its name only once it is complete and synced to disk.
     """
     if target is None:
         return _write(client, sys.stdout.buffer, after, form, times, lambda text: None)
@@ -65,7 +65,7 @@ def _write(client: Client, stream: IO[bytes], after: int, form: str, times: dict
     while True:
         page = client.get("/api/v1/audit/chain", after=at, limit=PAGE, **times)
         if form == "csv" and through < 0:
-            stream.write((BOM + csv_text([FIELDS])).encode())  # without the mark, Excel takes it for a code page
+            stream.write((BOM + csv_text([FIELDS])).encode())  # without a BOM, Excel assumes a code page
         through = page["through"] if through < 0 else through
         records = [record for record in page["records"] if record["index"] <= through]
         for record in records:
@@ -79,9 +79,10 @@ def _write(client: Client, stream: IO[bytes], after: int, form: str, times: dict
 
 
 def verify_file(stream: IO[bytes], each: Callable[[bytes, bytes], None] = lambda *_: None) -> dict[str, Any]:
-    """As the API's verify says it, of an export; RaftmftError, naming the line, for what is none.
+    """Verifies an export, and returns the result in the form of the API. Raises RaftmftError for a malformed line.
 
-    An export that does not begin at the beginning is believed its first record. `each` gets every line and hash.
+    If the export starts in the middle of the log, its first record is trusted. `each` is called with every line and its
+    hash.
     """
     previous, count, index, from_beginning = GENESIS, 0, 0, True
     lines = _as_utf8(stream)
@@ -102,7 +103,7 @@ def verify_file(stream: IO[bytes], each: Callable[[bytes, bytes], None] = lambda
 
 
 def _as_utf8(stream: IO[bytes]) -> IO[bytes]:
-    """The stream; if it begins with the mark of UTF-16, as Windows' editor may have saved it, read by that."""
+    """Returns the stream, converted if it starts with a UTF-16 byte order mark, as Windows editors may write."""
     head = stream.peek(2)[:2] if isinstance(stream, io.BufferedReader) else b""
     utf_16 = head in (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
     return codecs.EncodedFile(stream, "utf-8", "utf-16", "replace") if utf_16 else stream
@@ -118,4 +119,4 @@ def _record(line: bytes, number: int) -> tuple[tuple[Any, ...], bytes]:
         return fields, stored
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
         raise RaftmftError(
-            f"line {number} is no record of an audit export; make one with raftmft audit export") from None
+            f"line {number} is not an audit export record; create an export with raftmft audit export") from None

@@ -22,10 +22,11 @@ MAX_PROOF_BYTES = 128 << 20
 
 
 @click.command(epilog="Example: raftmft audit key")
-@click.option("--renew", is_flag=True, help="Sign with a new key from now on. Keep the old one for what it signed.")
+@click.option("--renew", is_flag=True,
+              help="Sign with a new key from now on. Keep the old public key to verify what it signed.")
 @node_options
 def key(client: Client, output: str, renew: bool) -> None:
-    """Print the public key by which checkpoints and proofs are verified."""
+    """Print the public key that verifies checkpoints and proofs."""
     told = client.call("POST" if renew else "GET", "/api/v1/audit/key")
     say(output, told, told["key"])
 
@@ -33,7 +34,11 @@ def key(client: Client, output: str, renew: bool) -> None:
 @click.command(epilog="Example: raftmft audit checkpoint")
 @node_options
 def checkpoint(client: Client, output: str) -> None:
-    """Print a signed checkpoint of the log, as JSON. Kept elsewhere, it shows if the log is ever rewritten."""
+    """Print a signed checkpoint of the audit log.
+
+    The checkpoint is a JSON document. Store it outside the cluster, so that 'raftmft audit verify --checkpoint' can
+    later detect whether the log was rewritten.
+    """
     print_json(ask(client, "/proof"))
 
 
@@ -41,22 +46,33 @@ def checkpoint(client: Client, output: str) -> None:
 @click.argument("index", type=click.IntRange(min=0))
 @node_options
 def prove(client: Client, output: str, index: int) -> None:
-    """Print a signed proof, as JSON, that the records of INDEX are in the log. It discloses no others."""
+    """Print a signed proof that records are in the audit log.
+
+    The proof is a JSON document that covers the records with the index INDEX. It discloses no other records.
+    """
     click.echo(json_line(ask(client, "/proof", index=index)))
 
 
 @click.command(epilog="Example: raftmft audit verify --file audit.jsonl")
-@click.option("--file", "source", type=click.File("rb"), help="An export to check; no node is asked.  [- is a pipe]")
-@click.option("--proof", type=click.File("rb"), help="What audit prove printed; no node is asked.")
+@click.option("--file", "source", type=click.File("rb"),
+              help="Verify this export, without contacting a node. Use - for standard input.")
+@click.option("--proof", type=click.File("rb"),
+              help="Verify this output of 'raftmft audit prove', without contacting a node.")
 @click.option("--checkpoint", "earlier", type=click.File("rb"),
-              help="What audit checkpoint printed: the log must still begin with those records.")
-@click.option("--key", "key_file", metavar="FILE", help="What audit key printed, for --proof and --checkpoint.")
+              help="Also verify that the log still begins with the records of this output of 'raftmft audit "
+                   "checkpoint'.")
+@click.option("--key", "key_file", metavar="FILE",
+              help="File with the output of 'raftmft audit key'. Required with --proof and --checkpoint.")
 @node_options(required=False)
 def verify(client: Client | None, output: str, source: IO[bytes] | None, proof: IO[bytes] | None,
            earlier: IO[bytes] | None, key_file: str | None) -> int:
-    """Check a node's whole chain of hashes, that nothing in an export was changed or left out, or a proof."""
+    """Verify the audit log, an export or a proof.
+
+    Without --file or --proof, this checks the whole hash chain on a node. The exit code is 1 if a record was changed or
+    removed.
+    """
     if proof and (source or earlier):
-        raise click.UsageError("a proof is checked by itself; leave --file and --checkpoint out.")
+        raise click.UsageError("--proof cannot be combined with --file or --checkpoint.")
     if bool(proof or earlier) != bool(key_file):
         raise click.UsageError("--proof and --checkpoint need --key, and --key needs one of them.")
     if proof and key_file:
@@ -66,28 +82,28 @@ def verify(client: Client | None, output: str, source: IO[bytes] | None, proof: 
     result, root = _chain(client, source, signed["records"] if signed else 0)
     if signed and result["ok"]:
         if root != signed["root"]:
-            raise RaftmftError(f"this log does not begin with the {_about(signed)}: it was changed, or is not whole")
+            raise RaftmftError(f"this log does not begin with the {_about(signed)}: it was changed or is incomplete")
         result["checkpoint"] = signed
     if output == "json":
         print_json(result)
     elif result["ok"]:
         click.echo(f"the chain of {counted(result['count'], 'record')} is unbroken; the last hash is {result['head']}"
-                   + ("" if result.get("from_beginning", True) else "; what came before the first is not here")
+                   + ("" if result.get("from_beginning", True) else "; records before the first one are not included")
                    + (f"; it begins with the {_about(signed)}" if signed else ""))
     else:
-        click.echo(f"the record at index {result['bad_index']} does not fit those before it: compare the members'"
-                   " chains and restore from a good one", err=True)
+        click.echo(f"the record at index {result['bad_index']} does not match the records before it; compare the "
+                   "members' chains and restore from an intact one", err=True)
     return 0 if result["ok"] else 1
 
 
 def _chain(client: Client | None, source: IO[bytes] | None, records: int) -> tuple[dict[str, Any], str]:
-    """The verdict on a chain, and the root over its first `records`."""
+    """Returns the result of verifying a chain, and the Merkle root of its first `records` records."""
     if source is not None:
         tree = MerkleTree()
         result = verify_file(source, lambda line, chained: tree.add(line, chained) if tree.leaves < records else None)
         return result, tree.finish().hex()
     if client is None:
-        raise click.UsageError("which node? Give --data-dir or --admin, or a file with --file.")
+        raise click.UsageError("no node specified; give --data-dir or --admin, or an export with --file.")
     with progress("checking the audit log"):
         result = client.call("GET", "/api/v1/audit/verify", timeout_s=READ_LIMIT_S)
         return result, ask(client, "/proof", records=records)["checkpoint"]["root"] if records and result["ok"] else ""
@@ -105,7 +121,7 @@ def _verified(source: IO[bytes], key_file: str) -> tuple[dict[str, Any], list[Re
 
 def _tell_proven(output: str, signed: dict[str, Any], records: list[Record]) -> None:
     if not records:
-        raise RaftmftError("this is a checkpoint and proves no record; give it by --checkpoint")
+        raise RaftmftError("this file is a checkpoint, not a proof; pass it with --checkpoint")
     lines = [json_line({**record, "time": iso(record["time"])}) for record in records]
     say(output, {"ok": True, "checkpoint": signed, "records": records},
         "\n".join([f"proven to be among the {_about(signed)}:", *lines]))

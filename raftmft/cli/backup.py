@@ -12,8 +12,8 @@ from typing import Any
 
 import click
 
-from raftmft.cli.client import Client, node_options, output_option
-from raftmft.cli.output import print_json, progress, size_text
+from raftmft.cli.client import Client, node_options
+from raftmft.cli.output import output_option, print_json, progress, size_text
 from raftmft.cli.suggestions import CommandGroup
 from raftmft.errors import ConfigError, RaftmftError
 from raftmft.node.admin.audit import iso
@@ -28,22 +28,29 @@ CREATE_LIMIT_S = 6 * 3600.0
 
 @click.group(cls=CommandGroup, epilog="Example: raftmft backup create --out files.backup")
 def backup() -> None:
-    """Back up the replicated state: users, names, settings, the audit log. Not the files' content.
+    """Create and verify backups of the cluster's metadata.
 
-    Content lies on several members and is not in a backup. Secrets are in it only sealed with the cluster key, which
-    is not in it: keep a key export beside (raftmft key export), made after the last change of the key.
+    A backup contains the replicated state: users, file names, settings and the audit log. It does not contain file
+    content, which is protected by its copies on several members.
+
+    Secrets in a backup are encrypted with the cluster key, which is not included. Also keep an export of the current
+    key; see 'raftmft key export'.
     """
 
 
 @backup.command(epilog="Example: raftmft backup create --out files.backup")
-@click.option("--out", type=click.Path(), help="The new file, 0600.  [default: CLUSTER-INDEX.backup here]")
-@click.option("--incomplete-audit", is_flag=True, help="Leave out old audit records that no member can give now.")
+@click.option("--out", type=click.Path(),
+              help="The file to create, with mode 0600.  [default: CLUSTER-INDEX.backup in the current directory]")
+@click.option("--incomplete-audit", is_flag=True, help="Omit old audit records that no reachable member can supply.")
 @node_options
 def create(client: Client, output: str, out: str | None, incomplete_audit: bool) -> None:
-    """Write a backup of the replicated state, as of this moment, from a running node; what exists is not touched."""
+    """Create a backup from a running node.
+
+    The backup contains the replicated state at this moment, but no file content. An existing file is never overwritten.
+    """
     if out is not None:
         _check_new(Path(out))
-    with progress("making a backup") as tell:
+    with progress("creating a backup") as tell:
         made = client.call("POST", "/api/v1/backups" + "?incomplete_audit=true" * incomplete_audit,
                            timeout_s=CREATE_LIMIT_S)
         target = Path(out if out is not None else f"{made['cluster']}-{made['index']}.backup").absolute()
@@ -67,12 +74,12 @@ def _tell_missing(file: str, records: int) -> None:
 
 def _check_new(path: Path) -> None:
     if os.path.lexists(path):
-        raise ConfigError(f"{path} exists and is not overwritten; give another file by --out")
+        raise ConfigError(f"{path} exists and is not overwritten; choose another file with --out")
 
 
 def fetch(client: Client, made: dict[str, Any], target: Path, tell: Callable[[str], None]) -> None:
-    """The file gets its name only when it is whole, checked and on disk."""
-    wrong = RaftmftError("the node gave another backup than it told of; try again")
+    """Downloads a backup. The file gets its name only once it is complete, verified and synced to disk."""
+    wrong = RaftmftError("the node sent a different backup than it announced; try again")
     try:
         header = base64.b64decode(made["header"], validate=True)
         wanted = read_header(header, MAX_BACKUP_BLOCKS)
@@ -103,9 +110,10 @@ def fetch(client: Client, made: dict[str, Any], target: Path, tell: Callable[[st
 @click.argument("file", type=click.Path())
 @output_option
 def verify(file: str, output: str) -> None:
-    """Check a backup: every hash, the database, the whole chain of the audit log. No node is asked.
+    """Verify a backup without contacting a node.
 
-    The state is unpacked for it into the folder for temporary files (TMPDIR).
+    Checks every hash in the backup FILE, its database, and the whole hash chain of its audit log. The state is unpacked
+    into the temporary directory (TMPDIR) for this.
     """
     with open(file, "rb") as source, progress("checking the backup"), \
             tempfile.TemporaryDirectory(prefix="raftmft-") as folder:
@@ -116,7 +124,7 @@ def verify(file: str, output: str) -> None:
     if output == "json":
         print_json(told)
         return
-    click.echo(f"{file} is sound: {found.cluster} (id {found.cluster_id}) as of entry {found.index}, "
+    click.echo(f"{file} is valid: {found.cluster} (id {found.cluster_id}) as of entry {found.index}, "
                f"{iso(found.time_ms)}; members {', '.join(found.members)}; {counted(found.users, 'user')}, "
                f"{counted(found.files, 'file')}, {size_text(found.file_bytes)}; "
                f"{counted(found.audit_records, 'audit record')}, head {found.audit_head}; root {found.root}")

@@ -17,13 +17,19 @@ from raftmft.text.display import counted
 
 @click.group(cls=CommandGroup, epilog="Example: raftmft ban add 192.0.2.7 --ttl 12h")
 def ban() -> None:
-    """Ban addresses, in the whole cluster at once."""
+    """Block client addresses and networks.
+
+    A ban applies on all nodes immediately.
+    """
 
 
 @ban.command(epilog="Example: raftmft ban attempts")
 @node_options
 def attempts(client: Client, output: str) -> None:
-    """List the wrong attempts to log in that count now, the most first."""
+    """List the failed logins that count toward a ban.
+
+    The entries with the most attempts come first.
+    """
     found = client.get("/api/v1/attempts")["attempts"]
     if output == "json":
         print_json(found)
@@ -35,7 +41,7 @@ def attempts(client: Client, output: str) -> None:
 @ban.command("list", epilog="Example: raftmft ban list -o json")
 @node_options
 def list_bans(client: Client, output: str) -> None:
-    """List the bans in force."""
+    """List the active bans."""
     bans = client.get("/api/v1/bans")["bans"]
     if output == "json":
         print_json(bans)
@@ -46,14 +52,18 @@ def list_bans(client: Client, output: str) -> None:
 
 @ban.command(epilog="Example: raftmft ban add 192.0.2.0/24 --ttl 7d --reason scans")
 @click.argument("network", type=NETWORK)
-@click.option("--ttl", type=Duration(), help="When it ends by itself, like 90s, 30m, 12h, 7d.  [default: never]")
-@click.option("--reason", default="", help="Why; shown in the list.")
-@click.option("--force", is_flag=True, help="Also if NETWORK covers loopback or every address.")
+@click.option("--ttl", type=Duration(),
+              help="How long the ban lasts, such as 90s, 30m, 12h or 7d.  [default: permanent]")
+@click.option("--reason", default="", help="The reason for the ban, shown by 'raftmft ban list'.")
+@click.option("--force", is_flag=True, help="Allow a NETWORK that includes loopback or all addresses.")
 @node_options
 @previewed
 def add(client: Client, output: str, preview: Preview, network: str, ttl: int | None, reason: str,
         force: bool) -> None:
-    """Ban NETWORK, an address or a network like 192.0.2.0/24; its live sessions end."""
+    """Ban an address or network, and end its sessions.
+
+    NETWORK is an address, or a network such as 192.0.2.0/24. To block it permanently, omit --ttl.
+    """
     preview.confirm("ban add", f"Ban {network}?", network=network, force=force)
     body: dict[str, Any] = {"network": network, "reason": reason, "force": force}
     if ttl is not None:
@@ -67,6 +77,9 @@ def add(client: Client, output: str, preview: Preview, network: str, ttl: int | 
 @click.argument("network", type=NETWORK)
 @node_options
 def remove(client: Client, output: str, network: str) -> None:
-    """Lift the ban of NETWORK, written as in the list."""
+    """Lift a ban.
+
+    NETWORK is the address or network as shown by 'raftmft ban list'.
+    """
     done = client.call("DELETE", f"/api/v1/bans?{urlencode({'network': network})}")
     print_json(done) if output == "json" else click.echo(f"{done['network']} is no longer banned")

@@ -27,37 +27,39 @@ RATES = ("up_mb_s", "down_mb_s", "puts_s", "gets_s")
 
 
 class Sizes(Read):
-    """Sizes of files and how often each comes."""
+    """File sizes with their relative frequencies."""
 
     name = "sizes"
 
     def read(self, text: str) -> Mix:
-        """The mix."""
+        """Parses a mix such as 4k:80,1m:20."""
         return Mix.of(text)
 
 
-@click.command(epilog="Example: raftmft bench --sessions 64 --duration 5m -o json > a.json, and later raftmft bench "
-                      "--compare a.json b.json")
-@click.option("--user", help="Whose files they are; without, a user is made for it and removed afterwards.")
-@click.option("--key", type=click.Path(exists=True, dir_okay=False), help="The private key of --user.")
-@click.option("--sessions", type=click.IntRange(1, 1000), default=32, show_default=True, help="Sessions at a time.")
+@click.command(epilog="Example: raftmft bench --sessions 64 --duration 5m -o json > a.json")
+@click.option("--user", help="Log in as this existing user. Requires --key.  [default: a temporary user]")
+@click.option("--key", type=click.Path(exists=True, dir_okay=False), help="File with the private SSH key of --user.")
+@click.option("--sessions", type=click.IntRange(1, 1000), default=32, show_default=True,
+              help="Number of concurrent sessions.")
 @click.option("--sizes", type=Sizes(), default=DEFAULT, show_default=True,
-              help="Sizes of files, and how often each comes.")
+              help="File sizes and their relative frequencies, as SIZE:WEIGHT pairs.")
 @click.option("--read", "read_share", type=click.FloatRange(0, 1), default=0.5, show_default=True,
-              help="The part of transfers that are downloads.")
-@click.option("--duration", type=Duration(days=1), default="60s", show_default=True, help="How long is measured.")
-@click.option("--cipher", help="What ssh's -c takes; without, client and server choose.")
-@click.option("--dev", "dev_nodes", type=click.IntRange(1, 9), help="Start a cluster of so many nodes for it.")
+              help="The fraction of transfers that are downloads.")
+@click.option("--duration", type=Duration(days=1), default="60s", show_default=True, help="How long to measure.")
+@click.option("--cipher", help="The SSH cipher, as for ssh -c.  [default: negotiated]")
+@click.option("--dev", "dev_nodes", type=click.IntRange(1, 9),
+              help="Start a temporary local cluster with this many nodes, and benchmark it.")
 @click.option("--compare", nargs=2, type=click.Path(exists=True, dir_okay=False), metavar="A.json B.json",
-              help="Compare two results instead.")
+              help="Compare two results that were saved with -o json, instead of measuring.")
 @node_options(required=False)
 def bench(client: Client | None, output: str, user: str | None, key: str | None, sessions: int, sizes: Mix,
           read_share: float, duration: int, cipher: str | None, dev_nodes: int | None,
           compare: tuple[str, str] | None) -> None:
-    """Measure a cluster with real SFTP sessions, and remove what they uploaded.
+    """Benchmark a cluster with real SFTP sessions.
 
-    OpenSSH's client is needed on this host. Sessions go to all members in turn, which spread them as they do those of
-    partners. All figures include what this host needs for the clients.
+    The OpenSSH client must be installed on this host. Sessions connect to each member in turn and are load-balanced
+    like any other session. The clients run on this host, so its CPU can limit the results. The uploaded files are
+    removed afterward.
     """
     if compare is not None:
         _compare(_read_result(compare[0]), _read_result(compare[1]), output)
@@ -76,7 +78,7 @@ def _measure(target: Target, plan: Plan) -> dict[str, Any]:
     known: set[int] = set()
 
     def newest() -> str:
-        """Who has the session that was opened last."""
+        """Returns the member that serves the most recently opened session."""
         rows = [row for row in target.client.get("/api/v1/sessions", user=target.user)["sessions"]
                 if row["id"] not in known]
         known.update(row["id"] for row in rows)
@@ -93,7 +95,7 @@ def _measure(target: Target, plan: Plan) -> dict[str, Any]:
 def _show(found: dict[str, Any]) -> None:
     click.echo(f"{found['up_mb_s']} MB/s up, {found['down_mb_s']} MB/s down, {found['puts_s']} uploads/s, "
                f"{found['gets_s']} downloads/s in {found['seconds']:.0f} s"
-               + (f", {found['cpu_s_per_gb']} s of CPU for each GB" if "cpu_s_per_gb" in found else ""))
+               + (f", {found['cpu_s_per_gb']} s of CPU per GB" if "cpu_s_per_gb" in found else ""))
     for error, times in found["errors"].items():
         click.echo(f"{times} times: {error}")
     click.echo(f"\n{_plot([sum(moved) for moved in found['each_second_mb']])}\n")
@@ -106,13 +108,13 @@ def _show(found: dict[str, Any]) -> None:
 
 
 def _plot(values: Sequence[float]) -> str:
-    """MB/s over the time, one mark for each second or for several."""
+    """Returns a sparkline of MB/s over time, with one bar for one or more seconds."""
     width = min(60, os.get_terminal_size().columns - 20 if sys.stdout.isatty() else 60)
     step = max(1, -(-len(values) // max(1, width)))
     means = [sum(part) / len(part) for part in (values[at : at + step] for at in range(0, len(values), step))]
     most = max(means, default=0.0)
     marks = "".join(BARS[round(mean / most * (len(BARS) - 1))] if most else BARS[0] for mean in means)
-    return f"0 to {most:.0f} MB/s, a mark each {'second' if step == 1 else f'{step} s'}: {marks}"
+    return f"0 to {most:.0f} MB/s, one bar per {'second' if step == 1 else f'{step} s'}: {marks}"
 
 
 def _read_result(file: str) -> dict[str, Any]:
@@ -120,7 +122,7 @@ def _read_result(file: str) -> dict[str, Any]:
         found = json.loads(Path(file).read_text())
         _rows(found)
     except (ValueError, KeyError, TypeError, AttributeError):
-        raise ConfigError(f"{file} is no result of raftmft bench; make one with -o json") from None
+        raise ConfigError(f"{file} is not a result of raftmft bench; save one with -o json") from None
     return dict(found)
 
 
@@ -141,5 +143,5 @@ def _compare(one: dict[str, Any], other: dict[str, Any], output: str) -> None:
         return
     changed = [name for name in ("sizes", "read", "wanted_sessions", "cipher") if one.get(name) != other.get(name)]
     if changed:
-        click.echo(f"not the same was measured: {', '.join(changed)} differ", err=True)
+        click.echo(f"warning: the runs used different settings for {', '.join(changed)}", err=True)
     print_table(("", "A", "B", "B/A"), rows)

@@ -14,13 +14,20 @@ from raftmft.cli.suggestions import CommandGroup
 
 @click.group(cls=CommandGroup, epilog="Example: raftmft cert list")
 def cert() -> None:
-    """Look at the members' certificates, renew them, cut one off."""
+    """Manage the TLS certificates of members.
+
+    Members use these certificates to authenticate each other. For the keys that SFTP clients see, use 'raftmft
+    hostkey'.
+    """
 
 
 @cert.command("list", epilog="Example: raftmft cert list -o json")
 @node_options
 def list_certs(client: Client, output: str) -> None:
-    """List certificates: listed ones let a member in; retired and revoked ones are refused for good."""
+    """List the members' certificates.
+
+    A certificate in the state 'listed' is accepted. Retired and revoked certificates are permanently rejected.
+    """
     certs = client.get("/api/v1/certs")["certs"]
     if output == "json":
         print_json(certs)
@@ -32,7 +39,11 @@ def list_certs(client: Client, output: str) -> None:
 @cert.command(epilog="Example: raftmft cert renew --data-dir /var/lib/raftmft")
 @node_options
 def renew(client: Client, output: str) -> None:
-    """Renew the certificate of the node that is asked, now. It renews by itself at two thirds of its life."""
+    """Renew a node's certificate now.
+
+    This renews the certificate of the node that the command connects to. Nodes also renew their certificates
+    automatically after two thirds of their lifetime.
+    """
     value = client.call("POST", "/api/v1/certs")
     if output == "json":
         print_json(value)
@@ -45,8 +56,11 @@ def renew(client: Client, output: str) -> None:
 @node_options
 @previewed
 def revoke(client: Client, output: str, preview: Preview, which: str) -> None:
-    """Cut off everybody who shows a certificate. WHICH is a fingerprint (16 digits are enough) or a member's name. The
-    cluster key is changed afterwards. The member stays listed: see also raftmft member remove.
+    """Revoke a certificate.
+
+    WHICH is a fingerprint (the first 16 digits are enough) or a member's name. Any host that presents the certificate
+    is disconnected and rejected, and the cluster key is then rotated. The member remains in the member list until you
+    run 'raftmft member remove'.
     """
     preview.confirm("cert revoke", "Revoke the certificate?", which=which)
     value = client.call("DELETE", f"/api/v1/certs/{quote(which, safe='')}")

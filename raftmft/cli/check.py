@@ -1,4 +1,4 @@
-"""raftmft check; and the table of files that lack copies, for `raftmft file list`, too."""
+"""raftmft check, and the table of files that lack copies, which `raftmft file list` also prints."""
 
 from __future__ import annotations
 
@@ -21,18 +21,19 @@ Key = tuple[int, str, int]
 
 @click.group(cls=CommandGroup, epilog="Example: raftmft check sync")
 def check() -> None:
-    """Compare what members hold with what they should."""
+    """Check that stored content has enough copies."""
 
 
 @check.command(epilog="Example: raftmft check sync -o json")
 @node_options
 def sync(client: Client, output: str) -> int:
-    """Look whether every file is stored on as many members as it should be.
+    """Check that every chunk is on the members that should store it.
 
-    Every member is asked for every chunk of all stored content: files, unfinished uploads, held files, versions, trash,
-    the files of pending and failed events, and the audit log. A member that lacks a chunk fetches it from another one.
-    To verify the bytes themselves, run raftmft scrub.
-    Exit code 1: something is missing or has too few copies.
+    Every member is asked about every chunk of all stored content: files, partial uploads, files pending inspection,
+    versions, trash, the files of waiting and failed events, and the audit log. A member that lacks a chunk fetches it
+    from another member. To verify the bytes themselves, run 'raftmft scrub'.
+
+    The exit code is 1 if any content is missing or has too few copies.
     """
     found = survey(client)
     if output == "json":
@@ -41,13 +42,13 @@ def sync(client: Client, output: str) -> int:
         damaged = len({row["version"] for row in found["lacking"]})  # a file and its events count once
         click.echo(f"{counted(found['files'], 'file')} with {counted(found['chunks'], 'chunk')}: "
                    + (f"{damaged} of them " + ("lacks" if damaged == 1 else "lack")
-                      + " copies" if found["lacking"] else "each chunk is on all members that should hold it"))
+                      + " copies" if found["lacking"] else "each chunk is on all members that should store it"))
         show(found)
     return FAILED if found["lacking"] else 0
 
 
 def survey(client: Client, *, known: bool = False) -> dict[str, Any]:
-    """All pages of the check put together. With `known`, only of files of which members know that they lack copies."""
+    """Runs the check and merges its pages. With `known`, only covers files that are already known to lack copies."""
     files, chunks, silent, lacking, position = 0, 0, set[str](), dict[Key, dict[str, Any]](), None
     with progress("comparing") as shown:
         while True:
@@ -62,7 +63,7 @@ def survey(client: Client, *, known: bool = False) -> dict[str, Any]:
 
 
 def _add(lacking: dict[Key, dict[str, Any]], row: dict[str, Any]) -> None:
-    """A huge file comes in several parts."""
+    """Merges the rows of one file: a very large file is reported in several parts."""
     before = lacking.setdefault((row["version"], row.get("kind", ""), row.get("id", 0)), row)
     if before is not row:
         before["health"] = max(before["health"], row["health"], key=WORSE.index)
@@ -73,7 +74,7 @@ def _add(lacking: dict[Key, dict[str, Any]], row: dict[str, Any]) -> None:
 
 
 def show(found: dict[str, Any]) -> None:
-    """The table of what lacks copies."""
+    """Prints the table of content that lacks copies."""
     if found["silent"]:
         click.echo(f"no answer from {', '.join(found['silent'])}: copies there do not count")
     rows = found["lacking"]
@@ -82,12 +83,12 @@ def show(found: dict[str, Any]) -> None:
             (_name(row), row["health"], row["lacking"], " ".join(row["missing_on"]), size_text(row["size"]))
             for row in rows[:MOST_SHOWN]])
     if len(rows) > MOST_SHOWN:
-        click.echo(f"and {len(rows) - MOST_SHOWN} more: -o json names them all")
+        click.echo(f"and {len(rows) - MOST_SHOWN} more; use -o json to list them all")
     remedies = dict.fromkeys(f"lost {row['what']}: {row['remedy']}" for row in rows if row.get("remedy"))
     for line in list(remedies)[:MAX_REMEDIES]:
         click.echo(line)
     if len(remedies) > MAX_REMEDIES:
-        click.echo("-o json has the next step for each of the others")
+        click.echo("use -o json to see the next step for the remaining files")
 
 
 def _name(row: dict[str, Any]) -> str:

@@ -1,4 +1,4 @@
-"""How commands reach a running node: its Unix socket (--data-dir) or admin URL (--admin), and the options for it."""
+"""The client of the admin API, and the options that select a node's Unix socket (--data-dir) or URL (--admin)."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ from urllib.parse import SplitResult, urlencode, urlsplit
 import click
 from click.core import ParameterSource
 
+from raftmft.cli.output import output_option
 from raftmft.cli.people import read_text
 from raftmft.errors import ConfigError, NodeUnreachable, NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.outbound import tls
@@ -29,11 +30,11 @@ _TOKEN = re.compile(r"raftmft-[0-9]{1,18}-[A-Za-z0-9_-]{43}")
 
 
 class NotFound(RaftmftError):
-    """The thing asked for is not there."""
+    """The requested resource does not exist."""
 
 
 class Conflict(RaftmftError):
-    """It cannot be done as things stand."""
+    """The request conflicts with the current state."""
 
 
 class _UnixConnection(http.client.HTTPConnection):
@@ -48,12 +49,13 @@ class _UnixConnection(http.client.HTTPConnection):
 
 
 class Client:
-    """Calls of the admin API. Raises NodeUnreachable, NoQuorum, OutcomeUnknown, RaftmftError with the node's line."""
+    """Calls the admin API. Raises NodeUnreachable, NoQuorum, OutcomeUnknown, or RaftmftError with the node's text."""
 
     def __init__(self, data_dir: str | None, admin: str | None, token_file: str | None = None,
                  ca_file: str | None = None) -> None:
         if data_dir is None and admin is None:
-            raise click.UsageError("which node? Give --data-dir or --admin, or set RAFTMFT_DATA_DIR or RAFTMFT_ADMIN.")
+            raise click.UsageError("no node specified; give --data-dir or --admin, or set RAFTMFT_DATA_DIR or "
+                                   "RAFTMFT_ADMIN.")
         self.data_dir = Path(data_dir).absolute() if data_dir else None
         self._socket = self.data_dir / "admin.sock" if self.data_dir else None
         self._admin, self._headers = admin, {"content-type": "application/json"}
@@ -63,12 +65,12 @@ class Client:
             self._headers["authorization"] = f"Bearer {_token(token_file)}"
 
     def get(self, path: str, /, **query: Any) -> Any:
-        """GET; parameters that are None are left out."""
+        """Sends a GET request. Parameters that are None are omitted."""
         given = {key: value for key, value in query.items() if value is not None}
         return self.call("GET", path + (f"?{urlencode(given)}" if given else ""))
 
     def call(self, method: str, path: str, body: dict[str, Any] | None = None, *, timeout_s: float = TIMEOUT_S) -> Any:
-        """One request; the decoded JSON answer."""
+        """Sends one request, and returns the decoded response."""
         connection, is_sent = self._connect(timeout_s), False
         try:
             connection.connect()
@@ -87,19 +89,20 @@ class Client:
         try:
             return json.loads(data)
         except ValueError:
-            raise RaftmftError(f"what answers at {self.where} is no raftmft node; give its admin address") from None
+            raise RaftmftError(f"the server at {self.where} is not a raftmft node; give a node's admin "
+                               "address") from None
 
     def _unanswered(self, error: Exception, *, may_have_happened: bool) -> RaftmftError:
         hint = "is raftmft node running there?"
         if isinstance(error, PermissionError):
             hint = "run this as root, or as the owner of the data directory"
         if isinstance(error, http.client.HTTPException) and self._url is not None and self._url.scheme == "http":
-            hint = "if its admin port speaks TLS, use https:// and --admin-ca FILE"
+            hint = "if its admin port uses TLS, use https:// and --admin-ca FILE"
         if isinstance(error, ssl.SSLCertVerificationError):
-            hint = "give its authority by --admin-ca FILE (a copy of keys/ca.crt), and a name that its certificate has"
+            hint = "give its CA with --admin-ca FILE (a copy of keys/ca.crt), and use a host name from its certificate"
         if may_have_happened:
-            return OutcomeUnknown(f"the node at {self.where} gave no answer ({_reason(error)}), outcome unknown: look "
-                                  f"whether it was done before you try again; {hint}")
+            return OutcomeUnknown(f"the node at {self.where} did not respond ({_reason(error)}), outcome unknown: "
+                                  f"check whether the change was applied before you try again; {hint}")
         return NodeUnreachable(f"no node answers at {self.where} ({_reason(error)}); {hint}")
 
     @property
@@ -119,12 +122,15 @@ class Client:
 
 
 def _token(file: str) -> str:
-    """The one admin token in a file, even if a mail program folded and quoted it. A node's own token has no shape."""
+    """Returns the only admin token in a file, even if a mail program has wrapped and quoted it.
+
+    A token that was created with the cluster, as by `raftmft dev`, has no fixed format.
+    """
     text = unquoted(read_text(file, "the token file", other="cp1252"))
     found = set(_TOKEN.findall("".join(text.split())))
     token = found.pop() if len(found) == 1 else text.strip().removeprefix("Bearer ").strip("\"'")
     if found or len(token) > MAX_TOKEN_CHARS or not re.fullmatch(r"[!-~]+", token):
-        raise ConfigError(f"{file} holds no token, or several; make one with raftmft admin-token create")
+        raise ConfigError(f"{file} must contain exactly one token; create one with raftmft admin-token create")
     return token
 
 
@@ -137,7 +143,7 @@ def _checked_url(text: str) -> SplitResult:
     if wrong:
         raise click.UsageError(f"--admin must be a URL like http://127.0.0.1:7480 or https://HOST:7480, not {text!r}.")
     if url.scheme == "http" and not _is_loopback(url.hostname or ""):
-        raise click.UsageError(f"{text} would send the token in the clear; use https:// and --admin-ca FILE.")
+        raise click.UsageError(f"{text} would send the token unencrypted; use https:// and --admin-ca FILE.")
     return url
 
 
@@ -155,10 +161,9 @@ def _tls(ca_file: str | None) -> ssl.SSLContext:
     if not ca_file:
         return tls.client_context(minimum_version=ssl.TLSVersion.TLSv1_3)
     try:
-        context = tls.client_context(read_text(ca_file, other="cp1252"),
-                                              minimum_version=ssl.TLSVersion.TLSv1_3)
+        context = tls.client_context(read_text(ca_file, other="cp1252"), minimum_version=ssl.TLSVersion.TLSv1_3)
     except ValueError:
-        raise ConfigError(f"{ca_file} is no certificate (PEM); give a copy of a member's keys/ca.crt") from None
+        raise ConfigError(f"{ca_file} is not a PEM certificate; give a copy of a member's keys/ca.crt") from None
     subjects: list[Any] = [authority["subject"] for authority in context.get_ca_certs()]
     is_cluster_ca = [bool(subject) and subject[0][0][1].startswith("raftmft CA ") for subject in subjects]
     context.check_hostname = not (is_cluster_ca and all(is_cluster_ca))
@@ -183,33 +188,29 @@ def _error(status: int, data: bytes) -> RaftmftError:
     return {404: NotFound, 409: Conflict}.get(status, RaftmftError)(text)
 
 
-def output_option(command: Any) -> Any:
-    """Adds -o to a command that asks no node."""
-    return click.option("-o", "--output", type=click.Choice(["table", "json"]), default="table", show_default=True)(
-        command)
-
-
 def node_options(command: Any = None, *, required: bool = True) -> Any:
-    """Adds --data-dir, --admin, --admin-token-file, --admin-ca and -o to a command; it gets `client` and `output`.
+    """Adds --data-dir, --admin, --admin-token-file, --admin-ca and -o to a command, which gets `client` and `output`.
 
-    Unless `required`, the client is None when no node is named.
+    If `required` is false and no node is specified, the client is None.
     """
     if command is None:
         return functools.partial(node_options, required=required)
 
     @click.option("--data-dir", envvar="RAFTMFT_DATA_DIR", type=click.Path(readable=False),
-                  help="Data directory of a running node.")
-    @click.option("--admin", envvar="RAFTMFT_ADMIN", help="Admin URL of a running node.")
+                  help="Connect to the local node that uses this data directory.  [env: RAFTMFT_DATA_DIR]")
+    @click.option("--admin", envvar="RAFTMFT_ADMIN", metavar="URL",
+                  help="Connect to the node at this admin URL instead.  [env: RAFTMFT_ADMIN]")
     @click.option("--admin-token-file", envvar="RAFTMFT_ADMIN_TOKEN_FILE", type=click.Path(),
-                  help="File with the token for --admin.")
+                  help="File with the admin token for --admin.  [env: RAFTMFT_ADMIN_TOKEN_FILE]")
     @click.option("--admin-ca", envvar="RAFTMFT_ADMIN_CA", type=click.Path(),
-                  help="For --admin https://...: a copy of keys/ca.crt, or your site's authority.")
+                  help="CA certificate for an https:// URL: a copy of a member's keys/ca.crt, or your own CA. Without "
+                       "it, the system's CAs are trusted.  [env: RAFTMFT_ADMIN_CA]")
     @output_option
     @functools.wraps(command)
     @click.pass_context
     def wrapped(context: click.Context, data_dir: str | None, admin: str | None, admin_token_file: str | None,
                 admin_ca: str | None, output: str, **rest: Any) -> Any:
-        # What is typed counts more than what the environment says.
+        # The command line takes precedence over the environment.
         if data_dir is not None and admin is not None:
             typed = {name for name in ("data_dir", "admin")
                      if context.get_parameter_source(name) == ParameterSource.COMMANDLINE}

@@ -9,7 +9,10 @@ from click.shell_completion import get_completion_class
 @click.command(epilog='Example: eval "$(raftmft completion bash)"')
 @click.argument("shell", type=click.Choice(["bash", "zsh", "fish"]))
 def completion(shell: str) -> None:
-    """Print the script that completes raftmft's commands and options in SHELL."""
+    """Print a shell completion script.
+
+    The script completes raftmft's commands and options in the given shell: bash, zsh or fish.
+    """
     from raftmft.cli.main import cli
 
     kind = get_completion_class(shell)

@@ -14,13 +14,17 @@ from raftmft.cli.suggestions import CommandGroup
 
 @click.group(cls=CommandGroup, epilog="Example: raftmft config list")
 def config() -> None:
-    """Show and set cluster-wide options. A change holds on every node at once."""
+    """Show and set cluster-wide options.
+
+    A change takes effect on all nodes immediately. The settings of a single host are in raftmft.toml in its data
+    directory.
+    """
 
 
 @config.command("list", epilog="Example: raftmft config list -o json")
 @node_options
 def list_options(client: Client, output: str) -> None:
-    """List the options with their values."""
+    """List the options with their values and descriptions."""
     options = client.get("/api/v1/config")["options"]
     if output == "json":
         print_json(options)
@@ -33,7 +37,10 @@ def list_options(client: Client, output: str) -> None:
 @click.argument("key")
 @node_options
 def get(client: Client, output: str, key: str) -> None:
-    """Print an option's value, alone on a line."""
+    """Print the value of an option.
+
+    KEY is a name from 'raftmft config list'. The value is printed on a line of its own.
+    """
     option = client.get(f"/api/v1/config/{quote(key, safe='')}")
     print_json(option) if output == "json" else click.echo(option["value"])
 
@@ -44,7 +51,10 @@ def get(client: Client, output: str, key: str) -> None:
 @node_options
 @previewed
 def set_option(client: Client, output: str, preview: Preview, key: str, value: str) -> None:
-    """Set an option in the whole cluster; an empty VALUE ("") gives it its default back."""
+    """Set an option for the whole cluster.
+
+    KEY is a name from 'raftmft config list'. An empty VALUE ("") restores the default.
+    """
     preview.confirm("config set", f"Set {key}?", key=key, value=value)
     done = client.call("PUT", f"/api/v1/config/{quote(key, safe='')}", {"value": value})
     print_json(done) if output == "json" else click.echo(f"{key} is {done['value'] or '(empty)'}")

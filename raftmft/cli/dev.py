@@ -1,4 +1,4 @@
-"""raftmft dev: a cluster of real node processes on loopback, with a user `demo`, to try things out and for tests."""
+"""raftmft dev: a cluster of real node processes on loopback, with a user `demo`, for evaluation and tests."""
 
 from __future__ import annotations
 
@@ -34,18 +34,18 @@ LOOPBACK = "127.0.0.1"
 START_LIMIT_S = 60.0
 STOP_LIMIT_S = 10.0
 DRAIN_UNKNOWN_S = 20
-"""How long a node whose settings cannot be read gets to drain."""
+"""The drain timeout that is assumed for a node whose settings cannot be read."""
 POLL_S = 0.05
 PORTS = (10_000, 32_000)
 PORTS_VARIABLE = "RAFTMFT_DEV_PORTS"
-"""LOW-HIGH in its place, so that clusters made at the same moment do not choose the same ones."""
+"""Overrides PORTS with LOW-HIGH, so that clusters created at the same time do not choose the same ports."""
 PLAN, PLAN_KIND, PLAN_FORMAT = "dev.json", "dev plan", 1
 USER = "demo"
 
 
 @click.command(epilog="Example: raftmft dev --nodes 3 --dir /tmp/cluster")
 @click.option(
-    "--nodes", type=click.IntRange(1, 9), default=3, show_default=True, help="How many nodes a new cluster has."
+    "--nodes", type=click.IntRange(1, 9), default=3, show_default=True, help="Number of nodes in a new cluster."
 )
 @click.option(
     "--dir",
@@ -53,14 +53,22 @@ USER = "demo"
     type=click.Path(file_okay=False),
     default="raftmft-dev",
     show_default=True,
-    help="The cluster's directory; a cluster that is there goes on.",
+    help="The directory for the cluster. If it already contains a cluster, that one is restarted.",
 )
 @click.option(
-    "--workers", type=click.IntRange(1, 64), default=1, show_default=True, help="Session workers of each node."
+    "--workers", type=click.IntRange(1, 64), default=1, show_default=True, help="Worker processes per node."
 )
-@click.option("--replicas", type=click.IntRange(1, 9), default=3, show_default=True, help="Copies of each chunk.")
+@click.option("--replicas", type=click.IntRange(1, 9), default=3, show_default=True,
+              help="Number of copies of each chunk.")
 def dev(nodes: int, folder: str, workers: int, replicas: int) -> int:
-    """Run a local cluster in the foreground. D/cluster.json tells how to reach it; Ctrl-C stops it."""
+    """Run a local test cluster in the foreground.
+
+    The nodes are real processes that listen on free loopback ports, and the user 'demo' can log in to each. When the
+    cluster is ready, its addresses and credentials are written to cluster.json in its directory, along with an
+    ssh_config for 'sftp -F'.
+
+    A node that exits is not restarted automatically. Ctrl-C stops all nodes.
+    """
     cluster = DevCluster(Path(folder).absolute())
     stop = _Stop()
     cluster.prepare(nodes, workers, replicas)
@@ -76,13 +84,13 @@ def dev(nodes: int, folder: str, workers: int, replicas: int) -> int:
 
 
 class _Stop:
-    """Becomes wanted at SIGTERM or SIGINT, and at SIGHUP: the nodes do not end with a terminal by themselves."""
+    """Records a request to stop. SIGHUP counts too, because the nodes do not exit when the terminal closes."""
 
     def __init__(self) -> None:
         self.wanted = False
         for number in (signal.SIGTERM, signal.SIGINT):
             signal.signal(number, self._want)
-        if signal.getsignal(signal.SIGHUP) != signal.SIG_IGN:  # nohup means that it goes on
+        if signal.getsignal(signal.SIGHUP) != signal.SIG_IGN:  # under nohup, keep running
             signal.signal(signal.SIGHUP, self._want)
 
     def _want(self, *_: Any) -> None:
@@ -90,7 +98,7 @@ class _Stop:
 
 
 class DevCluster:
-    """The cluster below one folder: its plan (dev.json), its nodes (n1, n2, ...), what it tells (cluster.json)."""
+    """The cluster in one directory: its plan (dev.json), nodes (n1, n2, ...) and connection details (cluster.json)."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -98,7 +106,7 @@ class DevCluster:
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
 
     def prepare(self, nodes: int, workers: int, replicas: int) -> None:
-        """Takes the folder: makes a new cluster there, or reads the plan of the one that is there."""
+        """Creates a new cluster in the directory, or reads the plan of the existing one."""
         try:
             self.folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         except (FileExistsError, NotADirectoryError):
@@ -107,7 +115,7 @@ class DevCluster:
         plan = self.folder / PLAN
         if not plan.exists():
             if any(self.folder.iterdir()):
-                raise ConfigError(f"{self.folder} is not empty and holds no {PLAN}; give an empty or new --dir")
+                raise ConfigError(f"{self.folder} is not empty and contains no {PLAN}; give an empty or new --dir")
             self._make(nodes, workers, replicas)
         try:
             self._plan = jsonfile.read(plan, PLAN_KIND, PLAN_FORMAT)
@@ -116,7 +124,7 @@ class DevCluster:
             raise ConfigError(f"{plan} is damaged ({type(error).__name__}); give an empty or new --dir") from None
 
     def start(self) -> None:
-        """Starts the nodes that do not run already."""
+        """Starts the nodes that are not already running."""
         for name in self._plan["nodes"]:
             if _running(self.folder / name) is None:
                 log = open(self.folder / f"{name}.log", "ab")
@@ -130,7 +138,7 @@ class DevCluster:
                     )
 
     def announce(self, stop: _Stop) -> None:
-        """Waits until every member votes and `demo` can log in at each, then writes cluster.json and says so."""
+        """Waits until every member votes and `demo` can log in to each, then writes cluster.json and prints hints."""
         started = time.monotonic()
         clients = {name: Client(str(self.folder / name), None, None) for name in self._plan["nodes"]}
         for client in clients.values():
@@ -148,7 +156,7 @@ class DevCluster:
             self._wait(partial(_all_alive, client), stop)
         if stop.wanted:
             return
-        # From the moment that it stands others may stop nodes and change their settings: nothing is read after it.
+        # Once cluster.json exists, others may stop nodes and change their settings, so read everything before that.
         keys = [key for key in first.get("/api/v1/hostkeys")["host_keys"] if key["state"] != PREVIOUS]
         current = [key["line"] for key in keys if key["state"] == CURRENT]
         about = self._describe(next((line for line in current if line.startswith(ED25519)), current[0]))
@@ -159,12 +167,12 @@ class DevCluster:
         write_file(self.folder / "cluster.json", json.dumps(about, indent=1).encode())
         click.echo(f"{counted(len(clients), 'node')} ready after {time.monotonic() - started:.1f} s: "
                    f"{self.folder}/cluster.json")
-        click.echo(f"control panel: {about['nodes'][0]['admin']}; to get in: raftmft admin invite me --role admin "
-                   f"--data-dir {shlex.quote(about['nodes'][0]['data_dir'])}")
+        click.echo(f"control panel: {about['nodes'][0]['admin']}; to sign in, run: raftmft admin invite me --role "
+                   f"admin --data-dir {shlex.quote(about['nodes'][0]['data_dir'])}")
         click.echo(f"try: sftp -F {shlex.quote(str(self.folder / 'ssh_config'))} {about['nodes'][0]['name']}")
 
     def reap(self) -> None:
-        """Says once of each node that ended."""
+        """Reports each node that has exited, once."""
         for name, process in list(self._processes.items()):
             if process.poll() is not None:
                 del self._processes[name]
@@ -175,7 +183,7 @@ class DevCluster:
                 )
 
     def stop(self) -> None:
-        """Ends all nodes, also those that others started on our data directories; what does not end is killed."""
+        """Stops all nodes, including those that others restarted. A node that does not stop in time is killed."""
         (self.folder / "cluster.json").unlink(missing_ok=True)
         names = self._plan.get("nodes", [])
         drain = max((_drain_timeout_s(self.folder / name) for name in names), default=0)
@@ -200,7 +208,7 @@ class DevCluster:
         while not stop.wanted:
             for name, process in self._processes.items():
                 if process.poll() is not None:
-                    raise RaftmftError(f"node {name} ended at start: {_last_line(self.folder / f'{name}.log')}")
+                    raise RaftmftError(f"node {name} exited during startup: {_last_line(self.folder / f'{name}.log')}")
             try:
                 if ask():
                     return
@@ -235,7 +243,7 @@ class DevCluster:
         private, public = make_ssh_key()
         write_file(self.folder / f"{USER}.key", private)
         write_file(self.folder / f"{USER}.key.pub", f"{public} {USER}\n".encode())
-        # Written last: without it the folder is not a cluster.
+        # Written last: without it, the directory does not count as a cluster.
         write_file(
             self.folder / PLAN,
             jsonfile.render(PLAN_KIND, PLAN_FORMAT, {"nodes": names, "password": secrets.token_urlsafe(12)}),
@@ -268,7 +276,7 @@ class DevCluster:
 
 
 def _ssh_config(about: dict[str, Any]) -> str:
-    """What `sftp -F` reads, so that each node can be reached as `demo` by its name."""
+    """Returns a configuration for `sftp -F` that reaches each node by its name, as `demo`."""
     (user,) = about["users"]
     lines = [f"Host {node['name']}\n  Port {node['sftp'].split(':')[1]}" for node in about["nodes"]]
     key, known_hosts = (path.replace("%", "%%") for path in (user["key"], about["known_hosts"]))
@@ -277,7 +285,7 @@ def _ssh_config(about: dict[str, Any]) -> str:
 
 
 def _drain_timeout_s(data_dir: Path) -> int:
-    """How long a node may take to drain; that its settings cannot be read now must not keep it running."""
+    """Returns how long a node may take to drain. Unreadable settings must not prevent it from being stopped."""
     try:
         return load(data_dir).drain_timeout_s
     except RaftmftError:
@@ -290,7 +298,7 @@ def _all_alive(client: Client) -> bool:
 
 
 def _running(data_dir: Path) -> int | None:
-    """The pid of the node that holds the data directory's lock; None if none does."""
+    """Returns the pid of the node that has locked the data directory, or None."""
     import fcntl
 
     try:
@@ -304,7 +312,7 @@ def _running(data_dir: Path) -> int | None:
         try:
             return int(DataDir(data_dir).pid_file.read_text())
         except (OSError, ValueError):
-            return None  # it has just begun and has not written its pid yet
+            return None  # it has just started and has not written its pid yet
     finally:
         os.close(fd)
 
@@ -317,8 +325,9 @@ def _signal(pid: int, number: int) -> None:
 
 
 def free_ports(count: int) -> list[int]:
-    """Ports that are free for TCP and UDP now, below those that the kernel gives to outgoing connections, so that a
-    node which is started again still finds its own free.
+    """Returns ports that are currently free for TCP and UDP.
+
+    They are below the kernel's ephemeral range, so that a restarted node finds its ports still free.
     """
     ports: list[int] = []
     low, high = port_range()
@@ -343,13 +352,13 @@ def free_ports(count: int) -> list[int]:
 
 
 def port_range() -> tuple[int, int]:
-    """The first port that may be chosen, and the one behind the last."""
+    """Returns the range of ports to choose from, with an exclusive upper bound."""
     text = os.environ.get(PORTS_VARIABLE, "")
     if not text:
         return PORTS
     low, _, high = text.partition("-")
     if not (low.isdecimal() and high.isdecimal() and 0 < int(low) < int(high) <= 65536):
-        raise ConfigError(f"{PORTS_VARIABLE} is {text!r}; give two ports, as {PORTS[0]}-{PORTS[1]}")
+        raise ConfigError(f"{PORTS_VARIABLE} is {text!r}; give two ports, such as {PORTS[0]}-{PORTS[1]}")
     return int(low), int(high)
 
 

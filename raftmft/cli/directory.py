@@ -18,29 +18,38 @@ from raftmft.text.display import counted
 PATH = "/api/v1/directories"
 _FIELDS = (
     click.option("--server", "servers", multiple=True, metavar="URL",
-                 help="ldaps://HOST, or ldap://HOST for StartTLS; may be repeated."),
-    click.option("--kind", type=click.Choice(["ldap", "ad"]), help="ad for Active Directory.  [default: ldap]"),
-    click.option("--plain/--no-plain", default=None, help="Send passwords to ldap:// servers without TLS."),
-    click.option("--ca-file", metavar="FILE", help="The servers' authority, in PEM.  [default: those of the host]"),
-    click.option("--base", metavar="DN", help="Where to search for users."),
-    click.option("--filter", metavar="FILTER", help="What a user's entry must match, beside its name."),
-    click.option("--bind-dn", metavar="DN", help="The account that searches."),
-    click.option("--bind-password-stdin", is_flag=True, help="Read that account's password from standard input."),
-    click.option("--bind-pattern", metavar="TEXT", help="Bind as the user, like uid={user},dc=example,dc=com."),
-    click.option("--name-attribute", metavar="NAME", help="Has the user's name.  [default: uid; ad: sAMAccountName]"),
-    click.option("--key-attribute", metavar="NAME", help="Has its public keys.  [default: sshPublicKey]"),
-    click.option("--group-base", metavar="DN", help="Search for groups here, in place of reading memberOf."),
-    click.option("--group-filter", metavar="FILTER", help="Finds a user's groups, like (member={dn})."),
+                 help="An LDAP server: ldaps://HOST, or ldap://HOST for StartTLS. Can be repeated."),
+    click.option("--kind", type=click.Choice(["ldap", "ad"]),
+                 help="The type of server; ad is Active Directory.  [default: ldap]"),
+    click.option("--plain/--no-plain", default=None,
+                 help="Whether to send passwords to ldap:// servers without TLS.  [default: no-plain]"),
+    click.option("--ca-file", metavar="FILE",
+                 help="PEM file with the servers' CA certificate.  [default: the system's CAs]"),
+    click.option("--base", metavar="DN", help="The base DN under which to search for users."),
+    click.option("--filter", metavar="FILTER", help="An additional LDAP filter that a user's entry must match."),
+    click.option("--bind-dn", metavar="DN", help="The service account that searches for users."),
+    click.option("--bind-password-stdin", is_flag=True,
+                 help="Read the service account's password from standard input."),
+    click.option("--bind-pattern", metavar="TEXT",
+                 help="Bind directly as the user, with a DN such as uid={user},dc=example,dc=com."),
+    click.option("--name-attribute", metavar="NAME",
+                 help="The attribute that contains the user name.  [default: uid, or sAMAccountName for ad]"),
+    click.option("--key-attribute", metavar="NAME",
+                 help="The attribute that contains the user's public keys.  [default: sshPublicKey]"),
+    click.option("--group-base", metavar="DN", help="Search for groups under this DN instead of reading memberOf."),
+    click.option("--group-filter", metavar="FILTER",
+                 help="The filter that finds a user's groups, such as (member={dn})."),
     click.option("--group-map", multiple=True, metavar="GROUP=DN",
-                 help="Members of DN are in the cluster's GROUP; may be repeated."),
-    click.option("--require-group/--no-require-group", default=None, help="Let in only members of a mapped group."),
+                 help="Put members of the LDAP group DN into the cluster's group GROUP. Can be repeated."),
+    click.option("--require-group/--no-require-group", default=None,
+                 help="Whether only members of a mapped group may log in."),
     click.option("--template", multiple=True, metavar="FIELD=VALUE",
-                 help="A field of new accounts, like quota_bytes=10GiB; may be repeated."),
+                 help="A setting for newly created accounts, such as quota_bytes=10GiB. Can be repeated."),
     click.option("--cache", "cache_seconds", type=Duration(1, 0), metavar="TIME",
-                 help="How long an answer counts; 0s for no cache.  [default: 60s]"),
+                 help="How long to cache an answer; 0s disables the cache.  [default: 60s]"),
     click.option("--timeout", "timeout_seconds", type=Duration(1), metavar="TIME",
-                 help="How long each server may take.  [default: 5s]"),
-    click.option("--note", metavar="TEXT", help="A line for other administrators."),
+                 help="How long to wait for each server.  [default: 5s]"),
+    click.option("--note", metavar="TEXT", help="A note for other administrators."),
 )
 _EXAMPLE = "Example: raftmft directory add corp --server ldaps://ldap.example.com --base dc=example,dc=com"
 
@@ -53,7 +62,10 @@ def _with_fields(command: Any) -> Any:
 
 @click.group(cls=CommandGroup, epilog=_EXAMPLE)
 def directory() -> None:
-    """Let users in by LDAP or Active Directory. Their accounts are made at the first login."""
+    """Authenticate users with LDAP or Active Directory.
+
+    A user's account in the cluster is created automatically at the first login.
+    """
 
 
 @directory.command(epilog=_EXAMPLE)
@@ -61,15 +73,18 @@ def directory() -> None:
 @_with_fields
 @node_options
 def add(client: Client, output: str, name: str, **given: Any) -> None:
-    """Add a directory."""
+    """Add an LDAP directory.
+
+    NAME identifies the LDAP directory in other commands. Check the settings afterward with 'raftmft directory test'.
+    """
     value = client.call("POST", PATH, {"name": name, **_body(**given)})
-    say(output, value, f"directory {name} added; try it: raftmft directory test {name} --user NAME")
+    say(output, value, f"directory {name} added; test it with: raftmft directory test {name} --user NAME")
 
 
 @directory.command("list", epilog="Example: raftmft directory list -o json")
 @node_options
 def list_directories(client: Client, output: str) -> None:
-    """List the directories, in the order in which they are asked."""
+    """List the LDAP directories in the order they are queried."""
     rows = client.get(PATH)["directories"]
     if output == "json":
         print_json(rows)
@@ -82,10 +97,13 @@ def list_directories(client: Client, output: str) -> None:
 @click.argument("name")
 @node_options
 def show(client: Client, output: str, name: str) -> None:
-    """Show one directory, without its bind password."""
+    """Show the settings of an LDAP directory.
+
+    NAME is the LDAP directory. Its bind password is not shown.
+    """
     value = client.get(_path(name))
     count = value["ca_certificate"].count("BEGIN")
-    shown = value | {"ca_certificate": counted(count, "certificate") if count else "those of the host"}
+    shown = value | {"ca_certificate": counted(count, "certificate") if count else "the system's CAs"}
     say(output, value, "\n".join(
         f"{field:<18} {one if isinstance(one, str) else json.dumps(one)}" for field, all_ in shown.items()
         for one in (all_ if isinstance(all_, list) else [all_]) if one != ""))
@@ -96,7 +114,11 @@ def show(client: Client, output: str, name: str) -> None:
 @_with_fields
 @node_options
 def set_directory(client: Client, output: str, name: str, **given: Any) -> None:
-    """Change a directory; what you do not give stays. A list is replaced as a whole, and "" empties a field."""
+    """Change the settings of an LDAP directory.
+
+    NAME is the LDAP directory. Settings that you omit are kept. A repeatable option replaces the whole list, and ""
+    clears a setting.
+    """
     if not (body := _body(**given)):
         raise click.UsageError("nothing to set: give at least one option, like --cache 5m.")
     say(output, client.call("PATCH", _path(name), body), f"directory {name} changed")
@@ -107,18 +129,25 @@ def set_directory(client: Client, output: str, name: str, **given: Any) -> None:
 @node_options
 @previewed
 def remove(client: Client, output: str, preview: Preview, name: str) -> None:
-    """Remove a directory. Its users can log in no more; their accounts and files stay."""
+    """Remove an LDAP directory.
+
+    The users of the LDAP directory NAME can no longer log in. Their accounts and files are kept.
+    """
     preview.confirm("directory remove", f"Remove directory {name}?", name=name)
     say(output, client.call("DELETE", _path(name)), f"directory {name} removed")
 
 
 @directory.command("test", epilog="Example: raftmft directory test corp --user anna")
 @click.argument("name")
-@click.option("--user", metavar="NAME", help="Look this user up.")
-@click.option("--password-stdin", is_flag=True, help="Try the user's password, from standard input.")
+@click.option("--user", metavar="NAME", help="Also look up this user.")
+@click.option("--password-stdin", is_flag=True, help="Also check the user's password, read from standard input.")
 @node_options
 def try_directory(client: Client, output: str, name: str, user: str | None, password_stdin: bool) -> None:
-    """Ask each server from this node, past the cache. No account is made. Exits with 1 if anything is wrong."""
+    """Test the servers of an LDAP directory.
+
+    The node queries each server of the LDAP directory NAME, bypassing the cache. No account is created. The exit code
+    is 1 if any check fails.
+    """
     body = ({"user": user} if user else {}) | ({"password": new_password()} if password_stdin else {})
     value = client.call("POST", f"{_path(name)}/test", body, timeout_s=60)
     lines = []
@@ -140,7 +169,7 @@ def _path(name: str) -> str:
 def _body(ca_file: str | None, bind_password_stdin: bool, **given: Any) -> dict[str, Any]:
     body = {field: value for field, value in given.items() if value not in (None, ())}
     if ca_file is not None:
-        body["ca_certificate"] = ca_file and read_text(ca_file, "the authority's file", other="cp1252")
+        body["ca_certificate"] = ca_file and read_text(ca_file, "the CA file", other="cp1252")
     if bind_password_stdin:
         body["bind_password"] = new_password()
     return body

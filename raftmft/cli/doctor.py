@@ -21,7 +21,11 @@ INDENT = 9
 @click.command(epilog="Example: raftmft doctor --data-dir /var/lib/raftmft")
 @node_options
 def doctor(client: Client, output: str) -> int:
-    """Check this host and its ways to the other members, and say what to do. Exit code 1 problems, 3 warnings."""
+    """Check this host and its connections to other members.
+
+    Each problem is printed with advice on how to fix it. With --data-dir, this also works while the node is stopped.
+    The exit code is 1 if there are problems, and 3 if there are only warnings.
+    """
     with progress("checking"):
         try:
             findings = client.get("/api/v1/doctor")["findings"]

@@ -33,31 +33,40 @@ FILE = click.Path(exists=True, dir_okay=False, resolve_path=True)
 
 @click.command(epilog="Example: raftmft drill kill-leader rolling-restart --yes --report-dir reports")
 @click.argument("kinds", nargs=-1, required=True, type=click.Choice([*KINDS, "all"]), metavar="KIND...")
-@click.option("--yes", is_flag=True, help="Do it to a cluster that is not one of raftmft dev.")
-@click.option("--rounds", type=click.IntRange(1, 1000), default=1, show_default=True, help="Drills of each kind.")
-@click.option("--member", metavar="NAME", help="Which member fails, where there is a choice.  [default: each in turn]")
+@click.option("--yes", is_flag=True,
+              help="Confirm a drill on a production cluster. Not needed for a 'raftmft dev' cluster.")
+@click.option("--rounds", type=click.IntRange(1, 1000), default=1, show_default=True,
+              help="Number of drills of each kind.")
+@click.option("--member", metavar="NAME",
+              help="The member to fail, for kinds that allow a choice.  [default: each member in turn]")
 @click.option("--seconds", type=click.IntRange(1, MAX_SECONDS), default=8, show_default=True,
-              help="How long a fault lasts.")
+              help="How long each fault lasts, in seconds.")
 @click.option("--rate", type=click.IntRange(1, 25), default=USUAL_RATE, show_default=True,
-              help="New sessions a second; each uploads five files.")
+              help="New sessions per second. Each session uploads five files.")
 @click.option("--max-gap", type=click.FloatRange(min=0), default=5.0, show_default=True,
-              help="Seconds without an acknowledged upload that still pass.")
+              help="The longest time without an acknowledged upload that still passes, in seconds.")
 @click.option("--report-dir", type=click.Path(file_okay=False, resolve_path=True, path_type=Path),
-              help="Where the report goes, as HTML and JSON.  [default: here; with --schedule /var/log/raftmft]")
-@click.option("--key-export", type=FILE, help="For restore-backup: try this key export, too.")
-@click.option("--passphrase-file", type=FILE, help="The export's passphrase.")
-@click.option("--schedule", metavar="WHEN", help="Not now, but by a timer of systemd on this host: monthly, "
-              "'Sun 03:00' and the like, or off.")
-@click.option("--dev", "dev_nodes", type=click.IntRange(3, 9), help="Start a cluster of so many nodes for it.")
+              help="The directory for the report.  [default: the current directory, or /var/log/raftmft with "
+                   "--schedule]")
+@click.option("--key-export", type=FILE, help="For restore-backup: also test this key export.")
+@click.option("--passphrase-file", type=FILE, help="File with the passphrase of the key export.")
+@click.option("--schedule", metavar="WHEN",
+              help="Install a systemd timer on this host instead of running now. WHEN is a calendar expression such as "
+                   "monthly or 'Sun 03:00', or off to remove the timer.")
+@click.option("--dev", "dev_nodes", type=click.IntRange(3, 9),
+              help="Start a temporary local cluster with this many nodes, and run the drill on it.")
 @node_options(required=False)
 def drill(client: Client | None, output: str, kinds: tuple[str, ...], yes: bool, rounds: int, member: str | None,
           seconds: int, max_gap: float, report_dir: Path | None, key_export: str | None, passphrase_file: str | None,
           rate: int, schedule: str | None, dev_nodes: int | None) -> int:
-    """Rehearse failures under real SFTP load, and say whether clients noticed. Exit code 1: a drill has not passed.
+    """Test failover under SFTP load and write a report.
 
-    KIND is kill-leader, kill-node, pause, disk-full, rolling-restart, restore-backup, partition (on clusters of raftmft
-    dev alone), or all. One member fails at a time, and only while the cluster can bear it. Sessions of partners on that
-    member end as they would in earnest. OpenSSH's client is needed on this host.
+    KIND is kill-leader, kill-node, pause, disk-full, rolling-restart, restore-backup, partition (only on a 'raftmft
+    dev' cluster), or all. One member fails at a time, and only while the cluster can tolerate it. Client sessions on
+    that member end as they would in a real failure.
+
+    The OpenSSH client must be installed on this host. The report is written to drill-TIME.html and drill-TIME.json. The
+    exit code is 1 if any drill fails.
     """
     if (key_export is None) != (passphrase_file is None):
         raise click.UsageError("give --key-export and --passphrase-file together, or neither of them")
@@ -65,7 +74,7 @@ def drill(client: Client | None, output: str, kinds: tuple[str, ...], yes: bool,
     if schedule is not None:
         if schedule != "off":
             if client is None or client.data_dir is None or dev_nodes:
-                raise click.UsageError("a schedule is made on a member's host; give its --data-dir")
+                raise click.UsageError("--schedule must be run on a member's host; give its --data-dir")
             _allowed(client, kinds, member, yes)
         words = [*kinds, "--yes", f"--rounds={rounds}", f"--seconds={seconds}", f"--max-gap={max_gap}", *restoring,
                  *([f"--member={member}"] if member else []), f"--rate={rate}",
@@ -73,11 +82,11 @@ def drill(client: Client | None, output: str, kinds: tuple[str, ...], yes: bool,
         say(output, {"schedule": schedule}, schedule_drill(schedule, words, client.data_dir if client else None))
         return 0
     if client is not None and not dev_nodes:
-        _allowed(client, kinds, member, yes)  # before anything is made
+        _allowed(client, kinds, member, yes)  # before anything is created
     folder = report_dir or Path()
     folder.mkdir(parents=True, exist_ok=True)
     tempfile.TemporaryFile(dir=folder).close()
-    signal.signal(signal.SIGTERM, signal.default_int_handler)  # the drill's user is to be removed
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the temporary user is removed
     with found_or_started(client, dev_nodes, "drill") as target:
         terms = Terms(rate, seconds, max_gap, member, restoring)
         report = _rehearse(target, _allowed(target.client, kinds, member, yes), rounds, terms)
@@ -89,7 +98,7 @@ def drill(client: Client | None, output: str, kinds: tuple[str, ...], yes: bool,
 
 
 def _allowed(client: Client, kinds: Sequence[str], member: str | None, yes: bool) -> list[str]:
-    """The kinds to be done. RaftmftError if they must not be."""
+    """Returns the kinds of drill to run. Raises RaftmftError if they are not allowed on this cluster."""
     status = client.get("/api/v1/status")
     states = {one["name"]: one["state"] for one in status["members"]}
     if member is not None and member not in states:
@@ -97,15 +106,15 @@ def _allowed(client: Client, kinds: Sequence[str], member: str | None, yes: bool
     living = next(name for name, state in states.items() if state == "alive")
     is_dev = PARTITION in client.get(f"/api/v1/members/{living}/fault")["kinds"]
     if PARTITION in kinds and not is_dev:
-        raise ConfigError("a partition is drilled on clusters of raftmft dev alone: raftmft drill partition --dev 3")
+        raise ConfigError("a partition drill only runs on a raftmft dev cluster; try: raftmft drill partition --dev 3")
     if not is_dev and not yes:
-        raise ConfigError(f"a drill puts load on the cluster {status['cluster']} and may end sessions of partners; add "
-                          "--yes to do it, or try it on a cluster of its own with --dev 3")
+        raise ConfigError(f"a drill puts load on the cluster {status['cluster']} and may end client sessions; add "
+                          "--yes to run it, or use a temporary cluster with --dev 3")
     return [kind for kind in KINDS if is_dev or kind != PARTITION] if "all" in kinds else list(dict.fromkeys(kinds))
 
 
 def _rehearse(target: Target, kinds: Sequence[str], rounds: int, terms: Terms) -> dict[str, Any]:
-    """The report. Nothing more is done to a cluster once a drill has not passed."""
+    """Runs the drills and returns the report. Stops after the first drill that fails."""
     client, drills, stopped, audit = target.client, list[dict[str, Any]](), "", None
     head = {"version": 1, "cluster": client.get("/api/v1/status")["cluster"], "began": utc_now(),
             "by": f"{os.environ.get('SUDO_USER') or user_text(os.getuid())} on {socket.gethostname()}",
@@ -115,11 +124,11 @@ def _rehearse(target: Target, kinds: Sequence[str], rounds: int, terms: Terms) -
     try:
         for kind, turn in product(kinds, range(rounds)):
             if drills and not drills[-1]["passed"]:
-                raise RaftmftError("no drill follows one that has failed")
+                raise RaftmftError("the remaining drills were skipped because one failed")
             with progress(f"{kind} ({len(drills) + 1} of {len(kinds) * rounds})") as tell:
                 drills.append(asyncio.run(Drill(target, kind, turn, terms, tell).run()))
-    except (RaftmftError, KeyboardInterrupt) as trouble:
-        stopped = str(trouble) or "it was interrupted"
+    except (RaftmftError, KeyboardInterrupt) as error:
+        stopped = str(error) or "it was interrupted"
     with suppress(RaftmftError):
         last = client.get("/api/v1/audit/search", limit=1)["records"][0]
         audit = {"index": last["index"], "hash": last["hash"]}

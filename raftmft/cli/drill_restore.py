@@ -1,4 +1,4 @@
-"""The drill restore-backup: the commands that people would use, into a scratch cluster on this host's loopback."""
+"""The restore-backup drill: runs the real commands to restore a backup into a scratch cluster on loopback."""
 
 from __future__ import annotations
 
@@ -24,31 +24,31 @@ PORT_OPTIONS = "--sftp-port", "--peer-port", "--gossip-port", "--admin-port"
 
 
 def try_restore(target: Target, files: Mapping[str, int], options: Sequence[str], note: Callable[[str], None]) -> None:
-    """RaftmftError unless a backup made now gives a cluster that has these files with these sizes."""
+    """Creates and restores a backup. Raises RaftmftError unless the result has these files with these sizes."""
     with tempfile.TemporaryDirectory(prefix="raftmft-") as name:
         backup, data_dir, known_hosts = (Path(name, part) for part in ("backup", "data", "known_hosts"))
         made = target.client.call("POST", "/api/v1/backups", timeout_s=CREATE_LIMIT_S)
         fetch(target.client, made, backup, lambda _: None)
         _run("backup", "verify", str(backup))
-        note(f"a backup as of entry {made['index']} is made and verified")
+        note(f"a backup as of entry {made['index']} was created and verified")
         ports = free_ports(len(PORT_OPTIONS))
         _run("restore", str(backup), f"--data-dir={data_dir}", f"--advertise={LOOPBACK}", f"--listen={LOOPBACK}",
              *(f"{option}={port}" for option, port in zip(PORT_OPTIONS, ports, strict=True)),
              *(options or ["--new-host-key"]))
-        note("it is restored " + ("with the key export" if options else "without a key export: secrets stay sealed"))
+        note("the backup was restored " + ("with the key export" if options else "without a key export or secrets"))
         with subprocess.Popen([*RAFTMFT, "node", f"--data-dir={data_dir}"], stderr=subprocess.DEVNULL) as node:
             try:
                 scratch = replace(target, client=Client(str(data_dir), None), known_hosts=known_hosts,
                                   addresses=[(LOOPBACK, ports[0])])
                 wait_for(scratch.client, "/servingz", CREATE_LIMIT_S)
-                scratch.client.call("PUT", "/api/v1/config/proxy.trusted", {"value": ""})  # no balancer is before it
+                scratch.client.call("PUT", "/api/v1/config/proxy.trusted", {"value": ""})  # it has no load balancer
                 write_known_hosts(scratch)
                 missing = asyncio.run(_missing(scratch, files))
             finally:
                 node.terminate()
     if missing:
-        raise RaftmftError(f"the restored cluster lacks {counted(len(missing), 'file')}, like {missing[0]}")
-    note(f"the restored cluster serves, and knows all of {counted(len(files), 'earlier upload')}")
+        raise RaftmftError(f"the restored cluster lacks {counted(len(missing), 'file')}, such as {missing[0]}")
+    note(f"the restored cluster accepts logins and lists the {counted(len(files), 'earlier upload')}")
 
 
 async def _missing(scratch: Target, files: Mapping[str, int]) -> list[str]:

@@ -1,4 +1,4 @@
-"""One drill from its beginning to its verdict: clients work on the loop, and a thread has the cluster fail."""
+"""Runs one drill: the clients run on the event loop while a thread injects the fault."""
 
 from __future__ import annotations
 
@@ -19,16 +19,16 @@ from raftmft.errors import RaftmftError
 
 CALM_S, POLL_S = 1.5, 0.2
 WELL_LIMIT_S, REFUSED_LIMIT_S = 600.0, 10.0
-"""A member of a busy cluster is often not ready for a moment, so a refusal is not believed at once."""
+"""A member of a busy cluster is often briefly not ready, so a refused fault is retried for REFUSED_LIMIT_S."""
 
 
 class NotBegun(RaftmftError):
-    """The cluster refused: nothing was harmed."""
+    """The cluster refused the fault, so nothing was affected."""
 
 
 @dataclass(frozen=True, slots=True)
 class Terms:
-    """`member`: which one fails; without, each in its turn. `restore_options`: for raftmft restore."""
+    """The settings of a drill. `member` is None to fail each in turn. `restore_options` go to raftmft restore."""
 
     rate: int
     fault_s: int
@@ -38,12 +38,12 @@ class Terms:
 
 
 def utc_now() -> str:
-    """As reports have it."""
+    """Returns the current time in the format of reports."""
     return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
 
 
 class Drill:
-    """`turn` counts the drills of this kind; `tell` shows progress."""
+    """One drill. `turn` counts the drills of this kind, and `tell` reports progress."""
 
     def __init__(self, target: Target, kind: str, turn: int, terms: Terms, tell: Callable[[str], None]) -> None:
         self._target, self._kind, self._turn, self._terms, self._tell = target, kind, turn, terms, tell
@@ -52,33 +52,33 @@ class Drill:
         self._is_interrupted = threading.Event()
 
     async def run(self) -> dict[str, Any]:
-        """Its part of the report. RaftmftError if it could not begin."""
-        began, troubles, damage = utc_now(), [], None
+        """Runs the drill and returns its section of the report. Raises RaftmftError if it could not start."""
+        began, errors, damage = utc_now(), [], None
         async with self._traffic.flowing():
             await asyncio.sleep(CALM_S)
             try:
                 await asyncio.to_thread(self._act)
-            except RaftmftError as trouble:
-                if isinstance(trouble, NotBegun) and not self._events:
+            except RaftmftError as error:
+                if isinstance(error, NotBegun) and not self._events:
                     raise
-                troubles.append(str(trouble))
+                errors.append(str(error))
             finally:
                 self._is_interrupted.set()
             await asyncio.sleep(CALM_S)
-        self._tell("reading all back")
+        self._tell("verifying the uploaded files")
         try:
             damage = await self._traffic.damage()
-        except (RaftmftError, TimeoutError) as trouble:
-            troubles.append(f"the files could not be read back: {str(trouble) or 'no answer in time'}")
+        except (RaftmftError, TimeoutError) as error:
+            errors.append(f"the files could not be read back: {str(error) or 'no answer in time'}")
         lost, torn = damage or ([], [])
         return {"kind": self._kind, "began": began, "events": self._events, "read_back": damage is not None,
-                **judge(self._kind, self._traffic.record, lost, torn, troubles, self._terms.max_gap_s)}
+                **judge(self._kind, self._traffic.record, lost, torn, errors, self._terms.max_gap_s)}
 
     def _act(self) -> None:
         status = self._target.client.get("/api/v1/status")
         leader = status["leader"]
         if leader is None:
-            raise NotBegun("no member leads; see raftmft status")
+            raise NotBegun("the cluster has no leader; see raftmft status")
         followers = [member["name"] for member in status["members"] if member["name"] != leader]
         if self._kind == "restore-backup":
             try_restore(self._target, dict(self._traffic.record.stored), self._terms.restore_options, self._note)
@@ -92,7 +92,7 @@ class Drill:
             self._fail(self._terms.member or names[self._turn % len(names)], self._kind.removesuffix("-node"))
 
     def _fail(self, name: str, fault: str) -> None:
-        """Returns when the member has had the fault and is well again."""
+        """Injects a fault, and returns when the member has recovered."""
         client, path = self._target.client, f"/api/v1/members/{name}/fault"
         deadline = time.monotonic() + REFUSED_LIMIT_S
         while not self._is_interrupted.is_set():
@@ -105,18 +105,18 @@ class Drill:
                 time.sleep(5 * POLL_S)
         self._note(f"{fault} of {name} begins")
         deadline = time.monotonic() + self._terms.fault_s + WELL_LIMIT_S
-        while why := self._why_unwell(path):  # also when interrupted: its node may be needed to tidy up
+        while why := self._why_unwell(path):  # even if interrupted: the node may be needed for cleanup
             if time.monotonic() > deadline:
-                raise RaftmftError(f"{name} is not well again after {WELL_LIMIT_S:g} s: {why}")
+                raise RaftmftError(f"{name} has not recovered after {WELL_LIMIT_S:g} s: {why}")
             time.sleep(POLL_S)
-        self._note(f"{name} is well again")
+        self._note(f"{name} has recovered")
 
     def _why_unwell(self, path: str) -> str:
         try:
             told = self._target.client.get(path)
             status = self._target.client.get("/api/v1/status")
-        except RaftmftError as trouble:
-            return str(trouble)
+        except RaftmftError as error:
+            return str(error)
         away = [f"{m['name']} is {m['state']}" for m in status["members"] if m["state"] != "alive"]
         return str(told["fault"] or told["not_ready"] or ", ".join(away))
 

@@ -19,25 +19,34 @@ LIMIT_S = 120.0
 
 
 def _which(command: Any) -> Any:
-    command = click.option("--waiting", is_flag=True, help="With --rule: also those that have not failed yet.")(command)
-    command = click.option("--rule", metavar="NAME", help="All failed events of this rule.")(command)
+    command = click.option("--waiting", is_flag=True,
+                           help="With --rule: include events that have not failed yet.")(command)
+    command = click.option("--rule", metavar="NAME", help="Select all failed events of this rule.")(command)
     return click.argument("id", type=_ID, required=False)(command)
 
 
 @click.group(cls=CommandGroup, epilog="Example: raftmft event list --failed")
 def event() -> None:
-    """Look after the events of rules."""
+    """List, retry and drop the events of rules.
+
+    An event is one run of a rule's actions, such as for one uploaded file.
+    """
 
 
 @event.command("list", epilog="Example: raftmft event list --rule orders --waiting")
-@click.option("--failed", "state", flag_value="failed", help="Only those that were given up.")
-@click.option("--waiting", "state", flag_value="waiting", help="Only those that are being tried.")
-@click.option("--rule", metavar="NAME", help="Only this rule's.")
-@click.option("--before", type=_ID, metavar="ID", help="Only those before this one.")
-@click.option("--limit", type=click.IntRange(1, 10_000), default=100, show_default=True, help="At most so many.")
+@click.option("--failed", "state", flag_value="failed",
+              help="Only events that have failed and are not retried automatically.")
+@click.option("--waiting", "state", flag_value="waiting", help="Only events that are queued or being retried.")
+@click.option("--rule", metavar="NAME", help="Only events of this rule.")
+@click.option("--before", type=_ID, metavar="ID", help="Only events older than the one with this ID.")
+@click.option("--limit", type=click.IntRange(1, 10_000), default=100, show_default=True,
+              help="Maximum number of events to list.")
 @node_options
 def list_events(client: Client, output: str, **query: Any) -> None:
-    """List events, the newest first. Of those that are done, the last 10,000 are kept."""
+    """List events, newest first.
+
+    If an event is blocked, the list shows what it is waiting for. The last 10,000 completed events are kept.
+    """
     value = client.get("/api/v1/events", **{name: one or None for name, one in query.items()})
     if output == "json":
         print_json(value["events"])
@@ -48,14 +57,18 @@ def list_events(client: Client, output: str, **query: Any) -> None:
     if value["more"]:
         click.echo(f"there are more: add --before {value['events'][-1]['id']}", err=True)
     if value["missed"]:
-        click.echo(f"{counted(value['missed'], 'event')} found a full queue; see raftmft rule list", err=True)
+        click.echo(f"{counted(value['missed'], 'event')} missed because of a full queue; see raftmft rule "
+                   "list", err=True)
 
 
 @event.command(epilog="Example: raftmft event show 17")
 @click.argument("number", metavar="ID", type=_ID)
 @node_options
 def show(client: Client, output: str, number: int) -> None:
-    """Show an event: its facts, its owner, and how far it has got."""
+    """Show an event's details, member and progress.
+
+    ID is a number from 'raftmft event list'.
+    """
     value = client.get(f"/api/v1/events/{number}")
     if output == "json":
         print_json(value)
@@ -67,9 +80,12 @@ def show(client: Client, output: str, number: int) -> None:
 @_which
 @node_options
 def retry(client: Client, output: str, **which: Any) -> None:
-    """Try events again now, by their rule as it is now."""
+    """Retry events now.
+
+    Select one event by its ID, or the failed events of a rule with --rule. They run with the rule's current actions.
+    """
     _check(which)
-    _ask(client, output, "retry", which, "due again")
+    _ask(client, output, "retry", which, "queued for retry")
 
 
 @event.command(epilog="Example: raftmft event drop 17")
@@ -77,7 +93,10 @@ def retry(client: Client, output: str, **which: Any) -> None:
 @node_options
 @previewed
 def drop(client: Client, output: str, preview: Preview, **which: Any) -> None:
-    """Delete events without running their remaining actions."""
+    """Delete events without running their remaining actions.
+
+    Select one event by its ID, or the failed events of a rule with --rule. This cannot be undone.
+    """
     _check(which)
     preview.confirm("event drop", "Drop these events?", **which)
     _ask(client, output, "drop", which, "dropped")

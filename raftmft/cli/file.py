@@ -17,20 +17,27 @@ from raftmft.text.display import counted
 
 @click.group(cls=CommandGroup, epilog="Example: raftmft file show /acme/reports/may.csv")
 def file() -> None:
-    """Look at files and their copies; restore versions and trash."""
+    """List files, and restore versions and deleted files.
+
+    Paths are written as /USER/path for a user's home and /:FOLDER/path for a shared folder.
+    """
 
 
 @file.command(epilog="Example: raftmft file show /acme/reports/may.csv --limit 20")
 @click.argument("path")
-@click.option("--first", type=click.IntRange(min=0), default=0, show_default=True, help="The first chunk to show.")
-@click.option("--limit", type=click.IntRange(0, 1000), default=100, show_default=True, help="How many to show.")
+@click.option("--first", type=click.IntRange(min=0), default=0, show_default=True,
+              help="The number of the first chunk to show.")
+@click.option("--limit", type=click.IntRange(0, 1000), default=100, show_default=True,
+              help="Maximum number of chunks to show.")
 @node_options
 def show(client: Client, output: str, path: str, first: int, limit: int) -> None:
-    """Show a file, which members hold its chunks, and whether enough do.
+    """Show a file's health and the members that store its chunks.
 
-    PATH is /USER/path/in/its/home, written as the audit log writes it: a backslash is doubled, a byte that is no text
-    is \\xNN. Health tells of the whole file: ok, degraded (copies are missing), lost (no member has a chunk), unknown
-    (some members did not answer).
+    PATH is /USER/path or /:FOLDER/path, escaped as in the audit log: a backslash is doubled, and a byte that is not
+    valid UTF-8 is written as \\xNN.
+
+    The health of the file is ok, degraded (copies are missing), lost (no member has one of its chunks) or unknown (some
+    members did not respond).
     """
     value = client.get("/api/v1/file", path=as_text(path), first=first, limit=limit)
     if output == "json":
@@ -41,20 +48,23 @@ def show(client: Client, output: str, path: str, first: int, limit: int) -> None
 
 @file.command("list", epilog="Example: raftmft file list /acme/reports")
 @click.argument("folder", required=False)
-@click.option("--damaged", is_flag=True, help="Content of any kind that lacks copies. Exit code 1: there is some.")
-@click.option("--uploading", is_flag=True, help="Those that are being uploaded now.")
-@click.option("--partials", is_flag=True, help="Only the partial uploads in and below FOLDER.")
+@click.option("--damaged", is_flag=True,
+              help="List all content that is known to lack copies. The exit code is 1 if there is any.")
+@click.option("--uploading", is_flag=True, help="List the uploads that are in progress, for all users.")
+@click.option("--partials", is_flag=True, help="List only the partial uploads in and below FOLDER.")
 @node_options
 def list_files(client: Client, output: str, folder: str | None, damaged: bool, uploading: bool, partials: bool) -> int:
-    """List the files in a FOLDER, which is /USER/path or /:FOLDER/path, or those of all users that an option asks for.
+    """List files, uploads in progress or damaged content.
 
-    A second table lists the partial uploads in and below FOLDER. They count in its quota, but are not files yet, so the
-    JSON output has them only with --partials.
+    Give one of FOLDER, --uploading and --damaged. FOLDER is a directory, written as /USER/path or /:FOLDER/path.
+
+    A second table lists the partial uploads in and below FOLDER. They count toward its quota but are not files yet, so
+    JSON output includes them only with --partials.
     """
     if partials and not folder:
         raise click.UsageError("--partials needs a folder, like /acme or /:inbox.")
     if bool(folder) + damaged + uploading != 1:
-        raise click.UsageError("which files? Give one of a folder like /acme, --damaged and --uploading.")
+        raise click.UsageError("give exactly one of a folder (such as /acme), --damaged and --uploading.")
     if folder and partials:
         rows = _all(client, "partials", "id", path=as_text(folder))
         print_json(rows) if output == "json" else _print_partials(rows)
@@ -83,7 +93,11 @@ def list_files(client: Client, output: str, folder: str | None, damaged: bool, u
 @click.argument("path")
 @node_options
 def versions(client: Client, output: str, path: str) -> None:
-    """List the former versions of a file, and what the trash has of its path. See raftmft retention set."""
+    """List the earlier versions of a file.
+
+    PATH is /USER/path or /:FOLDER/path. Entries in the trash with this path are listed too. Versions are kept only if a
+    policy enables them; see 'raftmft retention set'.
+    """
     _tell_kept(output, _all(client, "versions", "version", path=as_text(path)))
 
 
@@ -91,27 +105,38 @@ def versions(client: Client, output: str, path: str) -> None:
 @click.argument("path")
 @node_options
 def trash(client: Client, output: str, path: str) -> None:
-    """List the trash of a folder or home, or of a path in it."""
+    """List the files in the trash.
+
+    Lists the trash at and below PATH, which is a home (/USER), a shared folder (/:FOLDER) or a path in one.
+    """
     _tell_kept(output, _all(client, "trash", "version", path=as_text(path)))
 
 
 @file.command(epilog="Example: raftmft file restore /:inbox/may.csv --version 4711 --overwrite")
 @click.argument("path")
-@click.option("--version", type=click.IntRange(min=1), help="Which one.  [default: the last to be removed or replaced]")
-@click.option("--to", metavar="PATH", default="", help="Restore it under this path.")
-@click.option("--overwrite", is_flag=True, help="Also in place of a file, which is kept as its policy says.")
-@click.option("--all", "every", is_flag=True, help="Every file in the trash below PATH whose path is free.")
+@click.option("--version", type=click.IntRange(min=1),
+              help="The version to restore, from 'raftmft file versions'.  [default: the one most recently deleted or "
+                   "replaced]")
+@click.option("--to", metavar="PATH", default="", help="Restore the file to this path instead.")
+@click.option("--overwrite", is_flag=True,
+              help="Replace an existing file. The replaced file is kept if the retention policy keeps versions or "
+                   "trash.")
+@click.option("--all", "every", is_flag=True,
+              help="Restore every file in the trash below PATH whose path is not in use.")
 @node_options
 @previewed
 def restore(client: Client, output: str, preview: Preview, path: str, version: int | None, to: str,
             overwrite: bool, every: bool) -> None:
-    """Bring back a former version, or a file from the trash. Missing directories are made."""
+    """Restore an earlier version or a file from the trash.
+
+    PATH is /USER/path or /:FOLDER/path. Missing parent directories are created.
+    """
     def bring(where: str) -> Any:
         return client.call("POST", "/api/v1/file/restore",
                            {"path": where, "version": version or 0, "to": as_text(to), "overwrite": overwrite})
 
     if every and (version or to or overwrite):
-        raise click.UsageError("--version, --to and --overwrite are for one file; leave them out, or --all.")
+        raise click.UsageError("--all cannot be combined with --version, --to or --overwrite.")
     preview.confirm("file restore", "Replace the file?", path=as_text(path), to=as_text(to), overwrite=overwrite)
     if not every:
         done = bring(as_text(path))
@@ -147,7 +172,7 @@ def _all(client: Client, what: str, key: str, **query: str) -> list[dict[str, An
 
 
 def as_text(path: str) -> str:
-    """An argument as the audit log writes a path."""
+    """Returns an argument in the form in which the audit log writes paths."""
     return path.encode("utf-8", "surrogateescape").decode("utf-8", "backslashreplace")
 
 
@@ -155,7 +180,7 @@ def _tell(value: dict[str, Any]) -> None:
     lacking = f"; too few copies of {counted(value['lacking'], 'chunk')}" if value["lacking"] else ""
     silent = f"; no answer from {', '.join(value['silent'])}" if value["silent"] else ""
     for name, text in (
-        ("file", f"{value['path']} of {value['user']}" + (", an unfinished upload" if value["partial"] else "")),
+        ("file", f"{value['path']} of {value['user']}" + (", a partial upload" if value["partial"] else "")),
         ("size", f"{size_text(value['size'])} ({value['size']} bytes), {counted(value['chunk_count'], 'chunk')}, "
                  f"manifest depth {value['depth']}"),
         ("digest", value["digest"] or "-"), ("version", value["version"]), ("modified", value["mtime"]),

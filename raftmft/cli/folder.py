@@ -15,13 +15,18 @@ from raftmft.cli.terms import given, print_terms, route, term_options
 from raftmft.core.identity.access.fields import FOLDER, Fields, grant_text
 from raftmft.core.identity.access.rights import SETS, WORDS
 
-_user = click.option("--user", metavar="NAME", help="For this user.")
-_group = click.option("--group", metavar="NAME", help="For all members of this group.")
+_user = click.option("--user", metavar="NAME", help="The user that the grant applies to.")
+_group = click.option("--group", metavar="NAME", help="The group that the grant applies to.")
 
 
 @click.group(cls=CommandGroup, epilog="Example: raftmft folder grant inbox --group partners --rights drop-box")
 def folder() -> None:
-    """Manage shared folders. The longest path wins, a user's own rule before its groups'; nothing else is allowed."""
+    """Manage shared folders and the rights in them.
+
+    A grant mounts a folder for a user or group, with a set of rights. If several grants cover a file, the one with the
+    longest path applies, and a user's own grant takes precedence over those of its groups. Anything that is not granted
+    is denied.
+    """
 
 
 @folder.command(epilog="Example: raftmft folder add inbox --quota 500GiB")
@@ -29,15 +34,18 @@ def folder() -> None:
 @term_options(FOLDER)
 @node_options
 def add(client: Client, output: str, name: str, **terms: Any) -> None:
-    """Add an empty folder."""
+    """Create an empty shared folder.
+
+    NAME is the name of the new folder. Nobody can access it until you run 'raftmft folder grant'.
+    """
     say(output, client.call("POST", "/api/v1/folders", {"name": name, **given(terms)}),
-        f"folder {name} added; let somebody in by raftmft folder grant")
+        f"folder {name} added; give access to it with raftmft folder grant")
 
 
 @folder.command("list", epilog="Example: raftmft folder list")
 @node_options
 def list_folders(client: Client, output: str) -> None:
-    """List the folders."""
+    """List the shared folders."""
     folders = client.get("/api/v1/folders")["folders"]
     if output == "json":
         print_json(folders)
@@ -50,7 +58,10 @@ def list_folders(client: Client, output: str) -> None:
 @click.argument("name")
 @node_options
 def show(client: Client, output: str, name: str) -> None:
-    """Show a folder, and who has which rights in it."""
+    """Show a shared folder and its grants.
+
+    NAME is the folder.
+    """
     value = client.get(route(FOLDER, name))
     if output == "json":
         print_json(value)
@@ -68,7 +79,10 @@ def show(client: Client, output: str, name: str) -> None:
 @term_options(FOLDER)
 @node_options
 def set_folder(client: Client, output: str, name: str, **terms: Any) -> None:
-    """Change a folder; what you do not give stays."""
+    """Change the settings of a shared folder.
+
+    NAME is the folder. Settings that you omit are kept.
+    """
     say(output, client.call("PATCH", route(FOLDER, name), given(terms, needed=True)), f"folder {name} changed")
 
 
@@ -78,7 +92,10 @@ def set_folder(client: Client, output: str, name: str, **terms: Any) -> None:
 @node_options
 @previewed
 def remove(client: Client, output: str, preview: Preview, name: str, force: bool) -> None:
-    """Remove a folder and its grants."""
+    """Remove a shared folder and its grants.
+
+    If the folder NAME contains files, --force is required.
+    """
     path = route(FOLDER, name) + "?force=true" * force
     preview.confirm("folder remove", f"Remove folder {name}?", name=name, force=force)
     with progress("removing"):
@@ -91,16 +108,21 @@ def remove(client: Client, output: str, preview: Preview, name: str, force: bool
 @_user
 @_group
 @click.option("--rights", required=True, metavar="RIGHTS",
-              help=f"With commas: {', '.join(WORDS)}; or the sets {', '.join(SETS)}.")
+              help=f"Comma-separated rights ({', '.join(WORDS)}) or presets ({', '.join(SETS)}).")
 @click.option("--at", metavar="PATH",
-              help="Where they see the folder; / in place of the home. Default: where they do now, else /NAME.")
-@click.option("--path", metavar="PATH", help="Only for this path inside the folder, and all below it.")
+              help="The path at which users see the folder; / replaces their home.  [default: the current mount point, "
+                   "or /NAME]")
+@click.option("--path", metavar="PATH",
+              help="Apply the rights only to this path inside the folder and everything below it.")
 @click.option("--subdirectory", metavar="TEXT",
-              help="Mount only this directory of the folder; {user} stands for the user's name. It is created when "
-                   "needed. Default: as the mount is now, else the whole folder.")
+              help="Mount only this directory of the folder, and create it if needed. {user} is replaced by the user's "
+                   "name.  [default: the current setting, or the whole folder]")
 @node_options
 def grant(client: Client, output: str, name: str, **which: Any) -> None:
-    """Mount a folder for a user or group, with these rights in place of earlier ones for the path."""
+    """Give a user or group access to a shared folder.
+
+    Mounts the folder NAME for --user or --group. The rights replace any that were granted earlier for the same path.
+    """
     who = _who(which)
     value = client.call("POST", f"{route(FOLDER, name)}/grants", given(which))
     say(output, value, f"{who} has {grant_text(value)}")
@@ -110,12 +132,16 @@ def grant(client: Client, output: str, name: str, **which: Any) -> None:
 @click.argument("name")
 @_user
 @_group
-@click.option("--at", metavar="PATH", help="Only the grants of this mount.")
-@click.option("--path", metavar="PATH", help="Only the grant for this path inside the folder.")
+@click.option("--at", metavar="PATH", help="Revoke only the grants at this mount point.")
+@click.option("--path", metavar="PATH", help="Revoke only the grant for this path inside the folder.")
 @node_options
 @previewed
 def revoke(client: Client, output: str, preview: Preview, name: str, **which: Any) -> None:
-    """Take a user's own grants back, or a group's. The files stay."""
+    """Revoke a user's or group's access to a shared folder.
+
+    Removes the matching grants for the folder NAME. A user keeps any access that it has through a group. No files are
+    deleted.
+    """
     who = _who(which)
     path = f"{route(FOLDER, name)}/grants?{urlencode(given(which))}"
     preview.confirm("folder revoke", f"Revoke the grant of {name} to {who}?", name=name, **which)
@@ -126,5 +152,5 @@ def _who(which: Fields) -> str:
     if (which["user"] is None) == (which["group"] is None):
         raise click.UsageError("give either --user or --group.")
     if "" in which.values():
-        raise click.UsageError("an option is empty; give it a value, or leave it out.")
+        raise click.UsageError("an option is empty; give it a value or omit it.")
     return f"user {which['user']}" if which["user"] else f"group {which['group']}"

@@ -17,7 +17,11 @@ from raftmft.core.identity.access.fields import GROUP
 
 @click.group(cls=CommandGroup, epilog="Example: raftmft group add partners --max-sessions 50")
 def group() -> None:
-    """Manage groups of users. Sessions and rates are limited for all members together, the rest for each."""
+    """Manage groups of users and their limits.
+
+    A group's limits on sessions and transfer rates are shared by all its users. Its other limits apply to each user
+    separately.
+    """
 
 
 @group.command(epilog="Example: raftmft group add partners --names '*.csv,*.pgp' --upload-rate 20MB")
@@ -25,7 +29,10 @@ def group() -> None:
 @term_options(GROUP)
 @node_options
 def add(client: Client, output: str, name: str, **terms: Any) -> None:
-    """Add a group."""
+    """Add a group.
+
+    NAME is the name of the new group.
+    """
     say(output, client.call("POST", "/api/v1/groups", {"name": name, **given(terms)}), f"group {name} added")
 
 
@@ -46,7 +53,10 @@ def list_groups(client: Client, output: str) -> None:
 @click.argument("name")
 @node_options
 def show(client: Client, output: str, name: str) -> None:
-    """Show a group's limits, grants and members."""
+    """Show a group's limits, grants and members.
+
+    NAME is the group.
+    """
     (print_json if output == "json" else print_terms)(client.get(route(GROUP, name)))
 
 
@@ -55,7 +65,10 @@ def show(client: Client, output: str, name: str) -> None:
 @term_options(GROUP)
 @node_options
 def set_group(client: Client, output: str, name: str, **terms: Any) -> None:
-    """Change a group; what you do not give stays."""
+    """Change the settings of a group.
+
+    NAME is the group. Settings that you omit are kept.
+    """
     say(output, client.call("PATCH", route(GROUP, name), given(terms, needed=True)), f"group {name} changed")
 
 
@@ -64,7 +77,10 @@ def set_group(client: Client, output: str, name: str, **terms: Any) -> None:
 @node_options
 @previewed
 def remove(client: Client, output: str, preview: Preview, name: str) -> None:
-    """Remove a group with its grants and limits. Its users stay."""
+    """Remove a group with its grants and limits.
+
+    The users in the group NAME are not removed.
+    """
     path = route(GROUP, name)
     preview.confirm("group remove", f"Remove group {name}?", name=name)
     say(output, client.call("DELETE", path), f"group {name} removed")
@@ -72,7 +88,10 @@ def remove(client: Client, output: str, preview: Preview, name: str) -> None:
 
 @group.group(epilog="Example: raftmft group member add partners acme")
 def member() -> None:
-    """Say who is in a group. It holds at once, also for live sessions."""
+    """Add users to a group, or remove them from it.
+
+    A change applies immediately, including to open sessions.
+    """
 
 
 @member.command("add", epilog="Example: raftmft group member add partners acme globex")
@@ -80,7 +99,10 @@ def member() -> None:
 @click.argument("users", metavar="USER...", nargs=-1, required=True)
 @node_options
 def add_member(client: Client, output: str, name: str, users: tuple[str, ...]) -> None:
-    """Put users into a group."""
+    """Add users to a group.
+
+    Each USER becomes a member of GROUP.
+    """
     say(output, client.call("POST", f"{route(GROUP, name)}/members", {"users": users}),
         f"{', '.join(users)} added to {name}")
 
@@ -91,7 +113,10 @@ def add_member(client: Client, output: str, name: str, users: tuple[str, ...]) -
 @node_options
 @previewed
 def remove_member(client: Client, output: str, preview: Preview, name: str, user: str) -> None:
-    """Take a user out of a group."""
+    """Remove a user from a group.
+
+    USER loses the grants and limits of GROUP.
+    """
     path = f"{route(GROUP, name)}/members?{urlencode({'user': user})}"
     preview.confirm("group member remove", f"Remove {user} from group {name}?", name=name, user=user)
     say(output, client.call("DELETE", path), f"{user} removed from {name}")

@@ -1,4 +1,4 @@
-"""The options of `init` and `join`: where this host's member lives, how it is called, and where others find it."""
+"""The options of `init`, `join` and `restore`: a member's data directory, name and addresses."""
 
 from __future__ import annotations
 
@@ -20,21 +20,27 @@ PORT = click.IntRange(1, 65535)
 
 
 def host_options(command: F) -> F:
-    """Adds the options; the command gets `data_dir: Path` and `settings: Settings`. With its option `replace` those of
-    a member's directory are taken, unless --advertise is given.
+    """Adds the options to a command, which gets `data_dir: Path` and `settings: Settings`.
+
+    If the command's `replace` option is set and --advertise is omitted, the settings are read from the data directory.
     """
 
     @click.option("--data-dir", envvar="RAFTMFT_DATA_DIR", required=True, type=click.Path(readable=False),
-                  help="An empty or new directory for this member.")
+                  help="The data directory for this member. It must be empty or not exist yet.  [env: "
+                       "RAFTMFT_DATA_DIR]")
     @click.option("--name", help="The member's name.  [default: the advertised host]")
     @click.option("--advertise", metavar="HOST",
-                  help="The IP address or DNS name under which the other members find this host.  [required]")
-    @click.option("--zone", default="", help="The rack or site of this host. Copies go to different ones.")
-    @click.option("--listen", metavar="ADDR", help="The address to listen on.  [default: 0.0.0.0, or :: for IPv6]")
-    @click.option("--sftp-port", type=PORT, default=2222, show_default=True)
-    @click.option("--peer-port", type=PORT, default=7400, show_default=True, help="TCP, between members.")
-    @click.option("--gossip-port", type=PORT, default=7400, show_default=True, help="UDP, between members.")
-    @click.option("--admin-port", type=PORT, default=7480, show_default=True, help="On loopback.")
+                  help="The IP address or DNS name at which other members reach this host.  [required]")
+    @click.option("--zone", default="",
+                  help="The rack or site of this host. Copies are placed in different zones where possible.")
+    @click.option("--listen", metavar="ADDR", help="The address to listen on.  [default: all addresses, 0.0.0.0 or ::]")
+    @click.option("--sftp-port", type=PORT, default=2222, show_default=True, help="TCP port for SFTP clients.")
+    @click.option("--peer-port", type=PORT, default=7400, show_default=True,
+                  help="TCP port for traffic between members.")
+    @click.option("--gossip-port", type=PORT, default=7400, show_default=True,
+                  help="UDP port for failure detection between members.")
+    @click.option("--admin-port", type=PORT, default=7480, show_default=True,
+                  help="TCP port for the admin API and control panel, bound to loopback.")
     @functools.wraps(command)
     def wrapped(data_dir: str, name: str | None, advertise: str | None, zone: str, listen: str | None,
                 sftp_port: int, peer_port: int, gossip_port: int, admin_port: int, **rest: Any) -> Any:
@@ -51,11 +57,11 @@ def host_options(command: F) -> F:
 
 def host_settings(name: str | None, advertise: str, listen: str | None, *, sftp_port: int, peer_port: int,
                   gossip_port: int, admin_port: int, zone: str = "") -> Settings:
-    """The settings that these options mean. Raises ConfigError."""
+    """Returns the settings for these options. Raises ConfigError."""
     host = host_of(advertise)
     name = name if name is not None else "ip6-" + host.replace(":", "-") if is_ipv6(host) else host
     if user_name_problem(name):
-        raise ConfigError(f"--name {clipped(name, 64)!r} is not possible: give {NAME_RULE}")
+        raise ConfigError(f"--name {clipped(name, 64)!r} is not valid: give {NAME_RULE}")
     if listen is not None:
         listen = listen[1:-1] if listen.startswith("[") and listen.endswith("]") else listen
     settings = Settings(name, host, listen or ("::" if is_ipv6(host) else "0.0.0.0"), sftp_port, peer_port,

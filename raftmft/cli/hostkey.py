@@ -17,21 +17,27 @@ from raftmft.errors import ConfigError
 DEFAULT_OVERLAP = "30d"
 SSH_PORT = 22
 OLD_CLIENTS_NEED = {"ecdsa": "ecdsa-", "rsa": "ssh-rsa"}
-"""Types for clients that do not know Ed25519 -> how the names of their keys begin."""
+"""Key types for clients without Ed25519 support -> the prefix of their algorithm names."""
 LEARNING = """\
-OpenSSH's clients learn the new keys when they connect before these are used. With -o UserKnownHostsFile=FILE they do so
-only if -o UpdateHostKeys=yes is given, too. All other clients need the lines of: raftmft hostkey known-hosts"""
+OpenSSH clients learn the new keys if they connect during the overlap. With -o UserKnownHostsFile=FILE, they also need
+-o UpdateHostKeys=yes. For all other clients, distribute the output of: raftmft hostkey known-hosts"""
 
 
 @click.group(cls=CommandGroup, epilog="Example: raftmft hostkey import /etc/ssh/ssh_host_rsa_key")
 def hostkey() -> None:
-    """Manage the SSH host keys, by which clients know the servers. All nodes have the same ones."""
+    """Manage the SSH host keys.
+
+    Clients identify the server by these keys. All nodes use the same keys.
+    """
 
 
 @hostkey.command("list", epilog="Example: raftmft hostkey list -o json")
 @node_options
 def list_keys(client: Client, output: str) -> None:
-    """List host keys: current ones identify the servers, next ones are announced, previous ones are out of use."""
+    """List the SSH host keys.
+
+    A key's state is current (in use), next (announced to clients during a rotation) or previous (out of use).
+    """
     value = client.get("/api/v1/hostkeys")
     _show(value, output)
     current = [key["type"] for key in value["host_keys"] if key["state"] == "current"]
@@ -42,14 +48,16 @@ def list_keys(client: Client, output: str) -> None:
 
 @hostkey.command("import", epilog="Example: raftmft hostkey import /etc/ssh/ssh_host_rsa_key")
 @click.argument("file", type=click.Path())
-@click.option("--passphrase-file", type=click.Path(), help="A file (0600) with the key's passphrase on one line.")
+@click.option("--passphrase-file", type=click.Path(), help="File (mode 0600) with the key's passphrase on one line.")
 @node_options
 @previewed
 def import_key(client: Client, output: str, preview: Preview, file: str, passphrase_file: str | None) -> None:
-    """Take over the identity of another server: FILE is its private host key, "-" standard input.
+    """Import the host key of another server.
 
-    It takes the place of the current key of the same type, at once: clients that know only that one are warned from
-    then on. Import each key that the old server has; those of other types that nobody knows can be removed.
+    FILE is the other server's private host key, or - for standard input. It immediately replaces the current key of the
+    same type, so clients that know only the replaced key will show a warning.
+
+    Import every key that the old server has. Keys of other types can then be removed if no client knows them.
     """
     from raftmft.node.keys.sshkeys import read_ssh_key
 
@@ -70,24 +78,30 @@ def import_key(client: Client, output: str, preview: Preview, file: str, passphr
 @click.argument("kind", metavar="TYPE", type=click.Choice(["ed25519", "ecdsa", "rsa"]))
 @node_options
 def add(client: Client, output: str, kind: str) -> None:
-    """Make a host key of a TYPE, for clients that know no other. If there is one, it stays."""
+    """Generate a host key of another type.
+
+    TYPE is ed25519, ecdsa or rsa. Use this for clients that support none of the current key types. An existing key of
+    this type is kept.
+    """
     _show(client.call("POST", "/api/v1/hostkeys", {"type": kind}), output)
 
 
 @hostkey.command(epilog="Example: raftmft hostkey rotate --overlap 14d")
 @click.option("--overlap", type=Duration(least=0),
-              help="How long clients can learn the new keys before they are used, like 14d; "
-              f"0s: they are used at once, and clients are warned.  [default: {DEFAULT_OVERLAP}]")
-@click.option("--now", is_flag=True, help="End the overlap of the rotation that is under way.")
+              help="How long the new keys are announced before they are used, such as 14d. With 0s they are used "
+                   f"immediately, and clients show a warning.  [default: {DEFAULT_OVERLAP}]")
+@click.option("--now", is_flag=True, help="End the overlap of the current rotation, and switch to the new keys.")
 @node_options
 @previewed
 def rotate(client: Client, output: str, preview: Preview, overlap: int | None, now: bool) -> None:
-    """Replace the host keys. The new ones are announced first: OpenSSH's clients learn them by themselves whenever they
-    connect, with UserKnownHostsFile=FILE only if UpdateHostKeys=yes is given, too. When the overlap is over, the new
-    keys are used and the old ones are not.
+    """Replace the host keys after an overlap period.
+
+    The new keys are announced first, and replace the old keys when the overlap ends. OpenSSH clients learn them
+    automatically if they connect in that time; clients that set UserKnownHostsFile also need UpdateHostKeys=yes. Give
+    other clients the output of 'raftmft hostkey known-hosts'.
     """
     if now and overlap is not None:
-        raise click.UsageError("--now ends the rotation that is under way, --overlap begins one: give one of them.")
+        raise click.UsageError("--now ends the current rotation and --overlap starts a new one; give only one of them.")
     preview.confirm("hostkey rotate", "Replace the host keys now?", now=now, overlap_s=overlap)
     if now:
         value = client.call("DELETE", "/api/v1/hostkeys/rotation")
@@ -103,7 +117,11 @@ def rotate(client: Client, output: str, preview: Preview, overlap: int | None, n
 @node_options
 @previewed
 def remove(client: Client, output: str, preview: Preview, fingerprint: str) -> None:
-    """Take a current key out of use, take an announced one back, or forget a previous one."""
+    """Remove a host key.
+
+    FINGERPRINT is from 'raftmft hostkey list'. A current key is taken out of use, an announced key is withdrawn, and a
+    previous key is deleted.
+    """
     preview.confirm("hostkey remove", "Remove the host key?", fingerprint=fingerprint)
     _show(client.call("DELETE", f"/api/v1/hostkeys?{urlencode({'fingerprint': fingerprint})}"), output)
 
@@ -112,8 +130,10 @@ def remove(client: Client, output: str, preview: Preview, fingerprint: str) -> N
 @click.argument("names", metavar="[NAME]...", nargs=-1)
 @node_options
 def known_hosts(client: Client, output: str, names: tuple[str, ...]) -> None:
-    """Print lines for clients' known_hosts, with current and next keys. NAME is what clients call the servers: a host,
-    or [host]:port; without, all members' addresses.
+    """Print known_hosts lines for clients.
+
+    The lines cover the current and next keys. Each NAME is a name that clients connect to, written as HOST or
+    [HOST]:PORT. The default is the addresses of all members.
     """
     if not names:
         names = tuple(member["host"] if member["sftp_port"] == SSH_PORT else f"[{member['host']}]:{member['sftp_port']}"

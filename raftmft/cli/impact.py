@@ -49,7 +49,7 @@ class Preview:
         except RaftmftError as error:
             is_too_old = isinstance(error, NotFound) and str(error).startswith(f"there is no {ROUTE}/")
             if is_too_old and self.dry_run:
-                raise RaftmftError(f"{TOO_OLD}, so nothing was changed; ask an upgraded node") from None
+                raise RaftmftError(f"{TOO_OLD}, so nothing was changed; run it on an upgraded node") from None
             if not is_too_old and (self.dry_run or may_ask):
                 raise
             if is_too_old and may_ask:
@@ -85,7 +85,7 @@ class Preview:
 
 def previewed(command: Callable[..., Any]) -> Callable[..., Any]:
     """Adds --dry-run and --yes to a command, which gets `preview`. Put it directly below `node_options`."""
-    @click.option("--dry-run", is_flag=True, help="Show what would be lost, and change nothing.")
+    @click.option("--dry-run", is_flag=True, help="Show what would be lost, without changing anything.")
     @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
     @functools.wraps(command)
     def wrapped(client: Client, output: str, dry_run: bool, yes: bool, **rest: Any) -> Any:

@@ -14,14 +14,18 @@ _ID = click.argument("number", metavar="ID", type=click.IntRange(1, 1 << 53))
 
 @click.group(cls=CommandGroup, epilog="Example: raftmft inspection list")
 def inspection() -> None:
-    """See and decide on files that are held back."""
+    """Manage uploads that are pending inspection.
+
+    An inspection rule can keep an upload from being published until a scanner has accepted it.
+    """
 
 
 @inspection.command("list", epilog="Example: raftmft inspection list -o json")
-@click.option("--limit", type=click.IntRange(1, 10_000), default=100, show_default=True, help="At most so many.")
+@click.option("--limit", type=click.IntRange(1, 10_000), default=100, show_default=True,
+              help="Maximum number of files to list.")
 @node_options
 def list_held(client: Client, output: str, limit: int) -> None:
-    """List the files that wait for a verdict, oldest first."""
+    """List the files that are pending inspection, oldest first."""
     found = client.get(f"/api/v1/inspections?limit={limit}")
     if output == "json":
         print_json(found["held"])
@@ -30,16 +34,19 @@ def list_held(client: Client, output: str, limit: int) -> None:
             (one["id"], one["since"], one["user"], one["file"], one["size"], ",".join(one["rules"]), one["error"])
             for one in found["held"]])
     if found["total"] > limit:
-        click.echo(f"{found['total']} are held; --limit shows more", err=True)
+        click.echo(f"{found['total']} files are pending; raise --limit to see more", err=True)
 
 
 @inspection.command(epilog="Example: raftmft inspection release 4711")
 @_ID
 @node_options
 def release(client: Client, output: str, number: int) -> None:
-    """Publish a held file without a verdict."""
+    """Publish a pending file without waiting for a verdict.
+
+    ID is a number from 'raftmft inspection list'.
+    """
     done = client.call("POST", "/api/v1/inspections/release", {"id": number})
-    print_json(done) if output == "json" else click.echo(f"held file {number} is published")
+    print_json(done) if output == "json" else click.echo(f"pending file {number} published")
 
 
 @inspection.command(epilog="Example: raftmft inspection drop 4711")
@@ -47,7 +54,10 @@ def release(client: Client, output: str, number: int) -> None:
 @node_options
 @previewed
 def drop(client: Client, output: str, preview: Preview, number: int) -> None:
-    """Delete a held file. Its uploader is not told."""
-    preview.confirm("inspection drop", f"Delete held file {number}?", id=number)
+    """Delete a pending file.
+
+    ID is a number from 'raftmft inspection list'. The uploader is not notified.
+    """
+    preview.confirm("inspection drop", f"Delete pending file {number}?", id=number)
     done = client.call("POST", "/api/v1/inspections/drop", {"id": number})
-    print_json(done) if output == "json" else click.echo(f"held file {number} is deleted")
+    print_json(done) if output == "json" else click.echo(f"pending file {number} deleted")

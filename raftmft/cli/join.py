@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 
 from raftmft.cli.host_options import host_options
-from raftmft.cli.output import how_to_run, print_json
+from raftmft.cli.output import how_to_run, output_option, print_json
 from raftmft.cli.people import read_text
 from raftmft.cluster.listener import open_port
 from raftmft.node.host.datadir import DataDir
@@ -20,19 +20,26 @@ from raftmft.wire.token import JoinToken, find_token
 
 @click.command(epilog="Example: raftmft join --token-file join.token --data-dir /var/lib/raftmft --advertise 10.0.0.2")
 @click.argument("member", metavar="[HOST:PEERPORT]", required=False)
-@click.option("--token", "text", metavar="T", help="The token; others may see it in the list of processes.")
-@click.option("--token-file", envvar="RAFTMFT_TOKEN_FILE", type=click.Path(), help="A file that holds the token.")
-@click.option("--replace", is_flag=True, help="Take the place of the dead member of this name, if there is one. A "
-              "member's directory is made anew, but for its chunks and settings, once this host is admitted.")
-@click.option("--no-check", is_flag=True, help="Join although the cluster cannot reach --advertise yet.")
+@click.option("--token", "text", metavar="TOKEN",
+              help="The join token. Other users of this host can see it in the process list, so prefer --token-file.")
+@click.option("--token-file", envvar="RAFTMFT_TOKEN_FILE", type=click.Path(),
+              help="File that contains the join token.  [env: RAFTMFT_TOKEN_FILE]")
+@click.option("--replace", is_flag=True,
+              help="Replace the dead member with the same name, if there is one, and keep its zone. Once this host is "
+                   "admitted, an existing data directory is reset, except for its chunks and settings.")
+@click.option("--no-check", is_flag=True, help="Join even if the cluster cannot reach the --advertise address yet.")
 @host_options
-@click.option("-o", "--output", type=click.Choice(["table", "json"]), default="table", show_default=True)
+@output_option
 def join(data_dir: Path, settings: Settings, member: str | None, text: str | None, token_file: str | None,
          replace: bool, no_check: bool, output: str) -> None:
-    """Have this host admitted to a cluster; returns when it is. HOST:PEERPORT is asked before the token's addresses.
+    """Join this host to an existing cluster.
 
-    With --replace also a host whose member lost its disk, or whose journal or state is damaged, or whose cluster was
-    recovered without it: it comes back as another member of the same name, so that it never votes with forgotten state.
+    Get a token with 'raftmft token create' on an existing member. The token contains the members' addresses;
+    HOST:PEERPORT is an address to try before those. The command returns once the host is admitted. The cluster keeps
+    serving clients while the new member catches up.
+
+    Use --replace if the member lost its disk, if its journal or state is damaged, or if the cluster was recovered
+    without it. The node has lost its Raft state, so it rejoins under the same name with a new identity.
     """
     token = _token(text, token_file)
     if member is not None:
@@ -54,6 +61,7 @@ def join(data_dir: Path, settings: Settings, member: str | None, text: str | Non
 def _token(text: str | None, token_file: str | None) -> JoinToken:
     if text is None:
         if not token_file:
-            raise click.UsageError("which token? Give --token-file or --token; raftmft token create makes one.")
+            raise click.UsageError("no token specified; give --token-file or --token. Create a token with raftmft "
+                                   "token create.")
         text = read_text(token_file, "the token file", other="cp1252")
     return find_token(text)

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import click
 
-from raftmft.cli.output import print_json
+from raftmft.cli.output import output_option, print_json
 from raftmft.cli.people import passphrase
 from raftmft.cli.suggestions import CommandGroup
 from raftmft.cluster.keyexport import KeyExport, read_export, write_export
@@ -19,45 +19,56 @@ from raftmft.node.host.owner import as_owner
 
 passphrase_option = click.option(
     "--passphrase-file", "passphrase_file", envvar="RAFTMFT_PASSPHRASE_FILE", required=True, type=click.Path(),
-    help="A file (0600) with the passphrase on one line; - is standard input, and a terminal asks for it.")
-output_option = click.option("-o", "--output", type=click.Choice(["table", "json"]), default="table", show_default=True)
+    help="File (mode 0600) with the passphrase on one line. Use - to read it from standard input, or to be prompted on "
+         "a terminal.  [env: RAFTMFT_PASSPHRASE_FILE]")
 
 
 @click.group(cls=CommandGroup,
              epilog="Example: raftmft key export --data-dir /var/lib/raftmft --passphrase-file pass --out cluster.key")
 def key() -> None:
-    """Export the cluster key, which opens the secrets in the cluster's state, and check an export."""
+    """Export the cluster key for disaster recovery.
+
+    The cluster key decrypts the secrets in the cluster's state and in its backups, including the SSH host keys.
+    """
 
 
 @key.command(epilog="Example: raftmft key export --data-dir /var/lib/raftmft --passphrase-file pass --out my.export")
 @click.option("--data-dir", envvar="RAFTMFT_DATA_DIR", required=True, type=click.Path(readable=False),
-              help="A member's data directory; its node may run or not.")
+              help="A member's data directory. Its node does not need to be running.  [env: RAFTMFT_DATA_DIR]")
 @passphrase_option
-@click.option("--out", required=True, type=click.Path(), help="The new file, 0600; one that exists is not touched.")
+@click.option("--out", required=True, type=click.Path(),
+              help="The file to create, with mode 0600. An existing file is never overwritten.")
 @output_option
 def export(data_dir: str, passphrase_file: str, out: str, output: str) -> None:
-    """Write this member's cluster key under a passphrase. Do it again after a member was removed: the key changes."""
+    """Export the cluster key, encrypted with a passphrase.
+
+    Removing a member or revoking a certificate rotates the key, so export it again afterward.
+    """
     member = DataDir(data_dir)
     seed, keys = _held(member)
     if not keys:
-        raise ConfigError(f"{member.cluster_key} holds no key at this moment: the cluster's was changed while this "
-                          "member was away; run its node until it has the new one, or export on another member")
+        raise ConfigError(f"{member.cluster_key} currently contains no key, because the cluster key was rotated while "
+                          "this member was offline; run its node until it has the new key, or export on another member")
     secret = passphrase(passphrase_file, new=True)
     made = KeyExport(seed.cluster, seed.cluster_id, time.time_ns() // 1_000_000, keys)
     write_export(Path(out).absolute(), made, secret)
     _show(out, made, output)
     if output == "table":
-        click.echo("Keep it and the passphrase apart from each other, and both off these hosts.")
+        click.echo("Store the export and its passphrase separately, and keep both off the cluster's hosts.")
 
 
 @key.command(epilog="Example: raftmft key verify cluster.export --passphrase-file pass --against /var/lib/raftmft")
 @click.argument("file", type=click.Path())
 @passphrase_option
 @click.option("--against", metavar="DATA_DIR", type=click.Path(),
-              help="Also check that it has every key that this member holds now.")
+              help="Also check that the export contains every key that the member with this data directory has.")
 @output_option
 def verify(file: str, passphrase_file: str, against: str | None, output: str) -> None:
-    """Check that an export opens with the passphrase, and show what it is of; the keys themselves are not shown."""
+    """Verify a key export.
+
+    Checks that the export FILE can be decrypted with the passphrase, and shows which cluster it belongs to. The keys
+    themselves are not printed.
+    """
     found = read_export(Path(file), passphrase(passphrase_file))
     if against is not None:
         _compare(file, found, DataDir(against))
@@ -73,12 +84,12 @@ def _held(member: DataDir) -> tuple[Seed, tuple[RingKey, ...]]:
 def _compare(file: str, found: KeyExport, member: DataDir) -> None:
     seed, keys = _held(member)
     if seed.cluster_id != found.cluster_id:
-        raise RaftmftError(f"{file} is of the cluster {found.cluster} (id {found.cluster_id}), and {member.path} of "
-                           f"{seed.cluster} (id {seed.cluster_id}); give an export of that one")
+        raise RaftmftError(f"{file} belongs to the cluster {found.cluster} (id {found.cluster_id}), but {member.path} "
+                           f"belongs to {seed.cluster} (id {seed.cluster_id}); give an export of that cluster")
     exported = {entry.name: entry.key for entry in found.keys}
     if any(exported.get(entry.name) != entry.key for entry in keys):
-        raise RaftmftError(f"{file} lacks a cluster key that {member.path} holds: the key was changed after it was "
-                           "made; make a new one with raftmft key export")
+        raise RaftmftError(f"{file} lacks a cluster key that {member.path} has, because the key was rotated after the "
+                           "export; create a new one with raftmft key export")
 
 
 def _show(file: str, found: KeyExport, output: str) -> None:

@@ -1,6 +1,6 @@
-"""What is waited for before a member goes: that its clients have left, and that others hold what it held.
+"""Waits until a member can be stopped or removed: its clients have left, and other members store its content.
 
-It says who still lacks how much, and ends by itself where waiting is of no use: with one line that says what is.
+Progress shows which members still lack how much. If waiting cannot succeed, the error says what to do instead.
 """
 
 from __future__ import annotations
@@ -20,15 +20,17 @@ from raftmft.text.display import counted
 
 POLL_S = 0.2
 TELL_EVERY_S = 10.0
-"""Where there is no terminal, a line is written this often if it says something new."""
+"""Without a terminal, a progress line is written at most this often, and only if it has changed."""
 PATIENCE_S = 15.0
-"""A member that is dead may only be starting anew; after this time it is not waited for."""
+"""A dead member may only be restarting, so it is given this long to return."""
 MOST_NAMED = 4
 
 
 def wait_until_copied(client: Client, name: str, path: str, timeout_s: float, drain_timeout_s: float) -> None:
-    """Returns when nobody needs the leaving member `name` any more, whose route is `path`, and its sessions have ended
-    or had `drain_timeout_s`. RaftmftError after `timeout_s`, or PATIENCE_S of something that needs a hand.
+    """Returns when the leaving member's content is copied, and its sessions have ended or `drain_timeout_s` is over.
+
+    `path` is the member's API route. Raises RaftmftError after `timeout_s`, or once an obstacle that needs manual
+    action has lasted PATIENCE_S.
     """
     begun, stopped_at = time.monotonic(), float("inf")
     try:
@@ -39,27 +41,28 @@ def wait_until_copied(client: Client, name: str, path: str, timeout_s: float, dr
                 if not waiting:
                     if not leaving["sessions"] or now >= begun + drain_timeout_s:
                         return
-                    tell(f"{counted(leaving['sessions'], 'session')} on it may end by themselves")
+                    tell(f"waiting for {counted(leaving['sessions'], 'session')} to end")
                 else:
                     tell(summary(lacking) if lacking else f"waiting for {', '.join(waiting)}")
                     obstacle = what_stops(name, leaving["state"], lacking) if lacking else ""
                     stopped_at = min(stopped_at, now) if obstacle else float("inf")
                     if now >= stopped_at + PATIENCE_S:
-                        raise RaftmftError(f"{obstacle}. {name} is leaving and still a member; raftmft member undrain "
-                                           f"{name} takes that back")
+                        raise RaftmftError(f"{obstacle}. {name} is leaving and still a member; to cancel the removal, "
+                                           f"run raftmft member undrain {name}")
                     if now >= begun + timeout_s:
                         raise RaftmftError(
                             f"after {timeout_s:g} s still waiting for {', '.join(waiting)}; {name} is leaving and "
-                            f"still a member: ask again, take it back (raftmft member undrain {name}), or use --force")
+                            f"still a member: repeat the command, cancel the removal (raftmft member undrain {name}), "
+                            "or use --force")
                 time.sleep(POLL_S)
     except KeyboardInterrupt:
-        click.echo(f"\n{name} is still a member, and what it holds goes on being copied to the others. To end the "
-                   f"removal run the same command again; raftmft member undrain {name} takes it back.", err=True)
+        click.echo(f"\n{name} is still a member, and its content is still being copied to the others. To finish the "
+                   f"removal, run the same command again. To cancel it, run raftmft member undrain {name}.", err=True)
         raise click.Abort from None
 
 
 def wait_until_spared(client: Client, name: str, path: str, timeout_s: float) -> str:
-    """Empty when the drained member can be stopped unnoticed; after `timeout_s` what still speaks against it."""
+    """Returns "" once the drained member can be stopped safely, or the remaining obstacle after `timeout_s`."""
     deadline = time.monotonic() + timeout_s
     with _telling(f"draining {name}") as tell:
         while True:
@@ -73,31 +76,32 @@ def wait_until_spared(client: Client, name: str, path: str, timeout_s: float) ->
 
 
 def summary(lacking: Sequence[Mapping[str, Any]]) -> str:
-    """One line: how much is to be copied in all, and who lacks what or does not answer."""
+    """Returns one line with the total left to copy, and the members that lack chunks or do not respond."""
     said = [text for one in lacking if (text := _said(one))]
     if len(said) > MOST_NAMED:
         said[MOST_NAMED:] = [f"and {len(said) - MOST_NAMED} more"]
     chunks, size = sum(one["chunks"] or 0 for one in lacking), sum(one["bytes"] or 0 for one in lacking)
     total = f"{counted(chunks, 'chunk')} ({size_text(size)}) to copy: " if chunks else ""
-    return total + (", ".join(said) or "looking for what is to be copied")
+    return total + (", ".join(said) or "determining what to copy")
 
 
 def what_stops(name: str, state: str, lacking: Sequence[Mapping[str, Any]]) -> str:
-    """Why `name`, which is in this state (alive, suspect, dead), never leaves by waiting, and what to do; "" if it may.
-    `lacking` is not empty.
+    """Returns why waiting cannot complete the removal of `name` and what to do instead, or "" if it can.
+
+    `state` is that member's state: alive, suspect or dead. `lacking` must not be empty.
     """
     if dead := [one["name"] for one in lacking if one["state"] == "dead"]:
         who = " and ".join(dead)
-        return (f"{who} {'is' if len(dead) == 1 else 'are'} dead, and {name} leaves only when every other member holds "
-                f"its share: start {who} again, or remove it first (raftmft member remove {dead[0]} --force), or use "
-                f"--force for {name}, which loses what else lies on {who} alone")
+        return (f"{who} {'is' if len(dead) == 1 else 'are'} dead, and {name} can leave only when every other member "
+                f"stores its share: start {who} again, or remove it first (raftmft member remove {dead[0]} --force), "
+                f"or use --force for {name}, which loses content that is otherwise stored only on {who}")
     if all(one["state"] == "stuck" for one in lacking):
         chunks = max(one["chunks"] or 1 for one in lacking)  # several may lack the same ones
         lost = (f"{'at least ' if len(lacking) > 1 else ''}{counted(chunks, 'chunk')} {'is' if chunks == 1 else 'are'} "
-                "on no member that answers")
+                "on no reachable member")
         if state == "alive":
-            return f"{lost} (raftmft file list --damaged names the files): use --force, which loses nothing more"
-        return f"{lost}, and {name} is {state}: start it again, or use --force, which gives up what lies on it alone"
+            return f"{lost} (raftmft file list --damaged lists the files): use --force, which loses nothing more"
+        return f"{lost}, and {name} is {state}: start it again, or use --force, which loses content stored only on it"
     return ""
 
 
@@ -106,13 +110,13 @@ def _said(one: Mapping[str, Any]) -> str:
     if state in ("dead", "silent"):
         return f"{name} is dead" if state == "dead" else f"{name} does not answer"
     if not chunks:
-        return ""  # it has yet to find out
-    return f"{name} lacks {chunks}" + (" that no member gives" if state == "stuck" else "")
+        return ""  # it is still counting
+    return f"{name} lacks {chunks}" + (" that no member can supply" if state == "stuck" else "")
 
 
 @contextmanager
 def _telling(what: str) -> Iterator[Callable[[str], None]]:
-    """On a terminal one line that is written anew, elsewhere a line now and then."""
+    """Reports progress: one updating line on a terminal, and otherwise an occasional new line."""
     if sys.stderr.isatty():
         with progress(what) as tell:
             yield tell

@@ -19,13 +19,20 @@ JOIN_MODES = ("active", "standby", "witness")
 
 @click.group(cls=CommandGroup, epilog="Example: raftmft member list --data-dir /var/lib/raftmft")
 def member() -> None:
-    """Look at members and steer them. A change holds on every node at once."""
+    """List, drain and remove members.
+
+    A member is a node's entry in the cluster. A change takes effect on all nodes immediately.
+    """
 
 
 @member.command("list", epilog="Example: raftmft member list -o json")
 @node_options
 def list_members(client: Client, output: str) -> None:
-    """List the members with their addresses, and the version and feature level of what they run."""
+    """List the members.
+
+    Shows each member's mode, addresses, version and feature level. Without a quorum, the list is the last one that this
+    node knew.
+    """
     members = client.get("/api/v1/members")["members"]
     if output == "json":
         print_json(members)
@@ -44,12 +51,18 @@ def list_members(client: Client, output: str) -> None:
 
 @member.command(epilog="Example: raftmft member drain n2 --wait && systemctl stop raftmft")
 @click.argument("name")
-@click.option("--wait", is_flag=True, help="Return when it is safe to stop: no client is left, and others serve on.")
+@click.option("--wait", is_flag=True,
+              help="Wait until the member can be stopped safely: it has no clients left, and the others can serve "
+                   "without it. The exit code is 1 if it cannot.")
 @click.option("--timeout", type=click.FloatRange(min=0), default=600.0, show_default=True,
-              help="Seconds that --wait may take.")
+              help="How long --wait may take, in seconds.")
 @node_options
 def drain(client: Client, output: str, name: str, wait: bool, timeout: float) -> None:
-    """Send new sessions to other members; it keeps its vote and its chunks."""
+    """Send new sessions to other members.
+
+    Use this before maintenance. The member NAME keeps its open sessions, its vote and its chunks. Run 'raftmft member
+    undrain' afterward.
+    """
     if not wait:
         say(output, _set(client, name, mode="draining"), f"new sessions go to members other than {name}")
         return
@@ -58,7 +71,7 @@ def drain(client: Client, output: str, name: str, wait: bool, timeout: float) ->
     answer = _set(client, name, mode="draining")
     if left := wait_until_spared(client, name, _path(name), timeout):
         raise RaftmftError(f"it is not safe to stop {name} after {timeout:g} s: {left}. It stays drained; see raftmft "
-                           f"sessions list, or take it back by raftmft member undrain {name}")
+                           f"sessions list, or cancel the drain with raftmft member undrain {name}")
     say(output, answer, f"it is safe to stop {name}; afterwards run raftmft member undrain {name}")
 
 
@@ -66,8 +79,11 @@ def drain(client: Client, output: str, name: str, wait: bool, timeout: float) ->
 @click.argument("name")
 @node_options
 def undrain(client: Client, output: str, name: str) -> None:
-    """Let a drained or leaving member take part again as before."""
-    say(output, _set(client, name, mode="undrain"), f"{name} takes part again")
+    """Return a drained or leaving member to service.
+
+    The member NAME gets its previous mode back. This also cancels a removal that has not finished.
+    """
+    say(output, _set(client, name, mode="undrain"), f"{name} is back in service")
 
 
 @member.command("set-mode", epilog="Example: raftmft member set-mode n3 witness")
@@ -76,9 +92,12 @@ def undrain(client: Client, output: str, name: str) -> None:
 @node_options
 @previewed
 def set_mode(client: Client, output: str, preview: Preview, name: str, mode: str) -> None:
-    """Make it active, standby (sessions only when no active member can) or witness (votes, stores nothing).
+    """Make a member active, a standby or a witness.
 
-    Making a witness needs the role admin, and first prints how many copies of each file remain.
+    NAME is the member. An active member serves sessions. A standby serves sessions only when no active member can. A
+    witness votes but stores no content.
+
+    Making a member a witness requires the admin role, and first prints how many copies of each file will remain.
     """
     preview.confirm("member set-mode", f"Set the mode of {name} to {mode}?", name=name, mode=mode)
     say(output, _set(client, name, mode=mode), f"{name} is {mode}")
@@ -89,7 +108,10 @@ def set_mode(client: Client, output: str, preview: Preview, name: str, mode: str
 @click.argument("weight", type=click.IntRange(0, 10_000))
 @node_options
 def set_weight(client: Client, output: str, name: str, weight: int) -> None:
-    """Set its share of chunks and sessions; 100 is usual."""
+    """Set a member's share of chunks and sessions.
+
+    The share of the member NAME is proportional to WEIGHT, from 0 to 10000. The default is 100.
+    """
     say(output, _set(client, name, weight=weight), f"{name} has weight {weight}")
 
 
@@ -98,7 +120,11 @@ def set_weight(client: Client, output: str, name: str, weight: int) -> None:
 @click.argument("zone")
 @node_options
 def set_zone(client: Client, output: str, name: str, zone: str) -> None:
-    """Say which rack or site it is in; "" is none. Copies go to members of different zones where there are several."""
+    """Set the rack or site of a member.
+
+    Puts the member NAME into ZONE, or into no zone if ZONE is "". If there are several zones, the copies of a chunk are
+    placed in different ones.
+    """
     say(output, _set(client, name, zone=zone), f"{name} is in zone {zone}" if zone else f"{name} is in no zone")
 
 
@@ -106,30 +132,38 @@ def set_zone(client: Client, output: str, name: str, zone: str) -> None:
 @click.argument("name")
 @node_options
 def transfer_leader(client: Client, output: str, name: str) -> None:
-    """Have a member lead."""
-    say(output, client.call("POST", f"{_path(name)}/lead"), f"{name} leads")
+    """Transfer Raft leadership to a member.
+
+    NAME is the member that becomes the leader.
+    """
+    say(output, client.call("POST", f"{_path(name)}/lead"), f"{name} is the leader")
 
 
-@member.command(epilog="Example: raftmft member remove n3    (a stolen or dead host: raftmft member remove n3 --force)")
+@member.command(epilog="Example: raftmft member remove n3")
 @click.argument("name")
 @click.option("--force", is_flag=True,
-              help="At once, for a stolen or dead host: its chunks are copied again afterwards.")
+              help="Remove the member immediately, and restore the missing copies afterward. Use this for a dead or "
+                   "stolen host.")
 @click.option("--timeout", type=click.FloatRange(min=0), default=3600.0, show_default=True,
-              help="Seconds to wait for its chunks to be copied.")
+              help="How long to wait for its chunks to be copied, in seconds.")
 @click.option("--drain-timeout", type=click.FloatRange(min=0), default=20.0, show_default=True,
-              help="Seconds that its sessions get to end by themselves.")
+              help="How long to wait for its sessions to end, in seconds.")
 @node_options
 @previewed
 def remove(client: Client, output: str, preview: Preview, name: str, force: bool, timeout: float,
            drain_timeout: float) -> None:
-    """Take a member out for good. Without --force its chunks are copied to the others first; an interrupted removal
-    goes on when it is asked for again, or is taken back by undrain.
+    """Remove a member permanently.
+
+    Without --force, the chunks of the member NAME are first copied to the other members, which can take hours. The
+    command fails with exit code 1 if another member is dead, or if no member can supply a chunk.
+
+    To resume an interrupted removal, run the command again. To cancel it, run 'raftmft member undrain'.
     """
     preview.confirm("member remove", f"Remove the member {name}?", name=name, force=force)
     if not force:
         _set(client, name, mode="leaving")
         wait_until_copied(client, name, _path(name), timeout, drain_timeout)
-    say(output, client.call("DELETE", _path(name)), f"{name} is removed: nothing that it shows is accepted any longer")
+    say(output, client.call("DELETE", _path(name)), f"{name} is removed, and its certificate is no longer accepted")
 
 
 def _set(client: Client, name: str, **fields: Any) -> Any:

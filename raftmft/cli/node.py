@@ -10,16 +10,25 @@ import click
 
 @click.command(epilog="Example: raftmft node --data-dir /var/lib/raftmft")
 @click.option("--data-dir", envvar="RAFTMFT_DATA_DIR", required=True, type=click.Path(readable=False),
-              help="The member's data directory.")
+              help="The member's data directory.  [env: RAFTMFT_DATA_DIR]")
 @click.option(
     "--drain-timeout",
     type=click.IntRange(0, 3600),
-    help="Seconds that sessions get to end at SIGTERM.  [default: as in raftmft.toml, 20]",
+    help="How long sessions get to finish after SIGTERM, in seconds.  [default: drain_timeout_s in raftmft.toml, or "
+         "20]",
 )
 @click.option("--auto", is_flag=True,
-              help="For containers: first join or make the cluster, by RAFTMFT_PEERS and RAFTMFT_JOIN_SECRET_FILE.")
+              help="For containers: first join or create the cluster, using RAFTMFT_PEERS and "
+                   "RAFTMFT_JOIN_SECRET_FILE.")
 def node(data_dir: str, drain_timeout: int | None, auto: bool) -> int:
-    """Run the member in the foreground, until SIGTERM or SIGINT."""
+    """Run this host's node in the foreground.
+
+    Unless --auto is given, first prepare the data directory with 'raftmft init' or 'raftmft join'. The node supports
+    systemd's Type=notify.
+
+    SIGTERM or SIGINT stops the node gracefully, and a second signal stops it immediately. SIGHUP reopens the log file.
+    The exit code is 6 if the member has been removed from its cluster.
+    """
     # Until the node runs there is nothing to drain. The first process of a container would ignore the signal.
     signal.signal(signal.SIGTERM, lambda *_: os._exit(0))
     from raftmft.node.process import run_auto, run_node

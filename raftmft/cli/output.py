@@ -1,4 +1,4 @@
-"""Tables that fit a terminal, sizes and times for people, JSON for machines."""
+"""Output of commands: tables that fit the terminal, progress, and JSON."""
 
 from __future__ import annotations
 
@@ -17,40 +17,46 @@ from raftmft.cli.tables import table_lines
 from raftmft.text.amounts import size_text as size_text
 
 
+def output_option(command: Any) -> Any:
+    """Adds -o to a command, which gets `output`."""
+    return click.option("-o", "--output", type=click.Choice(["table", "json"]), default="table", show_default=True,
+                        help="The output format.")(command)
+
+
 def how_to_run(data_dir: Path) -> str:
-    """The lines that tell what comes after a member was made: by hand, and, for root, as the service of the docs."""
-    lines = f"Run it: raftmft node --data-dir {data_dir}"
+    """Returns the instructions for starting a new member's node: directly, or for root as a systemd service."""
+    lines = f"Start the node with: raftmft node --data-dir {data_dir}"
     if os.geteuid() != 0:
         return lines
     if data_dir.stat().st_uid != 0:
-        return "Run it: systemctl enable --now raftmft"
+        return "Start the node with: systemctl enable --now raftmft"
     return f"{lines}\nOr as a service: chown -R raftmft: {data_dir} && systemctl enable --now raftmft"
 
 
 def print_json(value: Any) -> None:
-    """One JSON document on one line."""
+    """Prints one JSON document on one line."""
     click.echo(json.dumps(value, ensure_ascii=False))
 
 
 def say(output: str, value: Any, text: str) -> None:
-    """The value for `-o json`, else the text."""
+    """Prints `value` for `-o json`, and otherwise `text`."""
     print_json(value) if output == "json" else click.echo(text)
 
 
 def terminal_width() -> int | None:
-    """None in a pipe, where each row stays one line."""
+    """Returns the width of the terminal, or None in a pipe, where each row stays on one line."""
     return shutil.get_terminal_size().columns if sys.stdout.isatty() else None
 
 
 def print_table(columns: Sequence[str], rows: Sequence[Sequence[Any]]) -> None:
-    """A table that fits the terminal."""
+    """Prints a table that fits the terminal."""
     head, *lines = table_lines(columns, rows, terminal_width())
     click.echo("\n".join([click.style(head, bold=True), *lines]))
 
 
 @contextmanager
 def progress(what: str) -> Iterator[Callable[[str], None]]:
-    """Shows `what` and the last text given to the function on a terminal, while work goes on; in a pipe, nothing."""
+    """Shows `what` and the latest text passed to the yielded function on a terminal. Shows nothing in a pipe."""
     if not sys.stderr.isatty():
         yield lambda text: None
         return

@@ -1,7 +1,4 @@
-"""What people give to commands, as they have it: values, files, and what stands on standard input or is typed.
-
-Values are read by text/amounts.py and text/addresses.py, texts by text/encodings.py.
-"""
+"""Reads the input of commands: option values, files, and secrets from standard input or a prompt."""
 
 from __future__ import annotations
 
@@ -30,16 +27,16 @@ LAST_SECOND, WHOLE_DAY = timedelta(days=1, seconds=-1), timedelta(days=1)
 
 
 class Read(click.ParamType, ABC):
-    """A value that a function reads out of a text. Its ValueError is the line that a user gets."""
+    """A parameter type that parses text with `read`. The text of its ValueError is shown to the user."""
 
     name = "text"
 
     @abstractmethod
     def read(self, text: str) -> Any:
-        """The value."""
+        """Returns the parsed value. Raises ValueError."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        """The value, or a usage error."""
+        """Returns the parsed value, or raises a usage error."""
         if not isinstance(value, str):
             return value
         try:
@@ -54,15 +51,15 @@ class Size(Read):
     name = "size"
 
     def read(self, text: str) -> int:
-        """Bytes."""
+        """Returns the size in bytes."""
         size = size_of(text)
         if size > MAX_BYTES:
-            raise ValueError(f"{text[:40]!r} is more than the {size_text(MAX_BYTES)} that a size may be")
+            raise ValueError(f"{text[:40]!r} is larger than the maximum size of {size_text(MAX_BYTES)}")
         return size
 
 
 class Duration(Read):
-    """A time like 90s, 30 min, 1h30m, 7d or 2w, in seconds: from `least` on, and at most `days`."""
+    """A duration like 90s, 30 min, 1h30m, 7d or 2w, between `least` seconds and `days` days."""
 
     name = "duration"
 
@@ -70,7 +67,7 @@ class Duration(Read):
         self._days, self._least = days, least
 
     def read(self, text: str) -> int:
-        """Seconds."""
+        """Returns the duration in seconds."""
         seconds = duration_of(text)
         if not self._least <= seconds <= self._days * 86_400:
             raise ValueError(f"{text[:40]!r} is out of range: give {self._least}s to {self._days}d")
@@ -78,8 +75,9 @@ class Duration(Read):
 
 
 class Moment(Read):
-    """A time like 2027-03-01, 01.03.2027 18:00 or 30d, as the admin API takes it. `day`: what of a day without an hour
-    counts; `back`: a duration leads into the past.
+    """A point in time like 2027-03-01, 01.03.2027 18:00 or 30d, converted for the admin API.
+
+    `day` is added to a date that has no time of day. With `back`, a duration counts into the past.
     """
 
     name = "time"
@@ -88,12 +86,12 @@ class Moment(Read):
         self._day, self._back = day, back
 
     def read(self, text: str) -> str:
-        """ISO 8601."""
+        """Returns the time in ISO 8601."""
         return moment_of(text, datetime.now(timezone.utc), day=self._day, back=self._back).isoformat()
 
 
 class Networks(Read):
-    """Addresses and networks, one or a list. Nothing is no list: it would lift a limit."""
+    """One or more addresses or networks. An empty value is rejected, because it would remove a restriction."""
 
     name = "networks"
 
@@ -101,9 +99,9 @@ class Networks(Read):
         self._tidy = tidy
 
     def read(self, text: str) -> str:
-        """As the admin API takes them."""
+        """Returns the networks in the form of the admin API."""
         if not (tidy := self._tidy(text)):
-            raise ValueError("it is empty; give addresses or networks like 192.0.2.0/24, or leave the option out")
+            raise ValueError("the value is empty; give addresses or networks such as 192.0.2.0/24, or omit the option")
         return tidy
 
 
@@ -111,7 +109,7 @@ NETWORK = Networks(network_text)
 
 
 def read_bytes(file: str, what: str = "", *, most_bytes: int = MAX_TEXT_BYTES) -> bytes:
-    """What is in a file, "-" for standard input. `what` names it in a ConfigError."""
+    """Returns the content of a file, or of standard input for "-". `what` describes the file in a ConfigError."""
     name = f"{what} {file}".strip()
     try:
         with click.open_file(file, "rb") as source:
@@ -119,12 +117,12 @@ def read_bytes(file: str, what: str = "", *, most_bytes: int = MAX_TEXT_BYTES) -
     except OSError as error:
         raise ConfigError(f"{name} cannot be read: {error.strerror}") from None
     if len(data) > most_bytes:
-        raise ConfigError(f"{name}: it is too long")
+        raise ConfigError(f"{name}: the file is too long")
     return data
 
 
 def read_text(file: str, what: str = "", *, other: str | None = None, most_bytes: int = MAX_TEXT_BYTES) -> str:
-    """The same as text; `other` as in text/encodings.py."""
+    """Like `read_bytes`, but decodes the text. `other` is the fallback encoding, as in `text_of_bytes`."""
     try:
         return text_of_bytes(read_bytes(file, what, most_bytes=most_bytes), other=other)
     except ValueError as error:
@@ -132,7 +130,7 @@ def read_text(file: str, what: str = "", *, other: str | None = None, most_bytes
 
 
 def public_keys(file: str) -> list[str]:
-    """The OpenSSH lines of the public keys in a file of any usual form, "-" for standard input; at least one."""
+    """Returns the public keys in a file of any common format as OpenSSH lines, at least one. "-" is standard input."""
     from raftmft.node.keys.publickeys import read_public_keys
 
     try:
@@ -142,17 +140,17 @@ def public_keys(file: str) -> list[str]:
 
 
 def public_key(file: str) -> str:
-    """The only one in a file."""
+    """Returns the only public key in a file."""
     keys = public_keys(file)
     if len(keys) > 1:
-        raise click.UsageError(f"{file} holds {len(keys)} public keys; give a file with one.")
+        raise click.UsageError(f"{file} contains {len(keys)} public keys; give a file with exactly one.")
     return keys[0]
 
 
 def new_password() -> str:
-    """A password out of standard input: its one line. On a terminal it is typed, unseen and twice."""
+    """Reads a password from standard input as one line. On a terminal, prompts for it twice without echo."""
     if sys.stdin.isatty():
-        return str(click.prompt("Password", hide_input=True, confirmation_prompt="The same again", err=True))
+        return str(click.prompt("Password", hide_input=True, confirmation_prompt="Repeat password", err=True))
     try:
         password = line_of(text_of_bytes(sys.stdin.buffer.read(MAX_PASSWORD_BYTES)))
     except ValueError as error:
@@ -160,14 +158,15 @@ def new_password() -> str:
     if not password:
         raise click.UsageError("the password from standard input is empty.")
     if _CONTROL.search(password):
-        raise click.UsageError("the password from standard input has control characters, which nobody can type.")
+        raise click.UsageError("the password from standard input contains control characters, which cannot be typed.")
     _tell_of_blanks("password", password)
     return password
 
 
 def passphrase(file: str, *, least: int | None = None, new: bool = False) -> str:
-    """The passphrase in a file that only its owner can read, or with "-" out of standard input. On a terminal it is
-    typed, unseen, and twice if it is `new`.
+    """Reads a passphrase from a file that only its owner can read, or from standard input for "-".
+
+    On a terminal, "-" prompts for it without echo, and twice if it is `new`.
     """
     from raftmft.cluster.keyexport import LEAST_PASSPHRASE_CHARS, checked_passphrase, read_passphrase
 
@@ -177,11 +176,14 @@ def passphrase(file: str, *, least: int | None = None, new: bool = False) -> str
         if new:
             _tell_of_blanks("passphrase", secret)
         return secret
-    typed = click.prompt("Passphrase", hide_input=True, confirmation_prompt="The same again" if new else False, err=True
-                         ).encode() if sys.stdin.isatty() else sys.stdin.buffer.read(MAX_PASSWORD_BYTES)
+    if sys.stdin.isatty():
+        repeat = "Repeat passphrase" if new else False
+        typed = click.prompt("Passphrase", hide_input=True, confirmation_prompt=repeat, err=True).encode()
+    else:
+        typed = sys.stdin.buffer.read(MAX_PASSWORD_BYTES)
     return checked_passphrase(typed, "standard input", least)
 
 
 def _tell_of_blanks(what: str, secret: str) -> None:
     if secret != secret.strip():
-        click.echo(f"the {what} begins or ends with a blank, which is a part of it", err=True)
+        click.echo(f"the {what} begins or ends with a space, which counts as part of it", err=True)

@@ -14,9 +14,9 @@ from typing import Any
 
 import click
 
-from raftmft.cli.client import Client, NotFound, output_option
+from raftmft.cli.client import Client, NotFound
 from raftmft.cli.leaving import POLL_S, wait_until_copied
-from raftmft.cli.output import say
+from raftmft.cli.output import output_option, say
 from raftmft.cli.stateful_set import AccessDenied, StatefulSet
 from raftmft.errors import NodeUnreachable, RaftmftError
 from raftmft.node.auto.environment import numbered
@@ -35,15 +35,17 @@ Document = Mapping[str, Any]
 
 @click.command("pre-stop", epilog="Example: raftmft pre-stop --data-dir /data/member")
 @click.option("--data-dir", envvar="RAFTMFT_DATA_DIR", required=True, type=click.Path(readable=False),
-              help="The data directory of this pod's node.")
+              help="The data directory of this pod's node.  [env: RAFTMFT_DATA_DIR]")
 @click.option("--account", type=click.Path(path_type=Path), default=ACCOUNT, show_default=True,
-              help="The folder of the pod's service account.")
+              help="The directory with the credentials of the pod's service account.")
 @click.option("--timeout", type=click.FloatRange(min=0), default=3600.0, show_default=True,
-              help="Seconds that waiting or leaving may take.")
+              help="How long waiting or leaving may take, in seconds.")
 @output_option
 def pre_stop(data_dir: str, account: Path, timeout: float, output: str) -> None:
-    """The hook of a Kubernetes pod that is about to stop. If its StatefulSet was scaled in, the member leaves the
-    cluster once its content is copied. Otherwise the hook waits until the cluster can spare the member.
+    """Prepare a Kubernetes pod to stop (preStop hook).
+
+    If the pod's StatefulSet was scaled in, the member leaves the cluster once its content is copied. Otherwise, the
+    command waits until the cluster can tolerate the member being stopped.
     """
     settings, deadline = load(Path(data_dir)), time.monotonic() + timeout
     name, (stem, number) = settings.name, numbered(settings.name)
@@ -154,7 +156,7 @@ def _leave(client: Client, pods: StatefulSet, name: str, deadline: float, drain_
         for other in client.get("/api/v1/status")["members"]:
             theirs, place = numbered(other["name"])
             if theirs == stem and (place or 0) > (number or 0) and other["state"] != "dead":
-                return f"{other['name']} is to leave first"
+                return f"{other['name']} must leave first"
         found = client.get(f"{path}/stopping")
         return str(found["needed"] or (", ".join(found["waiting_for"]) if time.monotonic() < drained_at else ""))
 
@@ -167,12 +169,12 @@ def _leave(client: Client, pods: StatefulSet, name: str, deadline: float, drain_
 
 
 def _remove(client: Client, path: str, data_dir: DataDir) -> str:
-    """The node ends as it learns of its removal, perhaps before it answers; with --auto it drops its seed then."""
+    """The node exits when it learns of its removal, possibly before it responds. With --auto it deletes its seed."""
     try:
         if data_dir.seed.exists():
             client.call("DELETE", path)
-    except RaftmftError as trouble:
-        return "" if isinstance(trouble, NotFound) else str(trouble)
+    except RaftmftError as error:
+        return "" if isinstance(error, NotFound) else str(error)
     return ""
 
 
@@ -185,8 +187,8 @@ def _until(deadline: float, name: str, step: Callable[[], str | None],
                 return
         except NodeUnreachable:
             raise
-        except RaftmftError as trouble:
-            why = str(trouble)
+        except RaftmftError as error:
+            why = str(error)
         if time.monotonic() > deadline or is_abandoned():
             raise RaftmftError(f"{name} could not leave ({why}); keep its volume, and see raftmft member list")
         time.sleep(POLL_S)

@@ -8,8 +8,7 @@ from typing import Any
 
 import click
 
-from raftmft.cli.client import output_option
-from raftmft.cli.output import how_to_run, print_json, size_text
+from raftmft.cli.output import how_to_run, output_option, print_json, size_text
 from raftmft.cli.people import passphrase
 from raftmft.cluster.keyring import RingKey
 from raftmft.errors import ConfigError, RaftmftError
@@ -19,25 +18,31 @@ from raftmft.text.display import counted
 
 @click.command(epilog="Example: raftmft recover --data-dir /var/lib/raftmft --dry-run")
 @click.option("--data-dir", envvar="RAFTMFT_DATA_DIR", required=True, type=click.Path(readable=False),
-              help="The data directory of a survivor whose node does not run.")
-@click.option("--dry-run", is_flag=True, help="Only show what this survivor knows, to compare survivors.")
+              help="The data directory of a surviving member. Its node must be stopped.  [env: RAFTMFT_DATA_DIR]")
+@click.option("--dry-run", is_flag=True,
+              help="Only show this member's state, so that you can compare surviving members.")
 @click.option("--i-accept-data-loss", "accepted", metavar="CLUSTER",
-              help="The cluster's name, so that nobody is asked to type it.")
+              help="Confirm without a prompt, by giving the cluster's name.")
 @click.option("--although-others-answer", is_flag=True,
-              help="Go on although something answers at the peer port of another member.")
-@click.option("--key-export", type=click.Path(), help="A key export, if this member lacks the cluster key.")
-@click.option("--passphrase-file", envvar="RAFTMFT_PASSPHRASE_FILE", type=click.Path(), help="The export's passphrase.")
+              help="Continue even if something responds on the peer port of another member.")
+@click.option("--key-export", type=click.Path(), help="A key export. Needed only if this member lacks the cluster key.")
+@click.option("--passphrase-file", envvar="RAFTMFT_PASSPHRASE_FILE", type=click.Path(),
+              help="File with the passphrase of the key export.  [env: RAFTMFT_PASSPHRASE_FILE]")
 @output_option
 def recover(data_dir: str, dry_run: bool, accepted: str | None, although_others_answer: bool, key_export: str | None,
             passphrase_file: str | None, output: str) -> None:
-    """Go on with one member when a majority of the members is lost for good.
+    """Recover from one member after a permanent loss of quorum.
 
-    Makes this member the only one of its cluster, under another cluster id. What was acknowledged and did not reach
-    this member's log is lost; content that only lost members held is missing. All other members are given up for good:
-    none of their directories may ever run again (raftmft join --replace makes such a host a member anew, and keeps its
-    chunks). Of several survivors, recover the one with the greatest last term, and of those the greatest last entry.
+    This member becomes the only member of its cluster, which gets a new cluster ID. Acknowledged changes that did not
+    reach this member's log are lost, and so is content that only the lost members stored.
+
+    All other members are removed permanently, and their nodes must never be started from the old data again. Use
+    'raftmft join --replace' to add such a host again; this keeps its chunks.
+
+    If several members survive, compare them with --dry-run. Recover the one whose last log entry has the highest term,
+    and among those the highest index.
     """
-    # First: it may be root's own, and what follows is done as the directory's owner.
+    # Read the export first: it may be readable only by root, and the rest runs as the directory's owner.
     exported = () if dry_run else _exported(key_export, passphrase_file)
     with stopped(Path(data_dir).absolute()) as member:
         if output == "table":
@@ -56,8 +61,8 @@ def recover(data_dir: str, dry_run: bool, accepted: str | None, although_others_
         click.echo(f"Done: {member.survivor.me.name} is the only member of {member.survivor.cluster}, now with the "
                    f"cluster id {cluster_id}.")
         click.echo(how_to_run(Path(data_dir)))
-        click.echo("Then bring back each other host: raftmft token create here, and raftmft join --replace there. Make "
-                   "a new raftmft key export, since the cluster key changes.")
+        click.echo("Then add the other hosts again: run raftmft token create here and raftmft join --replace on each "
+                   "host. The cluster key changes, so also run raftmft key export again.")
 
 
 def _exported(key_export: str | None, passphrase_file: str | None) -> tuple[RingKey, ...]:
@@ -72,19 +77,21 @@ def _exported(key_export: str | None, passphrase_file: str | None) -> tuple[Ring
 
 def _check(member: Stopped, although_others_answer: bool) -> None:
     if not member.survivor.others and member.survivor.standing.configuration.voters == (member.seed.me,):
-        raise ConfigError(f"{member.survivor.me.name} is the only member already: there is nothing to recover; run it "
-                          "with raftmft node")
+        raise ConfigError(f"{member.survivor.me.name} is already the only member, so there is nothing to recover; "
+                          "start it with raftmft node")
     if not although_others_answer and (answering := member.answering()):
         where = ", ".join(f"{row.name} at {row.host}:{row.peer_port}" for row in answering)
-        raise ConfigError(f"other members answer ({where}): if a majority runs there is nothing to recover; else stop "
-                          "them first, for they are given up, or say --although-others-answer if these are others")
+        raise ConfigError(f"other members answer ({where}): if a majority is running, there is nothing to recover; "
+                          "otherwise stop them first, because recovery removes them, or give --although-others-answer "
+                          "if other programs use these ports")
 
 
 def _ask(cluster: str, accepted: str | None) -> None:
     if accepted is None:
         if not sys.stdin.isatty():
-            raise click.UsageError("nobody is there to confirm it: say --i-accept-data-loss with the cluster's name")
-        accepted = click.prompt(f"Type the cluster's name ({cluster}) to go on", default="", show_default=False)
+            raise click.UsageError("there is no terminal to confirm on; give --i-accept-data-loss with the cluster's "
+                                   "name")
+        accepted = click.prompt(f"Type the cluster's name ({cluster}) to continue", default="", show_default=False)
     if accepted != cluster:
         raise RaftmftError(f"the cluster's name is {cluster}; nothing was changed")
 
@@ -102,18 +109,17 @@ def _document(member: Stopped, cluster_id: str | None) -> dict[str, Any]:
 def _tell(member: Stopped) -> None:
     survivor = member.survivor
     at, me = survivor.standing, survivor.me
-    about = me.mode if me.joined else f"{me.mode}, still learning: it may know much less than others"
+    about = me.mode if me.joined else f"{me.mode}, still a learner: it may be far behind other members"
     for name, text in (
         ("cluster", f"{survivor.cluster} (id {survivor.cluster_id})"), ("survivor", f"{me.name} ({about})"),
-        ("log", f"ends at entry {at.last_index} of term {at.last_term}; term {at.term}; entries to {at.commit_index} "
-                "are known as committed here"),
-        ("lost", f"every acknowledged change after entry {at.last_index}, if there is any; content that only lost "
-                 "members hold"),
+        ("log", f"ends at entry {at.last_index} of term {at.last_term}; current term {at.term}; entries up to "
+         f"{at.commit_index} are known to be committed"),
+        ("lost", f"any acknowledged change after entry {at.last_index}, and content that only the lost members store"),
         ("kept", f"{counted(survivor.users, 'user')}, {counted(survivor.files, 'file')}, "
                  f"{size_text(survivor.file_bytes)}, as of that entry"),
         ("given up", ", ".join(m.name for m in survivor.others) or "nobody"),
     ):
         click.echo(f"{name + ':':10}{text}")
     if survivor.packed_records:
-        click.echo(f"{'audit:':10}{counted(survivor.packed_records, 'old record')} in packs, which are content and may "
-                   "be lost like it; afterwards raftmft audit verify tells")
+        click.echo(f"{'audit:':10}{counted(survivor.packed_records, 'old record')} in packs, which are stored like "
+                   "file content and may be lost too; check afterward with raftmft audit verify")

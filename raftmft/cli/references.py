@@ -1,4 +1,4 @@
-"""Resolves references to secrets (node/resources/common/references.py) on the host of the command line."""
+"""Resolves references to secrets (@FILE, @env:NAME) on the host where the command runs."""
 
 from __future__ import annotations
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 
 from raftmft.cli.host_options import host_options
-from raftmft.cli.output import how_to_run, print_json, progress
+from raftmft.cli.output import how_to_run, output_option, print_json, progress
 from raftmft.cli.people import passphrase
 from raftmft.cluster.keyexport import read_export
 from raftmft.node.host.datadir import DataDir
@@ -20,19 +20,28 @@ from raftmft.text.display import counted
 @click.command(epilog="Example: raftmft restore files.backup --key-export k.export --passphrase-file pass --data-dir "
                       "/var/lib/raftmft --advertise 10.0.0.1")
 @click.argument("file", type=click.Path())
-@click.option("--key-export", type=click.Path(), help="A key export of the time of the backup: keeps the SSH host key.")
-@click.option("--passphrase-file", envvar="RAFTMFT_PASSPHRASE_FILE", type=click.Path(), help="The export's passphrase.")
-@click.option("--new-host-key", is_flag=True, help="There is no export: make another SSH host key. Clients are warned.")
-@click.option("--incomplete-audit", is_flag=True, help="Go on although FILE lacks old audit records.")
+@click.option("--key-export", type=click.Path(),
+              help="A key export from the time of the backup. It restores the SSH host keys and other secrets.")
+@click.option("--passphrase-file", envvar="RAFTMFT_PASSPHRASE_FILE", type=click.Path(),
+              help="File with the passphrase of the key export.  [env: RAFTMFT_PASSPHRASE_FILE]")
+@click.option("--new-host-key", is_flag=True,
+              help="Generate a new SSH host key, if you have no key export. Clients will warn that the key has "
+                   "changed.")
+@click.option("--incomplete-audit", is_flag=True, help="Continue even if FILE lacks old audit records.")
 @host_options
-@click.option("-o", "--output", type=click.Choice(["table", "json"]), default="table", show_default=True)
+@output_option
 def restore(file: str, data_dir: Path, settings: Settings, key_export: str | None, passphrase_file: str | None,
             new_host_key: bool, incomplete_audit: bool, output: str) -> None:
-    """Make a new cluster of one out of a backup; other hosts join it as usual.
+    """Create a new single-member cluster from a backup.
 
-    Users, names, options, bans, admin tokens and the audit log come along; members, sessions and uploads under way do
-    not. The files' content is in no backup: what no member holds is told as missing by status and file show, and
-    reading it fails, until it is uploaded again. FILE is a backup, or a member's raft/snapshot.* file.
+    FILE is a backup, or a member's raft/snapshot.* file. Give either --key-export with --passphrase-file, or
+    --new-host-key. Other hosts can then join as usual.
+
+    Users, file names, options, bans, admin tokens and the audit log are restored. Members, sessions and uploads in
+    progress are not.
+
+    A backup contains no file content. Content that no member stores is reported as missing by 'raftmft status' and
+    'raftmft file show', and cannot be read until it is uploaded again.
     """
     if new_host_key == (key_export is not None):
         raise click.UsageError("give --key-export with --passphrase-file, or --new-host-key if there is no export.")
@@ -54,10 +63,10 @@ def restore(file: str, data_dir: Path, settings: Settings, key_export: str | Non
                f"{counted(restored.users, 'user')}, {counted(restored.files, 'file')}.")
     click.echo(f"SSH host key: {restored.host_public_key}")
     if new_host_key and restored.totp_users:
-        click.echo(f"{counted(restored.totp_users, 'user')} with one-time codes cannot log in, since only a key export "
-                   "opens the seeds: give each user a new one by raftmft user totp enable NAME.")
+        click.echo(f"{counted(restored.totp_users, 'user')} with one-time codes cannot log in, because the seeds can "
+                   "only be decrypted with a key export. Give each a new seed with raftmft user totp enable NAME.")
     if new_host_key and restored.is_encrypted:
-        click.echo("The content of files is encrypted, and only a key export opens what old disks have of it. If the "
-                   "data directory of an old member is left, make an export by raftmft key export --data-dir OLD, and "
-                   "restore anew.")
+        click.echo("The content of files is encrypted, so the content on the old disks can only be read with a key "
+                   "export. If you still have an old member's data directory, run raftmft key export --data-dir OLD "
+                   "and restore again.")
     click.echo(how_to_run(data_dir))

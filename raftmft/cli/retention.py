@@ -16,7 +16,7 @@ from raftmft.cli.suggestions import CommandGroup
 from raftmft.core.retention.enforcement.policies import FOREVER_S, MAX_VERSIONS, period_text
 
 ROUTE = "/api/v1/retention"
-WAITS = "requested, and nothing is changed yet: a second keeper has to ask for the same within 7 days"
+WAITS = "requested, but nothing has changed yet: a second keeper must run the same command within 7 days"
 
 
 class Period(click.ParamType):
@@ -25,34 +25,44 @@ class Period(click.ParamType):
     name = "period"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        """See click."""
+        """Returns the period in seconds, or raises a usage error."""
         words = {"off": 0, "forever": FOREVER_S}
         return words[value] if value in words else Duration(FOREVER_S // 86_400, 0).convert(value, param, ctx)
 
 
 @click.group(cls=CommandGroup, epilog="Example: raftmft retention set /:inbox --delete-after 90d --trash 14d")
 def retention() -> None:
-    """Say how long the files of a folder or home stay, and what is kept of them."""
+    """Manage expiry, versions, trash and write-once.
+
+    Each shared folder and home can have a retention policy. Weakening write-once protection requires two keepers; see
+    'raftmft retention keepers'.
+    """
 
 
 @retention.command("set", epilog="Example: raftmft retention set /:inbox --archive-after 30d --to /:archive")
 @click.argument("path", type=as_text)
-@click.option("--delete-after", type=Period(), help="Delete files so long after they were published.")
-@click.option("--archive-after", type=Period(), help="Or move them to another folder then.")
-@click.option("--to", type=as_text, metavar="/:FOLDER", help="That folder.")
-@click.option("--versions", type=click.IntRange(0, MAX_VERSIONS), help="Keep so many former versions of each file.")
-@click.option("--trash", "trash_s", type=Period(), help="Keep what is removed or replaced for so long.")
-@click.option("--max-kept", "max_kept_bytes", type=Size(), help="Beyond this the oldest trash goes early; 0: no limit.")
+@click.option("--delete-after", type=Period(), help="Delete files this long after they were published.")
+@click.option("--archive-after", type=Period(),
+              help="Move files to the folder given by --to this long after they were published.")
+@click.option("--to", type=as_text, metavar="/:FOLDER", help="The destination folder for --archive-after.")
+@click.option("--versions", type=click.IntRange(0, MAX_VERSIONS),
+              help="Number of earlier versions to keep of each file.")
+@click.option("--trash", "trash_s", type=Period(), help="Keep deleted and replaced files in the trash for this long.")
+@click.option("--max-kept", "max_kept_bytes", type=Size(),
+              help="Delete the oldest trash early if more than this is kept; 0 for no limit.")
 @click.option("--write-once", "write_once_s", type=Period(),
-              help="No file changes or goes for so long. Only two keepers can shorten it.")
+              help="Prevent files from being changed or deleted for this long. Shortening the period requires two "
+                   "keepers.")
 @node_options
 @previewed
 def set_policy(client: Client, output: str, preview: Preview, path: str, delete_after: int | None,
                archive_after: int | None, to: str | None, **terms: Any) -> None:
-    """Change the policy of PATH, which is /:FOLDER or /USER. Settings that you omit are kept.
+    """Set the retention policy of a folder or home.
 
-    The policy also applies to existing files, and the command first prints how many expire at once. A PERIOD is like
-    30d, 6mo or 7y, or forever, or off. Note that 6m is six minutes.
+    PATH is /:FOLDER or /USER. Settings that you omit are kept. The policy also applies to existing files, and the
+    command first prints how many would expire immediately.
+
+    A PERIOD is a duration such as 30d, 6mo or 7y, or forever, or off. Note that 6m is six minutes.
     """
     if bool(archive_after) != bool(to) or None not in (delete_after, archive_after):
         raise click.UsageError("give either --delete-after, or --archive-after with --to.")
@@ -66,7 +76,10 @@ def set_policy(client: Client, output: str, preview: Preview, path: str, delete_
 @retention.command("list", epilog="Example: raftmft retention list")
 @node_options
 def list_policies(client: Client, output: str) -> None:
-    """List the policies. Why files are overdue is in raftmft audit query --kind retention."""
+    """List the retention policies and the space they use.
+
+    To see why files are overdue, run 'raftmft audit query --kind retention'.
+    """
     found = client.get(ROUTE)["policies"]
     if output == "json":
         print_json(found)
@@ -83,19 +96,26 @@ def list_policies(client: Client, output: str) -> None:
 @node_options
 @previewed
 def remove(client: Client, output: str, preview: Preview, path: str) -> None:
-    """Remove a policy, and with it all versions and trash. Write-once takes two keepers."""
+    """Remove a retention policy with its versions and trash.
+
+    PATH is /:FOLDER or /USER. Removing a write-once policy requires two keepers.
+    """
     preview.confirm("retention remove", f"Remove the policy of {path}?", path=path)
-    _tell(output, client.call("DELETE", f"{ROUTE}?{urlencode({'path': path})}"), f"{path} has no policy now")
+    _tell(output, client.call("DELETE", f"{ROUTE}?{urlencode({'path': path})}"), f"the policy of {path} is removed")
 
 
 @retention.command(epilog="Example: raftmft retention keepers ann bob token:legal")
 @click.argument("names", nargs=-1)
 @node_options
 def keepers(client: Client, output: str, names: tuple[str, ...]) -> None:
-    """Show or name the keepers, two of whom can release a hold or shorten write-once.
+    """Show or set the keepers.
 
-    NAMES are accounts of the panel, or admin tokens as token:NAME. While anything is protected, a change takes two
-    keepers. Name three or more: one who is reset, removed or revoked no longer counts.
+    Keepers are approvers under the two-person rule: two of them must agree to release a legal hold or shorten
+    write-once protection. NAMES replaces the list, and each name is an administrator account or token:NAME for an admin
+    token. Without NAMES, the current keepers are listed.
+
+    While anything is protected, changing the list also requires two keepers. Name at least three, because a keeper who
+    is reset, removed or revoked no longer counts.
     """
     if names:
         _tell(output, client.call("PUT", f"{ROUTE}/keepers", {"keepers": names}), f"the keepers are {', '.join(names)}")
@@ -106,7 +126,10 @@ def keepers(client: Client, output: str, names: tuple[str, ...]) -> None:
 @retention.command(epilog="Example: raftmft retention requests")
 @node_options
 def requests(client: Client, output: str) -> None:
-    """List what one keeper has asked for. A second one agrees by the same command."""
+    """List the requests that are waiting for a second keeper.
+
+    A second keeper approves a request by running the same command as the first.
+    """
     _show(output, client.get(f"{ROUTE}/requests")["requests"], "id", "by", "since", "what")
 
 
@@ -114,31 +137,42 @@ def requests(client: Client, output: str) -> None:
 @click.argument("request", type=click.IntRange(min=0))
 @node_options
 def cancel(client: Client, output: str, request: int) -> None:
-    """Cancel a keeper's request."""
-    say(output, client.call("DELETE", f"{ROUTE}/requests/{request}"), f"request {request} is cancelled")
+    """Cancel a keeper's request.
+
+    REQUEST is an ID from 'raftmft retention requests'.
+    """
+    say(output, client.call("DELETE", f"{ROUTE}/requests/{request}"), f"request {request} is canceled")
 
 
 @click.group(cls=CommandGroup, epilog="Example: raftmft hold add case-17 /:inbox/acme")
 def hold() -> None:
-    """Manage legal holds: what is held neither changes nor goes until two keepers release it."""
+    """Place and release legal holds.
+
+    Files under a legal hold cannot be changed or deleted until two keepers release the hold; see 'raftmft retention
+    keepers'.
+    """
 
 
 @hold.command(epilog="Example: raftmft hold add case-17 /:inbox/acme --reason 'letter of 3 May'")
 @click.argument("name")
 @click.argument("path", type=as_text)
-@click.option("--reason", default="", help="Why; users are not told.")
+@click.option("--reason", default="", help="The reason for the hold. SFTP users do not see it.")
 @node_options
 def add(client: Client, output: str, name: str, path: str, reason: str) -> None:
-    """Hold a file, or a directory, folder or home with all that is or comes in it."""
+    """Place a legal hold.
+
+    NAME identifies the hold. PATH is a file, directory, shared folder or home, written as /USER/path or /:FOLDER/path.
+    The hold also covers files that are added below PATH later.
+    """
     who = ", ".join(one["name"] for one in client.get(f"{ROUTE}/keepers")["keepers"] if one["counts"])
     say(output, client.call("POST", "/api/v1/holds", {"name": name, "path": path, "reason": reason}),
-        f"{path} is held until two of these release it: {who}")
+        f"{path} is under a legal hold until two of these keepers release it: {who}")
 
 
 @hold.command("list", epilog="Example: raftmft hold list")
 @node_options
 def list_holds(client: Client, output: str) -> None:
-    """List the holds."""
+    """List the legal holds."""
     _show(output, client.get("/api/v1/holds")["holds"], "name", "path", "since", "by", "reason")
 
 
@@ -147,7 +181,10 @@ def list_holds(client: Client, output: str) -> None:
 @node_options
 @previewed
 def release(client: Client, output: str, preview: Preview, name: str) -> None:
-    """Release a hold. Two keepers run this, each with --admin and their own token."""
+    """Release a legal hold.
+
+    The hold NAME is released once two keepers have run this command, each with --admin and their own token.
+    """
     preview.confirm("hold release", f"Release the hold {name}?", name=name)
     _tell(output, client.call("DELETE", f"/api/v1/holds/{quote(name, safe='')}"), f"the hold {name} is released")
 

@@ -11,7 +11,7 @@ import click
 
 from raftmft.cli.client import Client, node_options
 from raftmft.cli.impact import Preview, previewed
-from raftmft.cli.output import print_json, print_table, say
+from raftmft.cli.output import output_option, print_json, print_table, say
 from raftmft.cli.people import Size
 from raftmft.cli.references import option_text
 from raftmft.cli.suggestions import CommandGroup
@@ -22,27 +22,38 @@ from raftmft.text.display import one_line
 
 _OPTIONS = (
     click.option("--on", multiple=True, type=click.Choice(TRIGGERS), metavar="TRIGGER",
-                 help=f"One of {', '.join(TRIGGERS)}; may be repeated."),
+                 help=f"The trigger, one of: {', '.join(TRIGGERS)}. Can be repeated."),
     click.option("--do", "actions", multiple=True, metavar="ACTION",
-                 help="Like 'webhook url=URL secret=@FILE' or 'move to=/:FOLDER/'; also command, mail, copy, rename, "
-                      "delete, push, amqp, kafka, decrypt, encrypt. Several run in order. @FILE is a file's text, "
-                      "and @env:NAME a variable's."),
-    click.option("--schedule", metavar="CRON", help="Like '30 6 * * mon-fri Europe/Berlin'."),
+                 help="An action with its options, such as 'webhook url=URL secret=@FILE' or 'move to=/:FOLDER/'. The "
+                      "other actions are command, mail, copy, rename, delete, push, amqp, kafka, decrypt and encrypt. "
+                      "Repeat the option to run several in order. @FILE is replaced by the content of a file, and "
+                      "@env:NAME by an environment variable."),
+    click.option("--schedule", metavar="CRON",
+                 help="When to run, as a cron expression with an optional time zone, such as '30 6 * * mon-fri "
+                      "Europe/Berlin'."),
     *(click.option(f"--{what}", f"{what}s", multiple=True, metavar="NAME",
-                   help=f"Only for this {what}; may be repeated, or be none.") for what in ("user", "group", "folder")),
-    click.option("--names", metavar="PATTERNS", help="Only names like *.csv,!tmp*; none for all."),
-    click.option("--min-size", "min_bytes", type=Size(), metavar="SIZE", help="Only files of at least this size."),
-    click.option("--max-size", "max_bytes", type=Size(), metavar="SIZE", help="Only files of at most this size."),
-    click.option("--networks", metavar="NETWORKS", help="Only clients from there; none for all."),
+                   help=f"Match only this {what}. Can be repeated; 'none' removes the condition.")
+      for what in ("user", "group", "folder")),
+    click.option("--names", metavar="PATTERNS",
+                 help="Match only these file names, such as *.csv,!tmp*; 'none' removes the condition."),
+    click.option("--min-size", "min_bytes", type=Size(), metavar="SIZE",
+                 help="Match only files of at least this size."),
+    click.option("--max-size", "max_bytes", type=Size(), metavar="SIZE", help="Match only files of at most this size."),
+    click.option("--networks", metavar="NETWORKS",
+                 help="Match only clients from these networks; 'none' removes the condition."),
     click.option("--attempts", type=click.IntRange(1, 10_000), metavar="N",
-                 help="How often an action is tried. Default: 100, about 17 hours."),
+                 help="Maximum number of attempts for an action.  [default: 100, which takes about 17 hours]"),
     click.option("--parallel", type=click.IntRange(1, 64), metavar="N",
-                 help="Events that each member works on at once; those of one session run in order. Default: 8."),
+                 help="Number of events that each member processes concurrently. The events of one session run in "
+                      "order.  [default: 8]"),
     click.option("--hold/--wait", default=None,
-                 help="On inspect (by command, http or icap): is the file held back, or does the client wait?"),
-    click.option("--quarantine", metavar="FOLDER", help="On inspect: where refused files go; none to delete them."),
-    click.option("--enabled/--disabled", default=None, help="Does it make events?"),
-    click.option("--note", metavar="TEXT", help="A line for people."),
+                 help="For the inspect trigger, whose actions are command, http and icap: --hold acknowledges the "
+                      "upload and keeps the file pending until the verdict; --wait makes the client wait for the "
+                      "verdict.  [default: wait]"),
+    click.option("--quarantine", metavar="FOLDER",
+                 help="For the inspect trigger: the folder that receives rejected files; 'none' deletes them."),
+    click.option("--enabled/--disabled", default=None, help="Whether the rule creates events."),
+    click.option("--note", metavar="TEXT", help="A note for other administrators."),
 )
 
 
@@ -55,7 +66,11 @@ def _rule_options(command: Any) -> Any:
 @click.group(cls=CommandGroup,
              epilog="Example: raftmft rule add orders --on upload --do 'webhook url=https://example.com/in'")
 def rule() -> None:
-    """Say what happens after uploads, logins and more: once in the cluster."""
+    """Manage rules that run actions on events or on a schedule.
+
+    A rule has triggers (such as an upload or a login), optional conditions, and actions. Each event is handled by one
+    member, not by every node.
+    """
 
 
 @rule.command(epilog="Example: raftmft rule add orders --on upload --folder inbox --do 'move to=/:work/{{user}}/'")
@@ -63,14 +78,17 @@ def rule() -> None:
 @_rule_options
 @node_options
 def add(client: Client, output: str, name: str, **fields: Any) -> None:
-    """Add a rule."""
+    """Add a rule.
+
+    NAME is the name of the new rule. Give its triggers with --on or --schedule, and its actions with --do.
+    """
     _report(output, client.call("POST", "/api/v1/rules", {"name": name, **_body(fields)}), f"rule {name} added")
 
 
 @rule.command("list", epilog="Example: raftmft rule list")
 @node_options
 def list_rules(client: Client, output: str) -> None:
-    """List the rules with the counts of their events, and say which are broken."""
+    """List the rules, their event counts and any problems."""
     rules = client.get("/api/v1/rules")["rules"]
     if output == "json":
         print_json(rules)
@@ -87,7 +105,10 @@ def list_rules(client: Client, output: str) -> None:
 @click.argument("name")
 @node_options
 def show(client: Client, output: str, name: str) -> None:
-    """Show a rule, without its secrets."""
+    """Show a rule without its secrets.
+
+    Prints the settings of the rule NAME, the file that each action receives, and any warnings.
+    """
     value = client.get(_route(name))
     if output == "json":
         print_json(value)
@@ -103,7 +124,11 @@ def show(client: Client, output: str, name: str) -> None:
 @_rule_options
 @node_options
 def set_rule(client: Client, output: str, name: str, **fields: Any) -> None:
-    """Change a rule; what you do not give stays. Events that wait keep their actions until raftmft event retry."""
+    """Change a rule.
+
+    NAME is the rule. Settings that you omit are kept. Events that are already waiting keep their old actions until you
+    run 'raftmft event retry'.
+    """
     _report(output, client.call("PATCH", _route(name), _body(fields)), f"rule {name} changed")
 
 
@@ -112,18 +137,26 @@ def set_rule(client: Client, output: str, name: str, **fields: Any) -> None:
 @node_options
 @previewed
 def remove(client: Client, output: str, preview: Preview, name: str) -> None:
-    """Remove a rule whose events are all done or dropped."""
+    """Remove a rule.
+
+    All events of the rule NAME must be completed or dropped first.
+    """
     preview.confirm("rule remove", f"Remove the rule {name}?", name=name)
     say(output, client.call("DELETE", _route(name)), f"rule {name} removed")
 
 
 @rule.command(epilog="Example: raftmft rule test orders --index 4711")
 @click.argument("name")
-@click.option("--index", type=click.IntRange(min=1), metavar="INDEX", help="A record of raftmft audit query.")
-@click.option("--event", type=click.IntRange(min=1), metavar="ID", help="An event of any rule.")
+@click.option("--index", type=click.IntRange(min=1), metavar="INDEX",
+              help="The index of an audit record, from 'raftmft audit query'.")
+@click.option("--event", type=click.IntRange(min=1), metavar="ID",
+              help="The ID of an event of any rule, from 'raftmft event list'.")
 @node_options
 def test(client: Client, output: str, name: str, index: int | None, event: int | None) -> None:
-    """Show what the rule would do about something that has happened. Nothing is done."""
+    """Show what a rule would do, without running it.
+
+    Evaluates the rule NAME against an audit record (--index) or an event (--event).
+    """
     if (index is None) == (event is None):
         raise click.UsageError("give either --index or --event.")
     tests = client.get(f"{_route(name)}/test", index=index, event=event)["tests"]
@@ -131,15 +164,18 @@ def test(client: Client, output: str, name: str, index: int | None, event: int |
         print_json(tests)
         return
     for one in tests:
-        verdict = f"nothing, since it does not meet '{one['unmet']}'" if one["unmet"] else "the rule would"
+        verdict = f"no action, because it does not meet '{one['unmet']}'" if one["unmet"] else "the rule would"
         click.echo(one_line(f"{subject(one['facts'])}: {verdict}"))
         _print_steps(one)
 
 
 @rule.command(epilog="Example: raftmft rule secret > hook.secret")
-@click.option("-o", "--output", type=click.Choice(["table", "json"]), default="table", show_default=True)
+@output_option
 def secret(output: str) -> None:
-    """Print a new secret for signing webhooks, in the whsec_ format of Standard Webhooks."""
+    """Generate a secret for signing webhooks.
+
+    The secret has the whsec_ format of Standard Webhooks. This command does not need a cluster.
+    """
     from raftmft.node.actions.webhook import new_secret
 
     text = new_secret()
@@ -147,7 +183,7 @@ def secret(output: str) -> None:
 
 
 def subject(facts: dict[str, Any]) -> str:
-    """What an event is about."""
+    """Returns a short description of what an event is about."""
     return f"{facts['event']} {facts['file'] or facts['user'] or facts['detail']}"
 
 
@@ -177,7 +213,7 @@ def _route(name: str) -> str:
 
 def _body(fields: dict[str, Any]) -> dict[str, Any]:
     if "" in (fields["names"], fields["networks"]):
-        raise click.UsageError("a condition is empty; write none to lift it.")
+        raise click.UsageError("a condition is empty; write none to remove it.")
     secrets: dict[str, str] = {}
     actions = tuple(_resolved(line, secrets) for line in fields["actions"])
     return given({**fields, "actions": actions, "secrets": secrets or None}, needed=True)

@@ -16,14 +16,16 @@ FAILED, POLL_S, MAX_SILENT_S = 1, 0.25, 30.0
 
 
 @click.command(epilog="Example: raftmft scrub --now --member n2")
-@click.option("--now", is_flag=True, help="Check everything now, and return when that is done.")
-@click.option("--member", metavar="NAME", help="This member alone.")
+@click.option("--now", is_flag=True, help="Check all content now, and wait until that is done.")
+@click.option("--member", metavar="NAME", help="Only this member.")
 @node_options
 def scrub(client: Client, output: str, now: bool, member: str | None) -> int:
-    """Show how each member checks the content on its disk, and what it found and repaired.
+    """Show or start the checking of content on disk.
 
-    Every copy is read and compared with its hash once in scrub.days (raftmft config). What is damaged is copied anew
-    from other members. Exit code 1: damage is left, since no reachable member has a good copy.
+    Shows each member's progress, and what it found and repaired. A scrub reads every stored copy and compares it with
+    its hash, once in the number of days set by the option scrub.days. Damaged copies are replaced from other members.
+
+    The exit code is 1 if damage remains because no reachable member has a good copy.
     """
     value = _run_now(client, member) if now else client.get("/api/v1/scrub")
     members = [row for row in value["members"] if member in (None, row["name"])]
@@ -35,13 +37,13 @@ def scrub(client: Client, output: str, now: bool, member: str | None) -> int:
         _show(value["days"], members)
     silent = [row["name"] for row in members if row["now"] is None]
     if now and silent:
-        raise RaftmftError(f"{', '.join(silent)} was not checked: is it alive, and of a version that knows this? See "
-                           "raftmft status")
+        raise RaftmftError(f"{', '.join(silent)} was not checked: it may be down, or run a version without scrubbing; "
+                           "see raftmft status")
     return FAILED if any(row["missing"] for row in members) else 0
 
 
 def _run_now(client: Client, member: str | None) -> dict[str, Any]:
-    """Begins a round, and returns what is told once it is over on each member that answers."""
+    """Starts a scrub, and returns the status once it has finished on every member that responds."""
     value = client.call("POST", "/api/v1/scrub", {} if member is None else {"member": member})
     began = {row["name"]: row["now"]["began"] for row in value["members"] if row["now"] is not None}
     heard = dict.fromkeys(began, time.monotonic())
@@ -60,13 +62,13 @@ def _run_now(client: Client, member: str | None) -> dict[str, Any]:
 
 
 def _part(row: dict[str, Any]) -> str:
-    """How far the present round is."""
+    """Returns the progress of the current scrub."""
     return f"{100 * row['done_bytes'] // max(1, row['all_bytes'])} % of {size_text(row['all_bytes'])}"
 
 
 def _show(days: int, members: list[dict[str, Any]]) -> None:
-    click.echo(f"every copy is checked once in {counted(days, 'day')}" if days else
-               "copies are checked only when asked: raftmft scrub --now, or raftmft config set scrub.days 14")
+    click.echo(f"each copy is checked once every {counted(days, 'day')}" if days else
+               "copies are checked only on request: run raftmft scrub --now, or raftmft config set scrub.days 14")
     rows = []
     for row in members:
         last, now = row["last"], row["now"]

@@ -11,14 +11,17 @@ from raftmft.cli.suggestions import CommandGroup
 
 @click.group(cls=CommandGroup, epilog="Example: raftmft sessions list")
 def sessions() -> None:
-    """List and end sessions, on whatever member they are."""
+    """List and end client sessions.
+
+    These commands cover the sessions on all members.
+    """
 
 
 @sessions.command("list", epilog="Example: raftmft sessions list --user acme -o json")
 @click.option("--user", help="Only this user's sessions.")
 @node_options
 def list_sessions(client: Client, output: str, user: str | None) -> None:
-    """List the live sessions of all members, oldest first."""
+    """List the open sessions of all members, oldest first."""
     found = client.get("/api/v1/sessions", user=user)["sessions"]
     if output == "json":
         print_json(found)
@@ -31,7 +34,10 @@ def list_sessions(client: Client, output: str, user: str | None) -> None:
 @click.argument("session", metavar="ID", type=click.IntRange(min=1))
 @node_options
 def kill(client: Client, output: str, session: int) -> None:
-    """End the session ID; what it has uploaded in part can be continued."""
+    """End a session.
+
+    ID is a number from 'raftmft sessions list'. The client can resume its partial uploads later.
+    """
     value = client.call("DELETE", f"/api/v1/sessions/{session}")
     print_json(value) if output == "json" else click.echo(
-        f"session {session} of {value['user']} on {value['member']} is ended")
+        f"session {session} of {value['user']} on {value['member']} ended")

@@ -20,15 +20,20 @@ POLL_S, WATCH_EVERY_S = 0.2, 1.0
 
 @click.command(epilog="Example: raftmft status --wait ready --data-dir /var/lib/raftmft")
 @click.option("--wait", type=click.Choice(["ready"]),
-              help="Return when this node serves and has all its content. Configuration warnings do not affect the "
-                   "exit code then.")
+              help="First wait until this node serves clients and has all its content. Configuration warnings then do "
+                   "not affect the exit code.")
 @click.option(
-    "--timeout", type=click.FloatRange(min=0), default=120.0, show_default=True, help="Seconds that --wait may take."
+    "--timeout", type=click.FloatRange(min=0), default=120.0, show_default=True,
+    help="How long --wait may take, in seconds."
 )
-@click.option("--watch", is_flag=True, help="Show it again every second until Ctrl-C.")
+@click.option("--watch", is_flag=True, help="Refresh every second until Ctrl-C.")
 @node_options
 def status(client: Client, output: str, wait: str | None, timeout: float, watch: bool) -> int:
-    """Show the cluster and what it can lose now. Exit code 0 ok, 3 degraded, 4 no quorum, 5 unreachable."""
+    """Show the cluster's health and failure tolerance.
+
+    Shows the members, their disk usage, and how many members and disks the cluster can currently lose. The exit code is
+    0 if the cluster is healthy, 3 if it is degraded, 4 if it has no quorum, and 5 if the node is unreachable.
+    """
     if wait:
         wait_for(client, "/readyz", timeout)
     if watch and output == "table" and terminal_width():
@@ -43,7 +48,7 @@ def status(client: Client, output: str, wait: str | None, timeout: float, watch:
 
 
 def _watch(client: Client) -> None:
-    """Until Ctrl-C. The screen is written over, never cleared, and only when something changed."""
+    """Shows the status until Ctrl-C. To avoid flicker, the screen is overwritten in place, and only on a change."""
     from rich.live import Live
     from rich.text import Text
 
@@ -53,24 +58,24 @@ def _watch(client: Client) -> None:
             try:
                 document, heard, note = client.call("GET", "/api/v1/status", timeout_s=5), time.localtime(), ""
             except NodeUnreachable:
-                note = f"NO ANSWER since {time.strftime('%H:%M:%S %z', heard)}; this is from then:"
+                note = f"NO ANSWER since {time.strftime('%H:%M:%S %z', heard)}; last known status:"
             if (text := "\n".join([note or "raftmft status, until Ctrl-C", "", *_lines(document)])) != shown:
                 screen.update(Text(shown := text), refresh=True)
             time.sleep(WATCH_EVERY_S)
 
 
 def wait_for(client: Client, probe: str, timeout_s: float) -> None:
-    """Returns when the node says yes at this path."""
+    """Returns when the health probe at this path succeeds."""
     deadline = time.monotonic() + timeout_s
     while True:
         try:
             client.call("GET", probe)
             return
-        except (NodeUnreachable, RaftmftError) as trouble:
+        except (NodeUnreachable, RaftmftError) as error:
             if time.monotonic() >= deadline:
-                if isinstance(trouble, NodeUnreachable):
+                if isinstance(error, NodeUnreachable):
                     raise
-                raise RaftmftError(f"not ready after {timeout_s:.0f} s: {trouble}") from None
+                raise RaftmftError(f"not ready after {timeout_s:.0f} s: {error}") from None
         time.sleep(POLL_S)
 
 
@@ -88,7 +93,7 @@ def _serving(members: list[dict[str, Any]]) -> list[str]:
     def told(serves: bool) -> str:
         names: dict[str, list[str]] = {}
         for member in members:
-            if member.get("serves") is serves:  # version 0.1.0 does not tell
+            if member.get("serves") is serves:  # version 0.1.0 does not report it
                 names.setdefault(member["why"], []).append(member["name"])
         return ", ".join(f"{', '.join(who)} ({why})" for why, who in names.items())
 
@@ -97,9 +102,9 @@ def _serving(members: list[dict[str, Any]]) -> list[str]:
 
 
 def _space(document: dict[str, Any]) -> str:
-    """What is stored, what can still be, and what is on its way."""
+    """Returns a line with the stored size, the free space, and what remains to be copied."""
     line = (f"stored {size_text(document['live_bytes'])}, reclaimable {size_text(document['reclaimable_bytes'])}, "
-            f"room for {size_text(document['room_bytes'])} of files")
+            f"space for {size_text(document['room_bytes'])} of files")
     if document.get("partial_bytes"):
         line += f"; {size_text(document['partial_bytes'])} in partial uploads"
     lacks = document["to_copy"]
@@ -110,7 +115,7 @@ def _space(document: dict[str, Any]) -> str:
 
 
 def _duration(seconds: int) -> str:
-    """As people say it: 40 -> "1 min", 9000 -> "2.5 h"."""
+    """Formats a duration: 40 -> "1 min", 9000 -> "2.5 h"."""
     return f"{-(-max(1, seconds) // 60)} min" if seconds < 5400 else f"{seconds / 3600:.1f} h"
 
 
@@ -128,5 +133,5 @@ def _lines(document: dict[str, Any]) -> list[str]:
          size_text(m["disk_free_bytes"]), m["version"]) for m in members], width)
     disks = table_lines(("name", "disk", "size", "room", "live", "reclaimable", "to copy"), [
         (m["name"], m["disk"], *(size_text(m[f"{key}_bytes"]) for key in ("disk_size", "room", "live", "reclaimable")),
-         m["missing_chunks"]) for m in members if m.get("disk_size_bytes")], width)  # version 0.1.0 does not tell
+         m["missing_chunks"]) for m in members if m.get("disk_size_bytes")], width)  # not reported by 0.1.0
     return [*(line for text in prose for line in wrapped(text, width)), *roles, *(["", *disks] if disks[1:] else [])]

@@ -1,4 +1,4 @@
-"""raftmft systemd, and the timer of raftmft drill. The units of raftmft/units/ are fitted to this installation."""
+"""raftmft systemd, and the timer of raftmft drill. Adapts the units in raftmft/units/ to this installation."""
 
 from __future__ import annotations
 
@@ -14,8 +14,7 @@ from pathlib import Path
 
 import click
 
-from raftmft.cli.client import output_option
-from raftmft.cli.output import say
+from raftmft.cli.output import output_option, say
 from raftmft.cli.suggestions import CommandGroup
 from raftmft.cluster.certificates import write_file
 from raftmft.errors import ConfigError
@@ -28,23 +27,27 @@ UNITS, DATA_DIR, USER = Path("/etc/systemd/system"), Path("/var/lib/raftmft"), "
 SERVICE, DRILL, TIMER = "raftmft.service", "raftmft-drill.service", "raftmft-drill.timer"
 COMMAND, COMMAND_SOCKET = "raftmft-command@.service", "raftmft-command.socket"
 HIDDEN = ("/home", "/root", "/run/user", "/tmp", "/var/tmp")
-"""What the service cannot see (ProtectHome=, PrivateTmp=)."""
+"""The directories that the service cannot access (ProtectHome=, PrivateTmp=)."""
 
 
 @click.group(cls=CommandGroup, epilog="Example: raftmft systemd install")
 def systemd() -> None:
-    """Run this host's member as a service."""
+    """Set up this host's node as a systemd service."""
 
 
 @systemd.command(epilog="Example: raftmft systemd install --data-dir /srv/raftmft")
 @click.option("--data-dir", envvar="RAFTMFT_DATA_DIR", default=DATA_DIR, show_default=True,
-              type=click.Path(readable=False, resolve_path=True, path_type=Path), help="The member's data directory.")
-@click.option("--print", "only_print", is_flag=True, help="Show the unit, and change nothing.")
+              type=click.Path(readable=False, resolve_path=True, path_type=Path),
+              help="The member's data directory.  [env: RAFTMFT_DATA_DIR]")
+@click.option("--print", "only_print", is_flag=True, help="Print the service unit without installing anything.")
 @output_option
 def install(data_dir: Path, only_print: bool, output: str) -> None:
-    """Install the units, and make their users and the data directory if they are missing. Nothing is started.
+    """Install the systemd units.
 
-    A unit that was there and differs is kept as raftmft.service.old; make your changes by systemctl edit raftmft.
+    Also creates the system users and the data directory if they are missing. This requires root, and does not start the
+    service.
+
+    An existing unit that differs is saved as raftmft.service.old. To customize the unit, use 'systemctl edit raftmft'.
     """
     settings = load(data_dir) if os.access(data_dir / FILE_NAME, os.R_OK) else Settings("", "")
     unit = _fitted(SERVICE, ExecStart=_command("node", "--data-dir", str(data_dir)),
@@ -58,7 +61,7 @@ def install(data_dir: Path, only_print: bool, output: str) -> None:
     _check_root()
     for path in (data_dir, Path(sys.executable), Path(sys.executable).resolve(), Path(__file__)):
         if any(map(path.is_relative_to, HIDDEN)):
-            raise ConfigError(f"the service may not see {path}: keep program, Python and data out of "
+            raise ConfigError(f"the service cannot access {path}: keep the program, Python and the data out of "
                               f"{', '.join(HIDDEN)} (docs/getting-started/install.md)")
     _make_home(data_dir)
     _make_user(COMMAND_USER, DATA_DIR.with_name(COMMAND_USER))
@@ -72,8 +75,9 @@ def install(data_dir: Path, only_print: bool, output: str) -> None:
 
 
 def schedule_drill(when: str, words: Sequence[str], data_dir: Path | None) -> str:
-    """Has `raftmft drill WORDS` run by the owner of the data directory at these times, or with "off" no more. Gives
-    what to say.
+    """Installs a timer that runs `raftmft drill WORDS` as the owner of the data directory, or removes it for "off".
+
+    Returns the message to print.
     """
     _check_root()
     if when == "off" or data_dir is None:
@@ -84,11 +88,12 @@ def schedule_drill(when: str, words: Sequence[str], data_dir: Path | None) -> st
         return "no drill is scheduled on this host"
     when = " ".join(when.split())
     if subprocess.run(["systemd-analyze", "calendar", "--", when], capture_output=True).returncode:
-        raise ConfigError(f"--schedule {when!r} is no time of systemd.time(7); give monthly, 'Sun 03:00', or off")
+        raise ConfigError(f"--schedule {when!r} is not a calendar expression of systemd.time(7); give monthly, 'Sun "
+                          "03:00', or off")
     _write({TIMER: _fitted(TIMER, OnCalendar=when), DRILL: _fitted(
         DRILL, User=str(data_dir.stat().st_uid), ExecStart=_command("drill", *words, f"--data-dir={data_dir}"))})
     _run("systemctl", "enable", "--now", TIMER)
-    return f"the drill is scheduled ({when}); systemctl list-timers {TIMER} says when it comes next"
+    return f"the drill is scheduled ({when}); systemctl list-timers {TIMER} shows the next run"
 
 
 def _fitted(name: str, **values: str) -> str:
@@ -108,9 +113,9 @@ def _line(*words: str) -> str:
 
 
 def _quoted(word: str) -> str:
-    """One word of a unit (systemd.syntax(7))."""
+    """Quotes one word for a unit file (systemd.syntax(7))."""
     if not word.isprintable():
-        raise ConfigError(f"{word!r} cannot stand in a unit; choose another name")
+        raise ConfigError(f"{word!r} cannot be used in a systemd unit; choose another name")
     if re.fullmatch(r"[\w./=-]+", word):
         return word
     return '"' + word.replace("\\", "\\\\").replace('"', '\\"').replace("%", "%%") + '"'

@@ -1,7 +1,7 @@
-"""Tables for a narrow terminal. No word is broken, nor a number parted from its unit, so that all can be copied.
+"""Lays out tables for narrow terminals. Words, and numbers with their units, stay whole so that they can be copied.
 
-Columns that do not fit side by side go below their row, each behind its name. A word that is longer than the terminal
-has a line of its own, and is left to the terminal.
+Columns that do not fit side by side are printed below their row, each with its name. A word that is longer than the
+terminal gets a line of its own, which the terminal wraps.
 """
 
 from __future__ import annotations
@@ -14,11 +14,11 @@ from raftmft.text.display import one_line
 
 GAP, INDENT = "  ", "    "
 _WORD = re.compile(r"(\(?[0-9.]{1,20} [^ ]{1,8}|[^ ]*) ")
-"""Or a number and its unit."""
+"""A word, or a number with its unit."""
 
 
 def table_lines(columns: Sequence[str], rows: Sequence[Sequence[Any]], width: int | None) -> list[str]:
-    """The heading, then the rows; with no `width` each is one line."""
+    """Returns the heading and the rows as lines. Without a `width`, each row is one line."""
     cells = [list(columns), *(["" if cell is None else one_line(str(cell)) for cell in row] for row in rows)]
     widths = [max(map(_cells, column)) for column in zip(*cells, strict=True)]
     beside = [0]
@@ -42,7 +42,7 @@ def table_lines(columns: Sequence[str], rows: Sequence[Sequence[Any]], width: in
 
 
 def wrapped(text: str, width: int | None) -> list[str]:
-    """Prose in lines."""
+    """Wraps text to `width`, or not at all for None."""
     return [text] if width is None else _filled(_WORD.findall(f"{text} "), " ", width)
 
 

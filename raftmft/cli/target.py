@@ -1,4 +1,4 @@
-"""The cluster that `bench` and `drill` put their load on, and a user there."""
+"""Provides the cluster and the user that `bench` and `drill` run their load against."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ DEV_LIMIT_S = 90.0
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """A cluster and a user there. `pids`: its nodes, if all of them run on this host."""
+    """A cluster and one of its users. `pids` are its node processes, if all of them run on this host."""
 
     client: Client
     user: str
@@ -38,16 +38,16 @@ class Target:
     pids: Sequence[int] = ()
 
     def commands(self, cipher: str | None = None) -> list[list[str]]:
-        """A command line of ssh for each address."""
+        """Returns an ssh command line for each address."""
         return [_ssh(self, address, cipher) for address in self.addresses]
 
 
 @contextmanager
 def found_or_started(client: Client | None, dev_nodes: int | None, purpose: str, user: str | None = None,
                      key: str | None = None) -> Iterator[Target]:
-    """The client's cluster, or one of `dev_nodes` for the block. Without `user` one is made for the block, too."""
+    """Yields the client's cluster, or a temporary one of `dev_nodes`. Without `user`, creates a temporary user."""
     if shutil.which("ssh") is None:
-        raise ConfigError("there is no ssh on this host; install OpenSSH's client")
+        raise ConfigError("ssh was not found on this host; install the OpenSSH client")
     with tempfile.TemporaryDirectory(prefix=f"raftmft-{purpose}-") as name:
         folder = Path(name)
         with _dev(folder, dev_nodes) if dev_nodes else _running(client, folder, purpose, user, key) as target:
@@ -55,7 +55,7 @@ def found_or_started(client: Client | None, dev_nodes: int | None, purpose: str,
 
 
 def write_known_hosts(target: Target) -> None:
-    """Fills its file of host keys."""
+    """Writes the cluster's host keys to the target's known_hosts file."""
     lines = [row["line"] for row in target.client.get("/api/v1/hostkeys")["host_keys"] if row["state"] != PREVIOUS]
     target.known_hosts.write_text("".join(
         f"[{host}]:{port},{host} {line}\n" for host, port in target.addresses for line in lines))
@@ -73,13 +73,13 @@ def _ssh(target: Target, address: tuple[str, int], cipher: str | None) -> list[s
 
 @contextmanager
 def _running(client: Client | None, folder: Path, purpose: str, user: str | None, key: str | None) -> Iterator[Target]:
-    """A cluster that runs already."""
+    """Yields a cluster that is already running."""
     if client is None:
-        raise click.UsageError("which cluster? Give --data-dir or --admin of a running node, or --dev 3.")
+        raise click.UsageError("no cluster specified; give --data-dir or --admin of a running node, or --dev 3.")
     addresses = [(str(member["host"]), int(member["sftp_port"])) for member in client.get("/api/v1/members")["members"]
                  if member["mode"] in SERVING]
     if not addresses:
-        raise RaftmftError("no member takes sessions; see raftmft status")
+        raise RaftmftError("no member accepts sessions; see raftmft status")
     target = Target(client, user or f"{purpose}-{secrets.token_hex(4)}", Path(key or folder / "key").absolute(),
                     folder / "known_hosts", addresses)
     write_known_hosts(target)
@@ -95,13 +95,13 @@ def _running(client: Client | None, folder: Path, purpose: str, user: str | None
     finally:
         try:
             client.call("DELETE", f"/api/v1/users/{target.user}")
-        except RaftmftError as trouble:
-            raise RaftmftError(f"{trouble}; later run raftmft user remove {target.user}") from None
+        except RaftmftError as error:
+            raise RaftmftError(f"{error}; later run raftmft user remove {target.user}") from None
 
 
 @contextmanager
 def _dev(folder: Path, nodes: int) -> Iterator[Target]:
-    """A cluster on this host, for as long as it is needed."""
+    """Runs a local cluster for the duration of the block."""
     about = folder / "cluster" / "cluster.json"
     with open(folder / "dev.log", "wb") as log:
         process = subprocess.Popen(python_command("-m", "raftmft", "dev", "--nodes", str(nodes), "--dir",
@@ -112,7 +112,7 @@ def _dev(folder: Path, nodes: int) -> Iterator[Target]:
             while not about.exists():
                 if process.poll() is not None or time.monotonic() > deadline:
                     said = (folder / "dev.log").read_text(errors="replace").strip().splitlines()
-                    raise RaftmftError(f"the cluster did not start: {said[-1] if said else 'it said nothing'}")
+                    raise RaftmftError(f"the cluster did not start: {said[-1] if said else 'it printed no error'}")
                 time.sleep(0.05)
         table = json.loads(about.read_text())
         yield Target(Client(table["nodes"][0]["data_dir"], None), table["users"][0]["name"],

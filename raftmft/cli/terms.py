@@ -1,4 +1,4 @@
-"""The fields of core/identity/access/fields.py as options of commands, and as lines for people."""
+"""The settings of users, groups and folders as command options and as lines of output."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import click
 from raftmft.cli.output import size_text, terminal_width
 from raftmft.cli.people import Read, Size
 from raftmft.cli.tables import wrapped
-from raftmft.core.identity.access.fields import DEFAULTS, SECTIONS, TERMS, Fields, told
+from raftmft.core.identity.access.fields import DEFAULTS, SECTIONS, Fields, told
 from raftmft.node.resources.common import spelling
 from raftmft.text.display import one_line
 
@@ -27,41 +27,55 @@ class _Limit(Read):
 
     def read(self, text: str) -> Any:
         if not text.strip():
-            raise ValueError("it is empty; write none to lift the limit")
+            raise ValueError("the value is empty; write none to remove the limit")
         return self._read(text.strip())
 
 
 _COUNT = click.IntRange(min=0)
-_OPTIONS: dict[str, tuple[str, str, click.ParamType]] = {
-    "groups": ("--group", "GROUP", click.STRING), "managers": ("--manager", "NAME", click.STRING),
-    "quota_bytes": ("--quota", "SIZE", Size()), "max_files": ("--max-files", "N", _COUNT),
-    "max_directories": ("--max-directories", "N", _COUNT),
-    "max_sessions": ("--max-sessions", "N", _COUNT), "max_upload_bytes": ("--max-upload", "SIZE", Size()),
-    "upload_rate": ("--upload-rate", "SIZE", _Rate()), "download_rate": ("--download-rate", "SIZE", _Rate()),
-    "names": ("--names", "PATTERNS", _Limit(spelling.patterns_of)),
-    "networks": ("--networks", "NETWORKS", _Limit(spelling.networks_of)),
-    "hours": ("--hours", "HOURS", _Limit(spelling.hours_of)),
-    "expires": ("--expires", "TIME", _Limit(spelling.expiry_of)),
-    "note": ("--note", "TEXT", click.STRING),
+_OPTIONS: dict[str, tuple[str, str, click.ParamType, str]] = {
+    "groups": ("--group", "GROUP", click.STRING,
+               "A group that the user belongs to. Repeat it to give the whole list; 'none' for no groups."),
+    "managers": ("--manager", "NAME", click.STRING,
+                 "An administrator, or token:NAME, that manages the group's users. Repeat it to give the whole list; "
+                 "'none' for no managers."),
+    "quota_bytes": ("--quota", "SIZE", Size(), "Maximum total size of stored files, such as 50GiB; 0 for no limit."),
+    "max_files": ("--max-files", "N", _COUNT, "Maximum number of files; 0 for no limit."),
+    "max_directories": ("--max-directories", "N", _COUNT,
+                        "Maximum number of directories and links; 0 to use the option quota.max_directories."),
+    "max_sessions": ("--max-sessions", "N", _COUNT,
+                     "Maximum number of concurrent sessions in the whole cluster; 0 for no limit."),
+    "max_upload_bytes": ("--max-upload", "SIZE", Size(), "Maximum size of an uploaded file; 0 for no limit."),
+    "upload_rate": ("--upload-rate", "SIZE", _Rate(),
+                    "Maximum upload rate per second for all sessions together, such as 20MB; 0 for no limit."),
+    "download_rate": ("--download-rate", "SIZE", _Rate(),
+                      "Maximum download rate per second for all sessions together; 0 for no limit."),
+    "names": ("--names", "PATTERNS", _Limit(spelling.patterns_of),
+              "Allowed file names, such as *.csv,!tmp* (! excludes); 'none' for no limit."),
+    "networks": ("--networks", "NETWORKS", _Limit(spelling.networks_of),
+                 "Networks from which logins are allowed, such as 192.0.2.0/24,!192.0.2.7; 'none' for no limit."),
+    "hours": ("--hours", "HOURS", _Limit(spelling.hours_of),
+              "When sessions are allowed, such as 'Mon-Fri 08:00-18:00 Europe/Berlin'; 'none' for no limit."),
+    "expires": ("--expires", "TIME", _Limit(spelling.expiry_of),
+                "When the account expires, such as 2027-03-01 or 2027-03-01T18:00:00Z; 'none' for never."),
+    "note": ("--note", "TEXT", click.STRING, "A note for other administrators."),
 }
-_HOW = {int: "; 0 for no limit", str: "; none for no limit", list: "; may be repeated, or be none"}
+"""Field -> option, metavar, type and help."""
 
 
 def term_options(kind: str) -> Callable[[Any], Any]:
-    """A decorator: the command gets an argument for each field, by the field's name."""
+    """Returns a decorator that adds an option for each field of `kind`. The command gets them by field name."""
     def decorate(command: Any) -> Any:
-        for field, (option, metavar, reader) in reversed(_OPTIONS.items()):
+        for field, (option, metavar, reader, text) in reversed(_OPTIONS.items()):
             if field in DEFAULTS[kind]:
-                _, default, text, _ = TERMS[field]
-                how = "" if field in ("note", "max_directories") else _HOW[type(default)]
-                command = click.option(option, field, type=reader, metavar=metavar, multiple=default == [],
-                                       help=f"{text[0].upper()}{text[1:]}{how}.")(command)
+                is_list = DEFAULTS[kind][field] == []
+                command = click.option(option, field, type=reader, metavar=metavar, multiple=is_list,
+                                       help=text)(command)
         return command
     return decorate
 
 
 def given(terms: Fields, *, needed: bool = False) -> Fields:
-    """Those that were typed, as the API takes them."""
+    """Returns the options that were given, in the form of the API. With `needed`, at least one is required."""
     body: Fields = {field: [] if value == ("none",) else value for field, value in terms.items()
                     if value not in (None, ())}
     if needed and not body:
@@ -72,26 +86,26 @@ def given(terms: Fields, *, needed: bool = False) -> Fields:
 
 
 def route(kind: str, name: str) -> str:
-    """Of one user, group or folder."""
+    """Returns the API route of one user, group or folder."""
     if not name or "/" in name:
-        raise click.UsageError(f"a {kind}'s name is not empty and has no slash; see raftmft {kind} list.")
+        raise click.UsageError(f"a {kind}'s name must not be empty or contain a slash; see raftmft {kind} list.")
     return f"/api/v1/{SECTIONS[kind]}/{quote(name, safe='')}"
 
 
 def value_text(field: str, value: Any) -> str:
-    """A field's value, with its unit."""
+    """Formats a field's value with its unit."""
     if value and field.endswith(("_bytes", "_rate")):
         return size_text(value) + "/s" * field.endswith("_rate")
     return told(field, value)
 
 
 def label(field: str) -> str:
-    """A field as the options call it."""
+    """Returns the label of a field for output."""
     return field.removesuffix("_bytes").replace("_", " ")
 
 
 def print_terms(fields: Fields, without: tuple[str, ...] = ()) -> None:
-    """A line for each field that says something."""
+    """Prints a line for each field that has a value."""
     for field, value in fields.items():
         if value and field not in without:
             click.echo("\n".join(wrapped(one_line(f"{label(field)}: {value_text(field, value)}"), terminal_width())))

@@ -15,19 +15,23 @@ from raftmft.cli.suggestions import CommandGroup
 
 @click.group(cls=CommandGroup, epilog="Example: raftmft user totp enable acme")
 def totp() -> None:
-    """Ask a user for one-time codes (TOTP) when it logs in, beside its password or key."""
+    """Manage a user's one-time codes (TOTP).
+
+    A one-time code is a second factor, in addition to the password or key.
+    """
 
 
 @totp.command(epilog="Example: raftmft user totp enable acme --seed-file acme.seed")
 @click.argument("name")
 @click.option("--seed-file", type=click.Path(exists=True, dir_okay=False),
-              help="File with the seed in base32, or as otpauth:// URI, as another program made it.")
+              help="Use the existing seed in this file, given in base32 or as an otpauth:// URI.  [default: generate a "
+                   "seed]")
 @node_options
 def enable(client: Client, output: str, name: str, seed_file: str | None) -> None:
-    """From now on, ask for codes of a new seed.
+    """Require one-time codes from a user.
 
-    The seed is printed this once, as the URI that authenticator apps read (out of a QR code), and in base32 alone on
-    the last line, to be typed. An earlier seed is void from then on.
+    The seed for the user NAME is printed only once: as the URI for an authenticator app's QR code, and in base32 alone
+    on the last line. Any earlier seed stops working.
     """
     body: dict[str, Any] = {}
     if seed_file is not None:
@@ -36,7 +40,7 @@ def enable(client: Client, output: str, name: str, seed_file: str | None) -> Non
     if output == "json":
         print_json(value)
         return
-    click.echo(f"user {name} needs one-time codes from now on; this seed is kept nowhere else in the clear", err=True)
+    click.echo(f"user {name} needs one-time codes from now on; this seed cannot be shown again", err=True)
     click.echo(value["uri"])
     click.echo(value["secret"])
 
@@ -45,7 +49,10 @@ def enable(client: Client, output: str, name: str, seed_file: str | None) -> Non
 @click.argument("name")
 @node_options
 def disable(client: Client, output: str, name: str) -> None:
-    """Ask for no codes any more: the password or key is enough again."""
+    """Stop requiring one-time codes from a user.
+
+    The user NAME can then log in with a password or key alone.
+    """
     value = client.call("DELETE", _path(name))
     print_json(value) if output == "json" else click.echo(f"user {name} no longer needs one-time codes")
 

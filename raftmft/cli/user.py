@@ -24,7 +24,10 @@ from raftmft.core.state import Refuse
 
 @click.group(cls=CommandGroup, epilog="Example: raftmft user add acme --key acme.pub --quota 50GiB")
 def user() -> None:
-    """Manage users and their keys. A change holds on every node at once."""
+    """Manage SFTP users and their keys.
+
+    A change takes effect on all nodes immediately.
+    """
 
 
 user.add_command(totp)
@@ -32,25 +35,30 @@ user.add_command(import_users)
 
 
 _must_change = click.option("--must-change-password/--may-keep-password", default=None,
-                            help="Must the next login by password choose another?")
+                            help="Whether the user must choose a new password at the next password login.")
 
 
 @user.command(epilog="Example: echo secret | raftmft user add acme --password-stdin --key acme.pub")
 @click.argument("name")
-@click.option("--password-stdin", is_flag=True, help="Read the password from standard input; a terminal asks for it.")
+@click.option("--password-stdin", is_flag=True,
+              help="Read the password from standard input as one line. On a terminal, you are prompted for it.")
 @click.option(
     "--key",
     "keys",
     multiple=True,
     type=click.Path(exists=True, dir_okay=False),
-    help="File with a public key, or several; may be repeated.",
+    help="File with one or more public keys. Can be repeated.",
 )
-@click.option("--read-only", is_flag=True, help="The user may not change anything.")
+@click.option("--read-only", is_flag=True, help="Allow the user to list and download, but not to change anything.")
 @_must_change
 @term_options(USER)
 @node_options
 def add(client: Client, output: str, name: str, password_stdin: bool, keys: tuple[str, ...], **terms: Any) -> None:
-    """Add a user with a home of its own."""
+    """Add a user with its own home directory.
+
+    NAME is the login name. A user without a password or key is created, but can only log in with a certificate until
+    you add one.
+    """
     body = {"name": name, "keys": [line for file in keys for line in public_keys(file)], **given(terms)}
     if password_stdin:
         body["password"] = new_password()
@@ -95,10 +103,14 @@ def _row(u: dict[str, Any]) -> tuple[Any, ...]:
 @user.command(epilog="Example: raftmft user show acme --effective /inbox/a.csv")
 @click.argument("name")
 @click.argument("path", required=False)
-@click.option("--effective", is_flag=True, help="The rights and limits that hold, groups included; or those at PATH.")
+@click.option("--effective", is_flag=True,
+              help="Show the rights and limits that apply, including those from groups, and where each comes from.")
 @node_options
 def show(client: Client, output: str, name: str, path: str | None, effective: bool) -> None:
-    """Show one user."""
+    """Show a user's settings or effective rights.
+
+    NAME is the user. PATH is a path as the user sees it; if it is given, the effective rights at that path are shown.
+    """
     if effective or path is not None:
         (print_json if output == "json" else _print_effective)(client.get(f"{route(USER, name)}/effective", path=path))
         return
@@ -136,13 +148,16 @@ def _limits_text(key: dict[str, Any]) -> str:
 @user.command("set", epilog="Example: raftmft user set acme --quota 100GiB --max-sessions 8")
 @click.argument("name")
 @click.option("--password-stdin", is_flag=True,
-              help="Read the new password from standard input; a terminal asks for it.")
-@click.option("--read-only/--read-write", default=None, help="May the user change anything?")
+              help="Read the new password from standard input as one line. On a terminal, you are prompted for it.")
+@click.option("--read-only/--read-write", default=None, help="Whether the user is limited to listing and downloading.")
 @_must_change
 @term_options(USER)
 @node_options
 def set_user(client: Client, output: str, name: str, password_stdin: bool, **terms: Any) -> None:
-    """Change a user; what you do not give stays."""
+    """Change the settings of a user.
+
+    NAME is the user. Settings that you omit are kept.
+    """
     body = given(terms)
     if password_stdin:
         body["password"] = new_password()
@@ -156,7 +171,10 @@ def set_user(client: Client, output: str, name: str, password_stdin: bool, **ter
 @node_options
 @previewed
 def disable(client: Client, output: str, preview: Preview, name: str) -> None:
-    """Forbid the user to log in; nothing is removed."""
+    """Disable a user and end its sessions.
+
+    The user NAME cannot log in until it is enabled again. No files are deleted.
+    """
     preview.confirm("user disable", f"Disable user {name}?", name=name)
     _change(client, output, name, {"enabled": False}, "disabled")
 
@@ -165,7 +183,10 @@ def disable(client: Client, output: str, preview: Preview, name: str) -> None:
 @click.argument("name")
 @node_options
 def enable(client: Client, output: str, name: str) -> None:
-    """Let a disabled user log in again."""
+    """Enable a disabled user.
+
+    The user NAME can log in again.
+    """
     _change(client, output, name, {"enabled": True}, "enabled")
 
 
@@ -179,7 +200,10 @@ def _change(client: Client, output: str, name: str, body: dict[str, Any], done: 
 @node_options
 @previewed
 def remove(client: Client, output: str, preview: Preview, name: str) -> None:
-    """Remove a user, its home and all files in it."""
+    """Remove a user, its home and all files in it.
+
+    NAME is the user. The command always asks for confirmation unless --yes is given.
+    """
     preview.confirm("user remove", f"Remove user {name} and all its files?", always_ask=True, name=name)
     with progress("removing"):
         value = client.call("DELETE", f"/api/v1/users/{quote(name, safe='')}", timeout_s=REMOVAL_TIMEOUT_S)
@@ -195,13 +219,15 @@ def key() -> None:
 @click.argument("name")
 @click.argument("file", type=click.Path(exists=True, dir_okay=False))
 @click.option("--from", "source", type=Networks(), metavar="NETWORKS",
-              help="Networks from which the key is accepted, like 192.0.2.0/24,!192.0.2.7.")
+              help="Accept the key only from these networks, such as 192.0.2.0/24,!192.0.2.7.")
 @click.option("--expires", type=Moment(LAST_SECOND), metavar="TIME",
-              help="When the key expires (UTC), like 2027-03-01 (to its end), 2027-03-01T18:00:00Z or 30d.")
+              help="When the key expires (UTC), such as 2027-03-01 (the end of that day), 2027-03-01T18:00:00Z or 30d.")
 @node_options
 def add_key(client: Client, output: str, name: str, file: str, source: str | None, expires: str | None) -> None:
-    """Add the public key in FILE, or all in it that the user has not. Options before a key can say the same, as in
-    authorized_keys: from="...", expiry-time="...".
+    """Add public keys to a user.
+
+    Adds each key in FILE that the user NAME does not have yet. As in authorized_keys, a key can be preceded by the
+    options from="..." and expiry-time="...", which work like --from and --expires.
     """
     path, limits = f"/api/v1/users/{quote(name, safe='')}/keys", {"from": source, "expires": expires}
     lines = public_keys(file)
@@ -213,7 +239,7 @@ def add_key(client: Client, output: str, name: str, file: str, source: str | Non
 
 
 def _not_yet(known: list[dict[str, Any]], lines: list[str]) -> list[str]:
-    """The lines of keys that are not known, once each. All are looked at before any is added."""
+    """Returns the lines of the new keys, without duplicates. Validates all of them before any is added."""
     found = {key["fingerprint"]: "" for key in known}
     for line in lines:
         try:
@@ -221,7 +247,7 @@ def _not_yet(known: list[dict[str, Any]], lines: list[str]) -> list[str]:
         except Refuse as refusal:
             raise click.UsageError(f"{refusal.rejection.text}; no key was added.") from None
         if fingerprint in found:
-            click.echo(f"key {fingerprint} is there already", err=True)
+            click.echo(f"key {fingerprint} already exists", err=True)
         else:
             found[fingerprint] = line
     return [line for line in found.values() if line]
@@ -231,7 +257,11 @@ def _not_yet(known: list[dict[str, Any]], lines: list[str]) -> list[str]:
 @click.argument("name")
 @node_options
 def list_keys(client: Client, output: str, name: str) -> None:
-    """List the user's keys."""
+    """List a user's public keys.
+
+    Shows the type, size, fingerprint, comment and limits of each key of the user NAME. JSON output includes the whole
+    key.
+    """
     keys = client.get(f"/api/v1/users/{quote(name, safe='')}/keys")["keys"]
     if output == "json":
         print_json(keys)
@@ -248,7 +278,10 @@ def list_keys(client: Client, output: str, name: str) -> None:
 @node_options
 @previewed
 def remove_key(client: Client, output: str, preview: Preview, name: str, fingerprint: str) -> None:
-    """Remove the key with this fingerprint."""
+    """Remove a public key from a user.
+
+    NAME is the user, and FINGERPRINT is from 'raftmft user key list'.
+    """
     preview.confirm("user key remove", "Remove the key?", name=name, fingerprint=fingerprint)
     value = client.call(
         "DELETE", f"/api/v1/users/{quote(name, safe='')}/keys?fingerprint={quote(fingerprint, safe='')}"

@@ -19,15 +19,22 @@ PATH = "/api/v1/user-cas"
 
 @click.group("user-ca", cls=CommandGroup, epilog="Example: raftmft user-ca add users_ca.pub")
 def user_ca() -> None:
-    """Let users in by OpenSSH certificates (ssh-keygen -s) that name them, in the whole cluster at once."""
+    """Authenticate users with OpenSSH certificates.
+
+    A user can log in with a certificate (ssh-keygen -s) that is signed by a trusted certificate authority (CA) and
+    lists the user's name as a principal. A change takes effect on all nodes immediately.
+    """
 
 
 @user_ca.command(epilog="Example: raftmft user-ca add users_ca.pub --name staff")
 @click.argument("file", type=click.Path(exists=True, dir_okay=False))
-@click.option("--name", help="What to call it.  [default: the file's name]")
+@click.option("--name", help="A name for the CA.  [default: the name of FILE without its extension]")
 @node_options
 def add(client: Client, output: str, file: str, name: str | None) -> None:
-    """Accept user certificates signed by the authority whose public key is in FILE."""
+    """Trust a certificate authority.
+
+    FILE contains the CA's public key. User certificates that it signed are accepted from now on.
+    """
     body = {"name": name or Path(file).stem, "key": public_key(file)}
     value = client.call("POST", PATH, body)
     print_json(value) if output == "json" else click.echo(f"authority {body['name']} added: {value['fingerprint']}")
@@ -36,7 +43,7 @@ def add(client: Client, output: str, file: str, name: str | None) -> None:
 @user_ca.command("list", epilog="Example: raftmft user-ca list -o json")
 @node_options
 def list_cas(client: Client, output: str) -> None:
-    """List the authorities, and what is revoked of them."""
+    """List the certificate authorities and their revocations."""
     rows = client.get(PATH)["user_cas"]
     if output == "json":
         print_json(rows)
@@ -50,7 +57,10 @@ def list_cas(client: Client, output: str) -> None:
 @node_options
 @previewed
 def remove(client: Client, output: str, preview: Preview, name: str) -> None:
-    """Stop accepting certificates of the authority NAME. Existing sessions continue."""
+    """Stop trusting a certificate authority.
+
+    Certificates signed by the CA NAME are rejected from now on. Existing sessions continue.
+    """
     preview.confirm("user-ca remove", f"Remove authority {name}?", name=name)
     value = client.call("DELETE", f"{PATH}/{quote(name, safe='')}")
     print_json(value) if output == "json" else click.echo(f"authority {name} removed")
@@ -58,14 +68,18 @@ def remove(client: Client, output: str, preview: Preview, name: str) -> None:
 
 @user_ca.command(epilog="Example: raftmft user-ca revoke staff --serial 17")
 @click.argument("name")
-@click.option("--serial", type=click.IntRange(min=1), metavar="N", help="The certificate with this serial number.")
-@click.option("--key-id", metavar="TEXT", help="Certificates with this key id (ssh-keygen -I).")
-@click.option("--key", metavar="FINGERPRINT", help="Certificates of the key with this fingerprint, like SHA256:...")
-@click.option("--lift", is_flag=True, help="Take the revocation back.")
+@click.option("--serial", type=click.IntRange(min=1), metavar="N",
+              help="Revoke the certificate with this serial number.")
+@click.option("--key-id", metavar="TEXT", help="Revoke the certificates with this key ID (ssh-keygen -I).")
+@click.option("--key", metavar="FINGERPRINT", help="Revoke the certificates for the key with this SHA256 fingerprint.")
+@click.option("--lift", is_flag=True, help="Undo the revocation.")
 @node_options
 def revoke(client: Client, output: str, name: str, serial: int | None, key_id: str | None, key: str | None,
            lift: bool) -> None:
-    """Stop accepting some certificates of the authority NAME. Existing sessions continue."""
+    """Revoke user certificates.
+
+    Select certificates of the CA NAME with one of --serial, --key-id and --key. Existing sessions continue.
+    """
     given = {"serial": serial, "key_id": key_id, "key": key}
     body: dict[str, Any] = {field: value for field, value in given.items() if value is not None}
     if len(body) != 1:

@@ -7,14 +7,17 @@ import platform
 import click
 
 from raftmft import __version__
-from raftmft.cli.output import print_json
+from raftmft.cli.output import output_option, print_json
 from raftmft.core import features
 
 
 @click.command(epilog="Example: raftmft version -o json")
-@click.option("-o", "--output", type=click.Choice(["table", "json"]), default="table", show_default=True)
+@output_option
 def version(output: str) -> None:
-    """Show the version of this program, and the feature level that it knows."""
+    """Show the version and the supported feature level.
+
+    A cluster enables a feature level once all its members support it.
+    """
     if output == "json":
         print_json({"version": __version__, "feature_level": features.CURRENT.newest,
                     "python": platform.python_version()})

@@ -21,7 +21,7 @@ MAX_FILE_BYTES = 24 << 20
 MAX_DEPTH = 32
 MAX_GROWTH, LEAST_LIMIT_BYTES = 1000, 1 << 20
 """Aliases may multiply the size of a file by MAX_GROWTH, and may always bring it to LEAST_LIMIT_BYTES."""
-_SYNTAX_HINT = "; indent by blanks, and put quotes around text that begins with * or !"
+_SYNTAX_HINT = "; indent with spaces, and put quotes around text that begins with * or !"
 _TOO_DEEP = f"this is nested more than {MAX_DEPTH} levels deep, counting what its aliases stand for"
 _BYTES_PER_VALUE = 4
 """What JSON adds to a value: quotes or brackets, and a separator."""
@@ -63,15 +63,15 @@ class _Value:
 
 
 def read_document(data: bytes, name: str) -> dict[str, Any]:
-    """Returns what the file says. Raises a usage error with one line."""
+    """Parses the file. Raises a one-line usage error."""
     try:
         if len(data) > MAX_FILE_BYTES:
             raise ValueError(f"it is over {MAX_FILE_BYTES >> 20} MiB; apply it in parts")
-        text = text_of_bytes(data, other="cp1252").replace("\u00a0", " ")  # as it is copied out of a page
+        text = text_of_bytes(data, other="cp1252").replace("\u00a0", " ")  # as copied from a web page
         _measure(text)
         document = yaml.load(text, _Loader)
         if not isinstance(document, dict):
-            raise ValueError("it has no sections like 'users:'; raftmft export shows the form")
+            raise ValueError("it has no sections such as 'users:'; raftmft export shows the format")
         if len(json.dumps(document)) > MAX_FILE_BYTES:
             raise ValueError(f"written out it is over {MAX_FILE_BYTES >> 20} MiB; apply it in parts")
         return document

@@ -1,1 +1,1 @@
-"""`raftmft drill`: the clients that are at work while something fails, and what is made of what they saw."""
+"""`raftmft drill`: the clients that run during a fault, and the evaluation of what they observed."""

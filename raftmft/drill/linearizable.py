@@ -1,7 +1,7 @@
-"""Are these reads and writes of registers linearizable? (Wing and Gong 1993, with Lowe's memory of what was tried.)
+"""Checks register reads and writes for linearizability (Wing and Gong 1993, with Lowe's memoization).
 
-Each operation took effect at one moment between its call and its return; what nobody got an answer to may have taken
-effect at any time after its call, or never. Keys are independent of each other, so each is checked for itself.
+Each operation took effect at one moment between its call and its return. An operation without a response may have taken
+effect at any time after its call, or never. Keys are independent, so each is checked separately.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ class Undecided(AssertionError):
 
 
 def violation(history: Iterable[Operation], initial: int = 0) -> str | None:
-    """None if the history is linearizable, else what cannot be, in lines."""
+    """Returns None if the history is linearizable, and otherwise a multi-line description of the violation."""
     keys: dict[int, list[Operation]] = {}
     for operation in history:
         keys.setdefault(operation.key, []).append(operation)
@@ -50,7 +50,7 @@ def violation(history: Iterable[Operation], initial: int = 0) -> str | None:
 
 def _violation_of_key(history: list[Operation], initial: int) -> str | None:
     read = {op.value for op in history if not op.writes and op.returned != NEVER}
-    # An unanswered read says nothing; an unanswered write whose value nobody saw may be held not to have happened.
+    # An unanswered read says nothing. An unanswered write whose value nobody read can be assumed not to have happened.
     operations = sorted((op for op in history if op.returned != NEVER or (op.writes and op.value in read)),
                         key=lambda op: (op.called, op.returned))
     unheard_of = read - {op.value for op in operations if op.writes} - {initial}
@@ -60,10 +60,10 @@ def _violation_of_key(history: list[Operation], initial: int) -> str | None:
 
 
 def _search(operations: list[Operation], initial: int) -> str | None:
-    """Depth first: a state is (which operations have taken effect, the register's value).
+    """Searches depth-first. A state is the set of operations that have taken effect, and the register's value.
 
-    Two things need no choice. A read of the present value may take effect at once: it changes nothing. And a write
-    whose value nobody reads may take effect just before whichever write comes next, or beside others of its kind.
+    Two cases need no branching. A read of the current value can take effect immediately, because it changes nothing. A
+    write whose value nobody reads can take effect just before the next write, together with other such writes.
     """
     everything = (1 << len(operations)) - 1
     read = {op.value for op in operations if not op.writes}
@@ -101,12 +101,12 @@ def _search(operations: list[Operation], initial: int) -> str | None:
                   if operations[at].writes and operations[at].value in read]
     stuck = [operations[at] for at in _candidates(operations, deepest)]
     past = [op for at, op in enumerate(operations) if deepest >> at & 1][-8:]
-    return "\n".join([*map(str, past), f"then, while the register holds {deepest_value}, none of these fits:",
+    return "\n".join([*map(str, past), f"then, while the register contains {deepest_value}, none of these is possible:",
                       *map(str, stuck)])
 
 
 def _candidates(operations: list[Operation], done: int) -> list[int]:
-    """Those that may be next: called before any other that is left returned."""
+    """Returns the operations that can be next: those called before any other remaining operation returned."""
     found: list[int] = []
     ends = NEVER
     first = ((done + 1) & ~done).bit_length() - 1

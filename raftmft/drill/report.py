@@ -1,4 +1,4 @@
-"""A report of drills as files: JSON, and one page of HTML that needs nothing else."""
+"""Writes the report of a drill as JSON and as a self-contained HTML page."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from raftmft.drill.verdict import KINDS
 
 
 def write(report: dict[str, Any], folder: Path) -> Path:
-    """Gives the page; the JSON lies beside it. Nothing is overwritten."""
+    """Writes both files without overwriting any, and returns the path of the HTML page."""
     templates = jinja2.Environment(loader=jinja2.PackageLoader(__package__, "."), autoescape=True,
                                    undefined=jinja2.StrictUndefined, trim_blocks=True)
     html = templates.get_template("report.html").render(report, kinds=KINDS, traffic=traffic)

@@ -1,8 +1,8 @@
-"""Partners that never try anything twice, and a record of all that they were told.
+"""Clients that never retry, and a record of every response that they got.
 
-Sessions arrive at a steady pace, whatever became of earlier ones, at each member's address in turn. As with a DNS name
-that has all addresses, one that takes no connection is passed over; any later trouble is a failure. A session uploads a
-few new files, overwrites one of a few shared ones, and reads those: they are the registers of linearizable.py.
+Sessions start at a steady rate, regardless of earlier ones, at each member's address in turn. As with a DNS name that
+lists all addresses, an address that refuses the connection is skipped; any later error is a failure. A session uploads
+a few new files, overwrites one of a few shared files, and reads those. They are the registers of linearizable.py.
 """
 
 from __future__ import annotations
@@ -28,14 +28,16 @@ NOBODY_WROTE = -2
 
 
 def content(path: str, size: int) -> bytes:
-    """What is uploaded under this name."""
+    """Returns the content that is uploaded under this name."""
     return hashlib.shake_128(path.encode()).digest(size)
 
 
 @dataclass
 class Record:
-    """`stored`, `doubtful`: path -> size, of new files that were acknowledged and that were not. `acknowledged`: when
-    each upload was. `failures`: what ended a session early, and how often. Times are monotonic.
+    """What the clients observed. Times are monotonic.
+
+    `stored` and `doubtful` map path to size, for new files that were and were not acknowledged. `acknowledged` has the
+    time of each acknowledgment. `failures` counts the errors that ended a session early.
     """
 
     stored: dict[str, int] = field(default_factory=dict)
@@ -48,7 +50,7 @@ class Record:
 
 
 class Traffic:
-    """`commands`: a command line of ssh for each address. `folder` must be new. `rate`: sessions a second."""
+    """`commands` has an ssh command line per address. `folder` must be new. `rate` is in sessions per second."""
 
     def __init__(self, commands: Sequence[Sequence[str]], folder: str, rate: int = USUAL_RATE) -> None:
         self.commands, self._folder, self._rate = commands, folder, rate
@@ -57,7 +59,7 @@ class Traffic:
 
     @asynccontextmanager
     async def flowing(self) -> AsyncIterator[None]:
-        """Sessions arrive during the block; those that are under way at its end are waited for."""
+        """Starts sessions during the block, and waits for those still in progress at its end."""
         async with self._session(0) as session:
             await session.make_folder(self._folder)
             for key in range(REGISTERS):
@@ -72,7 +74,7 @@ class Traffic:
             await asyncio.gather(*self.sessions)
 
     async def damage(self) -> tuple[list[str], list[str]]:
-        """Reads all back. Lost: acknowledged, and not there as it was sent. Torn: not acknowledged, and half there."""
+        """Reads all files back. Returns the lost (acknowledged, but not intact) and torn (partly visible) ones."""
         record, lost, torn = self.record, list[str](), list[str]()
         async with self._session(1) as session:
             for path, size in (record.stored | record.doubtful).items():
@@ -101,8 +103,8 @@ class Traffic:
                     await self._upload(session, f"{self._folder}/{file}", SIZES[file % len(SIZES)])
                 await self._write_register(session, number % REGISTERS, number)
                 await self._read_registers(session)
-        except (SessionLost, Refused, TimeoutError) as trouble:
-            self.record.failures[str(trouble) or "no answer in time"] += 1
+        except (SessionLost, Refused, TimeoutError) as error:
+            self.record.failures[str(error) or "no answer in time"] += 1
 
     async def _upload(self, session: Session, path: str, size: int) -> None:
         record = self.record
@@ -140,8 +142,8 @@ class Traffic:
             try:
                 session = await Session.open(commands[(turn + tried) % len(commands)], lambda *_: None)
                 break
-            except SessionLost as trouble:
-                if not str(trouble).startswith(NO_CONNECTION) or tried == len(commands) - 1:
+            except SessionLost as error:
+                if not str(error).startswith(NO_CONNECTION) or tried == len(commands) - 1:
                     raise
         try:
             yield session

@@ -1,4 +1,4 @@
-"""The kinds of drills, and when one has passed."""
+"""The kinds of drills, and the criteria for passing one."""
 
 from __future__ import annotations
 
@@ -15,27 +15,27 @@ from raftmft.text.display import counted
 
 @dataclass(frozen=True, slots=True)
 class Kind:
-    """`may_cut`: sessions on the member that fails, or through it, may end with it."""
+    """A kind of drill. With `may_cut`, sessions on or through the failing member are allowed to end."""
 
     what: str
     may_cut: bool
 
 
 KINDS = {
-    "kill-leader": Kind("The leader's processes end at once, without a word, and start again later.", True),
-    "kill-node": Kind("A follower's processes end at once, without a word, and start again later.", True),
-    "pause": Kind("A member stands still with its connections open, and goes on later.", True),
-    "disk-full": Kind("A member behaves as if its disk were full. The disk is not really filled.", False),
-    "rolling-restart": Kind("Each member in turn stops as at SIGTERM, and starts again.", False),
-    "restore-backup": Kind("A backup is restored into a scratch cluster, where the drill's user logs in and finds name "
-                           "and size of each earlier upload. The content of files is in no backup.", False),
+    "kill-leader": Kind("The leader's processes are killed without warning, and restarted later.", True),
+    "kill-node": Kind("A follower's processes are killed without warning, and restarted later.", True),
+    "pause": Kind("A member is frozen with its connections open, and resumed later.", True),
+    "disk-full": Kind("A member behaves as if its disk were full. The disk is not actually filled.", False),
+    "rolling-restart": Kind("Each member in turn is stopped gracefully, as by SIGTERM, and restarted.", False),
+    "restore-backup": Kind("A backup is restored into a scratch cluster, where the drill's user logs in and checks the "
+                           "name and size of each earlier upload. Backups contain no file content.", False),
     "partition": Kind("A member is cut off from the others, but not from clients, for a while.", True),
 }
 
 
-def judge(kind: str, record: Record, lost: Sequence[str], torn: Sequence[str], troubles: Sequence[str],
+def judge(kind: str, record: Record, lost: Sequence[str], torn: Sequence[str], errors: Sequence[str],
           max_gap_s: float) -> dict[str, Any]:
-    """The figures of one drill, and the `reasons` why it has not passed. `troubles`: what else went wrong."""
+    """Returns the figures of one drill, and the `reasons` why it failed. `errors` are other errors that occurred."""
     times = sorted(at for at in record.acknowledged if at < record.ended)
     gap_s = max(later - at for at, later in pairwise([record.began, *times, record.ended]))
     try:
@@ -43,9 +43,9 @@ def judge(kind: str, record: Record, lost: Sequence[str], torn: Sequence[str], t
     except Undecided as undecided:
         disorder = f"linearizability could not be decided: {undecided}"
     failed, seconds = record.failures.total(), Counter(int(at - record.began) for at in times)
-    reasons = [*troubles, *(reason for holds, reason in (
+    reasons = [*errors, *(reason for holds, reason in (
         (lost, f"{counted(len(lost), 'acknowledged file')} lost"),
-        (torn, f"{counted(len(torn), 'file')} visible in part"),
+        (torn, f"{counted(len(torn), 'file')} partially visible"),
         (disorder, str(disorder)),
         (failed and not KINDS[kind].may_cut, f"{counted(failed, 'transfer')} failed"),
         (gap_s > max_gap_s or not times, f"no upload was acknowledged for {gap_s:.1f} s")) if holds)]

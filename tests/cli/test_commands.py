@@ -1,4 +1,4 @@
-"""Every command as a whole: help with an example, -o where something is printed, one line for what is wrong."""
+"""What all commands have in common: complete help with an example, -o, and one-line errors."""
 
 from __future__ import annotations
 
@@ -58,8 +58,10 @@ def test_help_says_what_it_does_and_gives_an_example(words: tuple[str, ...]) -> 
     assert command.epilog and command.epilog.startswith("Example: "), words
     assert " ".join(("raftmft", *words)) in command.epilog, "the example is of this command"
     for param in command.params:
-        if isinstance(param, click.Option) and param.name not in ("output", "help"):
-            assert param.help or re.search(r"--\w+", " ".join(param.opts)), param.opts
+        if isinstance(param, click.Option):
+            assert param.help, param.opts
+        elif not isinstance(param.type, click.Choice):  # the usage line lists the choices
+            assert param.human_readable_name.strip("[].") in command.help, "the description explains each argument"
     text = command.get_help(click.Context(command, info_name="raftmft"))
     assert "Usage:" in text and "Example:" in text
 
@@ -192,7 +194,7 @@ def test_wrong_types_and_values_get_one_line_and_exit_code_2(called: Called) -> 
     for words in calls:
         done = called(*words)
         assert done.returncode == 2, (words, done)
-        assert "which node" not in one_line(done), words
+        assert "no node specified" not in one_line(done), words
 
 
 def test_a_command_for_a_node_says_which_it_needs(called: Called) -> None:
@@ -239,6 +241,13 @@ def test_help_lists_each_command_once_under_its_heading(called: Called) -> None:
     listed = {heading: re.findall(r"^  (\S+)", rows, re.MULTILINE) for heading, rows in sections.items()}
     assert listed == {heading: list(commands) for heading, commands in HEADINGS.items()}
     assert sum(map(len, listed.values())) == len(COMMANDS)
+
+
+def test_summaries_are_the_first_line_of_the_help_and_are_not_cut_off(called: Called) -> None:
+    for name, (_, _, summary) in COMMANDS.items():
+        assert summary == str(ALL[name,].help).splitlines()[0]
+    for words in ALL.keys() - LEAVES.keys():
+        assert not re.findall(r"(?m)^  [a-z].*\.\.\.$", called(*words, "--help").stdout), words
 
 
 @pytest.mark.parametrize("words", [("--help",), ("help",), ("users",)], ids=ids)

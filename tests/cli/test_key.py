@@ -90,7 +90,7 @@ def test_what_is_wrong_gets_one_line_and_no_file(member: DataDir, passphrase: Pa
     assert "No such file" in refused(run("export", "--data-dir", member.path, "--passphrase-file", passphrase, "--out",
                                          tmp_path / "no" / "export"))
     KeyRing.load(member.cluster_key).rotated(FIRST, name_of(K2))
-    assert "no key at this moment" in refused(run("export", "--data-dir", member.path, "--passphrase-file", passphrase,
+    assert "contains no key" in refused(run("export", "--data-dir", member.path, "--passphrase-file", passphrase,
                                                   "--out", out))
     assert not out.exists()
 
@@ -101,12 +101,13 @@ def test_verify_tells_an_export_that_is_out_of_date_or_of_another_cluster(
     out = tmp_path / "export"
     assert run("export", "--data-dir", member.path, "--passphrase-file", passphrase, "--out", out).returncode == 0
     other = make_member(tmp_path / "other")
-    assert "is of the cluster" in refused(run("verify", out, "--passphrase-file", passphrase, "--against", other.path))
+    assert "belongs to the cluster" in refused(run("verify", out, "--passphrase-file", passphrase,
+                                                   "--against", other.path))
     ring = KeyRing.load(member.cluster_key)
     ring.offer(name_of(K2), FIRST, K2)
     ring.rotated(FIRST, name_of(K2))
     line = refused(run("verify", out, "--passphrase-file", passphrase, "--against", member.path))
-    assert "the key was changed after" in line
+    assert "the key was rotated after" in line
     wrong = write_passphrase(tmp_path / "wrong", "wrong horse battery\n")
     assert "does not open with this passphrase" in refused(run("verify", out, "--passphrase-file", wrong))
     assert "is no key export" in refused(run("verify", member.path / "seed.json", "--passphrase-file", passphrase))

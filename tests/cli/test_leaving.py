@@ -76,11 +76,11 @@ def test_a_dead_member_is_waited_for_only_while_it_may_be_starting(clock: Simple
 
 def test_what_nobody_has_is_not_waited_for(clock: SimpleNamespace) -> None:
     stuck = one("n1", "stuck", 2)
-    with pytest.raises(RaftmftError, match="2 chunks are on no member that answers .*use --force, which loses nothing"):
+    with pytest.raises(RaftmftError, match="2 chunks are on no reachable member .*use --force, which loses nothing"):
         wait(answer(stuck))
-    with pytest.raises(RaftmftError, match="and n4 is dead: start it again, or use --force, which gives up"):
+    with pytest.raises(RaftmftError, match="and n4 is dead: start it again, or use --force, which loses content"):
         wait(answer(stuck, state="dead"))
-    with pytest.raises(RaftmftError, match="at least 3 chunks are on no member that answers"):
+    with pytest.raises(RaftmftError, match="at least 3 chunks are on no reachable member"):
         wait(answer(stuck, one("n2", "stuck", 3), state="dead"))
     with pytest.raises(RaftmftError, match="after 60 s still waiting for n1, n2"):
         wait(answer(stuck, one("n2", chunks=7)), timeout_s=60)
@@ -89,7 +89,7 @@ def test_what_nobody_has_is_not_waited_for(clock: SimpleNamespace) -> None:
 def test_ctrl_c_says_whether_the_removal_goes_on(clock: SimpleNamespace, capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(click.Abort):
         wait(answer(one("n1", chunks=5)), KeyboardInterrupt())
-    assert "n4 is still a member, and what it holds goes on being copied" in capsys.readouterr().err
+    assert "n4 is still a member, and its content is still being copied" in capsys.readouterr().err
 
 
 def test_a_node_of_the_first_release_tells_names(clock: SimpleNamespace, capsys: pytest.CaptureFixture[str]) -> None:
@@ -102,4 +102,4 @@ def test_many_members_fit_a_line() -> None:
 
 
 def test_who_has_yet_to_look_says_nothing() -> None:
-    assert leaving.summary([one("n1"), one("n2", chunks=0)]) == "looking for what is to be copied"
+    assert leaving.summary([one("n1"), one("n2", chunks=0)]) == "determining what to copy"

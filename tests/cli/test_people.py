@@ -110,7 +110,7 @@ def test_an_authorized_keys_file_gives_all_its_keys(run: Run, tmp_path: Path) ->
     _, [(_, _, body)], _ = run("user", "add", "ann", "--key", str(tmp_path / "keys"))
     assert body["keys"] == [KEY, f"no-pty {other}", KEY]
     code, sent, line = run("user", "key", "add", "ann", str(tmp_path / "keys"), "--from", "10.0.0.0/8")
-    assert code == 0 and "is there already" in line
+    assert code == 0 and "already exists" in line
     assert sent[1:] == [("POST", "/api/v1/users/ann/keys", {"key": key, "from": "10.0.0.0/8"})
                         for key in (KEY, f"no-pty {other}")]
     (tmp_path / "keys").write_text(f'{KEY}\ncommand="/bin/ls" {other}\n')
@@ -139,7 +139,7 @@ def test_no_password(run: Run, monkeypatch: pytest.MonkeyPatch, data: bytes, sai
 def test_a_blank_at_an_end_of_a_password_is_told(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "stdin", TextIOWrapper(BytesIO(b"secret \n")))
     _, [(_, _, body)], line = run("user", "set", "ann", "--password-stdin")
-    assert body == {"password": "secret "} and "ends with a blank" in line
+    assert body == {"password": "secret "} and "ends with a space" in line
 
 
 def test_a_terminal_asks_twice_and_shows_nothing() -> None:
@@ -151,7 +151,7 @@ def test_a_terminal_asks_twice_and_shows_nothing() -> None:
                                    start_new_session=True, preexec_fn=lambda: fcntl.ioctl(0, termios.TIOCSCTTY, 0))
         os.close(theirs)
         shown = ""
-        for wait_for, answer in (("Password: ", "se cret\n"), ("again: ", f"{second}\n"), (said, "")):
+        for wait_for, answer in (("Password: ", "se cret\n"), ("Repeat password: ", f"{second}\n"), (said, "")):
             while wait_for not in shown:
                 assert select.select([screen], [], [], 120)[0], shown
                 shown += os.read(screen, 4096).decode()

@@ -1,1 +1,1 @@
-"""`raftmft user import`: a reader for each kind of file fills `Findings`, which become one document for `apply`."""
+"""`raftmft user import`: a reader for each file format fills `Findings`, which become one document for `apply`."""

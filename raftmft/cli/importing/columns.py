@@ -1,4 +1,4 @@
-"""The columns of a table of users: what people call them, and how their cells are read."""
+"""The columns of a CSV file of users: their accepted titles, and how their cells are parsed."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ _SPELLINGS = {
     "number": "id, uid, no, nr, number, index",
 }
 NAMING = ("user", "name", "user_id")
-"""The first of these that a table has names its users; the others are notes."""
+"""The first of these columns that a table has contains the login names. The others become notes."""
 REPEATABLE = ("keys", "groups", "note", "number")
 LEAST_BARE_BYTES = 1 << 20
 """A smaller size without a unit was most likely meant in MB or GB."""
@@ -63,7 +63,7 @@ _UNIT = re.compile(r"(.*?)[\s_(\[-]*(?:in[ _])?([kmgt]i?b|bytes)(?:/s)?[)\]]?", 
 _WHOLE = re.compile(r"(0|[1-9][0-9]*([., '\u2019][0-9]{3})*)([.,]0{1,2})?")
 _EXAMPLES = {
     **dict.fromkeys(_FLAGS, "yes or no"), **dict.fromkeys(_SIZES, "a size with its unit, like 500 MB or 50 GiB"),
-    "max_files": "a whole number", "max_sessions": "a whole number", "groups": "names with commas between",
+    "max_files": "a whole number", "max_sessions": "a whole number", "groups": "comma-separated names",
     "expires": "a date like 2027-03-01", "names": "patterns like *.csv,!*.exe",
     "networks": "networks like 192.0.2.0/24,!192.0.2.7", "hours": "times like Mon-Fri 08:00-18:00 Europe/Berlin"}
 
@@ -77,7 +77,7 @@ _FIELDS = {_letters(spelling): field for field, spellings in _SPELLINGS.items() 
 
 @dataclass(frozen=True, slots=True)
 class Column:
-    """`field` is "" if the title is not known. `unit` is the one in the title, for numbers that have none."""
+    """A column. `field` is "" for an unknown title. `unit` comes from the title, for numbers without one."""
 
     title: str
     field: str
@@ -85,7 +85,7 @@ class Column:
 
 
 def column_of(title: str) -> Column:
-    """What a cell of the header means, whatever its case, accents and punctuation."""
+    """Returns the column for a header cell, ignoring case, accents and punctuation."""
     title = " ".join(title.split())[:100]
     letters = _letters(title)
     if letters in _FIELDS or title == "#":
@@ -99,8 +99,10 @@ def column_of(title: str) -> Column:
 
 
 def value_of(column: Column, cell: str, now: datetime) -> Any:
-    """The flag, limit or groups in a cell. Its ValueError quotes only a number or date that has two readings: what
-    cannot be read at all may be a password in the wrong column.
+    """Returns the flag, limit or groups in a cell. Raises ValueError.
+
+    The error quotes only an ambiguous number or date, because an unreadable value may be a password in the wrong
+    column.
     """
     try:
         return _value(column, " ".join(cell.split()), now)

@@ -15,26 +15,33 @@ _FILE = click.Path(exists=True, dir_okay=False)
 
 @click.command("import", epilog="Example: raftmft user import old-server/etc/passwd --dry-run")
 @click.argument("file", type=click.Path(dir_okay=False, allow_dash=True))
-@click.option("--dry-run", is_flag=True, help="Say what would be done, and change nothing.")
+@click.option("--dry-run", is_flag=True, help="Show what would be imported, without changing anything.")
 @click.option("--ignore", multiple=True, metavar="WHAT",
-              help="Do without this column, or this restriction that cannot be carried over; may be repeated.")
-@click.option("--no-passwords", is_flag=True, help="Leave out all passwords and hashes.")
-@click.option("--encoding", metavar="NAME", help="Of FILE, if it is neither Unicode nor Windows-1252, like cp1250.")
+              help="Ignore this CSV column, or this restriction that cannot be carried over. Can be repeated.")
+@click.option("--no-passwords", is_flag=True, help="Do not import passwords or password hashes.")
+@click.option("--encoding", metavar="NAME",
+              help="The encoding of FILE, such as cp1250. Not needed for Unicode or Windows-1252.")
 @click.option("--root", type=click.Path(exists=True, file_okay=False),
-              help="For passwd: the copy of the old server's /. Usually the folder that etc is in.")
-@click.option("--shadow", type=_FILE, help="For passwd: the shadow file, if it is not beside it.")
-@click.option("--group-file", type=_FILE, help="For passwd: the group file, if it is not beside it.")
+              help="For a passwd file: the directory with the copy of the old server's file system.  [default: the "
+                   "parent of etc, or the directory of FILE]")
+@click.option("--shadow", type=_FILE, help="For a passwd file: the shadow file.  [default: next to FILE]")
+@click.option("--group-file", type=_FILE, help="For a passwd file: the group file.  [default: next to FILE]")
 @click.option("--authorized-keys", multiple=True, metavar="PATTERN",
-              help="For passwd: the old server's AuthorizedKeysFile, like /etc/ssh/keys/%u; may be repeated.")
+              help="For a passwd file: the old server's AuthorizedKeysFile, such as /etc/ssh/keys/%u. Can be repeated. "
+                   " [default: .ssh/authorized_keys and .ssh/authorized_keys2]")
 @click.option("--min-uid", type=click.IntRange(min=1), metavar="N",
-              help="For passwd: users and groups with a lower number are the system's; 1000 unless given.")
+              help="For a passwd file: skip users and groups with a lower ID as system accounts.  [default: 1000]")
 @node_options
 def import_users(client: Client, output: str, file: str, dry_run: bool, ignore: tuple[str, ...], no_passwords: bool,
                  encoding: str | None, root: str | None, shadow: str | None, group_file: str | None,
                  authorized_keys: tuple[str, ...], min_uid: int | None) -> None:
-    """Add the users of an old server or a table.
+    """Import users from OpenSSH, SFTPGo or a CSV file.
 
-    FILE is a passwd file, a dump of SFTPGo or a CSV. All are added or none, and who is there already is left alone.
+    FILE is a passwd file, an SFTPGo dump or a CSV file; the format is detected from its content. Either all users are
+    added or none. Existing users are not changed, and files are not copied.
+
+    A user with a restriction that cannot be carried over is imported as disabled, with a remark that explains why. Run
+    with --dry-run first to read the remarks.
     """
     # Imported late, since every `raftmft user` command loads this module.
     from raftmft.cli.importing.findings import Findings
@@ -56,4 +63,4 @@ def import_users(client: Client, output: str, file: str, dry_run: bool, ignore: 
     added, disabled = len(done["added"]), len(done["disabled"])
     click.echo(f"{counted(added, 'user')} {'would be added' if dry_run else 'added'}"
                + (f", {disabled} of them disabled" if disabled else "")
-               + (f"; {len(found.users) - added} there already" if added < len(found.users) else ""))
+               + (f"; {len(found.users) - added} already present" if added < len(found.users) else ""))

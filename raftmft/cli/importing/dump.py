@@ -54,11 +54,11 @@ def parse(file: str, text: str) -> Fields:
         if isinstance(value, list) or "username" in value:
             value = {"users": value if isinstance(value, list) else [value]}
         if not isinstance(value.get("users"), list):
-            raise ValueError("there is no list of users as in a dump of SFTPGo; raftmft's own files go to "
-                             "raftmft apply")
+            raise ValueError("there is no list of users as in an SFTPGo dump; for raftmft's own files, use raftmft "
+                             "apply")
         return shaped(value, schema.DUMP)
     except json.JSONDecodeError as error:
-        raise ConfigError(f"{file}, line {error.lineno}, column {error.colno}: this is no JSON ({error.msg}); give the "
+        raise ConfigError(f"{file}, line {error.lineno}, column {error.colno}: invalid JSON ({error.msg}); give the "
                           "dump as SFTPGo wrote it") from None
     except RecursionError:
         raise ConfigError(f"{file} is nested too deeply; give the dump as SFTPGo wrote it") from None

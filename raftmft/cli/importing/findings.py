@@ -35,7 +35,7 @@ Fields = dict[str, Any]
 
 @dataclass(slots=True)
 class Account:
-    """A user to be. `where`: file and line. `password` is a plain one that is still to be hashed."""
+    """A user to import. `where` is the file and line. `password` is in plain text and still has to be hashed."""
 
     name: str
     where: str
@@ -46,24 +46,24 @@ class Account:
     ignored: frozenset[str] = frozenset()
 
     def remark(self, text: str, where: str = "") -> None:
-        """Says something about this user."""
+        """Adds a remark about this user."""
         self.remarks.append(one_line(f"{where or self.where}: {self.name}: {text}"))
 
     def hold(self, what: str, text: str, where: str = "") -> None:
         """Disables the user for a restriction that cannot be carried over, unless `what` is to be ignored."""
         if what.casefold() not in self.ignored:
             self.fields["enabled"] = False
-            self.remark(f"comes disabled: {text}; --ignore {what} does without", where)
+            self.remark(f"imported as disabled: {text}; use --ignore {what} to import without this restriction", where)
 
     def take_hash(self, stored: str, where: str = "") -> None:
-        """The old server's hash, if it can be used."""
+        """Imports the old server's password hash, if it is usable."""
         if problem := hashes.problem_of(stored):
-            self.remark(f"comes without a password: {problem}", where)
+            self.remark(f"imported without a password: {problem}", where)
         else:
             self.fields["password_hash"] = stored
 
     def take_key(self, line: str, where: str = "") -> None:
-        """A line of the old server's authorized_keys, if it can be used. A key never comes without its options."""
+        """Imports a line of authorized_keys, if it is usable. A key is never imported without its options."""
         options, key = split_options(line)
         try:
             key, fingerprint = parse_key(" ".join(key.split()))
@@ -72,19 +72,21 @@ class Account:
             return
         try:
             parse_limits(options)
-        except Refuse:  # its text may quote a forced command, with whatever that was given
-            self.remark(f"the key {fingerprint} is left out for its options", where)
-            self.hold("key-options", "of a key's options only from (without host names), expiry-time, restrict and its "
-                                     'parts, and command="internal-sftp" are carried over', where)
+        except Refuse:  # its text may quote a forced command, including secret arguments
+            self.remark(f"the key {fingerprint} is left out because of its options", where)
+            self.hold("key-options", "the only key options that can be carried over are from (without host names), "
+                      'expiry-time, restrict and its parts, and command="internal-sftp"', where)
             return
         if split_options(self.keys.setdefault(fingerprint, f"{options} {key}".strip()))[0] != options:
-            self.remark(f"the key {fingerprint} is there twice; the options of the first count", where)
+            self.remark(f"the key {fingerprint} appears twice; the options of the first entry apply", where)
 
 
 @dataclass(slots=True)
 class Findings:
-    """All that a file gave. `ignored`: the columns and restrictions that the operator does without, in lower case.
-    `owners`: folder -> the users whose private files it stands for. `is_table`: the file is a CSV.
+    """Everything that was read from a file.
+
+    `ignored` has the columns and restrictions given with --ignore, in lower case. `owners` maps a folder to the users
+    whose private files it contains. `is_table` is true for a CSV file.
     """
 
     now: datetime
@@ -99,7 +101,7 @@ class Findings:
 
     @contextmanager
     def at(self, where: str) -> Iterator[None]:
-        """A ValueError in the block is a mistake at that place. Reading goes on, so that all are told at once."""
+        """Records a ValueError in the block as a mistake at `where`. Reading continues, so that all are reported."""
         try:
             yield
         except ValueError as error:
@@ -107,7 +109,7 @@ class Findings:
 
     @contextmanager
     def user(self, name: str, where: str) -> Iterator[Account]:
-        """A new account to fill in the block, after which its fields have their one form. Raises ValueError."""
+        """Yields a new account to fill in, and normalizes its fields afterward. Raises ValueError."""
         name = new_name("user", name)
         if name in self.users:
             raise ValueError(f"the user {name} is also at {self.users[name].where}; keep one of them")
@@ -121,22 +123,22 @@ class Findings:
             account.remark("has neither a password nor a key")
 
     def check(self) -> None:
-        """ConfigError with a line for each mistake, if there is one."""
+        """Raises ConfigError with one line per mistake, if there are any."""
         if self.mistakes:
             shown, more = self.mistakes[:MAX_MISTAKES_SHOWN], len(self.mistakes) - MAX_MISTAKES_SHOWN
             raise ConfigError("\n".join([*shown, f"and {counted(more, 'more mistake')}"] if more > 0 else shown))
 
     def document(self) -> dict[str, dict[str, Fields]]:
-        """As `apply` takes it."""
+        """Returns the findings as a document for `apply`."""
         return {"users": {name: account.fields for name, account in self.users.items()}, "groups": self.groups,
                 "folders": self.folders}
 
 
 def note_of(*parts: str) -> str:
-    """One short line of those that are not empty."""
+    """Joins the non-empty parts into one short line."""
     return clipped(composed(", ".join(" ".join(part.split()) for part in parts if part.strip())), MAX_NOTE_CHARS)
 
 
 def expiry_of(time_s: float) -> str:
-    """The field `expires`. It is never the time 0, which stands for no expiry."""
+    """Returns the value for `expires`. It is never time 0, which means no expiry."""
     return datetime.fromtimestamp(min(max(int(time_s), DAY_S), LAST_TIME_S), UTC).isoformat()

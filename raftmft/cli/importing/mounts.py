@@ -87,7 +87,7 @@ class Mounts:
         else:
             account.fields.update({ours: max(fields[theirs], 0) for theirs, ours in _QUOTAS.items()})
         if place is None and fields["filesystem"]["provider"]:
-            account.remark("the home was on another storage; here it is in the cluster, and shared with nobody")
+            account.remark("the home was on external storage; here it is stored in the cluster and is not shared")
         areas, account.fields["grants"] = {}, []
         for path in sorted({*rights, *mounts}):
             at = closest(path, mounts)
@@ -104,8 +104,8 @@ class Mounts:
             if quotas != {0}:
                 self._found.folders[name][field] = min(quotas - {0})
             if len(quotas) > 1:
-                self._found.remarks.append(f"the users of the folder {name} had different quotas; the least is its "
-                                           f"{field}")
+                self._found.remarks.append(f"the users of the folder {name} had different quotas; the smallest is used "
+                                           f"as its {field}")
         places = {place for place in (*self._homes, *self._names) if place is not None}
         for outer in sorted({parent for place in places for parent in place.parents} & places):
             self._found.remarks.append(f"other homes or folders were inside {clipped(str(outer))}; here they are "
@@ -130,7 +130,8 @@ class Mounts:
             return {}
         self._use(account, name, mount)
         if any(mount[key] == IN_USERS_QUOTA and user.fields[key] > 0 for key in _QUOTAS):
-            account.hold("joint-quota", f"the folder {name} counted in the user's quota, and here each has its own")
+            account.hold("joint-quota", f"the folder {name} counted toward the user's quota, but here each folder has "
+                         "its own quota")
         unknown = schema.unknown_fields(mount, schema.MOUNT)
         if folder is not mount:
             unknown |= schema.unknown_fields(folder, schema.FOLDER)
@@ -172,7 +173,7 @@ class Mounts:
         """Creates a folder that the dump does not name. `source` is the folder and values that it stands for."""
         name = new_name("folder", text)
         if name in self._found.folders and self._made.get(name) != source:
-            raise ValueError(f"it needs a folder {name}, and another has that name; rename that one in the dump")
+            raise ValueError(f"it needs a folder {name}, but another folder has that name; rename that one in the dump")
         self._made[name] = source
         self._found.folders.setdefault(name, {})
         return name
@@ -242,7 +243,8 @@ def _rights(account: Account, permissions: dict[str, list[str]]) -> dict[str, st
         given = _KNOWN if "*" in given else given.union(*(_NEEDS[word] for word in given & {"rename", "delete"}))
         rights[path] = ",".join(right for right, needs in _NEEDS.items() if needs <= given) or _NONE
         if halves := [right for right, needs in _NEEDS.items() if needs & given and not needs <= given]:
-            account.remark(f"had only a part of {' and '.join(halves)} at {clipped(path)}, and comes without")
+            account.remark(f"had only some of the permissions for {' and '.join(halves)} at {clipped(path)}, so these "
+                           "rights are not granted")
     return rights
 
 

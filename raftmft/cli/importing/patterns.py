@@ -23,7 +23,7 @@ _NOT_ON_EXISTING_FILES = frozenset({"list", "write", "overwrite", "mkdir"})
 """Rights that reach no existing file with a refused name."""
 _CLASS = re.compile(r"\[(\^?)((?:[0-9]-[0-9]|[a-z]-[a-z]|[0-9a-z_])+)\]")
 _INEXPRESSIBLE = re.compile(r"[,;/\s\\\[]|^!|\.$|^$")
-"""Signs that mean something else in `names`. We also match names without their final dots."""
+"""Characters that have a different meaning in `names`, which also matches names without their final dots."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,7 +82,8 @@ def _check_existing_files(account: Account, area: Area, name_filter: NameFilter)
         return
     reaches_files = area.rights - _NOT_ON_EXISTING_FILES or (name_filter.hides and "list" in area.rights)
     if reaches_files and area.is_shared:
-        account.hold("file_patterns", "patterns also kept it from seeing, reading or changing files in a shared folder")
+        account.hold("file_patterns", "the patterns also prevented seeing, reading or changing files in a shared "
+                     "folder")
     elif reaches_files or "mkdir" in area.rights:
         account.remark("its patterns limit only the names that it gives to files, not directories or existing files")
 

@@ -1,4 +1,4 @@
-"""Tells the kind of a file by its content, and has it read."""
+"""Detects the format of a file from its content, and calls the matching reader."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from raftmft.text.encodings import text_of_bytes
 
 _JSON = re.compile(r'\s*(\{|\[\s*[\[{\]]|/[/*].*\s*\{)')
 _FENCE = re.compile(r"^```[a-z]*$", re.MULTILINE)
-"""Around what was copied from a wiki or a chat."""
+"""A code fence around text that was copied from a wiki or a chat."""
 _PACKED = (b"PK\x03\x04", b"\xd0\xcf\x11\xe0", b"\x1f\x8b")
 
 
@@ -27,10 +27,10 @@ def read(found: Findings, file: str, tree: Tree = Tree(), *, encoding: str | Non
     if not _JSON.match(text) and looks_like("passwd", text):
         read_unix(found, file, text, tree, with_passwords=with_passwords)
     elif looks_like("shadow", text):
-        raise ConfigError(f"{file} is a shadow file; give the passwd file, and this one by --shadow")
+        raise ConfigError(f"{file} is a shadow file; give the passwd file, and pass this one with --shadow")
     elif tree != Tree():
-        raise click.UsageError(f"{file} is no passwd file; only that takes --root, --shadow, --group-file, "
-                               "--authorized-keys and --min-uid.")
+        raise click.UsageError(f"{file} is not a passwd file; --root, --shadow, --group-file, --authorized-keys and "
+                               "--min-uid apply only to passwd files.")
     else:
         (read_sftpgo if _JSON.match(text) else read_sheet)(found, file, text, with_passwords=with_passwords)
     found.check()
@@ -49,17 +49,19 @@ def _text(found: Findings, file: str, encoding: str | None) -> str:
     try:
         text = text_of_bytes(data.decode(encoding).encode() if encoding else data)
     except LookupError:
-        raise click.UsageError("--encoding is not known; write for example cp1250, cp850 or mac-roman.") from None
+        raise click.UsageError("--encoding is not a known encoding; use a name such as cp1250, cp850 or "
+                               "mac-roman.") from None
     except ValueError as error:
         if encoding:
-            raise ConfigError(f"{file} is no text in {encoding}; give another --encoding") from None
-        # With UTF-8 in some lines and not in others, either reading would spoil names and passwords.
+            raise ConfigError(f"{file} is not valid {encoding} text; give another --encoding") from None
+        # If only some lines are UTF-8, either encoding would corrupt names and passwords.
         if b"\0" in data or any(not line.isascii() and "\ufffd" not in line.decode(errors="replace")
                                 for line in data.splitlines()):
             raise ConfigError(f"{file}: {error}") from None
         text = text_of_bytes(data.decode("cp1252", "replace").encode())
-        found.remarks.append(f"{file} is not UTF-8, and is read as Windows-1252; --encoding names another")
+        found.remarks.append(f"{file} is not UTF-8 and is read as Windows-1252; use --encoding to choose another "
+                             "encoding")
     if "\0" in text:
         line = text.partition("\0")[0].count("\n") + 1
-        raise ConfigError(f"{file}, line {line}: there are zero bytes, so this is no text; copy the file again")
+        raise ConfigError(f"{file}, line {line}: the file contains zero bytes, so it is not text; copy the file again")
     return _FENCE.sub("", text.lstrip("\ufeff"))

@@ -96,7 +96,7 @@ DUMP = {
                 # These lists only enable further algorithms.
                 "sftpd": _harmless("host_key_algos public_key_algos moduli kex_algorithms ciphers macs")},
 }
-_KINDS = {str: "a text", int: "a whole number", bool: "true or false", list: "a list", dict: "an object"}
+_KINDS = {str: "a string", int: "a whole number", bool: "true or false", list: "a list", dict: "an object"}
 
 
 def shaped(value: Any, shape: Any, name: str = "") -> Any:

@@ -1,4 +1,4 @@
-"""Findings go to the cluster in one request, so that all of them arrive or none."""
+"""Sends the findings to the cluster in one request, so that either all are applied or none."""
 
 from __future__ import annotations
 
@@ -17,13 +17,15 @@ from raftmft.errors import ConfigError
 from raftmft.node.services.logins import DUMMY_HASH, hash_password
 
 MAX_HASHING = 8
-"""Threads, with 19 MiB each."""
+"""The maximum number of hashing threads, each of which uses 19 MiB."""
 APPLY_TIMEOUT_S = 120.0
 
 
 def send(client: Client, found: Findings, *, dry_run: bool) -> dict[str, Any]:
-    """Adds what the cluster has not. Gives `changes` and `skipped` of apply, the names of the users that are `added`
-    and of the `disabled` among them, and the `remarks`. ConfigError if a password breaks the cluster's rules.
+    """Adds whatever the cluster does not have yet. Raises ConfigError if a password violates the cluster's rules.
+
+    Returns `changes` and `skipped` from apply, the names of the `added` users and of the `disabled` ones among them,
+    and the `remarks`.
     """
     known = _names(client, "users")
     new = [account for account in found.users.values() if account.name not in known]
@@ -58,12 +60,12 @@ def _mind_namesakes(client: Client, found: Findings, new: list[Account], known: 
     report_similar(found, "group", found.groups, groups)
     report_similar(found, "folder", found.folders, folders)
     for name in sorted(groups & {name for account in new for name in account.fields.get("groups", ())}):
-        found.remarks.append(f"the group {name} is there already; its new members get what it grants")
+        found.remarks.append(f"the group {name} already exists; its new members get its grants")
     for account in new:
         granted = {grant["folder"] for grant in account.fields.get("grants", ()) if grant["rights"] != "none"}
         for name in sorted(folders & granted):
-            account.hold("existing-folder", f"it gets the folder {name}, which is there already with files and a quota "
-                                            "that may be others'")
+            account.hold("existing-folder", f"it would get access to the existing folder {name}, whose files and quota "
+                         "may belong to others")
     for name, owners in found.owners.items():
         if owners <= known:
             del found.folders[name]
@@ -89,7 +91,7 @@ def _check_passwords(client: Client, found: Findings, accounts: list[Account]) -
 
 
 def _hashes(passwords: list[str]) -> list[str]:
-    """On Ctrl-C those that have not begun are dropped."""
+    """Hashes the passwords in parallel. Ctrl-C cancels those that have not started."""
     pool, stored = ThreadPoolExecutor(min(MAX_HASHING, len(os.sched_getaffinity(0)))), list[str]()
     try:
         with progress("hashing passwords") as tell:

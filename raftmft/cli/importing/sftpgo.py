@@ -69,8 +69,8 @@ def read_sftpgo(found: Findings, file: str, text: str, *, with_passwords: bool =
         found.remarks.append(f"{file}: its {', '.join(left)} are not imported")
     if any("upload" in words and "*" not in words and not {"create_symlinks", "copy"} <= set(words)
            for user in users.values() for words in user.permissions.values()):
-        found.remarks.append("create_symlinks and copy are no rights of their own here: links and copies obey the "
-                             "rights to read and write")
+        found.remarks.append("create_symlinks and copy are not separate rights here: links and copies follow the read "
+                             "and write rights")
 
 
 def _named(found: Findings, kind: str, things: Iterator[tuple[str, Fields]], shape: Fields) -> dict[str, Fields]:
@@ -80,7 +80,7 @@ def _named(found: Findings, kind: str, things: Iterator[tuple[str, Fields]], sha
             thing = schema.shaped(given, shape)
             name = new_name(kind, thing["name"])
             if named.setdefault(thing["name"], thing) != thing:
-                raise ValueError(f"the {kind} {name} is there twice; keep one of them")
+                raise ValueError(f"the {kind} {name} appears twice; keep one of them")
     return named
 
 
@@ -95,7 +95,7 @@ def _account(account: Account, user: Fields) -> None:
         account.fields["expires"] = expiry_of(user["expiration_date"] // 1000)
     if user["status"] != 1 or "SSH" in filters["denied_protocols"] or filters["is_anonymous"]:
         account.fields["enabled"] = False
-        account.remark(f"{'was disabled' if user['status'] != 1 else 'could not use SSH'}, and comes disabled")
+        account.remark(f"{'was disabled' if user['status'] != 1 else 'could not use SSH'}, and is imported as disabled")
     if filters["start_directory"] not in ("", "/"):
         account.remark(f"sessions begin in /, not in {clipped(filters['start_directory'])}")
     for key, known in _KNOWN_VALUES.items():
@@ -114,9 +114,9 @@ def _credentials(account: Account, user: Fields, with_passwords: bool) -> None:
         account.hold("denied_login_methods", "neither a password nor a key alone was enough to log in")
         by_password = by_key = True
     if "SSH" in filters["two_factor_protocols"] + filters["2fa_protocols"] + totp["protocols"] * totp["enabled"]:
-        account.hold("totp", "it had one-time codes, which raftmft user totp enable sets up anew")
+        account.hold("totp", "it had one-time codes, which must be set up again with raftmft user totp enable")
     if (password and not by_password) or (user["public_keys"] and not by_key):
-        account.remark(f"comes without its {'password' if by_key else 'keys'}, since that way to log in was denied")
+        account.remark(f"imported without its {'password' if by_key else 'keys'}, because that login method was denied")
     if by_key:
         for line in chain.from_iterable(text.splitlines() for text in user["public_keys"]):
             if line.strip():
@@ -127,7 +127,8 @@ def _credentials(account: Account, user: Fields, with_passwords: bool) -> None:
         elif password:
             account.password = password
         elif user["has_password"]:
-            account.remark("comes without a password: the file has no hash, as one made by dumpdata would")
+            account.remark("imported without a password: the file has no hash; export it with dumpdata to include "
+                           "hashes")
 
 
 def _ageing(account: Account, user: Fields, now_s: float) -> None:
@@ -169,7 +170,7 @@ def _hours(account: Account, periods: list[Fields]) -> None:
         hour, minute = divmod(int(end[:2]) * 60 + int(end[3:]) + 1, 60)
         spans.append(f"{_DAYS[period['day_of_week']]} {start}-{hour:02}:{minute:02}")
     if spans:
-        account.remark("its hours are taken as UTC")
+        account.remark("its login hours are interpreted as UTC")
     _limit(account, "access_time", "hours", spans)
 
 

@@ -1,5 +1,6 @@
-"""A table of users as spreadsheets save it. The header is the row, and the delimiter the sign, that give most known
-titles; what stands above is a title.
+"""Reads a CSV file of users as spreadsheets save it.
+
+The header row and the delimiter are those that yield the most known column titles. Lines above the header are ignored.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ MAX_HEADER_CHARS = 1 << 16
 DELIMITERS = ",;\t|"
 _NOTHING = ("", "-", "\u2013", "\u2014", "n/a", "null", "\\n")
 _SPOILED = re.compile(r"NaN|nan|#(NAME\?|N/A|NV|[A-Z/0]{3,6}!)|[0-9]([.,][0-9]+)?E\+[0-9]+|[#*\u2022]{4,}")
-"""What a spreadsheet makes of a text that it takes for a formula or a long number, and what hides a password."""
+"""Text that a spreadsheet has mangled as a formula or a long number, or a masked password."""
 _NO_PASSWORD = ("none", "no", "yes", "na", "n.a.", "?", "--", "tbd", "todo", "key", "ssh key", "key only", "keins")
 _LIKE_A_HASH = re.compile(r"[!*]*\$[0-9a-z-]{1,24}\$\S{20,}|\{[A-Z0-9-]{3,16}\}\S{20,}")
 _FOOTER = re.compile(r"(grand |sub)?totals?|summe?|sum|gesamt|\W+|\S+\s.*", re.IGNORECASE)
@@ -49,7 +50,7 @@ def read_sheet(found: Findings, file: str, text: str, *, with_passwords: bool = 
 
 
 def _header(file: str, lines: list[str]) -> tuple[int, str]:
-    """The index of its line, and its delimiter."""
+    """Returns the line index of the header, and its delimiter."""
     best, most = None, 0
     for first in range(min(len(lines), MAX_TITLE_LINES + 1)):
         text = "".join(lines[first : first + MAX_TITLE_LINES])[:MAX_HEADER_CHARS]
@@ -60,14 +61,14 @@ def _header(file: str, lines: list[str]) -> tuple[int, str]:
             if known > most and known >= min(2, len(fields)) and set(fields) & set(NAMING):
                 best, most = (first, delimiter), known
     if best is None:
-        raise ConfigError(f"{file} is neither a passwd file nor a dump of SFTPGo, and has no header of a table; begin "
-                          "it with a line like user,password,key")
+        raise ConfigError(f"{file} is not a passwd file or an SFTPGo dump, and has no CSV header; begin it with a line "
+                          "such as user,password,key")
     return best
 
 
 def _rows(file: str, lines: list[str], first: int, delimiter: str) -> Iterator[tuple[str, list[str]]]:
-    """Those that are not empty, and where each begins."""
-    # A blank behind a delimiter may be a part of a password, unless the header has such blanks too.
+    """Yields the non-empty rows, each with the place where it begins."""
+    # A space after a delimiter may be part of a password, unless the header has such spaces too.
     is_padded = f"{delimiter} " in lines[first] or f" {delimiter}" in lines[first]
     reader = csv.reader((re.sub(r'(?<=") +$', "", line) for line in lines[first:]), delimiter=delimiter, strict=True,
                         skipinitialspace=is_padded)
@@ -85,7 +86,7 @@ def _rows(file: str, lines: list[str], first: int, delimiter: str) -> Iterator[t
 
 
 def _columns(titles: list[str], ignored: frozenset[str], with_passwords: bool) -> list[Column]:
-    """With one column "user". One that is not to be read is a "number"."""
+    """Returns the columns, of which exactly one is "user". A column to be skipped gets the field "number"."""
     columns = [column_of(title) for title in titles]
     columns = [replace(column, field="number") if column.title.casefold() in ignored or (
         "password" in column.field and not with_passwords) else column for column in columns]
@@ -95,11 +96,11 @@ def _columns(titles: list[str], ignored: frozenset[str], with_passwords: bool) -
     fields = ["enabled" if column.field == "disabled" else column.field for column in columns]
     for at, field in enumerate(fields):
         if field and field not in REPEATABLE and field in fields[:at]:
-            raise ValueError(f"the columns '{columns[fields.index(field)].title}' and '{columns[at].title}' say the "
-                             "same; remove one")
+            raise ValueError(f"the columns '{columns[fields.index(field)].title}' and '{columns[at].title}' have the "
+                             "same meaning; remove one")
     naming = [field for field in NAMING if field in fields]
     if not naming or naming == ["name", "user_id"]:
-        raise ValueError("which column has the names to log in with? Call it 'user'")
+        raise ValueError("it is unclear which column contains the login names; give it the title 'user'")
     return [replace(column, field="user" if column.field == naming[0] else "note") if column.field in NAMING
             else column for column in columns]
 
@@ -126,15 +127,15 @@ def _row(found: Findings, where: str, columns: list[Column], cells: list[str]) -
         if account.password and "password_hash" in account.fields:
             raise ValueError("there is a password and a hash; keep one of them")
         if missing := [column.title for column in columns[len(cells):] if column.title]:
-            account.remark(f"the line ends before the column '{missing[0]}'; the rest counts as empty")
+            account.remark(f"the line ends before the column '{missing[0]}'; the remaining cells are treated as empty")
 
 
 def _cell(account: Account, column: Column, cell: str, now: datetime) -> None:
     field, fields, text = column.field, account.fields, cell.strip()
     if text.casefold() in _NOTHING or field in ("", "user", "number"):
-        if field == "enabled":  # where people tick those who are active, the others are not
+        if field == "enabled":  # if active users are ticked, the others are inactive
             fields["enabled"] = False
-            account.remark(f"comes disabled: the column '{column.title}' is empty")
+            account.remark(f"imported as disabled: the column '{column.title}' is empty")
     elif field == "password_hash" or (field == "password" and (hashes.is_hash(text) or _LIKE_A_HASH.fullmatch(text))):
         if problem := hashes.problem_of(text):
             raise ValueError(problem)
@@ -152,7 +153,7 @@ def _cell(account: Account, column: Column, cell: str, now: datetime) -> None:
         elif field == "disabled":
             if value:
                 fields["enabled"] = False
-        elif field != "enabled" or not value:  # a yes must not undo a hold
+        elif field != "enabled" or not value:  # "yes" must not enable a user that a restriction has disabled
             fields[field] = value
 
 
@@ -160,10 +161,11 @@ def _plain(password: str) -> str:
     if _SPOILED.fullmatch(password):
         raise ValueError("the spreadsheet has replaced the password; format the column as text, and type it again")
     if password.casefold() in _NO_PASSWORD:
-        raise ValueError("this looks like a remark, which anybody could log in with; empty the cell for no password")
+        raise ValueError("this looks like a remark, but would become the password; leave the cell empty for no "
+                         "password")
     if password != password.strip() or re.search("[\x00-\x1f\x7f\ufffd]", password):
-        raise ValueError("the password has a blank at an end, or a character that nobody can type; remove that, or set "
-                         "this password by raftmft user set")
+        raise ValueError("the password begins or ends with a space, or has a character that cannot be typed; remove "
+                         "it, or set this password with raftmft user set")
     return password
 
 

@@ -1,4 +1,4 @@
-"""The accounts of an OpenSSH server: passwd(5), shadow(5), group(5) and authorized_keys, in a copy of its tree."""
+"""Reads the accounts of an OpenSSH server from a copy of its passwd, shadow, group and authorized_keys files."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ from raftmft.text.display import clipped, counted
 
 FIRST_UID = 1000
 SYSTEM_IDS = range(60_578, 65_536)
-"""Of systemd's passing users, and of nobody."""
+"""The IDs of systemd's dynamic users, and of nobody."""
 NFS_NOBODY = 4_294_967_294
 NO_AGEING_DAYS = 10_000
-"""From here on chage(1) says that a password never expires."""
+"""From this value on, chage(1) reports that a password never expires."""
 KEY_FILES = (".ssh/authorized_keys", ".ssh/authorized_keys2")
 _ID = "[0-9]{1,10}"
 _FORMS = {
@@ -32,12 +32,12 @@ _FORMS = {
 _LOCK = re.compile(r"!+|\*LK\*|\*LOCKED\*")
 
 Record = tuple[str, list[str]]
-"""Where a line is, and its fields."""
+"""The location of a line, and its fields."""
 
 
 @dataclass(frozen=True, slots=True)
 class Tree:
-    """Where the other files are, if not at their usual places, and which accounts are people's."""
+    """The locations of the other files, if they are not the usual ones, and the lowest ID of a regular account."""
 
     root: str | None = None
     shadow: str | None = None
@@ -61,7 +61,8 @@ def read_unix(found: Findings, file: str, text: str, tree: Tree, *, with_passwor
     found.check()
     people = {name: record for name, record in accounts.items() if not _is_system(record, tree.min_uid)}
     if shadows is None and any(fields[1] == "x" for _, fields in people.values()):
-        raise ConfigError(f"there is no shadow beside {file}, and only that says who is locked; give --shadow FILE")
+        raise ConfigError(f"there is no shadow file next to {file}, so locked accounts cannot be detected; give "
+                          "--shadow FILE")
     memberships = _memberships(people, groups or {}, tree.min_uid)
     for name, (where, (_, password, uid, _, comment, home, _)) in people.items():
         with found.at(where), found.user(name, where) as account:
@@ -82,11 +83,11 @@ def read_unix(found: Findings, file: str, text: str, tree: Tree, *, with_passwor
         found.remarks.append(f"{counted(len(system), 'system account')} left out (see --min-uid): "
                              f"{clipped(', '.join(system), 1000)}")
     if not groups:
-        found.remarks.append(f"no groups were found beside {file}; see --group-file")
+        found.remarks.append(f"no groups were found next to {file}; see --group-file")
     if not any(account.keys for account in found.users.values()):
         found.remarks.append(f"no keys were found below {root}; see --root and --authorized-keys")
-    found.remarks.append("sshd_config, PAM, disk quotas and the rights of files are not read: set anew what they "
-                         "forbade, and give --no-passwords if only keys were let in")
+    found.remarks.append("sshd_config, PAM, disk quotas and file permissions are not read: recreate their "
+                         "restrictions, and give --no-passwords if the old server accepted only keys")
 
 
 def _lines(file: str, text: str) -> list[tuple[str, str]]:
@@ -101,16 +102,17 @@ def _records(found: Findings, kind: str, file: str, text: str) -> dict[str, Reco
         with found.at(where):
             fields = line.split(":")
             if line[0] in "+-":
-                found.remarks.append(f"{where}: a line for NIS is left out; getent {kind} prints what it stands for")
+                found.remarks.append(f"{where}: a line for NIS is left out; getent {kind} prints the entries that it "
+                                     "refers to")
             elif not pattern.fullmatch(line) or fields[0].startswith(">"):
-                raise ValueError(f"this is no line of a {kind} file ({form}); mend or remove it")
+                raise ValueError(f"this is not a valid line of a {kind} file ({form}); fix or remove it")
             elif records.setdefault(fields[0], (where, fields))[1] != fields:
                 raise ValueError(f"this name is also at {records[fields[0]][0]}; keep one of them")
     return records
 
 
 def _other(found: Findings, kind: str, given: str | None, beside: Path, root: Path) -> dict[str, Record] | None:
-    """The shadow or group file: the given one, the one beside passwd, or the tree's."""
+    """Reads the shadow or group file: the given one, the one next to passwd, or the one in the root's etc."""
     usual = (str(path) for path in (beside / kind, root / "etc" / kind) if os.path.isfile(path))
     if (file := given or next(usual, None)) is None:
         return None
@@ -123,7 +125,7 @@ def _is_system(record: Record, first_id: int) -> bool:
 
 
 def _memberships(people: dict[str, Record], groups: dict[str, Record], first_id: int) -> dict[str, list[str]]:
-    """User -> groups, without the system's, and without the one that useradd makes for each user alone."""
+    """Returns each user's groups, without system groups and the private group that useradd creates."""
     by_gid: dict[int, set[str]] = {}
     for name, (_, fields) in people.items():
         by_gid.setdefault(int(fields[3]), set()).add(name)
@@ -138,20 +140,20 @@ def _memberships(people: dict[str, Record], groups: dict[str, Record], first_id:
 
 
 def _key_file(pattern: str, name: str, uid: str, home: str) -> str:
-    """The path on the old server, by the rules of sshd's AuthorizedKeysFile."""
+    """Returns the path on the old server, following the rules of sshd's AuthorizedKeysFile."""
     tokens = {"%%": "%", "%h": home or "/", "%u": name, "%U": uid}
     try:
         return os.path.join(home, re.sub("%.?", lambda match: tokens[match[0]], pattern))
     except KeyError:
-        raise ConfigError("--authorized-keys knows %u (name), %U (uid), %h (home) and %%; write for example "
+        raise ConfigError("--authorized-keys supports only %u (name), %U (uid), %h (home) and %%, as in "
                           "/etc/ssh/keys/%u") from None
 
 
 def _keys(account: Account, root: Path, old_path: str) -> None:
     path = root / old_path.lstrip("/")
-    # Users of the old server made these files: a link there must not bring in a file of this host, nor a pipe hang us.
+    # The old server's users created these files: a link must not expose a file of this host, nor a pipe block us.
     if not Path(os.path.realpath(path)).is_relative_to(root.resolve()):
-        account.remark(f"{path} is left out: it leads out of {root}; copy the file itself there")
+        account.remark(f"{path} is left out: it links outside {root}; copy the file itself there")
         return
     try:
         is_file = stat.S_ISREG(path.stat().st_mode)
@@ -160,7 +162,7 @@ def _keys(account: Account, root: Path, old_path: str) -> None:
     except OSError as error:
         raise ValueError(f"{path} cannot be read: {error.strerror}; make the copy readable") from None
     if not is_file:
-        account.remark(f"{path} is left out: it is no file")
+        account.remark(f"{path} is left out: it is not a regular file")
         return
     for where, line in _lines(str(path), read_text(str(path), other="cp1252")):
         account.take_key(line.replace("\u00a0", " "), where)
@@ -169,17 +171,17 @@ def _keys(account: Account, root: Path, old_path: str) -> None:
 def _password(account: Account, text: str, where: str, is_wanted: bool) -> None:
     lock = _LOCK.match(text)
     stored = text[lock.end():] if lock else text
-    if text in ("!", "!!") and account.keys:  # as useradd leaves it; sshd with PAM lets the keys in
+    if text in ("!", "!!") and account.keys:  # as useradd leaves it; sshd with PAM accepts the keys
         account.remark(f"has no password ({text}), and logs in by key", where)
     elif lock or (stored.startswith("*") and "$" in stored):
         account.fields["enabled"] = False
-        account.remark("was locked, and comes disabled", where)
+        account.remark("was locked, and is imported as disabled", where)
     if is_wanted and stored and not stored.startswith("*"):
         account.take_hash(stored, where)
 
 
 def _days(account: Account, shadow: Record, today: int) -> None:
-    """Expiry and ageing, as pam_unix reads them."""
+    """Imports account expiry and password aging, as pam_unix interprets them."""
     where, fields = shadow
     changed, _, most, _, inactive, expires = (int(text or -1) for text in fields[2:8])
     ages = changed >= 0 and 0 <= most < NO_AGEING_DAYS
@@ -187,7 +189,7 @@ def _days(account: Account, shadow: Record, today: int) -> None:
         account.fields["expires"] = expiry_of(expires * DAY_S)
     if ages and changed > 0 and inactive >= 0 and today >= changed + most + inactive:
         account.fields["enabled"] = False
-        account.remark("was locked for a password that had expired, and comes disabled", where)
+        account.remark("was locked because its password had expired, and is imported as disabled", where)
     is_due = changed == 0 or (ages and today >= changed + most)
     has_password = "password_hash" in account.fields
     account.fields["must_change_password"] = is_due and has_password

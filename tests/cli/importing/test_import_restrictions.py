@@ -177,7 +177,7 @@ def test_placeholders_in_a_location_separate_exactly_those_with_different_values
     found = found_in(dump(tmp_path, member("a", "x"), member("b", "x"), member("c", "y"), groups=groups,
                           folders=[{"name": "pool", "mapped_path": "/srv/%custom1%"}]))
     assert [mounts(found, name) for name in "abc"] == [{f"/{one}": (f"pool-{one}", "/", "all")} for one in "xxy"]
-    assert "another has that name" in mistake_in(dump(
+    assert "another folder has that name" in mistake_in(dump(
         tmp_path, member("b-c", "a"), member("c", "a-b"), groups=groups,
         folders=[{"name": "pool", "mapped_path": "/srv/%custom1%/%username%"}]))
 

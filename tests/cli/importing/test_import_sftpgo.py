@@ -52,7 +52,7 @@ def test_permissions_reach_into_folders_and_half_a_right_is_none(tmp_path: Path)
     assert grants(found) == {"/ home-acme /": rights_of("list"), "/ home-acme /pool2": rights_of("write,rename"),
                              "/pool pool /": rights_of("list"), "/pool pool /secret": rights_of("none")}
     assert found.folders == {"home-acme": {"quota_bytes": 9}, "pool": {"note": "", "max_files": 4}}
-    assert "only a part of delete" in said(found)
+    assert "only some of the permissions for delete" in said(found)
 
 
 def test_what_was_shared_is_shared_and_nothing_else(tmp_path: Path) -> None:
@@ -62,7 +62,8 @@ def test_what_was_shared_is_shared_and_nothing_else(tmp_path: Path) -> None:
     assert [set(grants(found, name)) for name in "abc"] == [
         {"/ home-a /", "/own own-a /"}, {"/ home-a /", "/own own-b /"}, {"/ pool /"}]
     assert found.users["d"].fields == {}
-    assert "another has that name" in mistake_in(dump(tmp_path, user(permissions={}), folders=[{"name": "home-acme"}]))
+    taken = dump(tmp_path, user(permissions={}), folders=[{"name": "home-acme"}])
+    assert "another folder has that name" in mistake_in(taken)
 
 
 def test_groups_count_by_their_type(tmp_path: Path) -> None:

@@ -60,8 +60,8 @@ def test_a_doubtful_cell_is_named_and_not_guessed(tmp_path: Path, title: str, ce
     (f"user,password,note\na,x,{SECRET},", "line 2: it has more cells"),
     (f'user,password\na,"{SECRET}\nb,x', "line 2: a cell that begins"),
     ("user\na\na", "line 3: the user a is also at"), ("user,sessions\na,1\nTotal,1", "line 3: this does not look"),
-    ("user,active,locked\na,1,1", "say the same"), (f"user,{SECRET}\nacme,x", "has no header"),
-    ("user\n", "no user"), ("", "has no header"), (b"PK\x03\x04", "save it as CSV"),
+    ("user,active,locked\na,1,1", "have the same meaning"), (f"user,{SECRET}\nacme,x", "has no CSV header"),
+    ("user\n", "no user"), ("", "has no CSV header"), (b"PK\x03\x04", "save it as CSV"),
     ("user\nä\n".encode() + b"\xf6", "line 3 is no UTF-8"), ("user\n" + "a/b\n" * 25, "and 5 more mistakes")],
     ids=lambda value: str(value)[:5])
 def test_mistakes(tmp_path: Path, content: str | bytes, words: str) -> None:

@@ -48,7 +48,8 @@ def test_locked_and_expired_accounts_stay_so(tmp_path: Path, shadow: str, wanted
 
 def test_a_password_that_ages_disables(tmp_path: Path) -> None:
     found = found_in(server(tmp_path, f"{HASH}:{TODAY}::90::::"))
-    assert found.users["acme"].fields["enabled"] is False and "shadow, line 2: acme: comes disabled" in said(found)
+    assert found.users["acme"].fields["enabled"] is False
+    assert "shadow, line 2: acme: imported as disabled" in said(found)
 
 
 @pytest.mark.parametrize("options", [f'command="backup {SECRET}"', f"command={SECRET}", 'from="*.example.com"',
@@ -68,7 +69,7 @@ def test_neither_a_link_out_of_the_copy_nor_a_pipe_is_read(tmp_path: Path) -> No
     keys.symlink_to(write(tmp_path / "outside", KEY))
     os.mkfifo(f"{keys}2")
     found = found_in(passwd)
-    assert not found.users["acme"].keys and "leads out of" in said(found) and "is no file" in said(found)
+    assert not found.users["acme"].keys and "links outside" in said(found) and "not a regular file" in said(found)
 
 
 def test_options_say_where_the_other_files_are(tmp_path: Path) -> None:
@@ -81,7 +82,7 @@ def test_options_say_where_the_other_files_are(tmp_path: Path) -> None:
 
 def test_nobody_comes_without_a_whole_line_of_shadow(tmp_path: Path) -> None:
     passwd = server(tmp_path, f"{HASH}:20000:0")
-    assert "shadow, line 2: this is no line" in mistake_in(passwd)
+    assert "shadow, line 2: this is not a valid line" in mistake_in(passwd)
     assert "give the passwd file" in mistake_in(tmp_path / "etc/shadow")
     shadow = write(tmp_path / "etc/shadow", "")
     assert "passwd, line 3: acme has no line in shadow" in mistake_in(passwd)
