@@ -1,1 +1,1 @@
-"""The node's side of the control panel: signing in, live news, downloads. What browsers run is in raftmft/web."""
+"""The server side of the control panel: sign-in, live status and downloads. The browser code is in raftmft/web."""

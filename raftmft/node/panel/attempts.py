@@ -1,4 +1,4 @@
-"""How often strangers may try to sign in at this node, and the record of those who fail."""
+"""Limits the rate of failed sign-ins from each address on this node, and records failures in the audit log."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ MAX_ADDRESSES = 16_384
 
 
 class Attempts:
-    """`record(user, address, reason)` puts a refusal into the audit log."""
+    """Counts failed sign-ins. `record(user, address, reason)` writes a refusal to the audit log."""
 
     def __init__(self, record: Callable[[str, str, str], None]) -> None:
         self._record = record
@@ -29,16 +29,19 @@ class Attempts:
 
     @contextmanager
     def one(self, call: Call, name: str = "") -> Iterator[str]:
-        """Gives the caller's address. The attempt counts as a failure from the start, so that many at once gain
-        nothing, and is forgiven if it ends well, or for trouble of the cluster's. Rejected if there were too many.
+        """Wraps one sign-in attempt and yields the caller's address. Raises Rejected if there were too many attempts.
+
+        The attempt counts as a failure from the start, so that concurrent attempts gain nothing. It is forgiven if it
+        succeeds or fails because of a cluster error. The message of any Rejected that it raises goes into the audit
+        log.
         """
         host, port = call.request.client or ("127.0.0.1", 0)
         ip, address, now = ipaddress.ip_address(host), address_text(host, port), trio.current_time()
-        key = (getattr(ip, "ipv4_mapped", None) or ip).packed[:8]  # a /64 is one address
+        key = (getattr(ip, "ipv4_mapped", None) or ip).packed[:8]  # an IPv6 /64 counts as one address
         clean_at = max(now, self._clean_at.get(key, now)) + FORGIVEN_EVERY_S
         if clean_at > now + MAX_FAILURES * FORGIVEN_EVERY_S or self._at_once >= MAX_AT_ONCE:
             self._record(actor_of(""), address, "too many attempts")
-            raise Rejected(TOO_OFTEN, "too many attempts to sign in; wait a minute")
+            raise Rejected(TOO_OFTEN, "too many sign-in attempts; try again in a minute")
         self._clean_at[key] = clean_at
         if len(self._clean_at) > MAX_ADDRESSES:
             del self._clean_at[next(iter(self._clean_at))]

@@ -1,4 +1,4 @@
-"""Derives an administrator's name and role from the claims of an OpenID Connect provider. Pure."""
+"""Derives an administrator's name and role from the claims of an OpenID Connect provider. Performs no I/O."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ GROUP_OVERAGE = "group_overage"
 
 
 def name_in(claims: Mapping[str, Any]) -> str:
-    """Returns the name for this person's account, should it be new."""
+    """Returns the name to use if a new account is created for this person."""
     names = (composed(str(claims.get(key) or "")) for key in NAME_CLAIMS)
     return next((name for name in names if user_name_problem(name) is None), "")
 
@@ -38,7 +38,7 @@ def values_in(claims: Mapping[str, Any], provider: Provider) -> list[Any] | None
 def role_in(claims: Mapping[str, Any], provider: Provider) -> str | None:
     """Returns the highest role that the claims grant, or None."""
     if provider.claim == "email" and claims.get("email_verified") is not True:
-        return None  # anybody may type any address
+        return None  # an unverified address could be anyone's
     values = values_in(claims, provider) or []
     return max((role for value, role in provider.grants.items() if value in values), key=ROLES.index, default=None)
 

@@ -1,6 +1,6 @@
-"""Files that a browser saves, put together of the API's pages as the commands do it, a page at a time.
+"""Streams file downloads to the browser. Each is assembled from paginated API responses, as the commands do it.
 
-Trouble on the way cuts the connection, and the browser says that the download failed.
+An error during a download closes the connection, so the browser reports the download as failed.
 """
 
 from __future__ import annotations
@@ -23,20 +23,20 @@ PAGE = 1000
 
 
 class Downloads:
-    """`api`: the operations of the admin API."""
+    """The panel's downloads. `api` lists the operations of the admin API that they are built from."""
 
     def __init__(self, api: Sequence[Operation]) -> None:
         self._api = {(one.method, one.path.removeprefix(V1)): one for one in api}
 
     def operations(self) -> list[Operation]:
-        """The routes."""
+        """Returns the download routes."""
         return [
-            Operation("GET", "/panel/audit.jsonl", "As raftmft audit export", self._chain),
-            Operation("GET", "/panel/audit.csv", "What a search finds, for a spreadsheet", self._found,
+            Operation("GET", "/panel/audit.jsonl", "Download the audit log with its hashes", self._chain),
+            Operation("GET", "/panel/audit.csv", "Download audit search results as CSV", self._found,
                       query=self._api["GET", "/audit/search"].query),
-            Operation("GET", "/panel/export.json", "As raftmft export", self._export, role=ADMIN,
+            Operation("GET", "/panel/export.json", "Download the configuration", self._export, role=ADMIN,
                       query=self._api["GET", "/export"].query),
-            Operation("GET", "/panel/backup", "As raftmft backup create", self._backup, role=ADMIN)]
+            Operation("GET", "/panel/backup", "Download a backup", self._backup, role=ADMIN)]
 
     async def _ask(self, call: Call, method: str, path: str, **query: Any) -> Any:
         return await self._api[method, path].handler(replace(call, query={**call.query, **query}))
@@ -52,7 +52,7 @@ class Downloads:
 
     async def _found(self, call: Call) -> Response:
         async def lines(page: dict[str, Any]) -> AsyncIterator[str]:
-            yield BOM + csv_text([FIELDS])  # without the mark, Excel takes it for a code page
+            yield BOM + csv_text([FIELDS])  # without the BOM, Excel assumes a legacy code page
             while True:
                 yield csv_text([record[field] for field in FIELDS] for record in page["records"])
                 if page["next"] is None:
@@ -65,7 +65,7 @@ class Downloads:
         async def text(document: Any) -> AsyncIterator[str]:
             yield await trio.to_thread.run_sync(lambda: json.dumps(document, indent=2, ensure_ascii=False) + "\n")
 
-        left_out = await self._ask(call, "GET", "/export/left-out")  # a download has no other place for it
+        left_out = await self._ask(call, "GET", "/export/left-out")  # a download cannot print warnings
         return _file("cluster.json", "application/json", text(left_out | await self._ask(call, "GET", "/export")))
 
     async def _backup(self, call: Call) -> Response:

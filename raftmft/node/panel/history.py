@@ -1,7 +1,8 @@
-"""The last hour of every member, for the charts. In memory only; Prometheus is for what is older.
+"""Keeps the last hour of every member's activity in memory for the panel's charts. Use Prometheus for older data.
 
-Each member tells all others what it does, and each keeps all of it by its own clock. So any member can show what a dead
-one did last. One that has just started takes the time before from another, when somebody first wants to see it.
+Each member sends its activity to all others, and each stores the samples with its own timestamps. Any member can
+therefore show the last activity of a dead member. A node that has just started fetches the earlier samples from other
+members when a panel first needs them.
 """
 
 from __future__ import annotations
@@ -25,14 +26,17 @@ EVERY_S, KEPT_S = 5, 3600
 ASK_LIMIT_S = 1.0
 PULSE, PAST = "pulse", "pulse.past"
 Values = list[float]
-"""Bytes in, bytes out and operations, each a second; sessions."""
+"""Bytes received, bytes sent and operations, each per second, followed by the number of sessions."""
 Sample = tuple[int, dict[str, Values]]
-"""Seconds since the epoch; by member id."""
+"""A time in seconds since the Unix epoch, and the values by member ID."""
 
 
 class LoadHistory:
-    """`counts()`: bytes in, bytes out and operations since the start, and sessions. `url`: this node's panel, "" if it
-    cannot be reached from where others' can. `may_tell()`: whether all members know these messages.
+    """Samples this node's activity and collects that of the other members.
+
+    `counts()` returns the bytes received, bytes sent and operations since startup, and the number of sessions. `url` is
+    the address of this node's panel, or "" if browsers that use another node's panel cannot reach it. `may_tell()`
+    returns whether all members understand these messages.
     """
 
     def __init__(self, me: str, links: PeerLinks, counts: Callable[[], tuple[int, int, int, int]], url: str,
@@ -46,7 +50,7 @@ class LoadHistory:
         links.handle(PAST, self._give_past)
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Takes and broadcasts a sample every EVERY_S seconds until canceled."""
         before, at = self._counts(), trio.current_time()
         while True:
             await trio.sleep(EVERY_S)
@@ -61,7 +65,7 @@ class LoadHistory:
             self.samples.append((second, {self._me: mine, **{member: one[1] for member, one in self._heard.items()}}))
 
     async def fetch_past(self) -> None:
-        """Takes what others know of the time before this node ran; waits for at most ASK_LIMIT_S."""
+        """Fetches the samples from before this node started from other members. Waits for at most ASK_LIMIT_S."""
         async def ask(member: str) -> None:
             with suppress(RaftmftError, *NONSENSE):
                 told = await self._links.request(member, PAST, timeout_s=ASK_LIMIT_S)
@@ -69,7 +73,7 @@ class LoadHistory:
                 first = self.samples[0][0] if self.samples else now
                 past = [(now - int(age), {str(who): _values(what) for who, what in all_.items()}) for age, all_ in told]
                 self.samples = deque([*(one for one in past if one[0] < first), *self.samples], self.samples.maxlen)
-                self._gave_past.add(member)  # others may know more: this one may have just started, too
+                self._gave_past.add(member)  # still ask the others: this member may have just started too
 
         if self._may_tell() and len(self.samples) != self.samples.maxlen:
             async with trio.open_nursery() as nursery:
@@ -90,5 +94,5 @@ class LoadHistory:
 def _values(told: Any) -> Values:
     values = [float(value) for value in told[:4]]
     if len(values) < 4 or not all(map(math.isfinite, values)):
-        raise ValueError("four numbers are wanted")
+        raise ValueError("expected four finite numbers")
     return values

@@ -1,6 +1,6 @@
-"""What an open panel is told without asking (server-sent events): the status, and what is new for the charts.
+"""Pushes the cluster status and new chart samples to open panels as server-sent events.
 
-Nothing here waits for a quorum: this is how people learn that there is none.
+Nothing here waits for a quorum, because the panel must be able to report that there is none.
 """
 
 from __future__ import annotations
@@ -26,25 +26,28 @@ EVERY_S = 2.0
 MAX_STREAMS = 64
 """A quarter of the admin port's connections."""
 LONGEST_S = 600.0
-"""Then the browser connects again. One that has vanished, or does not read, holds its place no longer."""
+"""The browser reconnects after this time. The limit frees the slot of a client that has vanished or stopped reading."""
 
 
 class Live:
-    """Serves signed-in browsers; a stream ends with its sign-in."""
+    """Serves event streams to signed-in browsers. A stream ends when its sign-in does."""
 
     def __init__(self, node: NodeContext, history: LoadHistory, tickets: Tickets) -> None:
         self._node, self._history, self._tickets = node, history, tickets
         self._open: set[_Stream] = set()
 
     def operations(self) -> list[Operation]:
-        """The routes."""
-        return [Operation("GET", "/panel/events", "The status, again and again", self._events)]
+        """Returns the route of the event stream."""
+        return [Operation("GET", "/panel/events", "Stream the cluster status", self._events)]
 
     async def _events(self, call: Call) -> Any:
         return _Stream(_Events(self, call.caller.ticket), self._open)
 
     async def event(self, ticket: str, after: int | None) -> dict[str, Any] | None:
-        """With the samples after that second, or all; None if the sign-in is over, or is a manager's by now."""
+        """Returns the next event, with the samples after the second `after`, or with all samples if that is None.
+
+        Returns None if the sign-in has ended or its role has changed to manager.
+        """
         if after is None:
             await self._history.fetch_past()
         if (person := self._tickets.find(ticket)) is None or person.role == MANAGER:
@@ -63,7 +66,7 @@ class Live:
 
 
 class _Events(AsyncIterator[str]):
-    """No generator: one that is left at a yield would be ended by the garbage collector."""
+    """Not an async generator, because one that is abandoned at a yield would be finalized by the garbage collector."""
 
     def __init__(self, live: Live, ticket: str) -> None:
         self._live, self._ticket = live, ticket
@@ -85,7 +88,8 @@ class _Stream(StreamingResponse):
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if len(self._open) >= MAX_STREAMS:
-            await error(429, "too many panels are open at this node; close some", TOO_OFTEN)(scope, receive, send)
+            refusal = error(429, "too many panels are open on this node; close some browser tabs", TOO_OFTEN)
+            await refusal(scope, receive, send)
             return
         self._open.add(self)
         try:

@@ -1,5 +1,7 @@
-"""Signing in at an identity provider. What must be remembered meanwhile is sealed into a cookie, so that the browser
-may come back to another member, and only the browser that began can finish.
+"""Single sign-on through an OpenID Connect provider.
+
+The state of a sign-in in progress is sealed into a cookie. The browser can therefore return to a different node, and
+only the browser that started the sign-in can complete it.
 """
 
 from __future__ import annotations
@@ -38,14 +40,16 @@ from raftmft.text.display import clipped
 log = logging.getLogger(__name__)
 
 LIMIT_S = 600
-"""For the person at the provider."""
+"""How long the administrator has to sign in at the provider."""
 STEP_LIMIT_S = 60
-"""For all requests that one step of a sign-in sends to the provider."""
+"""The time limit for all requests that one step of a sign-in sends to the provider."""
 _BEGUN = "oidc sign-in"
 
 
 class Oidc:
-    """`url`: the setting admin_url; without it the browser comes back to where it began."""
+    """The routes of single sign-on. `url` is the admin_url setting. If it is empty, the browser returns to the address
+    where it started.
+    """
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, vault: Vault, cluster_key: Callable[[], bytes],
                  tickets: Tickets, attempts: Attempts, url: str) -> None:
@@ -55,11 +59,11 @@ class Oidc:
         self._failures = LimitedLog(log)
 
     def operations(self) -> list[Operation]:
-        """The way there."""
-        return [Operation("POST", "/panel/oidc", "Where to sign in", self._begin, role=ANYBODY)]
+        """Returns the route that starts a sign-in."""
+        return [Operation("POST", "/panel/oidc", "Start single sign-on", self._begin, role=ANYBODY)]
 
     def open_routes(self) -> list[Route]:
-        """The way back; providers add parameters of their own."""
+        """Returns the callback route. It is not an Operation because providers add their own query parameters."""
         return [Route(CALLBACK, self._back)]
 
     async def _begin(self, call: Call) -> Any:
@@ -77,8 +81,8 @@ class Oidc:
             with self._attempts.one(Call({}, {}, {}, STRANGER, request)) as address:
                 response = await self._finish(request, address)
         except RaftmftError as trouble:
-            self._failures.say("a sign-in at the identity provider failed: %s", trouble)
-            # A word, not the text: whoever makes a link is not to choose what the page says.
+            self._failures.say("single sign-on failed: %s", trouble)
+            # Pass a code instead of the message, so that a crafted link cannot put arbitrary text on the page.
             response = RedirectResponse(f"/#/cluster?refused={getattr(trouble, 'code', Code.INVALID)}", 303)
         response.delete_cookie(self._cookie, secure=self._tickets.is_secure, httponly=True)
         return response
@@ -110,7 +114,9 @@ class Oidc:
         return provider
 
     async def _ask(self, step: str, provider: Provider, *args: Any) -> dict[str, Any]:
-        """A function of provider.py. Importing that takes as long as an election: in the thread, too."""
+        """Calls a function of provider.py in a thread. The module is imported there too, because importing it takes as
+        long as an election.
+        """
         secret = self._vault.open(CLIENT_SECRET, provider.sealed_secret).decode()
         with trio.move_on_after(STEP_LIMIT_S):
             return await trio.to_thread.run_sync(

@@ -1,4 +1,7 @@
-"""Serves raftmft/web. The files are read at start: a host that is upgraded shows the panel of the program that runs."""
+"""Serves the static files in raftmft/web.
+
+They are read at startup, so that after a package upgrade the panel still matches the version that is running.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,7 @@ KINDS = {".html": "text/html", ".js": "text/javascript", ".css": "text/css", ".s
 
 
 def open_routes() -> list[Route]:
-    """The page, and what it loads."""
+    """Returns the routes for the page and its static files, which need no authentication."""
     files = {path.relative_to(FOLDER).as_posix(): (path.read_bytes(), KINDS[path.suffix])
              for path in FOLDER.rglob("*") if path.suffix in KINDS}
 

@@ -1,6 +1,6 @@
-"""Signing in by password and one-time code, and choosing both by an invitation.
+"""Sign-in with a password and a one-time code, and the invitations through which administrators set up both.
 
-A wrong name, password or code get the same answer after the same steps. The audit log tells them apart.
+A wrong name, password or code gets the same response after the same steps. Only the audit log distinguishes them.
 """
 
 from __future__ import annotations
@@ -32,11 +32,11 @@ from raftmft.node.services.logins import DUMMY_HASH, MAX_PASSWORD_BYTES, hash_pa
 from raftmft.node.state import ReplicatedState
 
 LEAST_PASSWORD_CHARS = 12
-WRONG = "the name, the password or the code is wrong; each code counts once"
+WRONG = "incorrect name, password or one-time code; each code can be used only once"
 
 
 class Passwords:
-    """One password is hashed at a time."""
+    """The routes for password sign-in and invitations. Only one password is hashed at a time."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, vault: Vault, tokens: Tokens, tickets: Tickets,
                  attempts: Attempts) -> None:
@@ -45,14 +45,14 @@ class Passwords:
         self._hashing = trio.CapacityLimiter(1)
 
     def operations(self) -> list[Operation]:
-        """The routes."""
+        """Returns the sign-in and invitation routes."""
         name, password, code, token, seed = (Field(name, "text", "", required=True, most=MAX_PASSWORD_BYTES // 4)
                                              for name in ("name", "password", "code", "token", "seed"))
         return [
             Operation("POST", "/panel/sign-in", "Sign in", self._sign_in, role=ANYBODY, body=(name, password, code)),
-            Operation("POST", "/panel/invitation", "Who is invited, and a seed for the app", self._offer, role=ANYBODY,
+            Operation("POST", "/panel/invitation", "Get the invited name and a TOTP secret", self._offer, role=ANYBODY,
                       body=(token,)),
-            Operation("PUT", "/panel/invitation", "Use an invitation up", self._accept, role=ANYBODY,
+            Operation("PUT", "/panel/invitation", "Accept an invitation", self._accept, role=ANYBODY,
                       body=(token, password, seed, code))]
 
     async def _sign_in(self, call: Call) -> Any:
@@ -72,7 +72,7 @@ class Passwords:
         stored = (row.password_hash if row is not None else "") or DUMMY_HASH
         if await trio.to_thread.run_sync(verify, stored, password, limiter=self._hashing) and row and row.enabled:
             return row
-        await self._epoch.execute(AdminTry("", 0))  # rejected, in the time that a wrong code takes
+        await self._epoch.execute(AdminTry("", 0))  # always rejected; takes as long as a wrong code does
         raise Rejected(Code.PERMISSION, "unknown name" if not row else "wrong password" if row.enabled else "disabled")
 
     def _seed(self, row: AdminRow) -> bytes:
@@ -106,7 +106,7 @@ class Passwords:
     async def _accept(self, call: Call) -> Any:
         password, seed = call.body["password"], totp.seed_of(call.body["seed"])
         if len(password) < LEAST_PASSWORD_CHARS:
-            raise BadRequest(f"a password has at least {LEAST_PASSWORD_CHARS} characters")
+            raise BadRequest(f"the password must have at least {LEAST_PASSWORD_CHARS} characters")
         with self._attempts.one(call) as address:
             row = await self._invited(call)
             step = await self._step(row, seed, call.body["code"])
@@ -118,6 +118,6 @@ class Passwords:
 
 
 def _qr_code(text: str) -> str:
-    import segno  # not at every start of a node
+    import segno  # imported here to keep node startup fast
 
     return str(segno.make_qr(text).svg_data_uri(scale=4, light="white"))

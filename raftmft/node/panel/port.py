@@ -1,4 +1,4 @@
-"""The admin port put together: the API, and the panel on top of it. Routes below /panel/ are for the panel alone."""
+"""Assembles the admin port from the API and the panel. Routes below /panel/ are private to the panel."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ from raftmft.text.amounts import duration_of, size_of
 
 
 class AdminPort:
-    """Made before the node's links run."""
+    """The server of the admin port. It must be created before the node's peer links start."""
 
     def __init__(self, node: NodeContext, listeners: Listeners) -> None:
         self._node, self._listeners = node, listeners
@@ -41,16 +41,16 @@ class AdminPort:
         self._history = LoadHistory(
             node.seed.me, node.links, lambda: (*node.workers.moved, node.dispatch.operations, node.workers.sessions),
             url if tickets.is_secure or all_on_one_host else "", lambda: state.machine.settings.level >= THIRD)
-        # Counted apart: a provider that hangs must not keep out who has a password.
+        # Counted separately, so that an unresponsive provider cannot lock out administrators who have a password.
         attempts, at_provider = Attempts(node.logins.record_refusal), Attempts(node.logins.record_refusal)
         oidc = Oidc(state, epoch, node.vault, node.keys.present, tickets, at_provider, node.settings.admin_url)
         api, open_routes = admin_api(node)
         self._app = build([
             *api, *oidc.operations(), *Downloads(api).operations(), *Live(node, self._history, tickets).operations(),
             *Passwords(state, epoch, node.vault, self._tokens, tickets, attempts).operations(),
-            Operation("GET", "/panel/me", "Who is signed in, or how one can", self._me, role=ANYBODY),
+            Operation("GET", "/panel/me", "Show the current sign-in and sign-in methods", self._me, role=ANYBODY),
             Operation("POST", "/panel/sign-out", "Sign out", self._sign_out, role=MANAGER),
-            Operation("GET", "/panel/amount", "A size or duration as commands read it", _amount, role=MANAGER, query=(
+            Operation("GET", "/panel/amount", "Parse a size or duration", _amount, role=MANAGER, query=(
                 Field("kind", "text", "", required=True, choices=("size", "duration")),
                 Field("text", "text", "", required=True))),
         ], [*open_routes, *oidc.open_routes(), *pages.open_routes()])

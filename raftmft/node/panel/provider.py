@@ -1,4 +1,4 @@
-"""Talks to an OpenID Connect provider, by Authlib: the authorization code flow with PKCE. All of it blocks."""
+"""An OpenID Connect client for the authorization code flow with PKCE, built on Authlib. All functions block."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ class _App(OAuth2Mixin, OpenIDMixin, BaseApp):
 
 
 def begin(provider: Provider, secret: str, redirect_uri: str) -> dict[str, Any]:
-    """The "url" to send the browser to, and what `finish` must be given again. Rejected."""
+    """Returns the "url" to send the browser to, and the values that `finish` needs. Raises Rejected."""
     with _asking(provider, secret) as app:
         return {**app.create_authorization_url(redirect_uri), "redirect_uri": redirect_uri}
 

@@ -1,6 +1,7 @@
-"""The cookie by which a browser stays signed in. It has the shape of an admin token, and is checked as one is.
+"""The cookie that keeps a browser signed in. It has the format of an admin token and is verified in the same way.
 
-Its hash is salted with the cluster's id: what was valid when a backup was made opens no cluster that is restored of it.
+Its hash, the ticket, is salted with the cluster ID. A cookie that was valid when a backup was made is therefore not
+valid in a cluster that is restored from that backup.
 """
 
 from __future__ import annotations
@@ -25,11 +26,11 @@ from raftmft.node.host.clock import now_ms
 from raftmft.node.state import ReplicatedState
 
 STAY_AFTER = 1 / 30
-"""The part of its time after which the cluster is told that a sign-in is in use: a commit a minute at most."""
+"""The fraction of the idle timeout after which activity is committed. By default, that is at most once a minute."""
 
 
 class Tickets:
-    """`is_secure`: whether browsers come by https."""
+    """Issues, verifies and ends sign-ins. `is_secure` is whether browsers connect over HTTPS."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, tokens: Tokens, cluster_id: str, is_secure: bool) -> None:
         self._state, self._epoch, self._tokens, self._cluster_id = state, epoch, tokens, cluster_id
@@ -37,11 +38,13 @@ class Tickets:
         self.cookie = f"{'__Host-' if is_secure else ''}raftmft-{cluster_id[:8]}"
 
     def find(self, ticket: str) -> SignIn | None:
-        """As far as this node knows now."""
+        """Returns the sign-in with this ticket from the local state, without a read barrier, or None."""
         return self._state.machine.sign_ins.find(ticket, now_ms())
 
     async def recognise(self, request: HTTPConnection) -> Caller | None:
-        """Who is signed in. Asking the API keeps a person signed in; a panel that is merely open does not."""
+        """Returns the signed-in caller, or None. API requests extend a sign-in, but a panel that is merely open does
+        not.
+        """
         given = request.cookies.get(self.cookie, "").encode()
         ticket = await self._tokens.confirmed(given, self.find, self._cluster_id)
         found = self.find(ticket)
@@ -54,7 +57,7 @@ class Tickets:
         return Caller(actor_of(found.name), found.role, ticket)
 
     async def begin(self, command: Callable[[str], Command], response: Response) -> Response:
-        """Commits the sign-in that `command` makes of a new ticket, and adds the cookie to the answer. Rejected."""
+        """Commits the sign-in that `command` builds from a new ticket, and sets the cookie. Raises Rejected."""
         secret, ticket = make_secret(self._cluster_id)
         outcome = await self._epoch.execute(command(ticket))
         value_of(outcome)
@@ -63,7 +66,8 @@ class Tickets:
         return response
 
     async def end(self, caller: Caller, response: Response) -> Response:
-        """The browser forgets the cookie, even if the cluster cannot be told: then it runs out unused."""
+        """Signs out and deletes the cookie. If the sign-out cannot be committed, the sign-in expires when it is idle.
+        """
         with suppress(RaftmftError):
             await self._epoch.execute(AdminSignOut(caller.ticket))
         response.delete_cookie(self.cookie, secure=self.is_secure, httponly=True, samesite="strict")
