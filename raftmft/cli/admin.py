@@ -10,8 +10,8 @@ import click
 
 from raftmft.cli.client import Client, node_options
 from raftmft.cli.impact import Preview, previewed
+from raftmft.cli.inputs import Duration, read_text
 from raftmft.cli.output import print_json, print_table, say
-from raftmft.cli.people import Duration, read_text
 from raftmft.cli.suggestions import CommandGroup
 from raftmft.core.identity.admins.accounts import MAX_INVITATION_MS
 from raftmft.core.identity.admins.tokens import ADMIN_ROLES

@@ -12,8 +12,8 @@ from raftmft.cli.audit_export import FORMATS, ask, export_to
 from raftmft.cli.audit_proofs import checkpoint, key, prove, verify
 from raftmft.cli.audit_syslog import syslog
 from raftmft.cli.client import Client, node_options
+from raftmft.cli.inputs import WHOLE_DAY, Moment
 from raftmft.cli.output import print_json, print_table, progress
-from raftmft.cli.people import WHOLE_DAY, Moment
 from raftmft.cli.suggestions import CommandGroup
 from raftmft.core.audit.log import KINDS, MAX_QUERY_RECORDS
 from raftmft.errors import NoQuorum

@@ -9,8 +9,8 @@ import click
 
 from raftmft.cli.audit_export import READ_LIMIT_S, ask, verify_file
 from raftmft.cli.client import Client, node_options
+from raftmft.cli.inputs import public_key
 from raftmft.cli.output import print_json, progress, say
-from raftmft.cli.people import public_key
 from raftmft.core.audit.formats import iso, json_line
 from raftmft.core.audit.merkle import MerkleTree
 from raftmft.core.audit.query import Record

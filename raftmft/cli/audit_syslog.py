@@ -7,8 +7,8 @@ from typing import Any
 import click
 
 from raftmft.cli.client import Client, node_options
+from raftmft.cli.inputs import read_text
 from raftmft.cli.output import say
-from raftmft.cli.people import read_text
 from raftmft.cli.suggestions import CommandGroup
 from raftmft.errors import ConfigError
 

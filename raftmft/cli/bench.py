@@ -17,8 +17,8 @@ from raftmft.bench.cpu import cpu_s
 from raftmft.bench.mix import DEFAULT, Mix
 from raftmft.bench.run import Load, Plan
 from raftmft.cli.client import Client, node_options
+from raftmft.cli.inputs import Duration, Read
 from raftmft.cli.output import print_json, print_table, progress
-from raftmft.cli.people import Duration, Read
 from raftmft.cli.target import Target, found_or_started
 from raftmft.errors import ConfigError
 

@@ -16,8 +16,8 @@ from urllib.parse import SplitResult, urlencode, urlsplit
 import click
 from click.core import ParameterSource
 
+from raftmft.cli.inputs import read_text
 from raftmft.cli.output import output_option
-from raftmft.cli.people import read_text
 from raftmft.errors import ConfigError, NodeUnreachable, NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.outbound import tls
 from raftmft.text.encodings import unquoted

@@ -17,7 +17,7 @@ import click
 
 from raftmft import __version__
 from raftmft.cli.client import Client, node_options
-from raftmft.cli.drilling import Drill, Terms, utc_now
+from raftmft.cli.drill_run import Drill, DrillSettings, utc_now
 from raftmft.cli.output import print_json, print_table, progress, say
 from raftmft.cli.systemd import schedule_drill
 from raftmft.cli.target import Target, found_or_started
@@ -88,8 +88,8 @@ def drill(client: Client | None, output: str, kinds: tuple[str, ...], yes: bool,
     tempfile.TemporaryFile(dir=folder).close()
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the temporary user is removed
     with found_or_started(client, dev_nodes, "drill") as target:
-        terms = Terms(rate, seconds, max_gap, member, restoring)
-        report = _rehearse(target, _allowed(target.client, kinds, member, yes), rounds, terms)
+        settings = DrillSettings(rate, seconds, max_gap, member, restoring)
+        report = _rehearse(target, _allowed(target.client, kinds, member, yes), rounds, settings)
         page = reports.write(report, folder)
         print_json(report) if output == "json" else _show(report, page)
     if not report["drills"]:
@@ -113,20 +113,20 @@ def _allowed(client: Client, kinds: Sequence[str], member: str | None, yes: bool
     return [kind for kind in KINDS if is_dev or kind != PARTITION] if "all" in kinds else list(dict.fromkeys(kinds))
 
 
-def _rehearse(target: Target, kinds: Sequence[str], rounds: int, terms: Terms) -> dict[str, Any]:
+def _rehearse(target: Target, kinds: Sequence[str], rounds: int, settings: DrillSettings) -> dict[str, Any]:
     """Runs the drills and returns the report. Stops after the first drill that fails."""
     client, drills, stopped, audit = target.client, list[dict[str, Any]](), "", None
     head = {"version": 1, "cluster": client.get("/api/v1/status")["cluster"], "began": utc_now(),
             "by": f"{os.environ.get('SUDO_USER') or user_text(os.getuid())} on {socket.gethostname()}",
             "program": __version__, "user": target.user, "members": client.get("/api/v1/members")["members"],
-            "asked": kinds, "rounds": rounds, "rate": terms.rate, "fault_s": terms.fault_s,
-            "max_gap_s": terms.max_gap_s}
+            "asked": kinds, "rounds": rounds, "rate": settings.rate, "fault_s": settings.fault_s,
+            "max_gap_s": settings.max_gap_s}
     try:
         for kind, turn in product(kinds, range(rounds)):
             if drills and not drills[-1]["passed"]:
                 raise RaftmftError("the remaining drills were skipped because one failed")
             with progress(f"{kind} ({len(drills) + 1} of {len(kinds) * rounds})") as tell:
-                drills.append(asyncio.run(Drill(target, kind, turn, terms, tell).run()))
+                drills.append(asyncio.run(Drill(target, kind, turn, settings, tell).run()))
     except (RaftmftError, KeyboardInterrupt) as error:
         stopped = str(error) or "it was interrupted"
     with suppress(RaftmftError):

@@ -9,8 +9,8 @@ import click
 
 from raftmft.cli.client import Client, node_options
 from raftmft.cli.impact import Preview, previewed
+from raftmft.cli.inputs import Duration, passphrase, read_text
 from raftmft.cli.output import print_json, print_table
-from raftmft.cli.people import Duration, passphrase, read_text
 from raftmft.cli.suggestions import CommandGroup
 from raftmft.errors import ConfigError
 

@@ -7,8 +7,8 @@ from pathlib import Path
 import click
 
 from raftmft.cli.host_options import host_options
+from raftmft.cli.inputs import read_text
 from raftmft.cli.output import how_to_run, output_option, print_json
-from raftmft.cli.people import read_text
 from raftmft.cluster.listener import open_port
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.preflight import check_host

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import click
 
+from raftmft.cli.inputs import passphrase
 from raftmft.cli.output import output_option, print_json
-from raftmft.cli.people import passphrase
 from raftmft.cli.suggestions import CommandGroup
 from raftmft.cluster.keyexport import KeyExport, read_export, write_export
 from raftmft.cluster.keyring import KeyRing, RingKey

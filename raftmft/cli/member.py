@@ -9,7 +9,7 @@ import click
 
 from raftmft.cli.client import Client, node_options
 from raftmft.cli.impact import Preview, previewed
-from raftmft.cli.leaving import wait_until_copied, wait_until_spared
+from raftmft.cli.member_waits import wait_until_copied, wait_until_spared
 from raftmft.cli.output import print_json, print_table, say
 from raftmft.cli.suggestions import CommandGroup
 from raftmft.errors import RaftmftError

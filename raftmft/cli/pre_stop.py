@@ -15,7 +15,7 @@ from typing import Any
 import click
 
 from raftmft.cli.client import Client, NotFound
-from raftmft.cli.leaving import POLL_S, wait_until_copied
+from raftmft.cli.member_waits import POLL_S, wait_until_copied
 from raftmft.cli.output import output_option, say
 from raftmft.cli.stateful_set import AccessDenied, StatefulSet
 from raftmft.errors import NodeUnreachable, RaftmftError

@@ -8,8 +8,8 @@ from typing import Any
 
 import click
 
+from raftmft.cli.inputs import passphrase
 from raftmft.cli.output import how_to_run, output_option, print_json, size_text
-from raftmft.cli.people import passphrase
 from raftmft.cluster.keyring import RingKey
 from raftmft.errors import ConfigError, RaftmftError
 from raftmft.node.offline.recovery import Stopped, stopped

@@ -9,7 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from raftmft.cli.people import read_text
+from raftmft.cli.inputs import read_text
 from raftmft.errors import ConfigError
 from raftmft.node.resources.common.references import ENV, Reference, in_field, in_option, is_escaped
 

@@ -7,8 +7,8 @@ from pathlib import Path
 import click
 
 from raftmft.cli.host_options import host_options
+from raftmft.cli.inputs import passphrase
 from raftmft.cli.output import how_to_run, output_option, print_json, progress
-from raftmft.cli.people import passphrase
 from raftmft.cluster.keyexport import read_export
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.preflight import check_host

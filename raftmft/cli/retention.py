@@ -10,8 +10,8 @@ import click
 from raftmft.cli.client import Client, node_options
 from raftmft.cli.file import as_text
 from raftmft.cli.impact import Preview, previewed
+from raftmft.cli.inputs import Duration, Size
 from raftmft.cli.output import print_json, print_table, say, size_text
-from raftmft.cli.people import Duration, Size
 from raftmft.cli.suggestions import CommandGroup
 from raftmft.core.retention.enforcement.policies import FOREVER_S, MAX_VERSIONS, period_text
 

@@ -11,8 +11,8 @@ import click
 
 from raftmft.cli.client import Client, node_options
 from raftmft.cli.impact import Preview, previewed
+from raftmft.cli.inputs import Size
 from raftmft.cli.output import output_option, print_json, print_table, say
-from raftmft.cli.people import Size
 from raftmft.cli.references import option_text
 from raftmft.cli.suggestions import CommandGroup
 from raftmft.cli.terms import given, print_terms

@@ -8,8 +8,8 @@ from urllib.parse import quote
 
 import click
 
+from raftmft.cli.inputs import Read, Size
 from raftmft.cli.output import size_text, terminal_width
-from raftmft.cli.people import Read, Size
 from raftmft.cli.tables import wrapped
 from raftmft.core.identity.access.fields import DEFAULTS, SECTIONS, Fields, told
 from raftmft.node.resources.common import spelling

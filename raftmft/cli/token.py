@@ -5,8 +5,8 @@ from __future__ import annotations
 import click
 
 from raftmft.cli.client import Client, node_options
+from raftmft.cli.inputs import Duration
 from raftmft.cli.output import print_json
-from raftmft.cli.people import Duration
 from raftmft.cli.suggestions import CommandGroup
 from raftmft.core.members.admission import JOIN_MODES, MAX_TTL_MS
 

@@ -8,8 +8,8 @@ from urllib.parse import quote
 import click
 
 from raftmft.cli.client import Client, node_options
+from raftmft.cli.inputs import read_text
 from raftmft.cli.output import print_json
-from raftmft.cli.people import read_text
 from raftmft.cli.suggestions import CommandGroup
 
 

@@ -10,8 +10,8 @@ import click
 from raftmft.cli.client import REMOVAL_TIMEOUT_S, Client, node_options
 from raftmft.cli.impact import Preview, previewed
 from raftmft.cli.importing.command import import_users
+from raftmft.cli.inputs import LAST_SECOND, Moment, Networks, new_password, public_keys
 from raftmft.cli.output import print_json, print_table, progress, usage_text
-from raftmft.cli.people import LAST_SECOND, Moment, Networks, new_password, public_keys
 from raftmft.cli.suggestions import CommandGroup
 from raftmft.cli.terms import given, label, print_terms, route, term_options, value_text
 from raftmft.cli.totp import totp

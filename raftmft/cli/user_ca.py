@@ -10,8 +10,8 @@ import click
 
 from raftmft.cli.client import Client, node_options
 from raftmft.cli.impact import Preview, previewed
+from raftmft.cli.inputs import public_key
 from raftmft.cli.output import print_json, print_table
-from raftmft.cli.people import public_key
 from raftmft.cli.suggestions import CommandGroup
 
 PATH = "/api/v1/user-cas"

@@ -11,7 +11,7 @@ from decimal import Decimal
 from typing import Any
 
 from raftmft.cli.importing.findings import expiry_of
-from raftmft.cli.people import LAST_SECOND
+from raftmft.cli.inputs import LAST_SECOND
 from raftmft.node.resources.common.spelling import new_name
 from raftmft.node.resources.tenants import User
 from raftmft.text.amounts import Ambiguous, moment_of, size_of

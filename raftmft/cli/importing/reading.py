@@ -10,7 +10,7 @@ from raftmft.cli.importing.findings import MAX_FILE_BYTES, Findings
 from raftmft.cli.importing.sftpgo import read_sftpgo
 from raftmft.cli.importing.sheet import read_sheet
 from raftmft.cli.importing.unix import Tree, looks_like, read_unix
-from raftmft.cli.people import read_bytes
+from raftmft.cli.inputs import read_bytes
 from raftmft.errors import ConfigError
 from raftmft.text.encodings import text_of_bytes
 

@@ -8,7 +8,7 @@ from typing import Any
 
 from raftmft.cli.client import Client
 from raftmft.cli.importing.findings import Account, Findings
-from raftmft.cli.importing.namesakes import match_groups, report_similar
+from raftmft.cli.importing.similar_names import match_groups, report_similar
 from raftmft.cli.output import progress
 from raftmft.core.features import SEVENTH
 from raftmft.core.identity.credentials.password_policy import problem_of
@@ -29,7 +29,7 @@ def send(client: Client, found: Findings, *, dry_run: bool) -> dict[str, Any]:
     """
     known = _names(client, "users")
     new = [account for account in found.users.values() if account.name not in known]
-    _mind_namesakes(client, found, new, known)
+    _check_existing_names(client, found, new, known)
     _check_level(client, new)
     plain = [account for account in new if account.password]
     if plain:
@@ -50,7 +50,7 @@ def _names(client: Client, kind: str) -> set[str]:
     return {thing["name"] for thing in client.get(f"/api/v1/{kind}")[kind]}
 
 
-def _mind_namesakes(client: Client, found: Findings, new: list[Account], known: set[str]) -> None:
+def _check_existing_names(client: Client, found: Findings, new: list[Account], known: set[str]) -> None:
     """A group or folder that the cluster already has may not be the one that the file means."""
     groups = _names(client, "groups") if found.groups else set()
     folders = _names(client, "folders") if found.folders else set()

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from raftmft.cli.importing.findings import DAY_S, MAX_FILE_BYTES, Account, Findings, expiry_of, note_of
-from raftmft.cli.people import read_text
+from raftmft.cli.inputs import read_text
 from raftmft.errors import ConfigError
 from raftmft.node.resources.common.spelling import new_name
 from raftmft.text.display import clipped, counted

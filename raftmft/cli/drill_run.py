@@ -27,7 +27,7 @@ class NotBegun(RaftmftError):
 
 
 @dataclass(frozen=True, slots=True)
-class Terms:
+class DrillSettings:
     """The settings of a drill. `member` is None to fail each in turn. `restore_options` go to raftmft restore."""
 
     rate: int
@@ -45,9 +45,10 @@ def utc_now() -> str:
 class Drill:
     """One drill. `turn` counts the drills of this kind, and `tell` reports progress."""
 
-    def __init__(self, target: Target, kind: str, turn: int, terms: Terms, tell: Callable[[str], None]) -> None:
-        self._target, self._kind, self._turn, self._terms, self._tell = target, kind, turn, terms, tell
-        self._traffic = Traffic(target.commands(), f"raftmft-drill-{secrets.token_hex(4)}", terms.rate)
+    def __init__(self, target: Target, kind: str, turn: int, settings: DrillSettings,
+                 tell: Callable[[str], None]) -> None:
+        self._target, self._kind, self._turn, self._settings, self._tell = target, kind, turn, settings, tell
+        self._traffic = Traffic(target.commands(), f"raftmft-drill-{secrets.token_hex(4)}", settings.rate)
         self._events: list[dict[str, Any]] = []
         self._is_interrupted = threading.Event()
 
@@ -72,7 +73,7 @@ class Drill:
             errors.append(f"the files could not be read back: {str(error) or 'no answer in time'}")
         lost, torn = damage or ([], [])
         return {"kind": self._kind, "began": began, "events": self._events, "read_back": damage is not None,
-                **judge(self._kind, self._traffic.record, lost, torn, errors, self._terms.max_gap_s)}
+                **judge(self._kind, self._traffic.record, lost, torn, errors, self._settings.max_gap_s)}
 
     def _act(self) -> None:
         status = self._target.client.get("/api/v1/status")
@@ -81,7 +82,7 @@ class Drill:
             raise NotBegun("the cluster has no leader; see raftmft status")
         followers = [member["name"] for member in status["members"] if member["name"] != leader]
         if self._kind == "restore-backup":
-            try_restore(self._target, dict(self._traffic.record.stored), self._terms.restore_options, self._note)
+            try_restore(self._target, dict(self._traffic.record.stored), self._settings.restore_options, self._note)
         elif self._kind == "rolling-restart":
             for name in (*followers, leader):
                 self._fail(name, "restart")
@@ -89,7 +90,7 @@ class Drill:
             self._fail(leader, "kill")
         else:
             names = followers if self._kind == "kill-node" and followers else [leader, *followers]
-            self._fail(self._terms.member or names[self._turn % len(names)], self._kind.removesuffix("-node"))
+            self._fail(self._settings.member or names[self._turn % len(names)], self._kind.removesuffix("-node"))
 
     def _fail(self, name: str, fault: str) -> None:
         """Injects a fault, and returns when the member has recovered."""
@@ -97,14 +98,14 @@ class Drill:
         deadline = time.monotonic() + REFUSED_LIMIT_S
         while not self._is_interrupted.is_set():
             try:
-                client.call("POST", path, {"kind": fault, "seconds": self._terms.fault_s})
+                client.call("POST", path, {"kind": fault, "seconds": self._settings.fault_s})
                 break
             except Conflict as refusal:
                 if time.monotonic() > deadline:
                     raise NotBegun(str(refusal)) from None
                 time.sleep(5 * POLL_S)
         self._note(f"{fault} of {name} begins")
-        deadline = time.monotonic() + self._terms.fault_s + WELL_LIMIT_S
+        deadline = time.monotonic() + self._settings.fault_s + WELL_LIMIT_S
         while why := self._why_unwell(path):  # even if interrupted: the node may be needed for cleanup
             if time.monotonic() > deadline:
                 raise RaftmftError(f"{name} has not recovered after {WELL_LIMIT_S:g} s: {why}")

@@ -8,7 +8,7 @@ from typing import Any
 import click
 import pytest
 
-from raftmft.cli import leaving
+from raftmft.cli import member_waits
 from raftmft.errors import RaftmftError
 
 MIB = 1 << 20
@@ -43,12 +43,12 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
     time = SimpleNamespace(now=1000.0)
     time.monotonic = lambda: time.now
     time.sleep = lambda seconds: setattr(time, "now", time.now + seconds)
-    monkeypatch.setattr(leaving, "time", time)
+    monkeypatch.setattr(member_waits, "time", time)
     return time
 
 
 def wait(*answers: Any, timeout_s: float = 3600) -> None:
-    leaving.wait_until_copied(Node(*answers), "n4", "/n4", timeout_s, 20)  # type: ignore[arg-type]
+    member_waits.wait_until_copied(Node(*answers), "n4", "/n4", timeout_s, 20)  # type: ignore[arg-type]
 
 
 def test_it_says_now_and_then_who_lacks_how_much(clock: SimpleNamespace, capsys: pytest.CaptureFixture[str]) -> None:
@@ -98,8 +98,8 @@ def test_a_node_of_the_first_release_tells_names(clock: SimpleNamespace, capsys:
 
 
 def test_many_members_fit_a_line() -> None:
-    assert leaving.summary([one(f"n{n}", "silent") for n in range(9)]).endswith("n3 does not answer, and 5 more")
+    assert member_waits.summary([one(f"n{n}", "silent") for n in range(9)]).endswith("n3 does not answer, and 5 more")
 
 
 def test_who_has_yet_to_look_says_nothing() -> None:
-    assert leaving.summary([one("n1"), one("n2", chunks=0)]) == "determining what to copy"
+    assert member_waits.summary([one("n1"), one("n2", chunks=0)]) == "determining what to copy"

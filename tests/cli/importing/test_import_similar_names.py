@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from raftmft.cli.importing.findings import Findings
-from raftmft.cli.importing.namesakes import match_groups, report_similar
+from raftmft.cli.importing.similar_names import match_groups, report_similar
 from tests.cli.importing.samples import NOW, found_in, said, write
 
 
