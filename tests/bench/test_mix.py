@@ -1,4 +1,4 @@
-"""What a benchmark transfers, and how its figures are put together."""
+"""The files that a benchmark transfers, and how its figures are computed."""
 
 from __future__ import annotations
 

@@ -120,7 +120,7 @@ def test_an_unknown_shell_is_wrong_usage() -> None:
 
 # --- what is wrong ---------------------------------------------------------------------------------------------------
 def one_line(done: subprocess.CompletedProcess[str]) -> str:
-    """What an error says; nothing else may be there."""
+    """Returns the error line, and checks that nothing else was printed."""
     assert done.stdout == "" and done.stderr.startswith("raftmft: ") and done.stderr.count("\n") == 1, done
     return done.stderr
 

@@ -1,4 +1,4 @@
-"""raftmft dev beside people and tests that change the settings of its nodes as soon as they are told of them."""
+"""raftmft dev tolerates changes to its nodes' settings as soon as it has announced the nodes."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from raftmft.errors import RaftmftError
 
 
 class ReadyNode:
-    """An admin API that says yes to all."""
+    """An admin API on which every request succeeds."""
 
     def __init__(self, *_: object) -> None: ...
 

@@ -1,4 +1,4 @@
-"""Commands take values as people write them, and an empty one never lifts a limit."""
+"""Commands accept the usual spellings of values, and an empty value never removes a limit."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ Run = Callable[..., tuple[int, Sent, str]]
 
 @pytest.fixture
 def run(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> Run:
-    """Runs a command in this process: its exit code, what it asked a node for, and what it said on standard error."""
+    """Runs a command in this process. Returns its exit code, its request to the node, and its standard error."""
     monkeypatch.setenv("RAFTMFT_DATA_DIR", "/nowhere")
     answer = {"host_keys": [], "records": [], "token": "t", "expires": "then", "network": "n", "sessions": [],
               "fingerprint": "SHA256:x", "value": "v", "keys": []}
@@ -104,7 +104,7 @@ def test_empty_and_ambiguous_values_ask_no_node(run: Run, key: str, words: tuple
 
 
 def test_an_authorized_keys_file_gives_all_its_keys(run: Run, tmp_path: Path) -> None:
-    """As Windows' editor saves it; in `user key add`, keys that are known already are no trouble."""
+    """The file is saved as by a Windows editor. `user key add` skips keys that the user already has."""
     other = KEY.replace("AAAA me", "AAAB me")
     (tmp_path / "keys").write_text(f"# ours\n\n{KEY}\nno-pty {other}\n{KEY}\n", encoding="utf-16", newline="\r\n")
     _, [(_, _, body)], _ = run("user", "add", "ann", "--key", str(tmp_path / "keys"))
@@ -143,7 +143,7 @@ def test_a_blank_at_an_end_of_a_password_is_told(run: Run, monkeypatch: pytest.M
 
 
 def test_a_terminal_asks_twice_and_shows_nothing() -> None:
-    """The node that is asked for does not run: the password was taken, then."""
+    """The node is not running, so an error about reaching it shows that the password was accepted."""
     for second, said in (("se cret", "/nowhere"), ("other", "not match")):
         screen, theirs = pty.openpty()
         process = subprocess.Popen([sys.executable, "-m", "raftmft", "user", "set", "ann", "--password-stdin",

@@ -1,4 +1,4 @@
-"""`raftmft key export` and `key verify`, without a node: what they write, and one line for what is wrong."""
+"""`raftmft key export` and `key verify` without a node: their output, and their one-line errors."""
 
 from __future__ import annotations
 
@@ -146,7 +146,7 @@ def test_a_passphrase_is_the_line_that_was_typed(data: bytes, tmp_path: Path) ->
 
 
 def test_exports_of_before_open_with_the_file_that_they_were_made_with(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The byte-order mark was a part of a passphrase, and accents were as they had been typed."""
+    """Older exports kept the byte order mark in the passphrase, and did not normalize accents."""
     monkeypatch.setattr(keyexport, "SCRYPT_N", 2)
     export = KeyExport("files", "c1", 5, (RingKey(FIRST, NO_BASE, K1),))
     apart = "cafe\u0301 au lait, s'il vous plai\u0302t"

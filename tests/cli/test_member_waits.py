@@ -1,4 +1,4 @@
-"""`member remove` says what it waits for, and ends where waiting is of no use."""
+"""`member remove` reports what it is waiting for, and fails when waiting cannot help."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def answer(*lacking: dict[str, Any], sessions: int = 0, state: str = "alive") ->
 
 
 class Node:
-    """Gives these answers, and then the last one for ever."""
+    """Returns these responses, and then repeats the last one."""
 
     def __init__(self, *answers: Any) -> None:
         self.answers, self.last = iter(answers), answers[-1]
@@ -39,7 +39,7 @@ class Node:
 
 @pytest.fixture
 def clock(monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
-    """Time that goes on only while somebody sleeps."""
+    """A clock that advances only during sleeps."""
     time = SimpleNamespace(now=1000.0)
     time.monotonic = lambda: time.now
     time.sleep = lambda seconds: setattr(time, "now", time.now + seconds)

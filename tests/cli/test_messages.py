@@ -1,4 +1,4 @@
-"""What commands say to people: one thing is not called several, and a member just made is told how to run."""
+"""Messages use the right singular and plural, and explain how to start a new member."""
 
 from __future__ import annotations
 

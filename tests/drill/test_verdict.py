@@ -1,4 +1,4 @@
-"""A drill notices each way in which a cluster can fail it. The server is OpenSSH's, on a folder that we change."""
+"""A drill detects each way in which a cluster can fail. The server is OpenSSH's, on a directory that we modify."""
 
 import asyncio
 import json

@@ -1,4 +1,4 @@
-"""Files as old servers have them, and how the tests read one."""
+"""Sample files of old servers, and helpers that read them."""
 
 from __future__ import annotations
 

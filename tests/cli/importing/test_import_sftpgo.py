@@ -1,4 +1,4 @@
-"""Users of SFTPGo get what they had there and never more, or come disabled."""
+"""Users of SFTPGo keep their access and never gain more, or are imported as disabled."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A table means the same however it was saved, and what has two readings is not guessed."""
+"""A CSV file has the same meaning however it was saved, and ambiguous values are rejected."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Accounts of an OpenSSH server come as they were there: nobody gets in who did not."""
+"""Accounts of an OpenSSH server are imported unchanged: nobody can log in who could not before."""
 
 from __future__ import annotations
 
