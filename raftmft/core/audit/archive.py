@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 from raftmft.core.audit.commands import AuditKeySet, AuditPack, SyslogSent, SyslogSet
 from raftmft.core.audit.log import AuditLog, AuditWriter
 from raftmft.core.audit.packs import fitting
-from raftmft.core.command import FIFTH, Command
+from raftmft.core.command import FIFTH, Handlers
 from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings
@@ -33,7 +33,7 @@ class AuditArchive:
     def __init__(self, state: State, settings: Settings, check_content: Callable[[Manifest, int], None],
                  audit: AuditWriter) -> None:
         self._state, self._settings, self._check_content, self._audit = state, settings, check_content, audit
-        self.handlers: dict[type[Command], Callable[[Any], dict[str, Any]]] = {
+        self.handlers: Handlers = {
             AuditPack: self._pack, AuditKeySet: self._set_key, SyslogSet: self._set_receiver, SyslogSent: self._sent}
 
     @property

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
+from raftmft.core.command import Handlers
 from raftmft.core.fs.commands import CopyData
 from raftmft.core.fs.namespace import Namespace
 from raftmft.core.fs.partials import Partials
@@ -22,6 +23,7 @@ class DataCopies:
                  audit: AuditWriter) -> None:
         self._state, self._namespace, self._partials = state, namespace, partials
         self._uploads, self._audit = uploads, audit
+        self.handlers: Handlers = {CopyData: self.copy}
 
     def copy(self, command: CopyData) -> dict[str, Any]:
         """The open file pins its version until now, the upload's list of sources from now on: {"version": of it}."""

@@ -12,7 +12,7 @@ from __future__ import annotations
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import Path
+from raftmft.core.command import Handlers, Path
 from raftmft.core.fs.attributes import check_attrs, columns_of
 from raftmft.core.fs.commands import Link, Mkdir, Remove, Rename, Rmdir, SetStat, Symlink
 from raftmft.core.fs.moves import Moves
@@ -47,6 +47,9 @@ class NameChanges:
                  audit: AuditWriter) -> None:
         self._state, self._namespace, self._partials = state, namespace, partials
         self._uploads, self._audit, self._moves = uploads, audit, Moves(state, namespace)
+        self.handlers: Handlers = {
+            Mkdir: self.mkdir, Rmdir: self.rmdir, Remove: self.remove, Rename: self.rename, SetStat: self.setstat,
+            Symlink: self.symlink, Link: self.link}
 
     def mkdir(self, command: Mkdir) -> dict[str, Any]:
         """A new empty directory."""

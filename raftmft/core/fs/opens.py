@@ -20,7 +20,7 @@ from __future__ import annotations
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter, Subject
-from raftmft.core.command import Path
+from raftmft.core.command import Handlers, Path
 from raftmft.core.fs import downloads
 from raftmft.core.fs.commands import OpenRead, ReadEnd, ReadReport, RecordOpens
 from raftmft.core.fs.namespace import FILE, Namespace, entry_of, not_found
@@ -52,6 +52,8 @@ class Opens:
     def __init__(self, state: State, options: Options, namespace: Namespace, audit: AuditWriter) -> None:
         self._state, self._options, self._namespace, self._audit = state, options, namespace, audit
         self.downloads = downloads.Downloads(state)
+        self.handlers: Handlers = {
+            OpenRead: self.open, ReadEnd: self.read_end, RecordOpens: self.record, ReadReport: self.report}
 
     def count(self) -> int:
         """How many reads have begun whose end is not recorded."""

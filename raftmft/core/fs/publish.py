@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter, Subject
+from raftmft.core.command import Handlers
 from raftmft.core.fs.attributes import check_attrs, columns_of
 from raftmft.core.fs.commands import Publish
 from raftmft.core.fs.namespace import DIRECTORY, FILE, Namespace, Place
@@ -26,6 +27,7 @@ class Publisher:
                  audit: AuditWriter) -> None:
         self._state, self._namespace, self._partials = state, namespace, partials
         self._uploads, self._audit = uploads, audit
+        self.handlers: Handlers = {Publish: self.publish}
 
     def publish(self, command: Publish) -> dict[str, Any]:
         """By what the upload is bound to: a file id, or a directory and a name where there may be a file by now."""
@@ -139,7 +141,7 @@ class Publisher:
         columns = columns_of(command.attrs)
         if not is_new and not place.rights & ATTRIBUTES:
             columns.pop("mode", None)
-        mtime = columns.get("mtime", state.now_s)
+        mtime: int = columns.get("mtime", state.now_s)
         state.db.execute(
             "UPDATE inodes SET mode=?, atime=?, mtime=?, ctime=?, size=?, depth=?, ids=?, digest=?, version=? "
             "WHERE id=?",

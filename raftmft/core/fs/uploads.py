@@ -18,7 +18,7 @@ from collections.abc import Container
 from typing import Any, NamedTuple
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import Path
+from raftmft.core.command import Handlers, Path
 from raftmft.core.features import FIFTH, SECOND
 from raftmft.core.fs.commands import BeginUpload, Checkpoint, EndUpload
 from raftmft.core.fs.namespace import FILE, FILE_MODE, LINK, PERMISSION_BITS, S_IFREG, Namespace, not_found
@@ -59,6 +59,7 @@ class Uploads:
                  audit: AuditWriter) -> None:
         self._state, self._settings, self._namespace = state, settings, namespace
         self._partials, self._audit = partials, audit
+        self.handlers: Handlers = {BeginUpload: self.begin, Checkpoint: self.checkpoint, EndUpload: self.end}
 
     def get(self, upload: int) -> Upload | None:
         """A live upload, or None once it ended or was revoked."""

@@ -10,6 +10,7 @@ from __future__ import annotations
 import ipaddress
 from typing import Any
 
+from raftmft.core.command import Handlers
 from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.identity.commands import Guessed
 from raftmft.core.identity.credentials.bans import MAX_BANS, Bans, covers, parse_host, parse_network
@@ -31,6 +32,7 @@ class BruteForceProtection:
 
     def __init__(self, state: State, catalog: Catalog, options: Options, bans: Bans) -> None:
         self._state, self._rows, self._options, self._bans = state, catalog.rows, options, bans
+        self.handlers: Handlers = {ConfigSet: self.set_option, Guessed: self.guessed}
 
     def network_of(self, address: str) -> str:
         """As what a client is counted; "" if it is not."""

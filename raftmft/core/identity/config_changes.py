@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
+from raftmft.core.command import Handlers
 from raftmft.core.features import SEVENTH, not_yet
 from raftmft.core.fs.namespace import Namespace
 from raftmft.core.fs.tree_removal import TreeRemoval
@@ -50,6 +51,7 @@ class ConfigChanges:
         self._staging, self._set_option, self._audit = staging, set_option, audit
         self._catalog, self._removal = namespace.profiles.catalog, removal
         self._ended: list[int] = []
+        self.handlers: Handlers = {Arrange: self.arrange, PasswordChange: self.change_password}
 
     def arrange(self, command: Arrange) -> dict[str, Any]:
         """Of several changes, a refusal names the one that it is about."""

@@ -6,9 +6,9 @@ other folders to them.
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Any
 
+from raftmft.core.command import Handler
 from raftmft.core.identity.access.catalog import Catalog, missing
 from raftmft.core.identity.access.fields import GROUP, USER, Change
 from raftmft.core.identity.access.permissions import session_of
@@ -17,7 +17,6 @@ from raftmft.core.identity.commands import SessionKill
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse, State
 
-Handler = Callable[[Any], dict[str, Any]]
 _ACTORS = (("admin:", "admins", ""), ("admin token ", "admin_tokens", "token:"))
 """How an actor is called in commands, where its role stands, and how a group calls it."""
 

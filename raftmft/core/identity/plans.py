@@ -18,12 +18,12 @@ from __future__ import annotations
 
 import dataclasses
 import json
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 from raftmft.core.audit.commands import SyslogSet
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import SEVENTH, Command
+from raftmft.core.command import SEVENTH, Command, Handlers
 from raftmft.core.identity.access.fields import Change
 from raftmft.core.identity.admins.commands import ProviderSet
 from raftmft.core.identity.commands import PlanStart, PlanStep
@@ -50,7 +50,6 @@ BYTES_PER_COST, NAMES_PER_COST = 500, 25
 STOPPED = ". Because of this concurrent change, only a part was done: "
 """In the refusal of a plan that has begun, between the cause and how far the plan came."""
 Step = Change | Command
-Handler = Callable[[Any], dict[str, Any]]
 _COMMANDS = {kind.__name__: kind for kind in (
     RuleSet, RetentionSet, ProviderSet, SyslogSet, UserTotp, UserCaAdd, UserCaRemove, UserCaRevoke, BanAdd,
     BanRemove)}
@@ -96,9 +95,10 @@ class Plans:
     """Applies PlanStart and PlanStep. `handlers` are the machine's."""
 
     def __init__(self, state: State, settings: Settings, staging: Staging, config_changes: ConfigChanges,
-                 handlers: Mapping[Any, Handler], audit: AuditWriter) -> None:
+                 handlers: Handlers, audit: AuditWriter) -> None:
         self._state, self._settings, self._staging, self._config_changes = state, settings, staging, config_changes
         self._handlers, self._audit = handlers, audit
+        self.handlers: Handlers = {PlanStart: self.start, PlanStep: self.step}
 
     def in_progress(self) -> str | None:
         """Returns the plan that has steps left, if there is one."""

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
+from raftmft.core.command import Handlers
 from raftmft.core.fs.opens import Opens
 from raftmft.core.fs.uploads import Uploads
 from raftmft.core.identity.access.permissions import Principal, session_of
@@ -53,6 +54,9 @@ class Sessions:
         self._profiles, self._options, self._brute_force = profiles, options, brute_force
         self._state, self._uploads, self._opens, self._bans, self._audit = state, uploads, opens, bans, audit
         self._totp, self.proofs = totp, KeyAuthorization(state)
+        self.handlers: Handlers = {
+            TotpTry: self.attempt, Login: self.login, LoginRefused: self.login_refused, Logout: self.logout,
+            SessionKill: self.kill, BanAdd: self.ban}
 
     def get(self, session: int) -> SessionRow | None:
         """A live session, or None."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from typing import Any
 
+from raftmft.core.command import Handlers
 from raftmft.core.identity.access.fields import Change
 from raftmft.core.identity.commands import Arrange, Stage
 from raftmft.core.outcome import Code
@@ -22,6 +23,7 @@ class Staging:
 
     def __init__(self, state: State) -> None:
         self._state = state
+        self.handlers: Handlers = {Stage: self.stage}
 
     def stage(self, command: Stage) -> dict[str, Any]:
         """Keeps a part, or drops all."""

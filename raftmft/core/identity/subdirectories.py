@@ -7,11 +7,11 @@ folder could lead one partner into the directory of another.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
+from raftmft.core.command import Handlers
 from raftmft.core.fs.commands import BeginUpload, Link, Mkdir, Rename, Symlink
 from raftmft.core.fs.namespace import VIRTUAL, Namespace
 from raftmft.core.identity.access.permissions import Principal, session_of
@@ -23,7 +23,6 @@ from raftmft.core.retention.trash import TrashStore
 from raftmft.core.state import Refuse, State
 
 MAX_CREATED_AT_LOGIN = 32
-Handler = Callable[[Any], dict[str, Any]]
 _NEW_NAME = {BeginUpload: "path", Mkdir: "path", Symlink: "path", Link: "target", Rename: "target",
              ScreenedRename: "target"}
 """The commands that create a name, and the field that has it."""
@@ -33,10 +32,10 @@ class Subdirectories:
     """`inner`: the handlers that `handlers` take the place of."""
 
     def __init__(self, state: State, namespace: Namespace, trash_store: TrashStore, audit: AuditWriter,
-                 inner: Mapping[Any, Handler]) -> None:
+                 inner: Handlers) -> None:
         self._state, self._namespace, self._trash_store = state, namespace, trash_store
         self._audit, self._inner = audit, dict(inner)
-        self.handlers: dict[Any, Handler] = {**dict.fromkeys(_NEW_NAME, self._before_write), Login: self._login}
+        self.handlers: Handlers = {**dict.fromkeys(_NEW_NAME, self._before_write), Login: self._login}
 
     def _before_write(self, command: Any) -> dict[str, Any]:
         if self._namespace.profiles.has_subdirectories():

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
+from raftmft.core.command import Handlers
 from raftmft.core.fs.namespace import DIRECTORY, DIRECTORY_MODE, Namespace
 from raftmft.core.fs.partials import Partials
 from raftmft.core.identity.access.catalog import COLUMNS
@@ -78,6 +79,9 @@ class Users:
         self.on_remove: Callable[[str, int], None] = lambda name, uid: None
         """Called with the name and uid of a user who is about to be removed."""
         self._state, self._namespace, self._sessions, self._audit = state, namespace, sessions, audit
+        self.handlers: Handlers = {
+            UserAdd: self.add, UserSet: self.set, UserRemove: self.remove, UserKeyAdd: self.add_key,
+            UserKeyRemove: self.remove_key}
 
     def get(self, name: str) -> UserRow | None:
         """A user by name, or None."""

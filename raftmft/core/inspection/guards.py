@@ -4,10 +4,7 @@ uploader what clients do after a CLOSE.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any
-
-from raftmft.core.command import Verdict
+from raftmft.core.command import Handlers, Verdict
 from raftmft.core.fs.attributes import check_attrs, columns_of
 from raftmft.core.fs.commands import Link, Remove, Rename, Rmdir, SetStat, Symlink
 from raftmft.core.fs.moves import Moves
@@ -18,7 +15,7 @@ from raftmft.core.identity.access.rights import ATTRIBUTES, DELETE, WRITE, need
 from raftmft.core.inspection.commands import ScreenedRename
 from raftmft.core.inspection.pending import PendingFile
 from raftmft.core.inspection.scope import Case
-from raftmft.core.inspection.verdicts import Handler, Inspection, Value, uninspected
+from raftmft.core.inspection.verdicts import Inspection, Value, uninspected
 from raftmft.core.names import path_text, text_of
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse, State
@@ -31,11 +28,11 @@ class Guards:
     """`inner`: the handlers that `handlers` take the place of."""
 
     def __init__(self, state: State, namespace: Namespace, uploads: Uploads, inspection: Inspection,
-                 inner: Mapping[Any, Handler]) -> None:
+                 inner: Handlers) -> None:
         self._state, self._namespace, self._uploads, self._inspection = state, namespace, uploads, inspection
         self._scope, self._held, self._inner = inspection.scope, inspection.held, dict(inner)
         self._moves = Moves(state, namespace)
-        self.handlers: dict[Any, Handler] = {
+        self.handlers: Handlers = {
             Rename: self._rename, ScreenedRename: self._screened, Link: self._link, Symlink: self._symlink,
             SetStat: self._setstat, Remove: self._remove, Rmdir: self._rmdir}
 

@@ -6,12 +6,12 @@ A refusal is recorded, so it is no Rejection: the command's value has "refused",
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import Verdict
+from raftmft.core.command import Handler, Handlers, Verdict
 from raftmft.core.fs.commands import Publish
 from raftmft.core.fs.namespace import FILE, FILE_MODE, Namespace
 from raftmft.core.fs.partials import Partials
@@ -32,7 +32,6 @@ from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
 
 Value = dict[str, Any]
-Handler = Callable[[Any], Value]
 IN_DOUBT = "the file could not be inspected, and is not accepted; try again later"
 
 
@@ -50,7 +49,7 @@ class Inspection:
         self._publisher, self._publish, self._registry, self._audit = publisher, publish, registry, audit
         self._settings = settings
         self.scope, self.held = Scope(state, namespace, registry), PendingFiles(state, settings, namespace)
-        self.handlers: dict[Any, Handler] = {Publish: self._plain, ScreenedPublish: self._screened,
+        self.handlers: Handlers = {Publish: self._plain, ScreenedPublish: self._screened,
                                              HeldVerdict: self._judged, HeldDecide: self._decided}
 
     # --- cases, for the node -------------------------------------------------------------------------------------

@@ -19,134 +19,39 @@ from raftmft.core import features
 from raftmft.core.audit.archive import AuditArchive
 from raftmft.core.audit.commands import AuditPack
 from raftmft.core.audit.log import AuditLog, AuditWriter
-from raftmft.core.command import Command, Envelope
+from raftmft.core.command import Command, Envelope, Handlers
 from raftmft.core.features import Features
-from raftmft.core.fs.browser import FileBrowser
-from raftmft.core.fs.commands import (
-    BeginUpload,
-    Checkpoint,
-    CopyData,
-    EndUpload,
-    Link,
-    Mkdir,
-    OpenRead,
-    Publish,
-    ReadEnd,
-    ReadReport,
-    RecordOpens,
-    Remove,
-    Rename,
-    Rmdir,
-    SetStat,
-    Symlink,
-)
-from raftmft.core.fs.copy_data import DataCopies
-from raftmft.core.fs.directory_limits import DirectoryLimits
-from raftmft.core.fs.fresh_uploads import FreshUploads
 from raftmft.core.fs.home_content import HomeContent
-from raftmft.core.fs.name_changes import NameChanges
-from raftmft.core.fs.namespace import Namespace
-from raftmft.core.fs.opens import Opens
-from raftmft.core.fs.partials import Partials
-from raftmft.core.fs.publish import Publisher
-from raftmft.core.fs.tree_removal import TreeRemoval
-from raftmft.core.fs.uploads import Uploads
+from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.identity.access.profiles import Profiles
-from raftmft.core.identity.admins.accounts import Admins
-from raftmft.core.identity.admins.commands import AdminTokenAdd, AdminTokenRemove
-from raftmft.core.identity.admins.sign_ins import SignIns
-from raftmft.core.identity.admins.tokens import AdminTokens
-from raftmft.core.identity.brute_force import BruteForceProtection
-from raftmft.core.identity.commands import (
-    Arrange,
-    Guessed,
-    Login,
-    LoginRefused,
-    Logout,
-    PasswordChange,
-    PlanStart,
-    PlanStep,
-    SessionKill,
-    Stage,
-    UserAdd,
-    UserKeyAdd,
-    UserKeyRemove,
-    UserRemove,
-    UserSet,
-)
-from raftmft.core.identity.config_changes import ConfigChanges
-from raftmft.core.identity.credentials.bans import Bans
-from raftmft.core.identity.credentials.commands import (
-    BanAdd,
-    BanRemove,
-    HostKeyChange,
-    TotpTry,
-    UserCaAdd,
-    UserCaRemove,
-    UserCaRevoke,
-    UserTotp,
-)
-from raftmft.core.identity.credentials.host_keys import ALGORITHMS_KEY, HostKeys
-from raftmft.core.identity.credentials.totp import Totp
-from raftmft.core.identity.credentials.user_cas import UserCas
-from raftmft.core.identity.managers import Managers
-from raftmft.core.identity.plans import Plans
 from raftmft.core.identity.rehearsal import copy_configuration
-from raftmft.core.identity.sessions import Sessions
-from raftmft.core.identity.staging import Staging
-from raftmft.core.identity.subdirectories import Subdirectories
-from raftmft.core.identity.users import Users
-from raftmft.core.inspection.guards import Guards
-from raftmft.core.inspection.verdicts import Inspection
+from raftmft.core.identity.wiring import IdentityDomain
+from raftmft.core.inspection.wiring import InspectionDomain
 from raftmft.core.machine import database
-from raftmft.core.machine.commands import ConfigSet, NoOp
+from raftmft.core.machine.commands import NoOp
 from raftmft.core.machine.database import discard, open_reader
 from raftmft.core.machine.divergence import POINT_EVERY
 from raftmft.core.machine.outcome_cache import OutcomeCache
-from raftmft.core.members.admission import Admission
-from raftmft.core.members.certificates import Certificates
 from raftmft.core.members.commands import (
     Bootstrap,
-    CertAdd,
-    CertRetire,
-    CertRevoke,
     ExpireMember,
-    FeatureRaise,
-    KeyRotate,
     MemberAdmit,
     MemberBoot,
-    MemberReady,
     MemberRemove,
     MemberReturn,
-    MemberSet,
-    MemberWrites,
-    MemberZone,
     Refound,
-    TokenCreate,
 )
-from raftmft.core.members.recovery import ClusterRecovery
-from raftmft.core.members.registry import Members
-from raftmft.core.members.rejoin import MemberRejoin
-from raftmft.core.members.upgrade import FeatureUpgrade
-from raftmft.core.members.writers import Writers
+from raftmft.core.members.wiring import MembersDomain
 from raftmft.core.options import Options
 from raftmft.core.outcome import Code, Outcome, Rejection
-from raftmft.core.retention.enforcement.gate import Protected, RetentionGate
-from raftmft.core.retention.enforcement.policies import Policies
+from raftmft.core.retention.enforcement.gate import Protected
 from raftmft.core.retention.management import Retention
-from raftmft.core.rules.actions.commands import EventAction, EventFile, TombstonesExpire
-from raftmft.core.rules.actions.files import FileActions
-from raftmft.core.rules.actions.senders import Senders
-from raftmft.core.rules.actions.targets import Targets
-from raftmft.core.rules.actions.tombstones import Tombstones
-from raftmft.core.rules.commands import EventProgress, EventRetry, EventsTake, EventStep, Happened, RuleSet
-from raftmft.core.rules.events import Events
-from raftmft.core.rules.move_budget import MoveBudget
-from raftmft.core.rules.registry import RuleRegistry
-from raftmft.core.rules.triggers import Triggers
+from raftmft.core.rules.actions.wiring import ActionsDomain
+from raftmft.core.rules.wiring import RulesDomain
 from raftmft.core.settings import Settings
 from raftmft.core.state import Mark, Refuse, State
+from raftmft.core.wiring import Context, combine
 from raftmft.errors import ProgramTooOld, RaftmftError
 
 log = logging.getLogger(__name__)
@@ -182,145 +87,72 @@ class Machine:
         self._failed = False
         self.on_point: Callable[[int, bytes], None] | None = None
         """Called with (point, chain); it must neither block nor raise."""
-        self._state = state = State(self._db)
+        self._state = State(self._db)
         self._outcomes = OutcomeCache(self._db)
-        audit = AuditWriter(state)
         self.audit = AuditLog(self._db)
+        self.references = HomeContent(self._db)
+        self._handlers: Handlers = {NoOp: _nothing}
+        self._assemble()
+
+    def _assemble(self) -> None:
+        """Constructs the domains, collects their handlers, and exposes the components that the node reads."""
+        state, handlers = self._state, self._handlers
+        audit = AuditWriter(state)
         self.settings = Settings(state)
-        self.admin_tokens = AdminTokens(state, self.settings, audit)
         self.options = Options(state, self.settings, audit)
-        self.admins = Admins(state, self.settings, audit)
-        self.sign_ins = SignIns(state, self.settings, self.options, self.admins, audit)
-        self.host_keys = HostKeys(state, self.settings, lambda: self.options.get(ALGORITHMS_KEY), audit)
         self.catalog = Catalog(state, self.settings)
         self.profiles = Profiles(state, self.catalog, self.options)
-        self.managers = Managers(state, self.catalog)
-        self.namespace = Namespace(state, self.profiles, RetentionGate(state, Policies(state, self.settings), audit),
-                                   FreshUploads(state, self.settings, self.options),
-                                   DirectoryLimits(state, self.settings, self.options, self.catalog))
-        self.tombstones = Tombstones(state, self.namespace)
-        self.browser = FileBrowser(state, self.namespace)
-        self.references = HomeContent(self._db)
-        self.partials = Partials(state, self.namespace, audit)
-        self.uploads = Uploads(state, self.settings, self.namespace, self.partials, audit)
-        self.opens = Opens(state, self.options, self.namespace, audit)
-        self.retention = Retention(state, self.namespace, self.browser, self.partials, self.uploads, audit)
-        self.bans = Bans(state, audit)
-        self.brute_force = BruteForceProtection(state, self.catalog, self.options, self.bans)
-        self.totp = Totp(state, self.settings, audit)
-        self.sessions = Sessions(state, self.uploads, self.opens, self.bans, self.totp, self.profiles, self.options,
-                                 self.brute_force, audit)
-        self.certificates = Certificates(state, self.settings, audit)
-        self.members = Members(state, self.settings, self.sessions, self.certificates, audit)
-        self.writers = Writers(state, self.settings)
-        self.admission = Admission(state, self.members, self.certificates, audit)
-        self.users = Users(state, self.namespace, self.partials, self.sessions, audit)
-        self._staging = Staging(state)
-        self.config_changes = ConfigChanges(state, self.namespace, self.users, self.managers, self._staging,
-                                   TreeRemoval(state, self.namespace, self.partials), self.brute_force.set_option,
-                                            audit)
-        self.user_cas = UserCas(state, audit)
-        self.audit_archive = AuditArchive(state, self.settings, self.uploads.check_content, audit)
-        self.rules = RuleRegistry(state, self.settings, self.profiles, audit)
-        self.events = Events(state, self.settings, self.options, self.members, self.rules, audit)
-        self.triggers = Triggers(state, self.namespace, self.rules, self.events)
-        audit.listener = self.triggers.recorded
-        upgrading = FeatureUpgrade(state, self.settings, self.members, self._known, self.options,
-                              self.namespace.directories, audit)
-        publisher = Publisher(state, self.namespace, self.partials, self.uploads, audit)
-        tree = NameChanges(state, self.namespace, self.partials, self.uploads, audit)
-        copies = DataCopies(state, self.namespace, self.partials, self.uploads, audit)
-        self._handlers: dict[type[Command], Callable[[Any], dict[str, Any]]] = {
-            NoOp: _nothing,
-            Bootstrap: self.members.bootstrap,
-            Refound: ClusterRecovery(state, self.settings, self.members, audit).refound,
-            MemberBoot: self.members.boot,
-            ExpireMember: self.members.expire,
-            MemberWrites: self.writers.add,
-            MemberAdmit: self.admission.admit,
-            MemberReturn: MemberRejoin(state, self.settings, self.members, self.certificates, audit).take_back,
-            MemberReady: self.members.ready,
-            MemberSet: self.members.set,
-            MemberZone: self.members.set_zone,
-            MemberRemove: self.members.remove,
-            KeyRotate: self.certificates.rotate,
-            HostKeyChange: self.host_keys.change,
-            FeatureRaise: upgrading.raise_level,
-            TokenCreate: self.admission.create_token,
-            CertAdd: self.certificates.add_command,
-            CertRetire: self.certificates.retire,
-            CertRevoke: self.certificates.revoke,
-            UserAdd: self.users.add,
-            UserSet: self.users.set,
-            UserRemove: self.users.remove,
-            UserKeyAdd: self.users.add_key,
-            UserKeyRemove: self.users.remove_key,
-            UserCaAdd: self.user_cas.add,
-            UserCaRemove: self.user_cas.remove,
-            UserCaRevoke: self.user_cas.revoke,
-            **self.totp.handlers,
-            **self.retention.handlers,
-            TotpTry: self.sessions.attempt,
-            Login: self.sessions.login,
-            LoginRefused: self.sessions.login_refused,
-            Logout: self.sessions.logout,
-            SessionKill: self.sessions.kill,
-            OpenRead: self.opens.open,
-            ReadEnd: self.opens.read_end,
-            RecordOpens: self.opens.record,
-            ReadReport: self.opens.report,
-            TombstonesExpire: self.tombstones.expire,
-            BeginUpload: self.triggers.beginning(self.uploads.begin),
-            Checkpoint: self.uploads.checkpoint,
-            Publish: self.triggers.publishing(publisher.publish),
-            EndUpload: self.triggers.ending(self.uploads.end),
-            Mkdir: tree.mkdir,
-            Rmdir: tree.rmdir,
-            Remove: tree.remove,
-            Rename: tree.rename,
-            SetStat: tree.setstat,
-            Symlink: tree.symlink,
-            Link: tree.link,
-            CopyData: copies.copy,
-            ConfigSet: self.brute_force.set_option,
-            BanAdd: self.sessions.ban,
-            BanRemove: self.bans.remove,
-            AdminTokenAdd: self.admin_tokens.add,
-            AdminTokenRemove: self.admin_tokens.remove,
-            **self.admins.handlers,
-            **self.audit_archive.handlers,
-            **self.sign_ins.handlers,
-            RuleSet: self.rules.set,
-            Happened: self.triggers.happened,
-            EventStep: self.events.step,
-            EventsTake: self.events.take,
-            EventRetry: self.events.retry,
-            EventProgress: self.events.save_progress,
-            Arrange: self.config_changes.arrange,
-            Stage: self._staging.stage,
-            PasswordChange: self.config_changes.change_password,
-            Guessed: self.brute_force.guessed,
-        }
-        for kind in (UserAdd, UserSet, UserRemove, UserKeyAdd, UserKeyRemove, UserTotp, SessionKill):
-            self._handlers[kind] = self.managers.guarded(self._handlers[kind])
-        self.inspection = Inspection(state, self.settings, self.namespace, self.partials, self.uploads, publisher,
-                                   self._handlers[Publish], self.rules, audit)
-        self.guards = Guards(state, self.namespace, self.uploads, self.inspection, self._handlers)
-        self._handlers |= self.inspection.handlers | self.guards.handlers
-        self.inspection.held.on_drop = self.events.held_file_left
-        self.users.on_remove = self.inspection.held.removing_user
-        self.senders = Senders(state, self.namespace, self.tombstones, self.uploads, self.opens, self.events,
-                               self.inspection, audit, self._handlers)
-        targets = Targets(state, self.namespace, self.partials, self.uploads, audit)
-        self.file_actions = FileActions(state, self.namespace, targets, self.uploads, self.tombstones, self.rules,
-                                        self.events, self.triggers, self.inspection, audit)
-        self._handlers |= self.senders.handlers
-        self._handlers |= {EventFile: self.file_actions.apply_level_5, EventAction: self.file_actions.apply}
-        self._handlers |= MoveBudget(state, self.settings, self.namespace, self.rules, self._handlers).handlers
-        self._handlers |= Subdirectories(state, self.namespace, self.retention.trash_store, audit,
-                                         self._handlers).handlers
-        self.plans = Plans(state, self.settings, self._staging, self.config_changes, self._handlers, audit)
-        self._handlers |= {PlanStart: self.plans.start, PlanStep: self.plans.step}
+        context = Context(state, self.settings, self.options, audit)
+
+        fs = FsDomain(context, self.profiles)
+        self.retention = Retention(state, fs.namespace, fs.browser, fs.partials, fs.uploads, audit)
+        self.audit_archive = AuditArchive(state, self.settings, fs.uploads.check_content, audit)
+        identity = IdentityDomain(context, fs, handlers)
+        members = MembersDomain(context, self._known, fs, identity)
+        rules = RulesDomain(context, fs, members)
+        handlers |= combine(fs, self.retention, self.audit_archive, identity, members, rules)
+
+        # Each layer wraps the handlers before it, so a command passes through the last layer first. The order decides
+        # which refusal a command gets, and must therefore be the same in all versions.
+        handlers |= rules.with_triggers(handlers)
+        inspection = InspectionDomain(context, fs, identity, rules, handlers)
+        handlers |= inspection.handlers
+        actions = ActionsDomain(context, fs, rules, inspection, handlers)
+        handlers |= actions.handlers
+        handlers |= rules.with_move_budget(handlers)
+        handlers |= identity.with_subdirectories(handlers, self.retention.trash_store)
+
+        self.namespace = fs.namespace
+        self.browser = fs.browser
+        self.partials = fs.partials
+        self.uploads = fs.uploads
+        self.opens = fs.opens
+        self.admin_tokens = identity.admin_tokens
+        self.admins = identity.admins
+        self.sign_ins = identity.sign_ins
+        self.managers = identity.managers
+        self.host_keys = identity.host_keys
+        self.user_cas = identity.user_cas
+        self.totp = identity.totp
+        self.bans = identity.bans
+        self.brute_force = identity.brute_force
+        self.sessions = identity.sessions
+        self.users = identity.users
+        self._staging = identity.staging
+        self.config_changes = identity.config_changes
+        self.plans = identity.plans
+        self.members = members.registry
+        self.certificates = members.certificates
+        self.writers = members.writers
+        self.admission = members.admission
+        self.rules = rules.registry
+        self.events = rules.events
+        self.triggers = rules.triggers
+        self.inspection = inspection.verdicts
+        self.guards = inspection.guards
+        self.tombstones = actions.tombstones
+        self.senders = actions.senders
+        self.file_actions = actions.file_actions
 
     # --- read side -----------------------------------------------------------------------------------------------
     @property

@@ -10,6 +10,7 @@ from dataclasses import replace
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
+from raftmft.core.command import Handlers
 from raftmft.core.members.certificates import Certificates
 from raftmft.core.members.commands import MemberAdmit, MemberRemove, TokenCreate
 from raftmft.core.members.registry import Members
@@ -28,6 +29,7 @@ class Admission:
 
     def __init__(self, state: State, members: Members, certificates: Certificates, audit: AuditWriter) -> None:
         self._state, self._members, self._certificates, self._audit = state, members, certificates, audit
+        self.handlers: Handlers = {MemberAdmit: self.admit, TokenCreate: self.create_token}
 
     def create_token(self, command: TokenCreate) -> dict[str, Any]:
         """A token that admits one host."""

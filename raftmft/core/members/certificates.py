@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
+from raftmft.core.command import Handlers
 from raftmft.core.members.commands import CertAdd, CertRetire, CertRevoke, KeyRotate
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings
@@ -46,6 +47,8 @@ class Certificates:
 
     def __init__(self, state: State, settings: Settings, audit: AuditWriter) -> None:
         self._state, self._settings, self._audit = state, settings, audit
+        self.handlers: Handlers = {
+            KeyRotate: self.rotate, CertAdd: self.add_command, CertRetire: self.retire, CertRevoke: self.revoke}
 
     def list(self) -> CertificateRows:
         """All that are remembered, oldest first."""

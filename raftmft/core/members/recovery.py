@@ -11,6 +11,7 @@ from __future__ import annotations
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
+from raftmft.core.command import Handlers
 from raftmft.core.members.certificates import MAX_TIME_MS
 from raftmft.core.members.commands import Refound
 from raftmft.core.members.registry import Members, check_spec
@@ -27,6 +28,7 @@ class ClusterRecovery:
 
     def __init__(self, state: State, settings: Settings, members: Members, audit: AuditWriter) -> None:
         self._state, self._settings, self._members, self._audit = state, settings, members, audit
+        self.handlers: Handlers = {Refound: self.refound}
 
     def refound(self, command: Refound) -> dict[str, Any]:
         """`command.member` is the only member, and joined; a listed one keeps its certificates."""

@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import MemberSpec
+from raftmft.core.command import Handlers, MemberSpec
 from raftmft.core.features import SECOND, too_old
 from raftmft.core.identity.sessions import Sessions
 from raftmft.core.members.certificates import Certificates
@@ -71,6 +71,9 @@ class Members:
                  audit: AuditWriter) -> None:
         self._state, self._settings, self._sessions, self._audit = state, settings, sessions, audit
         self._certificates = certificates
+        self.handlers: Handlers = {
+            Bootstrap: self.bootstrap, MemberBoot: self.boot, ExpireMember: self.expire, MemberReady: self.ready,
+            MemberSet: self.set, MemberZone: self.set_zone, MemberRemove: self.remove}
 
     def list(self) -> MemberRows:
         """All members by id."""

@@ -10,7 +10,7 @@ from dataclasses import fields, replace
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import MemberSpec
+from raftmft.core.command import Handlers, MemberSpec
 from raftmft.core.members.certificates import Certificates
 from raftmft.core.members.commands import MemberRemove, MemberReturn, MemberSet
 from raftmft.core.members.registry import Members
@@ -29,6 +29,7 @@ class MemberRejoin:
                  audit: AuditWriter) -> None:
         self._state, self._settings, self._members = state, settings, members
         self._certificates, self._audit = certificates, audit
+        self.handlers: Handlers = {MemberReturn: self.take_back}
 
     def take_back(self, command: MemberReturn) -> dict[str, Any]:
         """A learner with the name, mode, weight and zone of the member that goes."""

@@ -6,6 +6,7 @@ from typing import Any
 
 from raftmft.core import features
 from raftmft.core.audit.log import AuditWriter
+from raftmft.core.command import Handlers
 from raftmft.core.features import Features
 from raftmft.core.fs.directory_limits import DirectoryLimits
 from raftmft.core.members.commands import FeatureRaise
@@ -24,6 +25,7 @@ class FeatureUpgrade:
                  directories: DirectoryLimits, audit: AuditWriter) -> None:
         self._state, self._settings, self._members = state, settings, members
         self._known, self._options, self._directories, self._audit = known, options, directories, audit
+        self.handlers: Handlers = {FeatureRaise: self.raise_level}
 
     def raise_level(self, command: FeatureRaise) -> dict[str, Any]:
         """The level is `command.level` from here on, and the state has that level's layout. Raises ProgramTooOld, and

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftmft.core.command import FIFTH
+from raftmft.core.command import FIFTH, Handlers
 from raftmft.core.members.commands import MemberWrites
 from raftmft.core.settings import Settings
 from raftmft.core.state import State
@@ -19,6 +19,7 @@ class Writers:
 
     def __init__(self, state: State, settings: Settings) -> None:
         self._state, self._settings = state, settings
+        self.handlers: Handlers = {MemberWrites: self.add}
 
     def has(self, member: str) -> bool:
         """Whether the member is one in its present epoch."""

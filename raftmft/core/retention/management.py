@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import Command
+from raftmft.core.command import Handlers
 from raftmft.core.fs.browser import FileBrowser
 from raftmft.core.fs.namespace import Namespace
 from raftmft.core.fs.partials import Partials
@@ -36,7 +35,7 @@ class Retention:
         self.keepers = Keepers(state, self.policies, audit)
         self.trash_store = TrashStore(state, namespace, browser, partials, uploads, audit)
         self._expiry = expiry = Expiry(state, namespace, self.trash_store, audit)
-        self.handlers: dict[type[Command], Callable[[Any], dict[str, Any]]] = {
+        self.handlers: Handlers = {
             c.RetentionSet: self._set, c.RetentionTick: expiry.tick, c.RetentionStep: expiry.step,
             c.HoldAdd: self._hold, c.HoldRelease: self._release, c.KeepersSet: self.keepers.set,
             c.RequestCancel: self.keepers.cancel, c.FileRestore: self.trash_store.restore, c.TrashEvict: expiry.evict}

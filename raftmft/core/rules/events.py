@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import SIXTH
+from raftmft.core.command import SIXTH, Handlers
 from raftmft.core.manifest import Manifest
 from raftmft.core.members.registry import Members
 from raftmft.core.options import QUEUE_KEY, Options
@@ -77,6 +77,8 @@ class Events:
         self._members, self._registry, self._audit = members, registry, audit
         self.stirred: set[tuple[str, str]] = set()
         self._order = SessionOrder(state, self.stirred)
+        self.handlers: Handlers = {
+            EventStep: self.step, EventsTake: self.take, EventRetry: self.retry, EventProgress: self.save_progress}
 
     @property
     def _is_ordered(self) -> bool:

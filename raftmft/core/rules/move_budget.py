@@ -7,10 +7,9 @@ refused. The estimates are in nanoseconds of an ordinary server, and the same on
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
 from typing import Any
 
-from raftmft.core.command import SEVENTH
+from raftmft.core.command import SEVENTH, Handlers
 from raftmft.core.fs.commands import Rename
 from raftmft.core.fs.moves import MAX_MOVED, Moves
 from raftmft.core.fs.namespace import DIRECTORY, Namespace, Resolved
@@ -33,17 +32,16 @@ ORDINARY_PATH_BYTES, PATH_BYTE_NS = 256, 100
 _BELOW = """WITH RECURSIVE below (id, kind, name_bytes, path_bytes) AS (SELECT ?, 0, 0, 0 UNION ALL
     SELECT inode, d.kind, length(name), path_bytes + length(name) + 1 FROM below JOIN dentries d ON parent = id LIMIT ?)
     SELECT kind, name_bytes, path_bytes FROM below"""
-Handler = Callable[[Any], dict[str, Any]]
 
 
 class MoveBudget:
     """`inner`: the handlers that `handlers` take the place of."""
 
     def __init__(self, state: State, settings: Settings, namespace: Namespace, registry: RuleRegistry,
-                 inner: Mapping[Any, Handler]) -> None:
+                 inner: Handlers) -> None:
         self._state, self._settings, self._namespace, self._registry = state, settings, namespace, registry
         self._moves, self._inner = Moves(state, namespace), dict(inner)
-        self.handlers: dict[Any, Handler] = dict.fromkeys((Rename, ScreenedRename), self._rename)
+        self.handlers: Handlers = dict.fromkeys((Rename, ScreenedRename), self._rename)
 
     def _rename(self, command: Rename | ScreenedRename) -> dict[str, Any]:
         if self._settings.level >= SEVENTH and command.source and command.target:

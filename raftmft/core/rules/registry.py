@@ -7,10 +7,11 @@ is the node's business (node/rules/specs.py).
 from __future__ import annotations
 
 import json
+from collections.abc import Callable
 from typing import Any, NamedTuple
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import FIFTH, SEVENTH
+from raftmft.core.command import FIFTH, SEVENTH, Handlers
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.identity.access.patterns import name_fits
 from raftmft.core.identity.access.profiles import Profiles
@@ -48,6 +49,7 @@ class RuleRegistry:
         self._settings = settings
         self._state, self._profiles, self._rows, self._audit = state, profiles, profiles.catalog.rows, audit
         self._rules: dict[str, Rule] | None = None
+        self.handlers: Handlers = {RuleSet: self.set}
 
     @property
     def all(self) -> dict[str, Rule]:
@@ -69,14 +71,15 @@ class RuleRegistry:
     def unmet(self, rule: Rule, facts: Facts) -> str:
         """The first condition that does not hold, or ""."""
         spec = rule.spec
-        for condition, holds in (
-                ("users", lambda names: facts["user"] in names),
-                ("folders", lambda names: facts["folder"] in names),
-                ("groups", lambda names: not set(names).isdisjoint(self._profiles.groups_of(facts["user"]))),
-                ("names", lambda text: facts["name"] and name_fits(text, bytes_of(facts["name"]))),
-                ("min_bytes", lambda least: facts["size"] >= least),
-                ("max_bytes", lambda most: facts["size"] <= most),
-                ("networks", lambda text: admits(tuple(text.split(",")), parse_host(facts["address"])))):
+        conditions: tuple[tuple[str, Callable[[Any], object]], ...] = (
+            ("users", lambda names: facts["user"] in names),
+            ("folders", lambda names: facts["folder"] in names),
+            ("groups", lambda names: not set(names).isdisjoint(self._profiles.groups_of(facts["user"]))),
+            ("names", lambda text: facts["name"] and name_fits(text, bytes_of(facts["name"]))),
+            ("min_bytes", lambda least: facts["size"] >= least),
+            ("max_bytes", lambda most: facts["size"] <= most),
+            ("networks", lambda text: admits(tuple(text.split(",")), parse_host(facts["address"]))))
+        for condition, holds in conditions:
             if spec[condition] and not holds(spec[condition]):
                 return condition
         return ""

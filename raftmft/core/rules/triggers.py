@@ -8,10 +8,10 @@ uploads.py decides which closes and renames complete one.
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
 from typing import Any
 
 from raftmft.core.audit.log import FIELDS, Subject
+from raftmft.core.command import Handler, Handlers
 from raftmft.core.fs.commands import BeginUpload, EndUpload, Publish
 from raftmft.core.fs.namespace import Namespace
 from raftmft.core.identity.access.fields import FOLDER, USER
@@ -33,7 +33,6 @@ INSPECT = "inspect"
 TRIGGERS = (*_OF_RECORD.values(), INSPECT, QUOTA, EXPIRY, MEMBER_DOWN, SCHEDULE)
 WITH_FILE = (UPLOAD, DOWNLOAD, RENAME)
 NEARLY_FULL_PERCENT = 90
-Handler = Callable[[Any], dict[str, Any]]
 
 
 class Triggers:
@@ -43,6 +42,7 @@ class Triggers:
         self._state, self._namespace, self._registry, self._events = state, namespace, registry, events
         self._fresh, self._arrivals = namespace.fresh, UploadEvents(state, namespace, registry, events)
         self._synced = 0  # the upload that is being published without being closed
+        self.handlers: Handlers = {Happened: self.happened}
 
     def read(self, record: dict[str, Any]) -> tuple[str, Facts]:
         """The trigger and facts of an audit record; "" if it is none. What the cluster does itself has no address."""

@@ -8,11 +8,10 @@ by which the provider knows the person. Never both: a name at the provider opens
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
 from typing import Any, NamedTuple
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import SEVENTH, THIRD, Command
+from raftmft.core.command import SEVENTH, THIRD, Handlers
 from raftmft.core.identity.admins import commands as c
 from raftmft.core.identity.admins.tokens import check_role
 from raftmft.core.names import NAME_RULE, user_name_problem
@@ -66,7 +65,7 @@ class Admins:
 
     def __init__(self, state: State, settings: Settings, audit: AuditWriter) -> None:
         self._state, self._settings, self._audit = state, settings, audit
-        self.handlers: dict[type[Command], Callable[[Any], dict[str, Any]]] = {
+        self.handlers: Handlers = {
             c.AdminAdd: self.add, c.AdminSet: self.set, c.AdminRemove: self._remove, c.AdminInvite: self._invite,
             c.AdminDid: self._did, c.ProviderSet: self._set_provider}
 

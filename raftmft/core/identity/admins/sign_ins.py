@@ -5,11 +5,10 @@ One-time codes follow the rules of totp.py: once, now, few tries, each for the w
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Any, NamedTuple
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import THIRD, Command
+from raftmft.core.command import THIRD, Handlers
 from raftmft.core.identity.admins import commands as c
 from raftmft.core.identity.admins.accounts import AdminRow, Admins, actor_of
 from raftmft.core.identity.credentials.totp import TRY_EVERY_MS, busy_after_try, check_step
@@ -39,7 +38,7 @@ class SignIns:
 
     def __init__(self, state: State, settings: Settings, options: Options, admins: Admins, audit: AuditWriter) -> None:
         self._state, self._settings, self._options, self._admins, self._audit = state, settings, options, admins, audit
-        self.handlers: dict[type[Command], Callable[[Any], dict[str, Any]]] = {
+        self.handlers: Handlers = {
             c.AdminTry: self._try, c.AdminSignIn: self._sign_in, c.AdminVouched: self._vouched,
             c.AdminStay: self._stay, c.AdminSignOut: self._sign_out}
 

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import FOURTH
+from raftmft.core.command import FOURTH, Handlers
 from raftmft.core.identity.admins.commands import AdminTokenAdd, AdminTokenRemove
 from raftmft.core.names import user_name_problem
 from raftmft.core.outcome import Code
@@ -48,6 +48,7 @@ class AdminTokens:
 
     def __init__(self, state: State, settings: Settings, audit: AuditWriter) -> None:
         self._state, self._settings, self._audit = state, settings, audit
+        self.handlers: Handlers = {AdminTokenAdd: self.add, AdminTokenRemove: self.remove}
 
     def list(self) -> Rows:
         """All tokens by name."""

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from raftmft.core.audit.log import AuditWriter
+from raftmft.core.command import Handlers
 from raftmft.core.identity.credentials.commands import BanAdd, BanRemove
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse, State
@@ -97,6 +98,7 @@ class Bans:
     def __init__(self, state: State, audit: AuditWriter) -> None:
         self._state, self._audit = state, audit
         self._index: dict[tuple[int, int], dict[int, BanRow]] | None = None
+        self.handlers: Handlers = {BanRemove: self.remove}
 
     def list(self) -> Rows:
         """The bans in force, by their text."""

@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
+from raftmft.core.command import Handlers
 from raftmft.core.identity.credentials.commands import HostKeyChange
 from raftmft.core.identity.credentials.public_keys import parse_key
 from raftmft.core.outcome import Code
@@ -128,6 +129,7 @@ class HostKeys:
 
     def __init__(self, state: State, settings: Settings, algorithms: Callable[[], str], audit: AuditWriter) -> None:
         self._state, self._settings, self._algorithms, self._audit = state, settings, algorithms, audit
+        self.handlers: Handlers = {HostKeyChange: self.change}
 
     def list(self) -> tuple[HostKey, ...]:
         """All keys, the oldest first."""

@@ -18,12 +18,11 @@ and what must hold for the cluster is decided here:
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import Command
+from raftmft.core.command import Handlers
 from raftmft.core.identity.credentials.commands import UserTotp, VaultMake
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings
@@ -52,7 +51,7 @@ class Totp:
 
     def __init__(self, state: State, settings: Settings, audit: AuditWriter) -> None:
         self._state, self._settings, self._audit = state, settings, audit
-        self.handlers: dict[type[Command], Callable[[Any], dict[str, Any]]] = {
+        self.handlers: Handlers = {
             UserTotp: self.set, VaultMake: self.make_vault}
 
     def get(self, user: str) -> TotpRow | None:

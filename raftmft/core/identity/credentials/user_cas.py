@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
+from raftmft.core.command import Handlers
 from raftmft.core.identity.credentials.commands import UserCaAdd, UserCaRemove, UserCaRevoke
 from raftmft.core.identity.credentials.public_keys import parse_key
 from raftmft.core.names import user_name_problem
@@ -44,6 +45,7 @@ class UserCas:
 
     def __init__(self, state: State, audit: AuditWriter) -> None:
         self._state, self._audit = state, audit
+        self.handlers: Handlers = {UserCaAdd: self.add, UserCaRemove: self.remove, UserCaRevoke: self.revoke}
 
     def list(self) -> Rows:
         """All of them by name, each with what is revoked."""

@@ -13,6 +13,7 @@ from __future__ import annotations
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
+from raftmft.core.command import Handlers
 from raftmft.core.fs.namespace import FILE, FILE_MODE, Namespace
 from raftmft.core.fs.uploads import Uploads
 from raftmft.core.identity.access.permissions import Principal, charge
@@ -43,6 +44,7 @@ class FileActions:
         self._state, self._namespace, self._fresh, self._targets = state, namespace, namespace.fresh, targets
         self._uploads, self._tombstones, self._inspection = uploads, tombstones, inspection
         self._registry, self._events, self._triggers, self._audit = registry, events, triggers, audit
+        self.handlers: Handlers = {EventFile: self.apply_level_5, EventAction: self.apply}
 
     def case_of(self, command: EventAction) -> Case:
         """The inspection that the action's target needs. Raises Refuse if the turn is over."""

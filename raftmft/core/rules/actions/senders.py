@@ -7,13 +7,12 @@ final rename is refused, and a partial is dropped when its upload exceeds a quot
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
 from contextlib import suppress
 from functools import partial
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import Path
+from raftmft.core.command import Handlers, Path
 from raftmft.core.fs.attributes import check_attrs, columns_of
 from raftmft.core.fs.commands import BeginUpload, Checkpoint, Publish, Remove, Rename, SetStat
 from raftmft.core.fs.namespace import FILE, Namespace, Resolved, not_found
@@ -22,7 +21,7 @@ from raftmft.core.fs.uploads import Uploads
 from raftmft.core.identity.access.permissions import Principal, reader, writer
 from raftmft.core.identity.access.rights import DELETE, OVERWRITE, RENAME
 from raftmft.core.inspection.commands import ScreenedPublish, ScreenedRename
-from raftmft.core.inspection.verdicts import Handler, Inspection, Value
+from raftmft.core.inspection.verdicts import Inspection, Value
 from raftmft.core.names import path_text
 from raftmft.core.outcome import Code
 from raftmft.core.retention.enforcement.gate import Protected
@@ -40,11 +39,11 @@ class Senders:
     """`handlers` replace those of `inner`, and differ from them only from feature level 6 on."""
 
     def __init__(self, state: State, namespace: Namespace, tombstones: Tombstones, uploads: Uploads, opens: Opens,
-                 events: Events, inspection: Inspection, audit: AuditWriter, inner: Mapping[Any, Handler]) -> None:
+                 events: Events, inspection: Inspection, audit: AuditWriter, inner: Handlers) -> None:
         self._state, self._namespace, self._fresh, self._tombstones = state, namespace, namespace.fresh, tombstones
         self._uploads, self._opens, self._inspection, self._audit = uploads, opens, inspection, audit
         self._events, self._inner = events, dict(inner)
-        self.handlers: dict[Any, Handler] = {
+        self.handlers: Handlers = {
             OpenChecksum: self._open_checksum, BeginUpload: self._begin, SetStat: self._setstat, Remove: self._remove,
             Rename: self._rename, ScreenedRename: self._rename,
             Checkpoint: self._store, Publish: self._store, ScreenedPublish: self._store}

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from raftmft.core.command import Path
+from raftmft.core.command import Handlers, Path
 from raftmft.core.fs.namespace import FILE, Entry, Namespace, Resolved, entry_of
 from raftmft.core.identity.access.rights import WRITE
 from raftmft.core.rules.actions.commands import TombstonesExpire
@@ -54,6 +54,7 @@ class Tombstones:
 
     def __init__(self, state: State, namespace: Namespace) -> None:
         self._state, self._namespace, self._fresh = state, namespace, namespace.fresh
+        self.handlers: Handlers = {TombstonesExpire: self.expire}
 
     def at(self, user: str, path: Path, now_ms: int) -> tuple[Tombstone, Resolved] | None:
         """The user's tombstone where a path leads, whatever else is there by now."""

@@ -1,0 +1,38 @@
+"""Constructs the components of the file system."""
+
+from __future__ import annotations
+
+from raftmft.core.fs.browser import FileBrowser
+from raftmft.core.fs.copy_data import DataCopies
+from raftmft.core.fs.directory_limits import DirectoryLimits
+from raftmft.core.fs.fresh_uploads import FreshUploads
+from raftmft.core.fs.name_changes import NameChanges
+from raftmft.core.fs.namespace import Namespace
+from raftmft.core.fs.opens import Opens
+from raftmft.core.fs.partials import Partials
+from raftmft.core.fs.publish import Publisher
+from raftmft.core.fs.tree_removal import TreeRemoval
+from raftmft.core.fs.uploads import Uploads
+from raftmft.core.identity.access.profiles import Profiles
+from raftmft.core.retention.enforcement.gate import RetentionGate
+from raftmft.core.retention.enforcement.policies import Policies
+from raftmft.core.wiring import Context, combine
+
+
+class FsDomain:
+    """The components of the file system, and their handlers."""
+
+    def __init__(self, context: Context, profiles: Profiles) -> None:
+        state, settings, options, audit = context
+        gate = RetentionGate(state, Policies(state, settings), audit)
+        self.namespace = namespace = Namespace(state, profiles, gate, FreshUploads(state, settings, options),
+                                               DirectoryLimits(state, settings, options, profiles.catalog))
+        self.browser = FileBrowser(state, namespace)
+        self.partials = Partials(state, namespace, audit)
+        self.uploads = Uploads(state, settings, namespace, self.partials, audit)
+        self.opens = Opens(state, options, namespace, audit)
+        self.publisher = Publisher(state, namespace, self.partials, self.uploads, audit)
+        self.tree_removal = TreeRemoval(state, namespace, self.partials)
+        name_changes = NameChanges(state, namespace, self.partials, self.uploads, audit)
+        data_copies = DataCopies(state, namespace, self.partials, self.uploads, audit)
+        self.handlers = combine(self.uploads, self.opens, self.publisher, name_changes, data_copies)

@@ -1,0 +1,69 @@
+"""Constructs the components for users, credentials, sessions and administrators."""
+
+from __future__ import annotations
+
+from raftmft.core.command import Handlers
+from raftmft.core.fs.wiring import FsDomain
+from raftmft.core.identity.admins.accounts import Admins
+from raftmft.core.identity.admins.sign_ins import SignIns
+from raftmft.core.identity.admins.tokens import AdminTokens
+from raftmft.core.identity.brute_force import BruteForceProtection
+from raftmft.core.identity.commands import SessionKill, UserAdd, UserKeyAdd, UserKeyRemove, UserRemove, UserSet
+from raftmft.core.identity.config_changes import ConfigChanges
+from raftmft.core.identity.credentials.bans import Bans
+from raftmft.core.identity.credentials.commands import UserTotp
+from raftmft.core.identity.credentials.host_keys import ALGORITHMS_KEY, HostKeys
+from raftmft.core.identity.credentials.totp import Totp
+from raftmft.core.identity.credentials.user_cas import UserCas
+from raftmft.core.identity.managers import Managers
+from raftmft.core.identity.plans import Plans
+from raftmft.core.identity.sessions import Sessions
+from raftmft.core.identity.staging import Staging
+from raftmft.core.identity.subdirectories import Subdirectories
+from raftmft.core.identity.users import Users
+from raftmft.core.retention.trash import TrashStore
+from raftmft.core.wiring import Context, combine
+
+_FOR_MANAGERS = (UserAdd, UserSet, UserRemove, UserKeyAdd, UserKeyRemove, UserTotp, SessionKill)
+"""A manager may use these commands only on the users of the groups that they manage."""
+
+
+class IdentityDomain:
+    """The components for users and administrators, and their handlers.
+
+    `dispatch` is the machine's own table of handlers. Plans look up their steps in it once it is complete.
+    """
+
+    def __init__(self, context: Context, fs: FsDomain, dispatch: Handlers) -> None:
+        state, settings, options, audit = context
+        self._context, self._namespace = context, fs.namespace
+        profiles = fs.namespace.profiles
+
+        self.admin_tokens = AdminTokens(state, settings, audit)
+        self.admins = Admins(state, settings, audit)
+        self.sign_ins = SignIns(state, settings, options, self.admins, audit)
+        self.managers = Managers(state, profiles.catalog)
+
+        self.host_keys = HostKeys(state, settings, lambda: options.get(ALGORITHMS_KEY), audit)
+        self.user_cas = UserCas(state, audit)
+        self.totp = Totp(state, settings, audit)
+        self.bans = Bans(state, audit)
+        self.brute_force = BruteForceProtection(state, profiles.catalog, options, self.bans)
+
+        self.sessions = Sessions(state, fs.uploads, fs.opens, self.bans, self.totp, profiles, options,
+                                 self.brute_force, audit)
+        self.users = Users(state, fs.namespace, fs.partials, self.sessions, audit)
+        self.staging = Staging(state)
+        self.config_changes = ConfigChanges(state, fs.namespace, self.users, self.managers, self.staging,
+                                            fs.tree_removal, self.brute_force.set_option, audit)
+        self.plans = Plans(state, settings, self.staging, self.config_changes, dispatch, audit)
+
+        self.handlers = combine(self.admin_tokens, self.admins, self.sign_ins, self.host_keys, self.user_cas, self.totp,
+                                self.bans, self.brute_force, self.sessions, self.users, self.staging,
+                                self.config_changes, self.plans)
+        for kind in _FOR_MANAGERS:
+            self.handlers[kind] = self.managers.guarded(self.handlers[kind])
+
+    def with_subdirectories(self, inner: Handlers, trash_store: TrashStore) -> Handlers:
+        """Returns wrappers for those `inner` handlers that must create a user's missing subdirectories."""
+        return Subdirectories(self._context.state, self._namespace, trash_store, self._context.audit, inner).handlers

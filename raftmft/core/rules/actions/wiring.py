@@ -1,0 +1,28 @@
+"""Constructs the components for the actions of rules on files."""
+
+from __future__ import annotations
+
+from raftmft.core.command import Handlers
+from raftmft.core.fs.wiring import FsDomain
+from raftmft.core.inspection.wiring import InspectionDomain
+from raftmft.core.rules.actions.files import FileActions
+from raftmft.core.rules.actions.senders import Senders
+from raftmft.core.rules.actions.targets import Targets
+from raftmft.core.rules.actions.tombstones import Tombstones
+from raftmft.core.rules.wiring import RulesDomain
+from raftmft.core.wiring import Context, combine
+
+
+class ActionsDomain:
+    """The components for file actions. `handlers` has those of its own commands, and wrappers for some of `inner`."""
+
+    def __init__(self, context: Context, fs: FsDomain, rules: RulesDomain, inspection: InspectionDomain,
+                 inner: Handlers) -> None:
+        state, audit = context.state, context.audit
+        self.tombstones = Tombstones(state, fs.namespace)
+        self.senders = Senders(state, fs.namespace, self.tombstones, fs.uploads, fs.opens, rules.events,
+                               inspection.verdicts, audit, inner)
+        targets = Targets(state, fs.namespace, fs.partials, fs.uploads, audit)
+        self.file_actions = FileActions(state, fs.namespace, targets, fs.uploads, self.tombstones, rules.registry,
+                                        rules.events, rules.triggers, inspection.verdicts, audit)
+        self.handlers = combine(self.tombstones, self.senders, self.file_actions)

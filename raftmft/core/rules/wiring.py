@@ -1,0 +1,36 @@
+"""Constructs the components for rules and events."""
+
+from __future__ import annotations
+
+from raftmft.core.command import Handlers
+from raftmft.core.fs.commands import BeginUpload, EndUpload, Publish
+from raftmft.core.fs.wiring import FsDomain
+from raftmft.core.members.wiring import MembersDomain
+from raftmft.core.rules.events import Events
+from raftmft.core.rules.move_budget import MoveBudget
+from raftmft.core.rules.registry import RuleRegistry
+from raftmft.core.rules.triggers import Triggers
+from raftmft.core.wiring import Context, combine
+
+
+class RulesDomain:
+    """The components for rules and events, and their handlers. The triggers listen to all audit records."""
+
+    def __init__(self, context: Context, fs: FsDomain, members: MembersDomain) -> None:
+        state, settings, options, audit = context
+        self._context, self._namespace = context, fs.namespace
+        self.registry = RuleRegistry(state, settings, fs.namespace.profiles, audit)
+        self.events = Events(state, settings, options, members.registry, self.registry, audit)
+        self.triggers = Triggers(state, fs.namespace, self.registry, self.events)
+        audit.listener = self.triggers.recorded
+        self.handlers = combine(self.registry, self.events, self.triggers)
+
+    def with_triggers(self, inner: Handlers) -> Handlers:
+        """Returns wrappers for the `inner` handlers of an upload, which decide when its event is created."""
+        return {BeginUpload: self.triggers.beginning(inner[BeginUpload]),
+                Publish: self.triggers.publishing(inner[Publish]),
+                EndUpload: self.triggers.ending(inner[EndUpload])}
+
+    def with_move_budget(self, inner: Handlers) -> Handlers:
+        """Returns wrappers for the `inner` handlers of a rename, which limit the work that one move may cause."""
+        return MoveBudget(self._context.state, self._context.settings, self._namespace, self.registry, inner).handlers
