@@ -39,6 +39,13 @@ class State:
 
     __slots__ = ("applied", "audit_count", "audit_head", "audit_rows", "chain", "db", "index", "next_sweep_ms",
                  "next_uid", "now_ms", "stamp_ms")
+    applied: int
+    now_ms: int
+    next_sweep_ms: int
+    next_uid: int
+    audit_count: int
+    audit_head: bytes
+    chain: bytes
 
     def __init__(self, db: sqlite3.Connection) -> None:
         self.reopen(db)

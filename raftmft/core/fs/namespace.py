@@ -14,7 +14,7 @@ somebody else, so it must lead to the same mount. Rights are those of the path w
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 from raftmft.core.command import Path
 from raftmft.core.fs.directory_limits import DirectoryLimits
@@ -55,6 +55,7 @@ Look = dict[str, Any]
 Chain = list[int]
 Viewer = str | View
 """A user's name, or what somebody sees."""
+_T = TypeVar("_T")
 
 
 class Resolved(NamedTuple):
@@ -168,7 +169,7 @@ class Namespace:
         """(files, bytes) published in the whole cluster."""
         return self.profiles.catalog.totals()
 
-    def _answer(self, question: Callable[[], Any]) -> Any:
+    def _answer(self, question: Callable[[], _T]) -> _T | Rejection:
         try:
             return question()
         except Refuse as refusal:
@@ -252,8 +253,9 @@ class Namespace:
 
     def lookup(self, parent: int, name: bytes) -> tuple[int, int] | None:
         """(inode, kind) of a published name, or None."""
-        return self._state.db.execute(
+        row: tuple[int, int] | None = self._state.db.execute(
             "SELECT inode, kind FROM dentries WHERE parent = ? AND name = ?", (parent, name)).fetchone()
+        return row
 
     def find(self, user: Viewer, path: Path, *, follow: bool = True) -> Resolved:
         """Where `path` leads. Links on the way are followed; one at the end only if `follow`.
@@ -354,9 +356,10 @@ class Namespace:
 
     def where(self, inode: int, parent: int, name: bytes) -> tuple[int, bytes] | None:
         """(parent, name) of a published inode: those given if they lead to it, else the first of its names."""
-        return self._state.db.execute(
+        row: tuple[int, bytes] | None = self._state.db.execute(
             "SELECT parent, name FROM dentries WHERE inode = ? ORDER BY parent = ? AND name = ? DESC, parent, name "
             "LIMIT 1", (inode, parent, name)).fetchone()
+        return row
 
     # --- changes of single inodes, for handlers -------------------------------------------------------------------
     def add_inode(self, kind: int, mode: int, tree: int, maker: int, target: bytes = b"", inode: int = 0) -> int:
