@@ -1,4 +1,4 @@
-"""The admin API's own tokens: made, listed, revoked, by admins alone."""
+"""Admin API operations that create, list and revoke admin tokens. All of them need the role admin."""
 
 from __future__ import annotations
 
@@ -18,19 +18,19 @@ TOKEN = {"name": str, "role": str, "since": str, "by": str}
 
 
 class TokensApi:
-    """What `raftmft admin-token` does."""
+    """The operations behind `raftmft admin-token`."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch) -> None:
         self._state, self._epoch = state, epoch
 
     def operations(self) -> list[Operation]:
-        """The routes."""
+        """Returns the operations."""
         tokens, name = f"{V1}/admin-tokens", Field("name", "text", "the token's name", required=True)
-        role = Field("role", "text", "what its bearer may do", required=True, choices=ADMIN_ROLES)
+        role = Field("role", "text", "the role that the token grants", required=True, choices=ADMIN_ROLES)
         return [
             Operation("GET", tokens, "List the admin tokens", self._list, {"tokens": [TOKEN]}, ADMIN),
-            Operation("POST", tokens, "Make an admin token; it is shown this once", self._create, {"token": str},
-                      ADMIN, body=(name, role)),
+            Operation("POST", tokens, "Create an admin token, which is shown only in this response", self._create,
+                      {"token": str}, ADMIN, body=(name, role)),
             Operation("DELETE", f"{tokens}/{{name}}", "Revoke an admin token", self._revoke, {}, ADMIN, (name,)),
         ]
 

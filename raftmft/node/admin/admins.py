@@ -1,4 +1,4 @@
-"""The admin API's administrators: accounts for the control panel, invitations, the identity provider."""
+"""Admin API operations for administrator accounts, their invitations and the OpenID Connect provider."""
 
 from __future__ import annotations
 
@@ -26,32 +26,37 @@ DEFAULT_TTL_S = 86_400
 
 
 class AdminsApi:
-    """What `raftmft admin` does. `url`: where browsers find this node."""
+    """The operations behind `raftmft admin`. `url` is the address at which browsers reach this node."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, vault: Vault, url: str) -> None:
         self._state, self._epoch, self._vault, self._url = state, epoch, vault, url
 
     def operations(self) -> list[Operation]:
-        """The routes."""
+        """Returns the operations."""
         all_, one, oidc = f"{V1}/admins", f"{V1}/admins/{{name}}", f"{V1}/oidc"
         name = Field("name", "text", "the administrator's name", required=True)
         return [
-            Operation("GET", all_, "List the administrators", self._list, {"admins": [ACCOUNT]}, ADMIN),
-            Operation("POST", all_, "Add an administrator, who then needs an invitation", self._add, {}, body=(
-                name, Field("role", "text", "what the person may do", required=True, choices=ROLES))),
-            Operation("PATCH", one, "Change what is given", self._set, {}, where=(name,), body=(
-                Field("role", "text", "what the person may do", choices=ROLES),
-                Field("enabled", "flag", "whether the person may sign in"))),
+            Operation("GET", all_, "List the administrator accounts", self._list, {"admins": [ACCOUNT]}, ADMIN),
+            Operation("POST", all_, "Add an administrator, who needs an invitation to sign in", self._add, {}, body=(
+                name, Field("role", "text", "the administrator's role", required=True, choices=ROLES))),
+            Operation("PATCH", one, "Change an administrator's role, or enable or disable the account", self._set, {},
+                      where=(name,), body=(
+                          Field("role", "text", "the administrator's new role", choices=ROLES),
+                          Field("enabled", "flag", "whether the administrator may sign in"))),
             Operation("DELETE", one, "Remove an administrator", self._remove, {}, where=(name,)),
-            Operation("POST", f"{one}/invitation", "Make the link for a first sign-in; it is shown this once",
+            Operation("POST", f"{one}/invitation",
+                      "Create an invitation link for the first sign-in, which is shown only in this response",
                       self._invite, {"link": str, "expires": str}, where=(name,), body=(
-                          Field("ttl_s", "whole", "for how many seconds it is good; default: a day", low=1,
+                          Field("ttl_s", "whole", "how long the link is valid, in seconds; default: one day", low=1,
                                 high=MAX_INVITATION_MS // 1000),
-                          Field("reset", "flag", "to take password and one-time codes from an account"))),
-            Operation("GET", oidc, "Show the identity provider", self._provider, PROVIDER, ADMIN),
-            Operation("PUT", oidc, "Let administrators sign in by OpenID Connect", self._set_provider, PROVIDER, body=(
-                *fields_of(Provider), Field("client_secret", "text", "without: a public client", most=1024))),
-            Operation("DELETE", oidc, "Let nobody sign in by OpenID Connect", self._remove_provider, {}),
+                          Field("reset", "flag", "remove the account's existing password and second factor"))),
+            Operation("GET", oidc, "Show the OpenID Connect provider and the redirect URI", self._provider, PROVIDER,
+                      ADMIN),
+            Operation("PUT", oidc, "Set the OpenID Connect provider through which administrators sign in",
+                      self._set_provider, PROVIDER, body=(
+                          *fields_of(Provider),
+                          Field("client_secret", "text", "the client secret; omit it for a public client", most=1024))),
+            Operation("DELETE", oidc, "Remove the OpenID Connect provider", self._remove_provider, {}),
         ]
 
     async def _list(self, _: Call) -> Any:
@@ -77,7 +82,8 @@ class AdminsApi:
         outcome = await self._epoch.execute(c.AdminInvite(
             composed(call.path["name"]), invitation, 1000 * call.body.get("ttl_s", DEFAULT_TTL_S),
             call.body.get("reset", False), call.actor))
-        # Behind the "#" it is in no log of any proxy, and a mail scanner that opens the link does not use it up.
+        # Browsers do not send the part after "#", so the token appears in no proxy log, and a mail scanner that opens
+        # the link does not use it up.
         return {"expires": iso(value_of(outcome)["until_ms"]),
                 "link": f"{self._url}/#/invitation?token={render(outcome.index, secret)}"}
 

@@ -1,12 +1,14 @@
-"""The admin API's frame: operations as values in, one ASGI application out. JSON in, JSON out, one error line.
+"""The framework of the admin API: it builds one ASGI application from a list of operations.
 
-An `Operation` says all that the outside may know of a route: method, path, who may call it, which fields it takes and
-what it answers. Requests are checked against it before its handler runs, and the OpenAPI document is made of it, so
-that neither can drift from the other. Each theme has its operations in a file beside this one; admin/app.py lists the
-themes.
+An `Operation` declares everything that is public about a route: its method, its path, the role that it needs, the
+fields that it accepts and the shape of its response. Requests are validated against this declaration before the handler
+runs, and the OpenAPI document is generated from it, so the two always agree.
 
-Handlers: each change is a command, each read follows a barrier. They raise Rejected, BadRequest or a RaftmftError, and
-answer what JSON can carry, or a Response.
+To add an operation, add an `Operation` and its handler to the module of its area, such as bans.py. Routing, the role
+check, validation and the OpenAPI document follow from that. Only a new area also needs a line in app.py.
+
+A handler changes the state by proposing a command, and waits for a barrier before it reads. It returns a JSON value or
+a Response, or raises Rejected, BadRequest or RaftmftError, which the client receives as a one-line error.
 """
 
 from __future__ import annotations
@@ -37,33 +39,33 @@ V1 = "/api/v1"
 MAX_BODY_BYTES = 256 * 1024
 BODY_LIMIT_S = 30.0
 MANAGER, VIEWER, OPERATOR, ADMIN = ROLES = ADMIN_ROLES
-"""What a caller may do, each more than the one before: nothing outside its part; look; steer users, sessions and bans;
-everything.
+"""Each role includes the previous one. A manager is limited to the users of its groups, a viewer has read-only access,
+an operator can also manage users, sessions and bans, and an admin can do everything.
 """
 ANYBODY = "anybody"
 _RANKS = (ANYBODY, *ROLES)
 TOO_OFTEN = "too_often"
-NOT_SIGNED_IN = "you are not signed in, or not any more"
+NOT_SIGNED_IN = "you are not signed in, or your sign-in has expired"
 _STATUS = {Code.NOT_FOUND: 404, Code.NO_USER: 404, Code.NO_SESSION: 404, Code.EXISTS: 409, Code.CONFLICT: 409,
            Code.PERMISSION: 403, TOO_OFTEN: 429, Code.INTERNAL: 500}
 
 
 @dataclass(frozen=True, slots=True)
 class Caller:
-    """Who asks, as the guard of the listener found out: the name for the audit log, and the role."""
+    """The caller as authenticated by guard.py: its name for the audit log, and its role."""
 
     actor: str
     role: str
     ticket: str = ""
-    """Of a person who is signed in to the panel."""
+    """Identifies an administrator's sign-in to the panel. It is empty for all other callers."""
 
 
-STRANGER = Caller("", ANYBODY)
+ANONYMOUS = Caller("", ANYBODY)
 
 
 @dataclass(frozen=True, slots=True)
 class Call:
-    """One checked request. Fields that were not given are not in `query` and `body`."""
+    """A validated request. `query` and `body` contain only the fields that the client sent."""
 
     path: dict[str, Any]
     query: dict[str, Any]
@@ -73,7 +75,7 @@ class Call:
 
     @property
     def actor(self) -> str:
-        """Who asks, for the audit log."""
+        """The caller's name for the audit log."""
         return self.caller.actor
 
 
@@ -82,10 +84,15 @@ Handler = Callable[[Call], Awaitable[Any]]
 
 @dataclass(frozen=True, slots=True)
 class Operation:
-    """One route. `role` is the least that may call it: by default everybody with a token may GET, and only an admin
-    do anything else. {names} in `path` are text unless `where` says otherwise. `answer` is the shape of the answer,
-    as node/admin/openapi.py reads it. `deed`: the audit record of a change that is no command, with {names} of `path`.
-    `managers` may call it too: its handler or its command keeps them to their part (core/identity/managers.py).
+    """The declaration of one route, with its handler.
+
+    - `role` is the lowest role that may call it. The default is viewer for GET, and admin for all other methods.
+    - `where` declares the {parameters} of `path`. An undeclared parameter is text.
+    - `answer` is the shape of the response, in the notation of openapi.py.
+    - `deed` is the text of the audit record for a change that is not a command and so writes no record itself. It may
+      contain the {parameters} of `path`, and is recorded for calls from the panel.
+    - `managers` also admits managers. The handler or its command must then limit them to their own groups
+      (core/identity/managers.py).
     """
 
     method: str
@@ -100,31 +107,31 @@ class Operation:
     deed: str = ""
     managers: bool = False
     most_bytes: int = 0
-    """Of the body, if not MAX_BODY_BYTES."""
+    """The size limit of the request body. 0 means MAX_BODY_BYTES."""
 
     @property
     def needs(self) -> str:
-        """The least role that may call it."""
+        """The lowest role that may call the operation."""
         return self.role or (VIEWER if self.method == "GET" else ADMIN)
 
 
 def build(operations: Sequence[Operation], routes: Iterable[Route] = ()) -> Starlette:
-    """The ASGI application of these operations, and of `routes` that need no caller."""
+    """Returns the ASGI application that serves `operations`, and `routes`, which need no authentication."""
     by_path: dict[str, dict[str, Operation]] = {}
     for operation in operations:
         methods = by_path.setdefault(operation.path, {})
-        assert operation.method not in methods, f"{operation.method} {operation.path} stands twice"
+        assert operation.method not in methods, f"{operation.method} {operation.path} is declared twice"
         methods[operation.method] = operation
     # Fixed paths before those with {names}: /users/x before /users/{name}.
     paths = sorted(by_path, key=lambda path: [("{" in part, part) for part in path.split("/")])
     return Starlette(
         routes=[*routes, *(Route(path, _endpoint(by_path[path]), methods=list(by_path[path])) for path in paths)],
-        exception_handlers={HTTPException: _http_error, Exception: _our_bug})
+        exception_handlers={HTTPException: _http_error, Exception: _internal_error})
 
 
 def error(status: int, text: str, code: str, headers: dict[str, str] | None = None) -> Response:
-    """The one shape of an error: {"error": one line, "code": one word}."""
-    # It may repeat what was asked, lone surrogates too.
+    """Returns an error response, which always has the form {"error": one line, "code": one word}."""
+    # The text may quote the request, including lone surrogates.
     line = " ".join(text.split()).encode("utf-8", "replace").decode()
     return JSONResponse({"error": line, "code": code}, status, headers)
 
@@ -133,31 +140,31 @@ def _endpoint(methods: dict[str, Operation]) -> Callable[[Request], Awaitable[Re
     async def answer(request: Request) -> Response:
         operation = methods["GET" if request.method == "HEAD" else request.method]
         caller: Caller = request.scope["raftmft.caller"]
-        is_own_part = operation.managers and caller.role == MANAGER
-        if not is_own_part and _RANKS.index(caller.role) < _RANKS.index(operation.needs):
-            if caller is STRANGER:
+        is_admitted_manager = operation.managers and caller.role == MANAGER
+        if not is_admitted_manager and _RANKS.index(caller.role) < _RANKS.index(operation.needs):
+            if caller is ANONYMOUS:
                 return error(401, NOT_SIGNED_IN, Code.PERMISSION)
-            whose = "yours" if caller.ticket else "the token's"
-            return error(403, f"this needs the role {operation.needs}; {whose} is {caller.role}", Code.PERMISSION)
+            actual = "your role" if caller.ticket else "the token's role"
+            return error(403, f"this needs the role {operation.needs}; {actual} is {caller.role}", Code.PERMISSION)
         try:
             value = await operation.handler(await _checked(operation, request, caller))
             return value if isinstance(value, Response) else JSONResponse(value)
         except Rejected as refusal:
             return error(_STATUS.get(refusal.code, 400), str(refusal), refusal.code)
-        except BadRequest as trouble:
-            return error(400, str(trouble), Code.INVALID)
-        except NoQuorum as trouble:
-            return error(503, str(trouble), "no_quorum")
-        except OutcomeUnknown as trouble:
-            return error(504, str(trouble), "unknown")
-        except NotApplied as trouble:
-            return error(503, str(trouble), "unavailable")
-        except RaftmftError as trouble:
-            log.warning("%s %s: %s", request.method, operation.path, trouble,
+        except BadRequest as failure:
+            return error(400, str(failure), Code.INVALID)
+        except NoQuorum as failure:
+            return error(503, str(failure), "no_quorum")
+        except OutcomeUnknown as failure:
+            return error(504, str(failure), "unknown")
+        except NotApplied as failure:
+            return error(503, str(failure), "unavailable")
+        except RaftmftError as failure:
+            log.warning("%s %s: %s", request.method, operation.path, failure,
                         extra=fields(request=f"{request.method} {operation.path}", actor=caller.actor))
-            return error(503, str(trouble), "failed")
+            return error(503, str(failure), "failed")
         except ClientDisconnect:
-            return error(400, "the request was cut off", Code.INVALID)  # nobody reads it
+            return error(400, "the client disconnected before the request was complete", Code.INVALID)
 
     return answer
 
@@ -177,24 +184,24 @@ async def _json(request: Request, most_bytes: int) -> Any:
         async for part in request.stream():
             data += part
             if len(data) > most_bytes:
-                raise BadRequest(f"the body is over {most_bytes} bytes")
+                raise BadRequest(f"the request body is larger than {most_bytes} bytes")
     if limit.cancelled_caught:
-        raise BadRequest(f"the body did not come within {BODY_LIMIT_S:.0f} s")
+        raise BadRequest(f"the request body was not received within {BODY_LIMIT_S:.0f} s")
     try:
         return json.loads(bytes(data)) if data else {}
     except (ValueError, RecursionError):  # UnicodeDecodeError and over-long numbers are ValueErrors
-        raise BadRequest("the body is not JSON") from None
+        raise BadRequest("the request body is not valid JSON") from None
 
 
-async def _http_error(request: Request, trouble: Exception) -> Response:
-    assert isinstance(trouble, HTTPException)
-    texts = {404: f"there is no {request.url.path[:200]}; see {V1}/openapi.json",
-             405: f"{request.method[:20]} is not possible here"}
+async def _http_error(request: Request, failure: Exception) -> Response:
+    assert isinstance(failure, HTTPException)
+    texts = {404: f"there is no route {request.url.path[:200]}; see {V1}/openapi.json",
+             405: f"the method {request.method[:20]} is not allowed for this route"}
     codes = {404: str(Code.NOT_FOUND), 405: "method"}
-    return error(trouble.status_code, texts.get(trouble.status_code, trouble.detail),
-                 codes.get(trouble.status_code, Code.INVALID), dict(trouble.headers or {}))
+    return error(failure.status_code, texts.get(failure.status_code, failure.detail),
+                 codes.get(failure.status_code, Code.INVALID), dict(failure.headers or {}))
 
 
-async def _our_bug(request: Request, trouble: Exception) -> Response:
-    # Starlette raises it again after this answer, and the server logs it.
+async def _internal_error(request: Request, failure: Exception) -> Response:
+    # Starlette raises the exception again after this response, and the server logs it.
     return error(500, "internal error; see the node's log", Code.INTERNAL)

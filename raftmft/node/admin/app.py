@@ -1,4 +1,7 @@
-"""The admin API put together: one line for each theme. A theme has a file of its own beside this one."""
+"""Assembles the admin API from its areas, and gives each area the parts of the node that it needs.
+
+A new operation in an existing area needs no change here.
+"""
 
 from __future__ import annotations
 
@@ -49,7 +52,7 @@ from raftmft.node.epoch import Epoch
 
 
 def admin_api(node: NodeContext) -> tuple[list[Operation], list[Route]]:
-    """The operations of a node, and the routes that need no caller."""
+    """Returns a node's operations, and the routes that need no authentication."""
     state, machine, epoch = node.state, node.state.machine, node.epoch
     about = NodeApi(lambda: status_of(node), node.not_ready, node.view.members, node.not_wanted, epoch.barrier)
     members = MembersApi(state, epoch, node.handover, node.redundancy)
@@ -58,9 +61,9 @@ def admin_api(node: NodeContext) -> tuple[list[Operation], list[Route]]:
         *about.operations(),
         *members.operations(),
         *CertsApi(state, epoch, node.renewal, node.handover).operations(),
-        *(replace(one, managers=True)
-          for theme in (UsersApi(state, epoch), TotpApi(node.logins.codes), SessionsApi(state, epoch))
-          for one in theme.operations()),
+        *UsersApi(state, epoch).operations(),
+        *TotpApi(node.logins.codes).operations(),
+        *SessionsApi(state, epoch).operations(),
         *SharingApi(state, epoch).operations(),
         *DocumentsApi(state, epoch, node.vault).operations(),
         *UserCasApi(state, epoch).operations(),
@@ -90,7 +93,7 @@ def admin_api(node: NodeContext) -> tuple[list[Operation], list[Route]]:
 
 
 def _recorded(operation: Operation, epoch: Epoch) -> Operation:
-    """What a person asks for in the panel is in the audit log before it is begun."""
+    """Wraps an operation that has a `deed`, so that a call from the panel is audited before its handler runs."""
     async def handler(call: Call) -> Any:
         if call.caller.ticket:
             await epoch.value(AdminDid(operation.deed.format(**call.path), call.actor))

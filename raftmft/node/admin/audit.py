@@ -1,4 +1,4 @@
-"""The admin API's audit log."""
+"""Admin API operations that query and verify the audit log."""
 
 from __future__ import annotations
 
@@ -16,43 +16,46 @@ from raftmft.node.state import ReplicatedState
 _TEXT = (str, None)
 RECORD = {"index": int, "time": str, "kind": str, "user": _TEXT, "path": _TEXT, "target": _TEXT, "member": _TEXT,
           "address": _TEXT, "session": (int, None), "size": (int, None), "digest": _TEXT, "outcome": str, "hash": str}
-TIMES = (Field("since", "time", "not before this time"), Field("until", "time", "before this time"))
+TIMES = (Field("since", "time", "only records at or after this time"),
+         Field("until", "time", "only records before this time"))
 _FILTERS = (
-    Field("user", "text", "only this user's records"),
-    Field("kind", "text", "only this kind", choices=KINDS),
-    Field("path", "text", "only this path or target, as the user sees it"),
+    Field("user", "text", "only records of this user"),
+    Field("kind", "text", "only records of this kind", choices=KINDS),
+    Field("path", "text", "only records with this path or target, as the user sees it"),
     Field("after", "whole", "only records after this index"),
     Field("before", "whole", "only records before this index"),
     *TIMES,
-    Field("limit", "whole", "at most so many records (and the rest of the last one's index)", low=1,
-          high=MAX_QUERY_RECORDS),
-    Field("newest", "flag", "the last records that fit, not the first"),
+    Field("limit", "whole", "the maximum number of records, exceeded only to keep the records of one index together",
+          low=1, high=MAX_QUERY_RECORDS),
+    Field("newest", "flag", "return the last matching records instead of the first"),
 )
 
 
 class AuditApi:
-    """Who transferred what. A rare record in a long log takes its time: in a thread, on a connection of its own."""
+    """Reads the audit log. Searching a long log is slow, so it runs in a thread with its own database connection."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, reader: AuditReader) -> None:
         self._state, self._epoch, self._reader = state, epoch, reader
 
     def operations(self) -> list[Operation]:
-        """The routes."""
+        """Returns the operations."""
         after = Field("after", "whole", "only records after this index")
-        limit = Field("limit", "whole", "at most so many records", low=1, high=MAX_QUERY_RECORDS)
+        limit = Field("limit", "whole", "the maximum number of records; default: 1000", low=1, high=MAX_QUERY_RECORDS)
         return [
             Operation("GET", f"{V1}/audit", "Query the audit log, oldest first", self._query,
                       {"records": [RECORD], "more": bool}, query=_FILTERS),
-            Operation("GET", f"{V1}/audit/search", "Search the audit log, newest first, a quick step at a time",
+            Operation("GET", f"{V1}/audit/search",
+                      "Search the audit log, newest first; repeat the request until `next` is null",
                       self._search, {"records": [RECORD], "next": (int, None)}, query=(
                           *(field for field in _FILTERS if field.name in ("user", "kind", "since", "until", "limit")),
                           Field("contains", "text", "only records with this text in path, target, address or digest"),
-                          Field("before", "whole", "`next` of the answer before, until that is null"))),
-            Operation("GET", f"{V1}/audit/chain", "Records as they are hashed: time in ms, member by id",
+                          Field("before", "whole", "the value of `next` in the previous response"))),
+            Operation("GET", f"{V1}/audit/chain",
+                      "List audit records in the form that is hashed, with times in milliseconds and member ids",
                       self._chain, {"through": int, "records": [{**RECORD, "time": int}]},
                       query=(after, limit, *TIMES)),
-            Operation("GET", f"{V1}/audit/verify", "Check this node's whole chain of hashes", self._verify,
-                      {"ok": bool, "bad_index": (int, None), "count": int, "head": str}),
+            Operation("GET", f"{V1}/audit/verify", "Verify the hash chain of this node's entire audit log",
+                      self._verify, {"ok": bool, "bad_index": (int, None), "count": int, "head": str}),
         ]
 
     async def _query(self, call: Call) -> Any:

@@ -1,8 +1,8 @@
-"""The admin API's backups: a new snapshot of the replicated state, which the caller fetches block by block.
+"""Admin API operations for backups: a new snapshot of the replicated state, which the caller fetches block by block.
 
-The caller gets the header first and checks each block by its id (raft/snapshots.py). The audit log's packs follow the
-state as further blocks, and are read from any member that has them (node/offline/backups.py). The snapshot file stays
-open until its last block is fetched, or until newer backups displace it.
+The caller receives the header first, and verifies each block against its id (raft/snapshots.py). The packs of the audit
+log follow the state as further blocks, and are read from any member that stores them (node/offline/backups.py). The
+snapshot file stays open until its last block is fetched, or until newer backups displace it.
 
 A backup contains password hashes. Its audit record is committed before the header is returned, and only the caller that
 the record names can fetch the blocks.
@@ -38,8 +38,8 @@ from raftmft.raft.snapshotter import Snapshotter
 
 log = logging.getLogger(__name__)
 
-MAX_HELD = 2
-"""Backups that are being fetched at once."""
+MAX_OPEN_BACKUPS = 2
+"""The number of backups that can be fetched at the same time."""
 BACKUP = {"cluster": str, "cluster_id": str, "index": int, "time": str, "root": str, "bytes": int, "blocks": int,
           "header": str, "audit_missing": int}
 _Key = tuple[str, str]
@@ -47,7 +47,7 @@ _Key = tuple[str, str]
 
 
 @dataclass(frozen=True, slots=True)
-class _Held:
+class _OpenBackup:
     fd: int
     snapshot: Snapshot
     offsets: tuple[int, ...]
@@ -55,31 +55,32 @@ class _Held:
 
 
 class BackupsApi:
-    """What `raftmft backup create` asks."""
+    """The operations behind `raftmft backup create`."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, snapshotter: Snapshotter, folder: SnapshotFolder,
                  reader: AuditReader) -> None:
         self._state, self._epoch, self._snapshotter, self._folder = state, epoch, snapshotter, folder
         self._reader = reader
-        self._held: dict[_Key, _Held] = {}
+        self._open: dict[_Key, _OpenBackup] = {}
 
     def operations(self) -> list[Operation]:
-        """The routes."""
-        root = Field("root", "text", "the backup's root, in hex", required=True)
-        number = Field("number", "whole", "which block; the first is 0", required=True, high=MAX_BACKUP_BLOCKS)
+        """Returns the operations."""
+        root = Field("root", "text", "the value of `root` in the response that created the backup", required=True)
+        number = Field("number", "whole", "the block's number, starting at 0", required=True, high=MAX_BACKUP_BLOCKS)
+        incomplete = Field("incomplete_audit", "flag", "omit packed audit records that cannot be read")
         return [
-            Operation("POST", f"{V1}/backups", "Make a backup of the replicated state, as of now, to be fetched",
-                      self._create, BACKUP, ADMIN, deed="backup create",
-                      query=(Field("incomplete_audit", "flag", "leave out packed audit records that cannot be read"),)),
-            Operation("GET", f"{V1}/backups/block", "A block of a backup made just now, in base64", self._block,
-                      {"data": str}, ADMIN, query=(root, number)),
+            Operation("POST", f"{V1}/backups", "Create a backup of the replicated state and return its header",
+                      self._create, BACKUP, ADMIN, deed="backup create", query=(incomplete,)),
+            Operation("GET", f"{V1}/backups/block",
+                      "Fetch one block, in base64, of a backup that the caller has just created on this node",
+                      self._block, {"data": str}, ADMIN, query=(root, number)),
         ]
 
     async def _create(self, call: Call) -> Any:
         await self._epoch.barrier()
         state = await self._snapshotter.make()
         if state is None:
-            raise RaftmftError("no snapshot of the state could be made; see the node's log")
+            raise RaftmftError("cannot create a snapshot of the state; see the node's log")
         offsets = tuple(accumulate((size for size, _ in state.blocks[:-1]), initial=HEAD_BYTES))
         fd = os.open(self._folder.name(state), os.O_RDONLY | os.O_CLOEXEC)
         try:
@@ -92,7 +93,7 @@ class BackupsApi:
             os.close(fd)
             raise
         root = digest(header).hex()
-        self._hold((call.actor, root), _Held(fd, snapshot, offsets, tuple(blocks)))
+        self._keep_open((call.actor, root), _OpenBackup(fd, snapshot, offsets, tuple(blocks)))
         settings = self._state.machine.settings
         return {"cluster": settings.cluster, "cluster_id": settings.cluster_id, "index": snapshot.index,
                 "time": iso(self._state.machine.now_ms), "root": root, "bytes": snapshot.size_bytes,
@@ -116,37 +117,37 @@ class BackupsApi:
                 blocks[pack] = pack.size, digest(await self._reader.chunk(pack.chunk_id))
             except (RaftmftError, OSError) as error:
                 if not may_lack:
-                    raise RaftmftError(f"the audit records of index {pack.first} to {pack.last} cannot be read "
-                                       f"({error}); bring back a member that holds them, or go without them by "
+                    raise RaftmftError(f"the audit records with indexes {pack.first} to {pack.last} cannot be read "
+                                       f"({error}); start a member that stores them, or omit them with "
                                        "raftmft backup create --incomplete-audit") from None
         return blocks
 
-    def _hold(self, key: _Key, held: _Held) -> None:
-        self._let_go(key)
-        while len(self._held) >= MAX_HELD:
-            self._let_go(next(iter(self._held)))
-        self._held[key] = held
+    def _keep_open(self, key: _Key, backup: _OpenBackup) -> None:
+        self._close(key)
+        while len(self._open) >= MAX_OPEN_BACKUPS:
+            self._close(next(iter(self._open)))
+        self._open[key] = backup
 
-    def _let_go(self, key: _Key) -> None:
-        held = self._held.pop(key, None)
-        if held is not None:
-            os.close(held.fd)
+    def _close(self, key: _Key) -> None:
+        backup = self._open.pop(key, None)
+        if backup is not None:
+            os.close(backup.fd)
 
     async def _block(self, call: Call) -> Any:
         key, number = (call.actor, call.query["root"]), call.query["number"]
-        held = self._held.get(key)
-        if held is None or number >= len(held.snapshot.blocks):
-            raise Rejected(Code.NOT_FOUND, "there is no such block here any more; make another backup")
-        fd = os.dup(held.fd)  # another caller may let go of it meanwhile
+        backup = self._open.get(key)
+        if backup is None or number >= len(backup.snapshot.blocks):
+            raise Rejected(Code.NOT_FOUND, "this backup block is not available on this node; create another backup")
+        fd = os.dup(backup.fd)  # another request may close the file meanwhile
         try:
-            size = held.snapshot.blocks[number][0]
-            data = (await trio.to_thread.run_sync(os.pread, fd, size, held.offsets[number])
-                    if number < len(held.offsets) else
-                    await self._reader.chunk(held.packs[number - len(held.offsets)].chunk_id))
+            size = backup.snapshot.blocks[number][0]
+            data = (await trio.to_thread.run_sync(os.pread, fd, size, backup.offsets[number])
+                    if number < len(backup.offsets) else
+                    await self._reader.chunk(backup.packs[number - len(backup.offsets)].chunk_id))
         except OSError as error:
-            raise RaftmftError(f"the backup cannot be read here: {error.strerror or error}") from None
+            raise RaftmftError(f"cannot read the backup on this node: {error.strerror or error}") from None
         finally:
             os.close(fd)
-        if number == len(held.snapshot.blocks) - 1:
-            self._let_go(key)
+        if number == len(backup.snapshot.blocks) - 1:
+            self._close(key)
         return {"data": base64.b64encode(data).decode()}

@@ -1,4 +1,4 @@
-"""The admin API's bans of addresses."""
+"""Admin API operations for bans of client addresses, and for the counters of brute-force protection."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from raftmft.core.commands import BanAdd, BanRemove
 from raftmft.core.identity.credentials.bans import BanRow, danger_of, parse_network
 from raftmft.node.admin.api import OPERATOR, V1, Call, Operation
 from raftmft.node.admin.audit import iso
-from raftmft.node.admin.fields import LIMIT, Field, fields_of
+from raftmft.node.admin.fields import Field, fields_of, limit_field
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import BadRequest
 from raftmft.node.resources.access import Ban
@@ -20,25 +20,26 @@ MAX_TTL_S = 10 * 366 * 24 * 3600
 
 
 class BansApi:
-    """What `raftmft ban` does."""
+    """The operations behind `raftmft ban`."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch) -> None:
         self._state, self._epoch = state, epoch
 
     def operations(self) -> list[Operation]:
-        """The routes."""
+        """Returns the operations."""
         network = Field("network", "text", "an address, or a network like 192.0.2.0/24", required=True, most=64)
         return [
-            Operation("GET", f"{V1}/bans", "List the banned addresses", self._list, {"bans": [BAN]}),
-            Operation("POST", f"{V1}/bans", "Ban an address or network; its sessions end", self._add,
+            Operation("GET", f"{V1}/bans", "List the banned addresses and networks", self._list, {"bans": [BAN]}),
+            Operation("POST", f"{V1}/bans", "Ban an address or network, and end its sessions", self._add,
                       {"network": str, "sessions": [int]}, OPERATOR, body=(
-                          network, Field("ttl_s", "whole", "seconds until it ends; without: never", low=1,
-                                         high=MAX_TTL_S),
+                          network,
+                          Field("ttl_s", "whole", "the duration in seconds; omit it for a permanent ban", low=1,
+                                high=MAX_TTL_S),
                           *fields_of(Ban))),
             Operation("DELETE", f"{V1}/bans", "Lift a ban", self._remove, {"network": str}, OPERATOR, query=(network,)),
-            Operation("GET", f"{V1}/attempts", "List the wrong attempts to log in that count now", self._attempts,
-                      {"attempts": [{"network": (str, None), "user": str, "count": int, "until": str}]},
-                      query=(LIMIT,)),
+            Operation("GET", f"{V1}/attempts", "List the failed logins that brute-force protection currently counts",
+                      self._attempts, {"attempts": [{"network": (str, None), "user": str, "count": int, "until": str}]},
+                      query=(limit_field("entries", 1000),)),
         ]
 
     async def _attempts(self, call: Call) -> Any:
@@ -59,10 +60,10 @@ class BansApi:
             raise BadRequest(str(error)) from None
         danger = danger_of(network)
         if danger is not None and not body.get("force"):
-            raise BadRequest(f"{danger}: that could lock you out; use --force if you mean it")
+            raise BadRequest(f"{danger}: this ban could lock you out; use --force to add it anyway")
         until_ms = 0
         if "ttl_s" in body:
-            # The barrier brings the leader's time, by which the ban will end.
+            # The barrier updates the leader's time, which determines when the ban expires.
             await self._epoch.barrier(timed=True)
             until_ms = self._state.machine.now_ms + body["ttl_s"] * 1000
         return await self._epoch.value(BanAdd(str(network), until_ms, body.get("reason", ""), call.actor))

@@ -1,4 +1,4 @@
-"""The admin API's certificates: who may link, until when; renewing this node's; cutting one off."""
+"""Admin API operations that list, renew and revoke the certificates with which members authenticate each other."""
 
 from __future__ import annotations
 
@@ -20,19 +20,20 @@ CERTIFICATE = {"fingerprint": str, "member": str, "name": str, "state": str, "no
 
 
 class CertsApi:
-    """What `raftmft cert` does."""
+    """The operations behind `raftmft cert`."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, renewal: Renewal, handover: Handover) -> None:
         self._state, self._epoch, self._renewal, self._handover = state, epoch, renewal, handover
 
     def operations(self) -> list[Operation]:
-        """The routes."""
-        which = (Field("which", "text", "a certificate's fingerprint (16 digits are enough), or a member's name"),)
+        """Returns the operations."""
+        which = (Field("which", "text", "a fingerprint (at least its first 16 digits), or a member's name or id"),)
         return [
-            Operation("GET", f"{V1}/certs", "List the certificates", self._list, {"certs": [CERTIFICATE]}),
+            Operation("GET", f"{V1}/certs", "List the members' certificates", self._list, {"certs": [CERTIFICATE]}),
             Operation("POST", f"{V1}/certs", "Renew the certificate of this node", self._renew, {"fingerprint": str},
                       OPERATOR, deed="cert renew"),
-            Operation("DELETE", f"{V1}/certs/{{which}}", "Revoke: whoever shows it is cut off at once", self._revoke,
+            Operation("DELETE", f"{V1}/certs/{{which}}",
+                      "Revoke a member's certificate, and immediately disconnect any node that uses it", self._revoke,
                       {"revoked": [str]}, ADMIN, where=which),
         ]
 
@@ -53,7 +54,7 @@ class CertsApi:
             row.fingerprint == which or (len(which) >= 16 and row.fingerprint.startswith(which))
             or which in (row.name, row.member))]
         if not found:
-            raise Rejected(Code.NOT_FOUND, f"there is no listed certificate {which[:64]!r}, nor a member of that name; "
+            raise Rejected(Code.NOT_FOUND, f"no listed certificate has the fingerprint or member {which[:64]!r}; "
                                            "see raftmft cert list")
         for row in found:
             if len(self._state.machine.members.list()) > 1:

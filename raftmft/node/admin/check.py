@@ -1,4 +1,4 @@
-"""The admin API's check of stored content: which files, and other references to content, lack copies."""
+"""The admin API operation that finds files, and other references to content, with missing copies."""
 
 from __future__ import annotations
 
@@ -22,18 +22,19 @@ _POSITION = re.compile(r"([0-9]{1,18})\.([0-9]{1,18})\.([0-9]{1,18})")
 
 
 class CheckApi:
-    """`members` gives all; `files()` how many are published."""
+    """`members()` returns all members, and `files()` returns the number of published files."""
 
     def __init__(self, epoch: Epoch, survey: Survey, members: Callable[[], Sequence[MemberRow]],
                  files: Callable[[], int]) -> None:
         self._epoch, self._survey, self._members, self._files = epoch, survey, members, files
 
     def operations(self) -> list[Operation]:
-        """The routes."""
+        """Returns the operations."""
         return [Operation(
-            "GET", f"{V1}/check", "Which files lack copies; a part of the answer at a time", self._check, PAGE, query=(
-                Field("from", "text", "`next` of the answer before; without it, the check begins"),
-                Field("known", "flag", "look only at files of which members know that they lack copies of them")))]
+            "GET", f"{V1}/check", "Check stored content for missing copies; repeat the request until `next` is null",
+            self._check, PAGE, query=(
+                Field("from", "text", "the value of `next` in the previous response; omit it to start a check"),
+                Field("known", "flag", "check only files for which members already know that copies are missing")))]
 
     async def _check(self, call: Call) -> Any:
         if (text := call.query.get("from")) is None:
@@ -42,7 +43,7 @@ class CheckApi:
         elif (match := _POSITION.fullmatch(text)) is not None:
             position = Position(*map(int, match.groups()))
         else:
-            raise BadRequest("from must be what `next` was in the answer before")
+            raise BadRequest("from must be the value of `next` in the previous response")
         page = await self._survey.look(position, owed=call.query.get("known", False))
         names = {member.id: member.name for member in self._members()}
 

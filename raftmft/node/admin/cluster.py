@@ -1,4 +1,4 @@
-"""The admin API's view of the node and the cluster: health, status, version, members."""
+"""The health checks, and the admin API operations that report the status, the version and the members."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from raftmft.errors import RaftmftError
 from raftmft.node.admin.api import V1, Call, Operation
 
 CATCH_UP_S = 1.0
-"""So long the list of members waits for the cluster's newest state. It is needed most where there is no quorum."""
+"""How long the member list waits for the latest state. The list must also work without a quorum."""
 MEMBER = {"name": str, "id": str, "mode": str, "weight": int, "zone": str, "host": str, "sftp_port": int,
           "peer_port": int, "gossip_port": int, "version": str, "feature_level": int}
 STATUS = {
@@ -36,8 +36,11 @@ STATUS = {
 
 
 class NodeApi:
-    """`status` gives the status document; `ready` None when this node serves, else why not; `wanted` the same
-    of whether balancers should send clients here. `barrier` waits for what was acknowledged anywhere.
+    """Reports on this node and its cluster.
+
+    `status()` returns the status document. `ready()` returns why this node is not ready, and `wanted()` why load
+    balancers should not send it clients; both return None if there is no such reason. `barrier()` waits until this node
+    has applied every acknowledged change.
     """
 
     def __init__(self, status: Callable[[], dict[str, Any]], ready: Callable[[], str | None],
@@ -47,16 +50,18 @@ class NodeApi:
         self._barrier = barrier
 
     def open_routes(self) -> list[Route]:
-        """Routes for anybody who can connect."""
+        """Returns the routes that need no authentication."""
         return [Route("/healthz", self._healthz), Route("/readyz", self._readyz), Route("/servingz", self._servingz)]
 
     def operations(self) -> list[Operation]:
-        """The routes."""
+        """Returns the operations."""
         return [
-            Operation("GET", f"{V1}/status", "The cluster, and what it can lose now", self._get_status, STATUS),
-            Operation("GET", f"{V1}/version", "The version of this node", self._get_version,
-                      {"version": str, "feature_level": int}),
-            Operation("GET", f"{V1}/members", "List the members", self._get_members, {"members": [MEMBER]}),
+            Operation("GET", f"{V1}/status", "Show the cluster's health and how many failures it can tolerate",
+                      self._get_status, STATUS),
+            Operation("GET", f"{V1}/version", "Show this node's version and the highest feature level that it supports",
+                      self._get_version, {"version": str, "feature_level": int}),
+            Operation("GET", f"{V1}/members", "List the members of the cluster", self._get_members,
+                      {"members": [MEMBER]}),
         ]
 
     async def _healthz(self, _: Request) -> Response:

@@ -1,4 +1,7 @@
-"""The numbers of metrics.py, read off the parts of a node. None costs more as files or audit records grow in number."""
+"""Reads the values of the metrics in metrics.py from the parts of a node.
+
+The cost of reading a value must not grow with the number of files or audit records.
+"""
 
 from __future__ import annotations
 
@@ -8,8 +11,8 @@ from raftmft.node.admin.status import status_of
 
 
 def measure(node: NodeContext) -> dict[str, float]:
-    """All of them, now."""
-    return {**_of_cluster(node), **_of_raft(node), **_of_clients(node), **_of_content(node), **_ends(node)}
+    """Returns the current value of every metric, by its name without the prefix."""
+    return {**_of_cluster(node), **_of_raft(node), **_of_clients(node), **_of_content(node), **_expiries(node)}
 
 
 def _of_cluster(node: NodeContext) -> dict[str, float]:
@@ -55,7 +58,7 @@ def _of_content(node: NodeContext) -> dict[str, float]:
         "damaged_chunks": node.storage.damaged}
 
 
-def _ends(node: NodeContext) -> dict[str, float]:
+def _expiries(node: NodeContext) -> dict[str, float]:
     mine = [row.not_after_ms for row in node.state.machine.certificates.list()
             if row.member == node.seed.me and row.state == LISTED]
     due = [key.due_ms for key in node.host_keys.list() if key.due_ms]

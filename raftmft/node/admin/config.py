@@ -1,4 +1,4 @@
-"""The admin API's cluster-wide options."""
+"""Admin API operations for cluster-wide options."""
 
 from __future__ import annotations
 
@@ -20,20 +20,21 @@ OPTION = {"key": str, "value": str, "default": str, "is_set": bool, "kind": str,
 
 
 class ConfigApi:
-    """What `raftmft config` does."""
+    """The operations behind `raftmft config`."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch) -> None:
         self._state, self._epoch = state, epoch
 
     def operations(self) -> list[Operation]:
-        """The routes."""
+        """Returns the operations."""
         key = (Field("key", "text", "the option's key, like login.limit_s"),)
-        value = Field("value", "text", "the new value as text; \"\" for the default", required=True,
-                      most=MAX_VALUE_CHARS)
+        value = Field("value", "text", "the new value as a string; an empty string restores the default",
+                      required=True, most=MAX_VALUE_CHARS)
         return [
-            Operation("GET", f"{V1}/config", "List the options", self._list, {"options": [OPTION]}),
-            Operation("GET", f"{V1}/config/{{key}}", "Show an option", self._get, OPTION, where=key),
-            Operation("PUT", f"{V1}/config/{{key}}", "Set an option in the whole cluster", self._set, {"value": str},
+            Operation("GET", f"{V1}/config", "List the cluster-wide options with their values and defaults", self._list,
+                      {"options": [OPTION]}),
+            Operation("GET", f"{V1}/config/{{key}}", "Show a cluster-wide option", self._get, OPTION, where=key),
+            Operation("PUT", f"{V1}/config/{{key}}", "Set a cluster-wide option", self._set, {"value": str},
                       where=key, body=(value,)),
         ]
 

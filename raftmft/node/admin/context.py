@@ -1,4 +1,4 @@
-"""What the admin port knows of the node that it serves."""
+"""The interface through which the admin API and the panel use their node."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ from raftmft.store.disk import SegmentStore
 
 
 class NodeContext(Protocol):
-    """What the API asks of a node (node/app.py)."""
+    """The parts of a node (node/app.py) that the admin API uses."""
 
     data_dir: DataDir
     seed: Seed
@@ -88,10 +88,10 @@ class NodeContext(Protocol):
     had_crashed: bool
 
     def placing(self) -> Placing:
-        """Where chunks belong now."""
+        """Returns the current placement of chunks on members."""
 
     def not_ready(self) -> str | None:
-        """Why it is not ready, if it is not."""
+        """Returns why the node is not ready, or None if it is ready."""
 
     def not_wanted(self) -> str | None:
-        """Why balancers should send no clients here, if they should not."""
+        """Returns why load balancers should not send clients to this node, or None if they should."""

@@ -1,4 +1,4 @@
-"""The admin API's directories. Bodies are flat: a template is a list of FIELD=VALUE, in answers too."""
+"""Admin API operations for LDAP directories. Requests and responses are flat: a template is a list of FIELD=VALUE."""
 
 from __future__ import annotations
 
@@ -26,10 +26,10 @@ from raftmft.node.state import ReplicatedState
 from raftmft.node.tenants.proposing import arrange
 from raftmft.text.display import clipped
 
-NAME = Field("name", "text", "the directory's name", required=True)
+NAME = Field("name", "text", "the LDAP directory's name", required=True)
 FIELDS = (*fields_of(DirectoryModel, without=("template",)),
-          Field("bind_password", "text", "the password of bind_dn, which is never shown"),
-          Field("template", "texts", "FIELD=VALUE of new accounts, like quota_bytes=10GiB"))
+          Field("bind_password", "text", "the password of bind_dn; it is never returned"),
+          Field("template", "texts", "the fields of new accounts, each as FIELD=VALUE, like quota_bytes=10GiB"))
 SHOWN = {"name": str, "has_bind_password": bool,
          **{name: [str] if isinstance(value, (list, dict)) else type(value) for name, value in DEFAULTS.items()}}
 TESTED = {"ok": bool, "problems": [str], "servers": [
@@ -37,23 +37,27 @@ TESTED = {"ok": bool, "problems": [str], "servers": [
 
 
 class DirectoriesApi:
-    """What `raftmft directory` does."""
+    """The operations behind `raftmft directory`."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, directories: Directories) -> None:
         self._state, self._epoch, self._directories = state, epoch, directories
 
     def operations(self) -> list[Operation]:
-        """The routes."""
+        """Returns the operations."""
         all_, one = f"{V1}/directories", f"{V1}/directories/{{name}}"
-        whom = (Field("user", "text", "a user to look up"), Field("password", "text", "its password, to try it"))
+        login = (Field("user", "text", "the name of a user to look up"),
+                 Field("password", "text", "that user's password, to test a login"))
         return [
-            Operation("GET", all_, "List the directories", self._list, {"directories": [SHOWN]}, ADMIN),
-            Operation("POST", all_, "Let the users of a directory in", self._add, {}, body=(NAME, *FIELDS)),
-            Operation("GET", one, "Show a directory", self._show, SHOWN, ADMIN, (NAME,)),
-            Operation("PATCH", one, "Change a directory", self._set, {}, where=(NAME,), body=FIELDS),
-            Operation("DELETE", one, "Let none of its users in any more", self._remove, {}, where=(NAME,)),
-            Operation("POST", f"{one}/test", "Ask each of its servers", self._test, TESTED, where=(NAME,), body=whom,
-                      deed="directory test {name}"),
+            Operation("GET", all_, "List the LDAP directories", self._list, {"directories": [SHOWN]}, ADMIN),
+            Operation("POST", all_, "Add an LDAP directory, whose users can then log in", self._add, {},
+                      body=(NAME, *FIELDS)),
+            Operation("GET", one, "Show an LDAP directory", self._show, SHOWN, ADMIN, (NAME,)),
+            Operation("PATCH", one, "Change the given fields of an LDAP directory", self._set, {}, where=(NAME,),
+                      body=FIELDS),
+            Operation("DELETE", one, "Remove an LDAP directory; its users keep their files, but cannot log in",
+                      self._remove, {}, where=(NAME,)),
+            Operation("POST", f"{one}/test", "Test each server of an LDAP directory", self._test, TESTED, where=(NAME,),
+                      body=login, deed="directory test {name}"),
         ]
 
     async def _list(self, _: Call) -> Any:
@@ -84,14 +88,14 @@ class DirectoriesApi:
         except ValueError as error:
             raise BadRequest(str(error)) from None
         changed = {field: value for field, value in after.items() if before.get(field) != value}
-        if lacking := self._lacking(Directory(**changed)):
+        if lacking := self._missing_references(Directory(**changed)):
             raise BadRequest(lacking[0])
         if password := call.body.get("bind_password"):
             if not after["bind_dn"]:
-                raise BadRequest("bind_dn: say whose the bind password is")
+                raise BadRequest("a bind password needs bind_dn; give the account that it belongs to")
             changed[SEALED] = await self._directories.sealed(name, password)
         elif after["bind_dn"] and "bind_dn" in changed:
-            raise BadRequest("bind_dn needs its password: give bind_password (--bind-password-stdin)")
+            raise BadRequest("bind_dn needs a password; give bind_password (--bind-password-stdin)")
         elif not after["bind_dn"] and before.get(SEALED):
             changed[SEALED] = ""
         await arrange(self._epoch, [Change(verb, DIRECTORY, name, changed)], call.actor)
@@ -105,15 +109,15 @@ class DirectoriesApi:
         if (user or password) and (problem := user_name_problem(user)):
             raise BadRequest(f"user: {problem}")
         if user and not password and not servers.directory.can_look_up:
-            raise BadRequest("without bind_dn only the user can read its entry: give its password, too")
+            raise BadRequest("without bind_dn, only the user can read its own entry; also give the user's password")
         rows: list[Fields] = [{"url": url} for url in servers.directory.servers]
         async with trio.open_nursery() as nursery:
             for row in rows:
                 nursery.start_soon(_fill, row, servers, user, password)
-        problems = self._lacking(servers.directory)
+        problems = self._missing_references(servers.directory)
         account = self._state.machine.catalog.show(USER, user)
         if account is not None and account["directory"] != name:
-            problems.append(f"the account {user} is not this directory's, which is not asked at its logins")
+            problems.append(f"the account {user} does not belong to this directory, so its logins do not use it")
         return {"ok": not problems and not any(row["problem"] for row in rows), "problems": problems, "servers": rows}
 
     def _known(self, name: str) -> Fields:
@@ -129,8 +133,8 @@ class DirectoriesApi:
         return {"name": name, **{key: fields[key] for key in DEFAULTS}, "template": template,
                 "has_bind_password": bool(fields.get(SEALED))}
 
-    def _lacking(self, it: Directory) -> list[str]:
-        """A line for each group and folder that it names and the cluster has not."""
+    def _missing_references(self, it: Directory) -> list[str]:
+        """Returns an error line for each group or folder that the directory names but that does not exist."""
         named = {*((GROUP, group) for group, _ in it.mapped), *((GROUP, one) for one in it.template.get("groups", ())),
                  *((FOLDER, grant["folder"]) for grant in it.template.get("grants", ()))}
         return [missing(kind, name) for kind, name in sorted(named) if not self._state.machine.catalog.has(kind, name)]
@@ -140,8 +144,8 @@ async def _fill(row: Fields, servers: Servers, user: str, password: bytes | None
     began_s = trio.current_time()
     try:
         entry = await servers.of_one(row["url"], user, password)
-    except NotApplied as trouble:
-        entry = Entry(problem=str(trouble))
+    except NotApplied as error:
+        entry = Entry(problem=str(error))
     problem = entry.problem or ("wrong password" if password and not entry.is_proven else "")
     if entry == NOBODY:
         problem = user and (problem if servers.directory.can_look_up else "unknown user, or wrong password")

@@ -1,4 +1,4 @@
-"""The admin API's `raftmft doctor`."""
+"""The admin API operation behind `raftmft doctor`."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from raftmft.node.doctor.doctor import Doctor
 
 
 def doctor_operation(doctor: Doctor) -> Operation:
-    """The route. It writes to the disk and calls other hosts, which is more than to look."""
+    """Returns the operation. It needs the role operator, because it writes to the disk and connects to other hosts."""
     async def examine(_: Call) -> Any:
         return {"findings": [asdict(finding) for finding in await doctor.examine()]}
 
-    return Operation("GET", f"{V1}/doctor", "Check this host and its ways to the other members", examine,
+    return Operation("GET", f"{V1}/doctor", "Diagnose this host and its connections to the other members", examine,
                      {"findings": [{"check": str, "verdict": str, "found": str, "advice": str}]}, OPERATOR)

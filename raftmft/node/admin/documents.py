@@ -1,4 +1,4 @@
-"""The admin API's whole configuration: `raftmft apply` and `raftmft export`."""
+"""Admin API operations on the whole configuration: `raftmft apply` and `raftmft export`."""
 
 from __future__ import annotations
 
@@ -29,31 +29,32 @@ from raftmft.node.tenants.plans import run_plan
 
 T = TypeVar("T")
 MAX_DOCUMENT_BYTES = 24 << 20
-_HASHES = Field("hashes", "flag", "with the hashes of passwords")
+_HASHES = Field("hashes", "flag", "include the users' password hashes in the export")
 
 
 class DocumentsApi:
-    """One document is worked on at a time."""
+    """Exports and applies configuration documents, one at a time."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, vault: Vault) -> None:
         self._state, self._epoch, self._vault = state, epoch, vault
         self._thread = trio.CapacityLimiter(1)
 
     def operations(self) -> list[Operation]:
-        """Returns the routes."""
+        """Returns the operations."""
         applied = {"changes": [str], "skipped": [str], "warnings": [str], "losses": [str]}
         return [
-            Operation("GET", f"{V1}/export", "The whole configuration as one document, without secrets", self._export,
-                      role=ADMIN, query=(_HASHES,)),
-            Operation("GET", f"{V1}/export/left-out", "What this cluster has and its export does not contain",
+            Operation("GET", f"{V1}/export", "Export the whole configuration as one document, without secrets",
+                      self._export, role=ADMIN, query=(_HASHES,)),
+            Operation("GET", f"{V1}/export/left-out", "List the parts of this cluster that an export does not contain",
                       self._left_out, {"left_out": [str]}, ADMIN, query=(_HASHES,)),
-            Operation("GET", f"{V1}/apply/schema", "The JSON Schema of the document", self._schema),
-            Operation("POST", f"{V1}/apply", "Configure the cluster as a document says: all changes, or none",
-                      self._apply, applied, OPERATOR, most_bytes=MAX_DOCUMENT_BYTES, body=(
-                          Field("document", "object", "as export gives it", required=True), SECRETS,
-                          Field("dry_run", "flag", "only report the changes"),
-                          Field("prune", "flag", "remove what the document's sections do not list"),
-                          Field("only_new", "flag", "leave alone what exists"))),
+            Operation("GET", f"{V1}/apply/schema", "Get the JSON Schema of the configuration document", self._schema),
+            Operation("POST", f"{V1}/apply",
+                      "Apply a configuration document, either completely or not at all; some sections need the role "
+                      "admin", self._apply, applied, OPERATOR, most_bytes=MAX_DOCUMENT_BYTES, body=(
+                          Field("document", "object", "the configuration, in the format of an export", required=True),
+                          SECRETS, Field("dry_run", "flag", "report the changes without applying them"),
+                          Field("prune", "flag", "remove resources that the document's sections do not list"),
+                          Field("only_new", "flag", "add new resources, and leave existing ones unchanged"))),
         ]
 
     async def _export(self, call: Call) -> Any:

@@ -1,4 +1,4 @@
-"""What holds for a user, all groups included, and where each rule comes from."""
+"""A user's effective rights and limits, including those from groups, and the origin of each."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _OF_CLUSTER = {"max_sessions": SESSIONS_KEY, "upload_rate": UPLOAD_KEY, "downloa
 
 
 def effective(machine: Machine, user: str, path: str | None) -> dict[str, Any]:
-    """All rules, or the one that holds at a path."""
+    """Returns the user's limits, with all access rules or only the rule that applies at `path`."""
     profile, own = machine.profiles.of(user), machine.catalog.show(USER, user) or {}
     most = LIST | READ if own["read_only"] else ALL
     found = sorted(profile.view.rules.items()) if path is None else [_at(machine, user, path)]

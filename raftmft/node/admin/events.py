@@ -1,4 +1,4 @@
-"""The admin API's events."""
+"""Admin API operations for the events that rules create."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from raftmft.core.rules.commands import EventRetry
 from raftmft.core.rules.events import AT_ONCE, DONE, FAILED, STATES, WAITING, Event
 from raftmft.node.admin.api import OPERATOR, V1, Call, Operation
 from raftmft.node.admin.audit import iso
-from raftmft.node.admin.fields import LIMIT, Field
+from raftmft.node.admin.fields import Field, limit_field
 from raftmft.node.admin.reuse import ReuseChecks
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import BadRequest, Rejected
@@ -21,30 +21,31 @@ from raftmft.text.display import counted
 
 EVENT = {"id": int, "rule": str, "state": str, "member": str, "actions_done": int, "attempts": int, "error": str,
          "due": (str, None), "waits_for": str, "facts": None}
-_ID, _RULE = Field("id", "whole", "the event's id", low=1), Field("rule", "text", "of this rule")
-_WHICH = (_ID, _RULE, Field("waiting", "flag", "with rule: not only those that failed"))
+_ID, _RULE = Field("id", "whole", "the event's id", low=1), Field("rule", "text", "only events of this rule")
+_WHICH = (_ID, Field("rule", "text", "instead of id: select all failed events of this rule"),
+          Field("waiting", "flag", "with rule: also select its waiting events"))
 
 
 class EventsApi:
-    """What `raftmft event` does."""
+    """The operations behind `raftmft event`."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, checks: ReuseChecks) -> None:
         self._checks = checks
         self._machine, self._epoch = state.machine, epoch
 
     def operations(self) -> list[Operation]:
-        """The routes."""
+        """Returns the operations."""
         events = f"{V1}/events"
         return [
-            Operation("GET", events, "List events, the newest first", self._list,
+            Operation("GET", events, "List the events of rules, newest first", self._list,
                       {"events": [EVENT], "more": bool, "missed": int}, query=(
-                          Field("state", "text", "only these", choices=STATES), _RULE,
-                          Field("before", "whole", "only those before this id"), LIMIT)),
+                          Field("state", "text", "only events in this state", choices=STATES), _RULE,
+                          Field("before", "whole", "only events before this id"), limit_field("events", 100))),
             Operation("GET", f"{events}/{{id}}", "Show an event", self._show, EVENT, where=(_ID,)),
-            Operation("POST", f"{events}/retry", "Try events again now, by their rule as it is now",
+            Operation("POST", f"{events}/retry", "Retry events immediately, using the current version of their rule",
                       partial(self._retry, False), {"events": int}, OPERATOR, body=_WHICH),
-            Operation("POST", f"{events}/drop", "Give events up for good", partial(self._retry, True), {"events": int},
-                      body=_WHICH),
+            Operation("POST", f"{events}/drop", "Drop events permanently, without running their remaining actions",
+                      partial(self._retry, True), {"events": int}, body=_WHICH),
         ]
 
     async def _list(self, call: Call) -> Any:

@@ -1,4 +1,4 @@
-"""The admin API's evidence: signed checkpoints and proofs, the syslog receiver, the readers of a folder."""
+"""Admin API operations for auditors: signed checkpoints, proofs, the syslog receiver and folder access reports."""
 
 from __future__ import annotations
 
@@ -41,28 +41,32 @@ _ACCESS = {"folder": str, "users": [{"user": str, "account": str, "may_read": [s
 
 
 class EvidenceApi:
-    """What an auditor asks."""
+    """The operations behind those `raftmft audit` commands that sign, export or summarize the log."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, reader: AuditReader, vault: Vault) -> None:
         self._machine, self._epoch, self._reader, self._vault = state.machine, epoch, reader, vault
 
     def operations(self) -> list[Operation]:
-        """The routes."""
+        """Returns the operations."""
         key, syslog = f"{V1}/audit/key", f"{V1}/audit/syslog"
         return [
-            Operation("GET", key, "The public key of audit checkpoints", self._public, {"key": str}),
-            Operation("POST", key, "Sign with a new key from now on", self._renew, {"key": str}),
-            Operation("GET", f"{V1}/audit/proof", "A signed checkpoint of the audit log", self._proof, _PROOF, query=(
-                Field("index", "whole", "with a proof for each record of this index"),
-                Field("records", "whole", "of the log's first so many records, not of all", low=1))),
-            Operation("GET", f"{V1}/audit/access", "Who may read a shared folder, and who did", self._access, _ACCESS,
-                      query=(Field("folder", "text", "its name", required=True), *TIMES)),
-            Operation("GET", syslog, "The syslog receiver, and how far it has read", self._syslog, _SYSLOG),
+            Operation("GET", key, "Get the public key that verifies audit checkpoints", self._public, {"key": str}),
+            Operation("POST", key, "Replace the key that signs audit checkpoints", self._renew, {"key": str}),
+            Operation("GET", f"{V1}/audit/proof", "Get a signed checkpoint of the audit log, optionally with proofs",
+                      self._proof, _PROOF, query=(
+                          Field("index", "whole", "include an inclusion proof for each record with this index"),
+                          Field("records", "whole", "cover only this many records from the start of the log", low=1))),
+            Operation("GET", f"{V1}/audit/access", "Report who can read a shared folder, and who has read from it",
+                      self._access, _ACCESS,
+                      query=(Field("folder", "text", "the folder's name", required=True), *TIMES)),
+            Operation("GET", syslog, "Show the syslog receiver and the last index that it has received", self._syslog,
+                      _SYSLOG),
             Operation("PUT", syslog, "Send the audit log to a syslog receiver", self._set_syslog, _SYSLOG, body=(
                 *fields_of(Syslog),
-                Field("identity", "text", "a client certificate and its key, as PEM", most=MAX_PEM_CHARS),
-                Field("after", "whole", "begin after this index"))),
-            Operation("DELETE", syslog, "Send nothing to syslog any more", self._remove_syslog, _SYSLOG),
+                Field("identity", "text", "a client certificate and its key, in PEM format", most=MAX_PEM_CHARS),
+                Field("after", "whole", "send the records after this index; default: continue after the last record "
+                                        "sent, or start with new records if there was no receiver"))),
+            Operation("DELETE", syslog, "Stop sending the audit log to syslog", self._remove_syslog, _SYSLOG),
         ]
 
     async def _public(self, call: Call) -> Any:
@@ -72,7 +76,7 @@ class EvidenceApi:
         return {"key": public_line(await self._key(call.actor, renew=True))}
 
     async def _key(self, actor: str, *, renew: bool = False) -> Ed25519PrivateKey:
-        """Behind a barrier. The first key is made when it is first needed."""
+        """Waits for a barrier and returns the signing key. The first key is created on first use."""
         await self._epoch.barrier()
         if renew or not self._machine.audit_archive.sealed_key:
             key = Ed25519PrivateKey.generate()
@@ -82,15 +86,15 @@ class EvidenceApi:
             return Ed25519PrivateKey.from_private_bytes(self._vault.open(AUDIT_KEY,
                                                                          self._machine.audit_archive.sealed_key))
         except SealBroken:
-            raise Rejected(Code.CONFLICT, "the audit key cannot be opened after a restore without a key export; make "
-                                          "another by raftmft audit key --renew") from None
+            raise Rejected(Code.CONFLICT, "the audit key cannot be decrypted after a restore without a key export; "
+                                          "create a new one with raftmft audit key --renew") from None
 
     async def _proof(self, call: Call) -> Any:
         key, index = await self._key(call.actor), call.query.get("index", -1)
         count, settings = self._machine.audit.count, self._machine.settings
         if (records := call.query.get("records", count)) > count:
-            raise Rejected(Code.NOT_FOUND, f"the audit log has only {count} records, not {records}: it is another "
-                                           "cluster's, or has lost its end")
+            raise Rejected(Code.NOT_FOUND, f"the audit log has only {count} records, not {records}; either this is "
+                                           "a different cluster, or the newest records were lost")
         root, proofs = await self._reader.read(lambda audit: prove(audit, records, index))
         if index >= 0 and not proofs:
             raise Rejected(Code.NOT_FOUND, f"no audit record has the index {index}; see raftmft audit query")
@@ -100,22 +104,22 @@ class EvidenceApi:
     async def _access(self, call: Call) -> Any:
         await self._epoch.barrier()
         folder, users = call.query["folder"], []
-        did = await self._reader.read(lambda audit: who_did(audit, AuditQuery(kind="open", **call.query)))
-        if not did and not self._machine.catalog.has(FOLDER, folder):
+        reads = await self._reader.read(lambda audit: who_did(audit, AuditQuery(kind="open", **call.query)))
+        if not reads and not self._machine.catalog.has(FOLDER, folder):
             raise Rejected(Code.NOT_FOUND, missing(FOLDER, folder))
-        may = await who_may(self._machine, folder)
-        for user in sorted(may | did):
+        readers = await who_may(self._machine, folder)
+        for user in sorted(readers | reads):
             await trio.lowlevel.checkpoint()
             users.append({"user": user, "account": account_of(self._machine, user, now_ms()),
-                          **may.get(user, NOTHING), **did.get(user, NEVER)})
+                          **readers.get(user, NOTHING), **reads.get(user, NEVER)})
         return {"folder": folder, "users": users}
 
     async def _syslog(self, _: Call) -> Any:
         await self._epoch.barrier()
-        told = {**dict.fromkeys(_SYSLOG), "last_index": self._machine.audit.last_index}
+        status = {**dict.fromkeys(_SYSLOG), "last_index": self._machine.audit.last_index}
         if (to := self._machine.audit_archive.receiver()) is None:
-            return told
-        return {**told, "address": to.address, "format": to.format, "sent_index": to.sent, "error": to.error or None}
+            return status
+        return {**status, "address": to.address, "format": to.format, "sent_index": to.sent, "error": to.error or None}
 
     async def _set_syslog(self, call: Call) -> Any:
         body, identity = call.body | read_resource(Syslog, call.body), call.body.get("identity", "").encode()

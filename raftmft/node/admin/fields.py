@@ -1,10 +1,10 @@
-"""Declares the fields of requests. pydantic checks them, and provides their schemas for the OpenAPI document.
+"""Declares the fields of requests. pydantic validates them, and provides their schemas for the OpenAPI document.
 
-The fields of a resource come from its model (node/resources), by `fields_of`. A request must use JSON's own types: a
-number or boolean in quotes is refused, although a configuration file may have one.
+The fields of a resource come from its model (node/resources), through `fields_of`. A request must use JSON's own types:
+a number or boolean in quotes is refused, although a configuration file may have one.
 
-Kinds: text, whole (number), flag (true or false), texts (a list of text), time (ISO 8601; milliseconds when parsed),
-object (whose handler looks into it).
+The kinds of field are text, whole (an integer), flag (a boolean), texts (a list of strings), time (ISO 8601, parsed
+into milliseconds) and object (whose content the handler validates).
 """
 
 from __future__ import annotations
@@ -24,12 +24,12 @@ from raftmft.node.resources.common.model import MAX_TEXT, MAX_TEXTS, MAX_WHOLE, 
 from raftmft.text.display import clipped
 
 _LITERALS = {"whole": re.compile("[0-9]{1,19}"), "flag": re.compile("true|false")}
-"""The values of a query or path that stand for another JSON type than text."""
+"""The spellings of integers and booleans in a query or path."""
 
 
 @dataclass(frozen=True, slots=True)
 class Field:
-    """One field. `low` and `high` bound whole numbers, `most` the characters of text; `choices` are the only texts."""
+    """A request field. `low` and `high` bound an integer, `most` the length of a text, and `choices` its values."""
 
     name: str
     kind: str
@@ -50,8 +50,12 @@ class Field:
         return {"description": self.help, **_schema(self.shape)}
 
 
-LIMIT = Field("limit", "whole", "at most so many", low=1, high=10_000)
-SECRETS = Field("secrets", "object", "the values of references to secrets, by file:PATH or env:NAME")
+SECRETS = Field("secrets", "object", "the value of each referenced secret, keyed by file:PATH or env:NAME")
+
+
+def limit_field(things: str, default: int | None = None, high: int = 10_000) -> Field:
+    """Returns the query field `limit` of a list of `things`. It only documents `default`, which the handler applies."""
+    return Field("limit", "whole", f"the maximum number of {things}; default: {default or 'all'}", low=1, high=high)
 
 
 def fields_of(model: type[Resource], without: Container[str] = ()) -> tuple[Field, ...]:
@@ -132,5 +136,5 @@ def _encodable(value: Fields) -> Fields:
     try:
         json.dumps(value, ensure_ascii=False, allow_nan=False).encode()
     except (ValueError, RecursionError):
-        raise ValueError("it is nested too deep, or is not valid Unicode text") from None
+        raise ValueError("it is nested too deeply, or is not valid Unicode text") from None
     return value

@@ -1,4 +1,4 @@
-"""The admin API's view of files: folders, uploads, and of one file who holds its chunks and how well it is."""
+"""Admin API operations that list directories and uploads, and show the chunks and health of a file."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from raftmft.core.outcome import Rejection
 from raftmft.errors import RaftmftError
 from raftmft.node.admin.api import V1, Call, Operation
 from raftmft.node.admin.audit import iso
-from raftmft.node.admin.fields import Field
+from raftmft.node.admin.fields import Field, limit_field
 from raftmft.node.chunks.health import Placing, ReadIndex, WhoHolds, examine
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected
@@ -40,7 +40,7 @@ class _Chunk:
 
 
 class FilesApi:
-    """`read_index` gives the content of an index chunk, wherever it lies."""
+    """Read-only access to file metadata. `read_index` returns an index chunk from any member that stores it."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, placing: Callable[[], Placing], who_holds: WhoHolds,
                  read_index: ReadIndex) -> None:
@@ -48,20 +48,22 @@ class FilesApi:
         self._placing, self._who_holds, self._read_index = placing, who_holds, read_index
 
     def operations(self) -> list[Operation]:
-        """The routes."""
-        path = Field("path", "text", "/USER/path, written as the audit log writes it", required=True)
-        limit = Field("limit", "whole", f"at most so many; {MAX_NAMES} unless given", low=1, high=MAX_NAMES)
+        """Returns the operations."""
+        path = Field("path", "text", "/USER/path or /:FOLDER/path, escaped as in the audit log", required=True)
+        limit = limit_field("entries", MAX_NAMES, high=MAX_NAMES)
+        after = Field("after", "whole", "only uploads after this id")
         return [
-            Operation("GET", f"{V1}/file", "Show a file, and which members hold its chunks", self._show, FILE, query=(
-                path, Field("first", "whole", "the number of the first chunk to show; the first is 0"),
-                Field("limit", "whole", f"how many chunks to show; {DEFAULT_CHUNKS} unless given", high=MAX_CHUNKS))),
-            Operation("GET", f"{V1}/files", "List a folder of a user's, by name", self._list, {"files": [NAME]},
-                      query=(path, Field("after", "text", "only names after this one"), limit)),
+            Operation("GET", f"{V1}/file", "Show a file, its health and the members that store its chunks", self._show,
+                      FILE, query=(
+                          path, Field("first", "whole", "the number of the first chunk to show; default: 0"),
+                          Field("limit", "whole", f"the maximum number of chunks to show; default: {DEFAULT_CHUNKS}",
+                                high=MAX_CHUNKS))),
+            Operation("GET", f"{V1}/files", "List a directory, sorted by name", self._list, {"files": [NAME]},
+                      query=(path, Field("after", "text", "only entries after this name"), limit)),
             Operation("GET", f"{V1}/partials", "List all users' partial uploads in and below a directory",
-                      self._partials, {"partials": [PARTIAL]},
-                      query=(path, Field("after", "whole", "only those after this id"), limit)),
-            Operation("GET", f"{V1}/uploads", "List the uploads under way", self._uploads, {"uploads": [UPLOAD]},
-                      query=(Field("after", "whole", "only those after this id"), limit))]
+                      self._partials, {"partials": [PARTIAL]}, query=(path, after, limit)),
+            Operation("GET", f"{V1}/uploads", "List the uploads in progress", self._uploads, {"uploads": [UPLOAD]},
+                      query=(after, limit))]
 
     async def _list(self, call: Call) -> Any:
         await self._epoch.barrier()
@@ -112,7 +114,7 @@ class FilesApi:
                 for chunk, holding in zip(chunks, holders, strict=True)]}
 
     async def _chunks(self, manifest: Manifest, placing: Placing, first: int, limit: int) -> list[_Chunk]:
-        """All index chunks, and of the data chunks `limit` from number `first`, as far as the index can be read."""
+        """Returns all index chunks, and up to `limit` data chunks from `first`. Stops at an unreadable index chunk."""
         def data(numbers: range, ids: Sequence[bytes]) -> list[_Chunk]:
             return [_Chunk(chunk_id, number, min(CHUNK_SIZE, manifest.size - number * CHUNK_SIZE),
                            placing.owners(chunk_id))

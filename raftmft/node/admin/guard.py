@@ -1,8 +1,8 @@
-"""What every request to the admin port passes: who asks, whether another site made a browser ask, and the headers that
-tell browsers to trust nothing but this port's own files.
+"""Authenticates every request to the admin port, blocks cross-site requests and adds security headers to responses.
 
-A browser sends its cookie with whatever any page makes it send. So a cookie counts only where the browser says that the
-request is the panel's own, and for a change only with a header that no other origin can add: CORS allows nothing here.
+A browser attaches its cookie to any request, even one that another site triggers. A cookie is therefore accepted only
+if the browser reports the request as same-origin. A request that changes something must also have a custom header,
+which no other origin can add because this port allows no CORS requests.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Any
 from starlette.requests import HTTPConnection
 from starlette.responses import Response
 
-from raftmft.node.admin.api import ADMIN, NOT_SIGNED_IN, STRANGER, Caller, error
+from raftmft.node.admin.api import ADMIN, ANONYMOUS, NOT_SIGNED_IN, Caller, error
 
 App = Callable[..., Awaitable[Any]]
 Authenticate = Callable[[bytes], Awaitable[Caller | None]]
@@ -22,8 +22,8 @@ LOCAL = Caller("local administrator", ADMIN)
 OPEN_PATHS = ("/", "/healthz", "/readyz", "/servingz", "/metrics")
 STATIC, PANEL = "/static/", "/panel/"
 PANEL_HEADER = "x-raftmft-panel"
-NO_TOKEN = "a token is needed: give --admin-token-file, or set RAFTMFT_ADMIN_TOKEN_FILE"
-WRONG_TOKEN = "this token is wrong or was revoked: make another one with raftmft admin-token create"
+NO_TOKEN = "an admin token is required; use --admin-token-file, or set RAFTMFT_ADMIN_TOKEN_FILE"
+WRONG_TOKEN = "the admin token is invalid or was revoked; create a new one with raftmft admin-token create"
 HEADERS = {
     b"content-security-policy": b"default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; "
                                 b"connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; "
@@ -33,23 +33,25 @@ HEADERS = {
 
 
 class Guard:
-    """An ASGI wrapper: lets in what comes by the Unix socket (`authenticate` is None), open paths, bearers of a token
-    that `authenticate` knows, and browsers whose cookie `recognise` knows. The application finds the Caller in
-    scope["raftmft.caller"]; below PANEL that may be a STRANGER.
+    """ASGI middleware that authenticates requests and stores the Caller in scope["raftmft.caller"].
+
+    It admits all requests on the Unix socket (where `authenticate` is None), requests for open paths, bearer tokens
+    that `authenticate` accepts, and cookies that `recognise` accepts. For open paths and below PANEL, the caller may be
+    ANONYMOUS.
     """
 
     def __init__(self, app: App, authenticate: Authenticate | None, recognise: Recognise | None = None) -> None:
         self._app, self._authenticate, self._recognise = app, authenticate, recognise
 
     async def __call__(self, scope: dict[str, Any], receive: App, send: App) -> None:
-        """ASGI."""
+        """Handles one ASGI request."""
         async def send_with_headers(message: dict[str, Any]) -> None:
             if message["type"] == "http.response.start":
                 given = dict(message["headers"])
                 message["headers"] = [*message["headers"], *(pair for pair in HEADERS.items() if pair[0] not in given)]
             await send(message)
 
-        assert scope["type"] == "http", "no other gets through"
+        assert scope["type"] == "http", "the server passes on only HTTP requests"
         found = scope["raftmft.caller"] = await self._admit(HTTPConnection(scope))
         app: App = self._app if isinstance(found, Caller) else found
         await app(scope, receive, send_with_headers)
@@ -59,7 +61,7 @@ class Guard:
         if self._authenticate is None:
             return LOCAL
         if path in OPEN_PATHS or path.startswith(STATIC):
-            return STRANGER
+            return ANONYMOUS
         if given := request.headers.getlist("authorization"):
             scheme, _, token = given[0].encode("latin-1").partition(b" ")
             is_bearer = len(given) == 1 and scheme.lower() == b"bearer"  # RFC 9110, 11.1: in any letter case
@@ -68,7 +70,9 @@ class Guard:
         if is_own and self._recognise is not None and (caller := await self._recognise(request)):
             return caller
         if path.startswith(PANEL):
-            return STRANGER if is_own or is_read else error(403, "only the panel itself may ask this", "permission")
+            if is_own or is_read:
+                return ANONYMOUS
+            return error(403, "this request is accepted only from the control panel", "permission")
         return _unknown(NOT_SIGNED_IN if PANEL_HEADER in request.headers else NO_TOKEN)
 
 

@@ -1,4 +1,4 @@
-"""The admin API's SSH host keys: by what clients know the servers, and changing that."""
+"""Admin API operations that list, import, rotate and remove the cluster's SSH host keys."""
 
 from __future__ import annotations
 
@@ -24,29 +24,31 @@ DEFAULT_OVERLAP_S = 30 * 86_400
 
 
 class HostKeysApi:
-    """What `raftmft hostkey` does. Changes answer with all keys as they are then."""
+    """The operations behind `raftmft hostkey`. Each change returns the resulting list of keys."""
 
     def __init__(self, epoch: Epoch, keys: HostKeys, settled: Callable[[], Awaitable[None]]) -> None:
         self._epoch, self._keys, self._settled = epoch, keys, settled
 
     def operations(self) -> list[Operation]:
-        """The routes."""
+        """Returns the operations."""
         return [
             Operation("GET", f"{V1}/hostkeys", "List the SSH host keys", self._list, KEYS),
-            Operation("POST", f"{V1}/hostkeys", "Take another host key into use, in the place of the one of its type",
+            Operation("POST", f"{V1}/hostkeys",
+                      "Import a host key, which replaces the key of the same type, or generate a missing one",
                       self._add, KEYS, ADMIN, body=(
                           Field("private_key", "text", "an OpenSSH private key without a passphrase", most=MAX_BYTES),
-                          Field("type", "text", "without private_key: make one of this type, unless there is one",
+                          Field("type", "text", "instead of private_key: generate a key of this type if none exists",
                                 choices=tuple(NAMES)))),
-            Operation("POST", f"{V1}/hostkeys/rotation", "Make a successor of each host key, and tell clients of it",
+            Operation("POST", f"{V1}/hostkeys/rotation",
+                      "Start a rotation: generate a successor for each host key, and announce it to clients",
                       self._rotate, KEYS, ADMIN, body=(
-                          Field("overlap_s", "whole", "seconds until the successors are used; default: 30 days",
+                          Field("overlap_s", "whole", "seconds until the new keys are used; default: 30 days",
                                 high=MAX_OVERLAP_MS // 1000),)),
-            Operation("DELETE", f"{V1}/hostkeys/rotation", "End the overlap now: the successors are used",
+            Operation("DELETE", f"{V1}/hostkeys/rotation", "Finish a rotation early, and use the new keys immediately",
                       self._end_overlap, KEYS, ADMIN),
-            Operation("DELETE", f"{V1}/hostkeys", "Take a host key out of use, or forget a previous one", self._remove,
+            Operation("DELETE", f"{V1}/hostkeys", "Remove a host key, or the record of a previous one", self._remove,
                       KEYS, ADMIN, query=(
-                          Field("fingerprint", "text", "its fingerprint, SHA256:...", required=True, most=64),)),
+                          Field("fingerprint", "text", "the key's fingerprint, SHA256:...", required=True, most=64),)),
         ]
 
     async def _list(self, _: Call) -> Any:
@@ -88,15 +90,15 @@ class HostKeysApi:
         return await self._done()
 
     async def _done(self) -> Any:
-        """All keys, once this node's workers go by them; a worker that hangs does not hold up the answer."""
+        """Returns all keys once this node's workers use them. A hung worker delays this by at most SETTLE_LIMIT_S."""
         with trio.move_on_after(SETTLE_LIMIT_S):
             await self._settled()
         return self._shown()
 
     def _shown(self) -> dict[str, Any]:
-        return {"host_keys": [_told(key) for key in self._keys.list()]}
+        return {"host_keys": [_described(key) for key in self._keys.list()]}
 
 
-def _told(key: HostKey) -> dict[str, Any]:
+def _described(key: HostKey) -> dict[str, Any]:
     return {"type": key.kind, "fingerprint": key.fingerprint, "state": key.state, "since": iso(key.since_ms),
             "current_from": iso(key.due_ms) if key.due_ms else None, "line": key.line}

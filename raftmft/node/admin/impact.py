@@ -39,66 +39,76 @@ from raftmft.node.state import ReplicatedState
 from raftmft.text.addresses import network_text
 
 MAX_THREADS = 2
-HELD_FILES_PER_TURN = 100
-_NAME = Field("name", "text", "its name", required=True)
-_FORCE = Field("force", "flag", "as with --force")
-_FINGERPRINT = Field("fingerprint", "text", "the key's fingerprint", required=True)
+PENDING_FILES_PER_TURN = 100
+_FORCE = Field("force", "flag", "preview the command with --force")
+_FINGERPRINT = Field("fingerprint", "text", "the key's fingerprint, SHA256:...", required=True)
 
 Preview = Callable[[Call], Awaitable[Impact]]
 
 
 class ImpactApi:
-    """What `--dry-run`, the question at a terminal and the panel's dialogs show. `facts` describes the members."""
+    """The previews that `--dry-run`, confirmation prompts and the panel show. `facts` describes the members."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, facts: Callable[[], Facts]) -> None:
         self._machine, self._epoch, self._facts = state.machine, epoch, facts
         self._threads = trio.CapacityLimiter(MAX_THREADS)
 
     def operations(self) -> list[Operation]:
-        """Returns the routes."""
+        """Returns the operations."""
         def route(command: str, role: str, preview: Preview, *query: Field, managers: bool = False) -> Operation:
-            return Operation("GET", f"{V1}/impact/{command.replace(' ', '-')}", f"Preview raftmft {command}",
+            return Operation("GET", f"{V1}/impact/{command.replace(' ', '-')}",
+                             f"Preview the effects of `raftmft {command}`, without changing anything",
                              partial(self._answer, preview), SHAPE, role, query=query, managers=managers)
 
+        def name_of(kind: str) -> Field:
+            return Field("name", "text", f"the {kind}'s name", required=True)
+
         return [
-            route("user remove", OPERATOR, self._user_remove, _NAME, managers=True),
-            route("user disable", OPERATOR, self._user_disable, _NAME, managers=True),
-            route("user key remove", OPERATOR, self._key_remove, _NAME, _FINGERPRINT, managers=True),
-            route("user-ca remove", OPERATOR, partial(self._by_name, access.authority_removal), _NAME),
-            route("group remove", OPERATOR, self._group_remove, _NAME),
-            route("group member remove", OPERATOR, self._member_leave, _NAME,
+            route("user remove", OPERATOR, self._user_remove, name_of(USER), managers=True),
+            route("user disable", OPERATOR, self._user_disable, name_of(USER), managers=True),
+            route("user key remove", OPERATOR, self._key_remove, name_of(USER), _FINGERPRINT, managers=True),
+            route("user-ca remove", OPERATOR, partial(self._by_name, access.authority_removal),
+                  name_of("certificate authority")),
+            route("group remove", OPERATOR, self._group_remove, name_of(GROUP)),
+            route("group member remove", OPERATOR, self._member_leave, name_of(GROUP),
                   Field(USER, "text", "the user's name", required=True)),
-            route("folder remove", OPERATOR, self._folder_remove, _NAME, _FORCE),
-            route("folder revoke", OPERATOR, self._revoke, _NAME, Field(USER, "text", "from this user"),
-                  Field(GROUP, "text", "or from this group"), Field("at", "text", "only the grants of this mount"),
-                  Field("path", "text", "only the grant for this path")),
-            route("directory remove", ADMIN, partial(self._by_name, access.directory_removal), _NAME),
+            route("folder remove", OPERATOR, self._folder_remove, name_of(FOLDER), _FORCE),
+            route("folder revoke", OPERATOR, self._revoke, name_of(FOLDER),
+                  Field(USER, "text", "the user whose grants are revoked"),
+                  Field(GROUP, "text", "instead of user: the group whose grants are revoked"),
+                  Field("at", "text", "only the grants at this mount point"),
+                  Field("path", "text", "only the grant for this path inside the folder")),
+            route("directory remove", ADMIN, partial(self._by_name, access.directory_removal),
+                  name_of("LDAP directory")),
             route("ban add", OPERATOR, self._ban, Field("network", "text", "an address or network", required=True),
                   _FORCE),
-            route("rule remove", ADMIN, self._rule_remove, _NAME),
+            route("rule remove", ADMIN, self._rule_remove, name_of("rule")),
             route("event drop", ADMIN, self._event_drop, Field("id", "whole", "the event's id", low=1),
-                  Field("rule", "text", "or this rule's failed events"), Field("waiting", "flag", "also waiting ones")),
+                  Field("rule", "text", "instead of id: select all failed events of this rule"),
+                  Field("waiting", "flag", "with rule: also select its waiting events")),
             route("inspection drop", ADMIN, self._inspection_drop,
-                  Field("id", "whole", "the held file's id", required=True, low=1)),
+                  Field("id", "whole", "the pending file's id", required=True, low=1)),
             route("retention set", ADMIN, partial(self._retention_set, {}), TREE, *POLICY_TERMS),
             route("retention remove", ADMIN, partial(self._retention_set, OFF), TREE),
-            route("hold release", ADMIN, self._hold_release, _NAME),
+            route("hold release", ADMIN, self._hold_release, name_of("legal hold")),
             route("file restore", OPERATOR, self._restore, Field("path", "text", "the file's path", required=True),
-                  Field("to", "text", "another path for it"), Field("overwrite", "flag", "as with --overwrite")),
-            route("member remove", ADMIN, self._member_remove, _NAME, _FORCE),
-            route("member set-mode", OPERATOR, self._member_mode, _NAME,
+                  Field("to", "text", "restore to this path instead of the original one"),
+                  Field("overwrite", "flag", "preview the command with --overwrite")),
+            route("member remove", ADMIN, self._member_remove, name_of("member"), _FORCE),
+            route("member set-mode", OPERATOR, self._member_mode, name_of("member"),
                   Field("mode", "text", "the new mode", required=True)),
             route("cert revoke", ADMIN, self._cert_revoke,
                   Field("which", "text", "a certificate's fingerprint, or a member's name", required=True)),
             route("config set", ADMIN, self._config_set, Field("key", "text", "the option's key", required=True),
                   Field("value", "text", "the new value; omit it for the default")),
             route("hostkey remove", ADMIN, self._host_key_remove, _FINGERPRINT),
-            route("hostkey rotate", ADMIN, self._host_key_rotate, Field("now", "flag", "as with --now"),
+            route("hostkey rotate", ADMIN, self._host_key_rotate,
+                  Field("now", "flag", "preview the command with --now"),
                   Field("overlap_s", "whole", "seconds until the new keys are used")),
             route("hostkey import", ADMIN, self._host_key_import,
                   Field("type", "text", "the new key's type, like ssh-ed25519", required=True)),
-            route("admin remove", ADMIN, partial(self._keeper_remove, ""), _NAME),
-            route("admin-token revoke", ADMIN, partial(self._keeper_remove, TOKEN), _NAME),
+            route("admin remove", ADMIN, partial(self._keeper_remove, ""), name_of("administrator")),
+            route("admin-token revoke", ADMIN, partial(self._keeper_remove, TOKEN), name_of("token")),
         ]
 
     async def _answer(self, preview: Preview, call: Call) -> Any:
@@ -168,7 +178,7 @@ class ImpactApi:
         return access.keeper_removal(self._machine, prefix + call.query["name"])
 
     def _user(self, call: Call) -> UserRow:
-        """To a manager, the users of other groups do not exist."""
+        """Returns the user that the request names. For a manager, users outside its groups do not exist."""
         managers, name = self._machine.managers, self._known_as(USER, call.query["name"])
         row = self._machine.users.get(name)
         if row is None or not managers.has(managers.part_of(call.actor), name):
@@ -191,7 +201,7 @@ class ImpactApi:
             row = inspection.held.get(number)
             if row is not None and any(rule.name == name for rule in inspection.case_of_held(row).rules):
                 sizes.append(row.size)
-            if position % HELD_FILES_PER_TURN == 0:
+            if position % PENDING_FILES_PER_TURN == 0:
                 await trio.lowlevel.checkpoint()
         return await self._scan(data.rule_removal, name, spec["on"], spec["enabled"], Amount(len(sizes), sum(sizes)))
 
@@ -206,7 +216,7 @@ class ImpactApi:
         return await self._scan(data.event_drop, number, rule, call.query.get("waiting", False))
 
     async def _inspection_drop(self, call: Call) -> Impact:
-        return data.held_file_drop(self._machine, call.query["id"])
+        return data.pending_file_drop(self._machine, call.query["id"])
 
     # --- retention -----------------------------------------------------------------------------------------------
     async def _retention_set(self, terms: dict[str, Any], call: Call) -> Impact:
@@ -245,7 +255,7 @@ class ImpactApi:
         return cluster.member_removal(facts, _member(facts, owners[0] if owners else which), self._stored(), True)
 
     async def _config_set(self, call: Call) -> Impact:
-        """Of all options, only `replicas` deletes anything. Setting an invalid value is refused later."""
+        """`replicas` is the only option that deletes data. An invalid value is refused when it is set."""
         if call.query["key"] == "replicas":
             with suppress(ValueError):
                 value = call.query.get("value") or str(self._machine.settings.first_replicas)

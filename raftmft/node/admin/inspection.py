@@ -1,4 +1,4 @@
-"""The admin API's files that are held back for inspection."""
+"""Admin API operations for pending files: uploads that wait for the verdict of an inspection."""
 
 from __future__ import annotations
 
@@ -9,31 +9,31 @@ from raftmft.core.inspection.commands import HeldDecide
 from raftmft.core.inspection.pending import PendingFile
 from raftmft.node.admin.api import ADMIN, V1, Call, Operation
 from raftmft.node.admin.audit import iso
-from raftmft.node.admin.fields import LIMIT, Field
+from raftmft.node.admin.fields import Field, limit_field
 from raftmft.node.admin.reuse import ReuseChecks
 from raftmft.node.epoch import Epoch
 from raftmft.node.state import ReplicatedState
 
-HELD = {"id": int, "user": str, "file": str, "size": int, "since": str, "rules": [str], "error": str}
+PENDING = {"id": int, "user": str, "file": str, "size": int, "since": str, "rules": [str], "error": str}
 
 
 class InspectionApi:
-    """What `raftmft inspection` does."""
+    """The operations behind `raftmft inspection`."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, checks: ReuseChecks) -> None:
         self._checks = checks
         self._inspection, self._epoch = state.machine.inspection, epoch
 
     def operations(self) -> list[Operation]:
-        """The routes."""
-        which = (Field("id", "whole", "of the held file", required=True, low=1, high=1 << 53),)
+        """Returns the operations."""
+        which = (Field("id", "whole", "the pending file's id", required=True, low=1, high=1 << 53),)
         return [
-            Operation("GET", f"{V1}/inspections", "List the files that are held back, oldest first", self._list,
-                      {"held": [HELD], "total": int}, query=(LIMIT,)),
-            Operation("POST", f"{V1}/inspections/release", "Publish a held file without a verdict",
+            Operation("GET", f"{V1}/inspections", "List the files that are pending inspection, oldest first",
+                      self._list, {"held": [PENDING], "total": int}, query=(limit_field("files", 100),)),
+            Operation("POST", f"{V1}/inspections/release", "Publish a pending file without waiting for its inspection",
                       partial(self._decide, True), {"id": int}, ADMIN, body=which),
-            Operation("POST", f"{V1}/inspections/drop", "Delete a held file", partial(self._decide, False),
-                      {"id": int}, ADMIN, body=which)]
+            Operation("POST", f"{V1}/inspections/drop", "Delete a file that is pending inspection",
+                      partial(self._decide, False), {"id": int}, ADMIN, body=which)]
 
     async def _list(self, call: Call) -> Any:
         await self._epoch.barrier()

@@ -1,4 +1,4 @@
-"""The admin API's join tokens."""
+"""The admin API operation that creates join tokens."""
 
 from __future__ import annotations
 
@@ -15,16 +15,18 @@ DEFAULT_TTL_S = 3600
 
 
 class JoiningApi:
-    """What `raftmft token create` does."""
+    """The operations behind `raftmft token create`."""
 
     def __init__(self, inviting: Inviting) -> None:
         self._inviting = inviting
 
     def operations(self) -> list[Operation]:
-        """The routes."""
-        mode = Field("mode", "text", "what the host becomes", choices=JOIN_MODES)
-        ttl = Field("ttl_s", "whole", "for how many seconds the token is good", low=1, high=MAX_TTL_MS // 1000)
-        return [Operation("POST", f"{V1}/join-tokens", "Make a join token, good for one host; it is shown this once",
+        """Returns the operations."""
+        mode = Field("mode", "text", "the mode of the new member; default: active", choices=JOIN_MODES)
+        ttl = Field("ttl_s", "whole", f"how long the token is valid, in seconds; default: {DEFAULT_TTL_S}", low=1,
+                    high=MAX_TTL_MS // 1000)
+        return [Operation("POST", f"{V1}/join-tokens",
+                          "Create a token with which one host can join, which is shown only in this response",
                           self._create, {"token": str, "expires": str}, ADMIN, body=(mode, ttl))]
 
     async def _create(self, call: Call) -> Any:

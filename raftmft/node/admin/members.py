@@ -1,4 +1,4 @@
-"""The admin API's members: drain, mode, weight, zone, leaving, removal, leadership."""
+"""Admin API operations that change, drain and remove members, and transfer the leadership."""
 
 from __future__ import annotations
 
@@ -24,29 +24,32 @@ LEAVING = {"mode": str, "state": str, "sessions": int, "waiting_for": [str],
 
 
 class MembersApi:
-    """What `raftmft member` does. NAME is a member's name or id."""
+    """The operations behind `raftmft member`. A path identifies a member by its name or id."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, handover: Handover, redundancy: RedundancyCheck) -> None:
         self._state, self._epoch, self._handover, self._redundancy = state, epoch, handover, redundancy
 
     def operations(self) -> list[Operation]:
-        """The routes."""
+        """Returns the operations."""
         name = (Field("name", "text", "the member's name or id"),)
         one = f"{V1}/members/{{name}}"
         return [
             Operation("PATCH", one, "Change a member's mode, weight or zone", self._set, {}, where=name, role=OPERATOR,
-                      body=(Field("mode", "text", "what the member does; witness and leaving need the role admin",
+                      body=(Field("mode", "text", "the new mode; witness and leaving need the role admin",
                                   choices=SETTABLE),
-                            Field("weight", "whole", "share of chunks and sessions, 100 is usual", high=MAX_WEIGHT),
-                            Field("zone", "text", "the rack or site that it is in; empty: none"))),
-            Operation("GET", f"{one}/leaving", "Who does not hold yet what a leaving member held", self._leaving,
-                      LEAVING, where=name),
-            Operation("GET", f"{one}/stopping", "What speaks against stopping a member now", self._stopping,
+                            Field("weight", "whole", "the member's relative share of chunks and sessions, normally 100",
+                                  high=MAX_WEIGHT),
+                            Field("zone", "text", "the member's rack or site; an empty string removes the zone"))),
+            Operation("GET", f"{one}/leaving", "Show which members still have to copy the content of a leaving member",
+                      self._leaving, LEAVING, where=name),
+            Operation("GET", f"{one}/stopping",
+                      "Show whether the cluster needs a member, and what stopping it would interrupt", self._stopping,
                       {"needed": str, "waiting_for": [str]}, where=name),
-            Operation("POST", f"{one}/lead", "Have a member lead", self._lead, {}, where=name, role=OPERATOR,
-                      deed="member transfer-leader {name}"),
-            Operation("DELETE", one, "Remove a member at once: its certificate is listed no more", self._remove, {},
-                      where=name),
+            Operation("POST", f"{one}/lead", "Transfer the leadership to a member", self._lead, {}, where=name,
+                      role=OPERATOR, deed="member transfer-leader {name}"),
+            Operation("DELETE", one,
+                      "Remove a member and invalidate its certificate immediately, without copying its content first",
+                      self._remove, {}, where=name),
         ]
 
     async def _set(self, call: Call) -> Any:
@@ -106,7 +109,7 @@ class MembersApi:
         lacking = [] if member.stores else await self._handover.lacking(placement, placement)
         waiting_for = [one.name if one.state in (COPYING, STUCK) else f"{one.name} (unreachable)" for one in lacking]
         if member.stores:
-            waiting_for = [f"{member.name} still stores: its mode must be leaving"]
+            waiting_for = [f"{member.name} still stores content; set its mode to leaving"]
         return {"mode": member.mode, "state": self._handover.states().get(member.id, DEAD), "sessions": sessions,
                 "waiting_for": waiting_for, "lacking": [asdict(one) for one in lacking]}
 
@@ -125,7 +128,7 @@ class MembersApi:
         return await self._epoch.value(c.MemberRemove(member.id, call.actor))
 
     async def named(self, call: Call) -> MemberRow:
-        """The member in a call's path."""
+        """Returns the member that the request's path names. Raises Rejected if there is none."""
         await self._epoch.barrier()
         name = call.path["name"]
         for row in self._state.machine.members.list():

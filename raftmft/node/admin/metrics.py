@@ -1,4 +1,7 @@
-"""What this node tells Prometheus, gathered when it asks: no number is kept twice."""
+"""The Prometheus endpoint, with the names and help texts of the metrics that are read at each scrape.
+
+collectors.py reads their values from the node. Metrics that are recorded as events happen are in node/meters.py.
+"""
 
 from __future__ import annotations
 
@@ -16,67 +19,73 @@ from raftmft import __version__
 from raftmft.node import meters
 
 GAUGES = {
-    "sessions": "Live sessions on this node",
-    "workers": "Session workers that run",
-    "last_stop_unclean": "1 if this node was killed, crashed or lost power before its present start",
-    "raft_term": "The present Raft term",
-    "raft_commit_index": "The last committed Raft index that this node knows",
-    "raft_applied_index": "The last Raft index in this node's state",
-    "raft_log_bytes": "What the Raft log takes on this node's disk",
-    "raft_snapshot_index": "The Raft index of this node's latest snapshot, 0 if there is none",
-    "raft_is_leader": "1 if this node leads",
-    "has_quorum": "1 if this node is in contact with a majority; at 0 it serves no client",
-    "members": "Members of the cluster",
-    "members_alive": "Members that answer this node",
-    "missing_chunks": "Chunks that this node should hold and no member gives; see raftmft file list --damaged",
-    "copying_bytes": "Bytes on their way to other members, which have not answered for them yet",
-    "unsynced_bytes": "Bytes that other members sent here and that are not synced to this node's disk yet",
-    "disk_free_bytes": "Free space below the data directory",
-    "disk_size_bytes": "Size of the disk below the data directory, as far as this node may use it",
-    "disk_room_bytes": "What new content may still take of the disk: what is free beyond the reserve",
-    "disk_full": "1 if this node takes no new content because its disk is full",
-    "chunk_bytes": "Bytes of the chunks that this node holds",
-    "reclaimable_bytes": "Bytes on the disk that belong to no chunk any more and can be given back",
+    "sessions": "Open client sessions on this node",
+    "workers": "Running worker processes of this node",
+    "last_stop_unclean": "1 if this node was killed, crashed or lost power before its current start, otherwise 0",
+    "raft_term": "The current Raft term on this node",
+    "raft_commit_index": "The highest Raft index that this node knows to be committed",
+    "raft_applied_index": "The highest Raft index that this node has applied to its state",
+    "raft_log_bytes": "Size of the Raft log on this node's disk",
+    "raft_snapshot_index": "The Raft index of this node's latest snapshot, or 0 if it has none",
+    "raft_is_leader": "1 if this node is the Raft leader, otherwise 0",
+    "has_quorum": "1 if this node is in contact with a quorum; at 0 it serves no clients",
+    "members": "Number of members in the cluster",
+    "members_alive": "Members that this node considers alive, including itself",
+    "missing_chunks":
+        "Chunks that this node should store but cannot fetch from any member; see raftmft file list --damaged",
+    "copying_bytes": "Bytes that this node is sending to other members and that they have not acknowledged yet",
+    "unsynced_bytes": "Bytes received from other members that are not synced to this node's disk yet",
+    "disk_free_bytes": "Free space on this node's data disk",
+    "disk_size_bytes": "Size of this node's data disk, limited to the amount that the node may use",
+    "disk_room_bytes": "Space available for new content on this node: the free space minus the reserve",
+    "disk_full": "1 if this node refuses new content because its disk is full, otherwise 0",
+    "chunk_bytes": "Total size of the chunks that this node stores",
+    "reclaimable_bytes": "Space on this node's disk that deleted chunks still occupy and that can be reclaimed",
     "files": "Published files in the whole cluster",
-    "file_bytes": "Bytes of published files in the whole cluster",
-    "partial_bytes": "Bytes of partial uploads in the whole cluster; they count in quotas, but not in file_bytes",
-    "audit_records": "Records in the audit log",
-    "events_waiting": "Events of rules that are being tried, in the whole cluster",
-    "events_failed": "Events that were given up; see raftmft event list --failed",
-    "events_missed": "Events that found the queue of their rule full",
-    "rules_broken": "Enabled rules that name something that is missing or not allowed; see raftmft rule list",
+    "file_bytes": "Total size of the published files in the whole cluster, counting each file once",
+    "partial_bytes":
+        "Total size of the partial uploads in the whole cluster; included in quotas, but not in raftmft_file_bytes",
+    "audit_records": "Records in the cluster's audit log",
+    "events_waiting": "Events of rules that are queued, running or waiting for a retry, in the whole cluster",
+    "events_failed": "Events that have failed and are not retried automatically; see raftmft event list --failed",
+    "events_missed": "Events that were discarded because the queue of their rule was full",
+    "rules_broken": "Enabled rules that refer to something that is missing or not allowed; see raftmft rule list",
     "inspection_rules_broken": "Broken rules whose inspection or quarantine does not work as configured",
-    "copies_kept": "Copies that the cluster keeps of each file, limited by the number of storing members",
+    "copies_kept": "Copies that the cluster keeps of each file, limited by the number of members that store content",
     "copies_configured": "Copies that the cluster is configured to keep of each file",
-    "feature_level": "The feature level in force; it rises when all members were upgraded",
-    "can_lose_members": "How many more members may fail before the cluster stops serving",
-    "can_lose_disks": "How many more disks may be lost before an acknowledged file may be",
-    "copies_to_make": "Copies of chunks that living members still lack; it falls to 0 by itself",
-    "waiting_commits": "Changes that wait on this node for a majority of disks",
-    "waiting_reads": "Look-ups that wait on this node for the leader's confirmation",
-    "waiting_logins": "Connections to this node that have not logged in yet",
-    "certificate_end_timestamp_seconds": "When this member's certificate ends; it renews by itself weeks before",
-    "authority_end_timestamp_seconds": "When the certificate of the cluster's authority ends",
-    "admin_certificate_end_timestamp_seconds": "When the certificate of the admin port ends; 0 without TLS",
-    "host_key_end_timestamp_seconds": "When the SSH host keys give way to their successors; 0 if none are announced",
+    "feature_level": "The cluster's current feature level, which rises once all members have been upgraded",
+    "can_lose_members": "Number of additional member failures that the cluster can tolerate and still serve clients",
+    "can_lose_disks": "Number of additional disks that can be lost without losing an acknowledged file",
+    "copies_to_make": "Copies of chunks that live members are still missing; automatic repair reduces this to 0",
+    "waiting_commits": "Changes proposed by this node that are waiting to be committed by a quorum",
+    "waiting_reads": "Metadata reads on this node that are waiting for the leader's confirmation",
+    "waiting_logins": "Client connections to this node that have not logged in yet",
+    "certificate_end_timestamp_seconds":
+        "Expiry of this member's certificate, in Unix time; it is renewed automatically 30 days earlier",
+    "authority_end_timestamp_seconds": "Expiry of the cluster's CA certificate, in Unix time",
+    "admin_certificate_end_timestamp_seconds":
+        "Expiry of the admin port's certificate, in Unix time, or 0 if the port does not use TLS",
+    "host_key_end_timestamp_seconds":
+        "When the SSH host keys are replaced by their successors, in Unix time, or 0 if no rotation is in progress",
 }
 COUNTERS = {
-    "operations": "SFTP requests to this node since it started, other than READ and WRITE",
-    "raft_leader_changes": "Times that this node saw another member take the lead; writes pause for a second each",
-    "connections": "SFTP connections that this node accepted since it started",
-    "dropped_raft_messages": "Raft messages that this node did not take since it started",
-    "chunk_syncs": "Times that this node synced chunks to its disk since it started",
-    "received_bytes": "Bytes that SFTP clients sent to this node since it started",
-    "sent_bytes": "Bytes that SFTP clients got from this node since it started",
-    "refused_logins": "Logins refused on this node since it started",
-    "repaired_chunks": "Chunks fetched for repair since the node started",
-    "scrubbed_bytes": "Bytes of chunks that this node read back from its disk and checked since it started",
-    "damaged_chunks": "Copies of chunks on this node's disk that were found to be damaged since it started",
+    "operations": "SFTP requests other than READ and WRITE that this node has received since it started",
+    "raft_leader_changes":
+        "Leader changes that this node has observed since it started; each pauses writes for about a second",
+    "connections": "SFTP connections that this node has accepted since it started",
+    "dropped_raft_messages": "Incoming Raft messages that this node has discarded since it started",
+    "chunk_syncs": "Number of times that this node has synced chunks to its disk since it started",
+    "received_bytes": "Bytes that this node has received from SFTP clients since it started",
+    "sent_bytes": "Bytes that this node has sent to SFTP clients since it started",
+    "refused_logins": "Logins that this node has refused since it started",
+    "repaired_chunks": "Chunks that this node has fetched for repair since it started",
+    "scrubbed_bytes": "Bytes of chunks that this node's scrub has read and verified since the node started",
+    "damaged_chunks": "Damaged copies of chunks that this node has found on its disk since it started",
 }
 
 
 class Metrics:
-    """`values` gives the numbers now, by the names above."""
+    """A Prometheus collector. `values()` returns the current value of each metric in GAUGES and COUNTERS."""
 
     def __init__(self, values: Callable[[], Mapping[str, float]], cluster: str, member: str) -> None:
         self._values = values
@@ -87,9 +96,10 @@ class Metrics:
         ProcessCollector(registry=self._registry)
 
     def collect(self) -> Iterable[Metric]:
-        """Prometheus' collector."""
+        """Yields all metrics of this node."""
         values = self._values()
-        yield InfoMetricFamily("raftmft_build", "Which program runs here, as which member", value=self._build)
+        yield InfoMetricFamily("raftmft_build", "Always 1; the labels give the raftmft and Python versions, the "
+                                                "cluster's name and this member's name", value=self._build)
         yield from meters.REGISTRY.collect()
         for name, text in GAUGES.items():
             yield GaugeMetricFamily(f"raftmft_{name}", text, value=values[name])
@@ -97,7 +107,7 @@ class Metrics:
             yield CounterMetricFamily(f"raftmft_{name}", text, value=values[name])
 
     def open_routes(self) -> list[Route]:
-        """Routes for anybody who can connect."""
+        """Returns the routes that need no authentication."""
         return [Route("/metrics", self._metrics)]
 
     async def _metrics(self, _: Request) -> Response:

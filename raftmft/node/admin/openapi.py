@@ -1,8 +1,8 @@
-"""The OpenAPI document of the admin API, made of the same operations that are served.
+"""Generates the OpenAPI document of the admin API from the operations that are served.
 
-The shape of an answer is written in Python's own words: str, int, float and bool for themselves, [x] for a list of x,
-(x, None) for x or null, {"name": x} for an object with exactly these names, of which a "name?" may be
-absent. None: anything.
+The shape of a response is written with Python values: str, int, float and bool for those types, [x] for a list of x,
+(x, None) for x or null, and None for any value. {"name": x} is an object with exactly these keys, where a key that ends
+in "?" is optional.
 """
 
 from __future__ import annotations
@@ -17,29 +17,34 @@ from raftmft.node.admin.api import V1, Call, Operation
 from raftmft.node.admin.fields import Field
 
 ERRORS = {
-    "400": "The request is wrong, or the cluster rejects it", "401": "No valid token", "403": "The role is too small",
-    "404": "There is no such thing", "405": "The method is not possible here", "409": "It exists already, or conflicts",
-    "500": "A bug", "503": "No quorum, or not ready: it certainly did not happen",
-    "504": "The outcome is unknown: it may have happened",
+    "400": "The request is invalid, or the cluster rejected it",
+    "401": "The admin token is missing or invalid",
+    "403": "The caller's role does not permit the request",
+    "404": "The route or the resource does not exist",
+    "405": "The method is not allowed for this route",
+    "409": "The resource already exists, or the request conflicts with the current state",
+    "500": "An internal error occurred; see the node's log",
+    "503": "The cluster has no quorum, or the node is not ready; the change was not applied",
+    "504": "The outcome is unknown; the change may have been applied",
 }
 _NAMES: dict[type, str] = {str: "string", int: "integer", float: "number", bool: "boolean"}
 
 
 def with_document(operations: Sequence[Operation]) -> list[Operation]:
-    """These operations, and one more that gives the document of them all."""
+    """Returns `operations` plus one that serves the OpenAPI document of them all."""
     @cache
-    def made() -> dict[str, Any]:  # not at start-up, because pydantic takes a while
+    def cached() -> dict[str, Any]:  # not at start-up, because pydantic takes a while
         return document(described)
 
-    async def give(_: Call) -> Any:
-        return made()
+    async def serve(_: Call) -> Any:
+        return cached()
 
-    described = [*operations, Operation("GET", f"{V1}/openapi.json", "This document", give)]
+    described = [*operations, Operation("GET", f"{V1}/openapi.json", "Get the OpenAPI description of this API", serve)]
     return described
 
 
 def document(operations: Sequence[Operation]) -> dict[str, Any]:
-    """OpenAPI 3.1."""
+    """Returns the OpenAPI 3.1 document of `operations`."""
     paths: dict[str, dict[str, Any]] = {}
     for operation in operations:
         paths.setdefault(operation.path, {})[operation.method.lower()] = _operation(operation)
@@ -52,14 +57,14 @@ def document(operations: Sequence[Operation]) -> dict[str, Any]:
             "securitySchemes": {"token": {"type": "http", "scheme": "bearer"}},
             "schemas": {"Error": {
                 "type": "object", "required": ["error", "code"], "additionalProperties": False,
-                "properties": {"error": {"type": "string", "description": "one line: what was wrong, what to do"},
-                               "code": {"type": "string", "description": "one word for programs"}}}},
+                "properties": {"error": {"type": "string", "description": "one line with the cause and the next step"},
+                               "code": {"type": "string", "description": "a machine-readable error code"}}}},
         },
     }
 
 
 def shape(answer: Any) -> dict[str, Any]:
-    """JSON Schema of an answer's shape."""
+    """Returns the JSON Schema for the shape of a response."""
     if answer is None:
         return {}
     if isinstance(answer, list):
@@ -76,28 +81,29 @@ def shape(answer: Any) -> dict[str, Any]:
 def _operation(operation: Operation) -> dict[str, Any]:
     errors = {status: {"description": text, "content": {"application/json": {"schema": {
         "$ref": "#/components/schemas/Error"}}}} for status, text in ERRORS.items()}
-    told: dict[str, Any] = {
+    described: dict[str, Any] = {
         "operationId": f"{operation.method.lower()} {operation.path.removeprefix(V1)}",
         "summary": operation.summary,
-        "description": f"Needs the role {operation.needs}{', or manager for its part' * operation.managers}.",
+        "description": f"Needs the role {operation.needs}{', or manager for its own groups' * operation.managers}.",
         "parameters": [*_path_parameters(operation), *(_parameter(field, "query") for field in operation.query)],
-        "responses": {"200": {"description": "Done", "content": {"application/json": {
+        "responses": {"200": {"description": "Success", "content": {"application/json": {
             "schema": shape(operation.answer)}}}, **errors},
     }
     if operation.body:
-        told["requestBody"] = {
+        described["requestBody"] = {
             "required": any(field.required for field in operation.body),
             "content": {"application/json": {"schema": {
                 "type": "object", "additionalProperties": False,
                 "required": [field.name for field in operation.body if field.required],
                 "properties": {field.name: field.schema() for field in operation.body}}}}}
-    return told
+    return described
 
 
 def _path_parameters(operation: Operation) -> list[dict[str, Any]]:
     known = {field.name: field for field in operation.where}
     names = re.findall(r"{(\w+)}", operation.path)
-    return [{**_parameter(known.get(name) or Field(name, "text", ""), "path"), "required": True} for name in names]
+    fields = [known.get(name) or Field(name, "text", f"the resource's {name}") for name in names]
+    return [{**_parameter(field, "path"), "required": True} for field in fields]
 
 
 def _parameter(field: Field, where: str) -> dict[str, Any]:

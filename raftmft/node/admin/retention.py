@@ -1,4 +1,4 @@
-"""The admin API's retention: policies, holds, keepers, and what is kept of files."""
+"""Admin API operations for retention: policies, legal holds, keepers, former versions and the trash."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from raftmft.core.retention import commands as c
 from raftmft.core.retention.enforcement.policies import OFF
 from raftmft.node.admin.api import OPERATOR, V1, Call, Operation
 from raftmft.node.admin.audit import iso
-from raftmft.node.admin.fields import Field, fields_of
+from raftmft.node.admin.fields import Field, fields_of, limit_field
 from raftmft.node.admin.reuse import ReuseChecks
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import BadRequest, Rejected
@@ -25,51 +25,53 @@ HOLD = dict.fromkeys(("name", "path", "reason", "by", "since"), str)
 REQUEST = {"id": int, "what": str, "by": str, "since": str}
 KEPT = {"version": int, "path": str, "state": str, "index": int, "since": str, "size": int, "digest": str,
         "replaced": bool}
-TREE = Field("path", "text", "/:FOLDER, or /USER for a home", required=True)
-_PATH = Field("path", "text", "/:FOLDER/path or /USER/path, written as the audit log writes it", required=True)
+TREE = Field("path", "text", "/:FOLDER for a shared folder, or /USER for a home", required=True)
+_PATH = Field("path", "text", "/:FOLDER/path or /USER/path, escaped as in the audit log", required=True)
 POLICY_TERMS = fields_of(RetentionPolicy)
-_PAGE = (_PATH, Field("after", "whole", "only those after this version"),
-         Field("limit", "whole", f"at most so many; {MAX_LISTED} unless given", low=1, high=MAX_LISTED))
+_PAGE = (_PATH, Field("after", "whole", "only entries after this version"),
+         limit_field("entries", MAX_LISTED, high=MAX_LISTED))
 
 
 class RetentionApi:
-    """Where "done" is false, a second keeper has to ask for the same."""
+    """The retention operations. A response with "done": false means that a second keeper must repeat the request."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, checks: ReuseChecks) -> None:
         self._checks = checks
         self._retention, self._epoch = state.machine.retention, epoch
 
     def operations(self) -> list[Operation]:
-        """The routes."""
+        """Returns the operations."""
         top, holds = f"{V1}/retention", f"{V1}/holds"
         return [
             Operation("GET", top, "List the retention policies", self._policies, {"policies": [POLICY]}),
-            Operation("PATCH", top, "Change what is given of a policy", self._set, DONE,
-                      body=(TREE, *POLICY_TERMS)),
-            Operation("DELETE", top, "Remove a policy, with its versions and trash",
+            Operation("PATCH", top, "Create a retention policy or change the given fields; `done` is false if a second "
+                                    "keeper must repeat the request", self._set, DONE, body=(TREE, *POLICY_TERMS)),
+            Operation("DELETE", top, "Remove a retention policy, and delete its former versions and trash",
                       partial(self._do, partial(c.RetentionSet, **OFF)), DONE, query=(TREE,)),
-            Operation("GET", f"{top}/keepers", "List the keepers", self._keepers,
-                      {"keepers": [{"name": str, "counts": bool}]}),
-            Operation("PUT", f"{top}/keepers", "Name the keepers", self._set_keepers, DONE,
-                      body=(Field("keepers", "texts", "accounts, and admin tokens as token:NAME", required=True),)),
-            Operation("GET", f"{top}/requests", "List what waits for a second keeper", self._requests,
-                      {"requests": [REQUEST]}),
-            Operation("DELETE", f"{top}/requests/{{request}}", "Cancel a request", partial(self._do, c.RequestCancel),
-                      {}, where=(Field("request", "whole", "its id"),)),
+            Operation("GET", f"{top}/keepers", "List the keepers, who approve changes under the two-person rule",
+                      self._keepers, {"keepers": [{"name": str, "counts": bool}]}),
+            Operation("PUT", f"{top}/keepers", "Replace the list of keepers; `done` is false if a second keeper must "
+                                               "repeat the request", self._set_keepers, DONE, body=(
+                Field("keepers", "texts", "names of administrators, and admin tokens as token:NAME", required=True),)),
+            Operation("GET", f"{top}/requests", "List the requests that are waiting for a second keeper",
+                      self._requests, {"requests": [REQUEST]}),
+            Operation("DELETE", f"{top}/requests/{{request}}", "Cancel a request that is waiting for a second keeper",
+                      partial(self._do, c.RequestCancel), {}, where=(Field("request", "whole", "the request's id"),)),
             Operation("GET", holds, "List the legal holds", self._holds, {"holds": [HOLD]}),
-            Operation("POST", holds, "Place a legal hold", partial(self._do, c.HoldAdd), {}, body=(
-                Field("name", "text", "its name", required=True), _PATH, Field("reason", "text", "why", most=256))),
-            Operation("DELETE", f"{holds}/{{name}}", "Release a hold, as one of two keepers",
-                      partial(self._do, c.HoldRelease), DONE),
-            Operation("GET", f"{V1}/versions", "List what is kept of a file", partial(self._kept, "versions"),
+            Operation("POST", holds, "Place a legal hold on a path", partial(self._do, c.HoldAdd), {}, body=(
+                Field("name", "text", "the new legal hold's name", required=True), _PATH,
+                Field("reason", "text", "the reason for the hold", most=256))),
+            Operation("DELETE", f"{holds}/{{name}}", "Release a legal hold; `done` is false until two keepers have "
+                                                     "made this request", partial(self._do, c.HoldRelease), DONE),
+            Operation("GET", f"{V1}/versions", "List the retained versions of a file", partial(self._kept, "versions"),
                       {"versions": [KEPT]}, query=_PAGE),
-            Operation("GET", f"{V1}/trash", "List the trash at and below a path", partial(self._kept, "trash"),
-                      {"trash": [KEPT]}, query=_PAGE),
-            Operation("POST", f"{V1}/file/restore", "Restore a version, or a file from the trash",
+            Operation("GET", f"{V1}/trash", "List the files in the trash at and below a path",
+                      partial(self._kept, "trash"), {"trash": [KEPT]}, query=_PAGE),
+            Operation("POST", f"{V1}/file/restore", "Restore a former version, or a file from the trash",
                       self._restore, {"path": str, "version": int}, OPERATOR, body=(
-                          _PATH, Field("version", "whole", "which; the latest unless given"),
-                          Field("to", "text", "another path for it"),
-                          Field("overwrite", "flag", "also in place of a file"))),
+                          _PATH, Field("version", "whole", "the version; default: the one deleted or replaced last"),
+                          Field("to", "text", "restore to this path instead of the original one"),
+                          Field("overwrite", "flag", "replace a file that exists at the destination"))),
         ]
 
     async def _do(self, command: Any, call: Call) -> Any:

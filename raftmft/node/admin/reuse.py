@@ -17,7 +17,7 @@ from raftmft.node.chunks.presence import ContentLost, ContentUnreachable, Presen
 from raftmft.node.rules.attempt import content_for_retry
 
 MAX_CANDIDATES = 1000
-"""Kept versions of one path that are read at a time."""
+"""The number of retained versions of one path that are read at a time."""
 Unavailable = ContentLost | ContentUnreachable
 
 
@@ -37,9 +37,9 @@ class ReuseChecks:
         return replace(command, version=version)
 
     async def release(self, number: int) -> None:
-        """Checks the content of a held file."""
+        """Checks the content of a file that is pending inspection."""
         if (row := self._machine.inspection.held.get(number)) is not None:
-            await self._presence.require(row.publish.manifest, f"held file {number}")
+            await self._presence.require(row.publish.manifest, f"pending file {number}")
 
     async def retry(self, events: Sequence[Event]) -> tuple[tuple[int, ...], list[Unavailable]]:
         """Returns the ids of the events that can be retried, and an error for each of the others."""

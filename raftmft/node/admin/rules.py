@@ -1,4 +1,4 @@
-"""The admin API's rules. Only an admin sets them: a rule reads any file, and sends it anywhere."""
+"""Admin API operations for rules. Changes need the role admin, because a rule can send any file anywhere."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ _SET = {"warnings": [str]}
 
 
 class RulesApi:
-    """What `raftmft rule` does."""
+    """The operations behind `raftmft rule`."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, vault: Vault, reader: AuditReader,
                  settings: Settings | None = None) -> None:
@@ -48,20 +48,21 @@ class RulesApi:
         self._settings = settings
 
     def operations(self) -> list[Operation]:
-        """The routes. Viewers do not see rules: some URLs are as good as a password."""
+        """Returns the operations. Viewers cannot see rules, because some URLs are as sensitive as a password."""
         every, one = f"{V1}/rules", f"{V1}/rules/{{name}}"
         return [
             Operation("GET", every, "List the rules", self._list, {"rules": [RULE]}, OPERATOR),
             Operation("POST", every, "Add a rule", self._set, _SET,
-                      body=(Field("name", "text", "its name", required=True), *BODY)),
+                      body=(Field("name", "text", "the new rule's name", required=True), *BODY)),
             Operation("GET", one, "Show a rule", self._show, RULE, OPERATOR),
-            Operation("PATCH", one, "Change what is given; events that wait keep their actions", self._set, _SET,
-                      body=BODY),
+            Operation("PATCH", one, "Change the given fields of a rule; waiting events keep their original actions",
+                      self._set, _SET, body=BODY),
             Operation("DELETE", one, "Remove a rule", self._remove, {}),
-            Operation("GET", f"{one}/test", "What the rule would do about something that has happened", self._test,
+            Operation("GET", f"{one}/test",
+                      "Show what a rule would do for an audit record or event, without running its actions", self._test,
                       {"tests": [{"facts": None, "unmet": str, "actions": [str], "inputs": [str]}]}, OPERATOR, query=(
-                          Field("index", "whole", "of audit records", low=1),
-                          Field("event", "whole", "or an event's id", low=1))),
+                          Field("index", "whole", "the index of the audit records to test with", low=1),
+                          Field("event", "whole", "instead of index: the id of an event to test with", low=1))),
         ]
 
     async def _list(self, _: Call) -> Any:
@@ -75,7 +76,7 @@ class RulesApi:
     async def _set(self, call: Call) -> Any:
         await self._epoch.barrier()
         rule = await self._known(call) if call.path else Rule(composed(call.body.pop("name")), 0, 0, {})
-        for kind in (GROUP, FOLDER):  # a user may be one that a directory has yet to make
+        for kind in (GROUP, FOLDER):  # not users: an LDAP directory may create them later
             for name in call.body.get(SECTIONS[kind], ()):
                 if not self._machine.catalog.has(kind, composed(name)):
                     raise BadRequest(f"rule {clipped(rule.name, 64)}: {missing(kind, name)}")
@@ -106,11 +107,11 @@ class RulesApi:
             past = [{**facts, "event": trigger, "time": record["time"], "index": index, "key": "test"}
                     for record in records for trigger, facts in [machine.triggers.read(record)] if trigger]
         if not past:
-            raise Rejected(Code.NOT_FOUND, "nothing recent has this number that a rule could act on; see raftmft audit "
-                                           "query --kind publish, or raftmft event list")
-        return {"tests": [self._tried(rule, facts) for facts in past]}
+            raise Rejected(Code.NOT_FOUND, "no recent event or audit record that can trigger a rule has this number; "
+                                           "see raftmft audit query --kind publish, or raftmft event list")
+        return {"tests": [self._simulate(rule, facts) for facts in past]}
 
-    def _tried(self, rule: Rule, past: Facts) -> dict[str, Any]:
+    def _simulate(self, rule: Rule, past: Facts) -> dict[str, Any]:
         trigger, unmet = self._machine.triggers.heard_as(rule, past["event"], past)
         facts = told(self._machine, rule.name, {**past, "event": trigger})
         if unmet:
@@ -123,12 +124,12 @@ class RulesApi:
                 if name in ("move", "rename", *CONVERSIONS):
                     changed = step if name in CONVERSIONS else steps[step - 1]
                     files[changed] = self._at(now, target_of(options["to"], now))
-        except Failed as trouble:
-            lines.append(f"fail: {trouble}")
+        except Failed as error:
+            lines.append(f"fail: {error}")
         return {"facts": facts, "unmet": "", "actions": lines, "inputs": _inputs(rule.spec)[:len(lines)]}
 
     def _at(self, facts: Facts, file: str) -> Facts:
-        """The facts of a file that a step has put at this path."""
+        """Returns the facts of a file after a step has placed it at the path `file`."""
         moved = self._machine.rules.facts(path="/" + file.split("/", 2)[-1], file=file)
         return {**facts, **{fact: moved[fact] for fact in ("path", "file", "name", "folder")},
                 "before": facts["file"], "stem": moved["name"].rpartition(".")[0] or moved["name"]}
@@ -151,6 +152,6 @@ class RulesApi:
 
 
 def _inputs(spec: specs.Spec) -> list[str]:
-    """Which file each action gets, in words; "" in a rule whose events have no file."""
+    """Describes the input file of each action. The descriptions are empty if the rule's events have no file."""
     has_file = not {INSPECT, *WITH_FILE}.isdisjoint(spec["on"])
     return [input_text(step) if has_file else "" for step in specs.inputs_of(spec)]

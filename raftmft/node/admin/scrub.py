@@ -1,4 +1,4 @@
-"""The admin API's scrubs: how far each member is with reading and checking its copies, and beginning a round now."""
+"""Admin API operations that show the progress of each member's scrub, and start a scrub immediately."""
 
 from __future__ import annotations
 
@@ -22,23 +22,22 @@ _COUNTS = ("copies", "bytes", "bad", "repaired")
 
 
 class ScrubApi:
-    """`members` gives all; those that store nothing are left out. `days()` is the option scrub.days."""
+    """`members()` returns all members; those without storage are skipped. `days()` returns the option scrub.days."""
 
     def __init__(self, scrubs: Scrubs, members: Callable[[], Sequence[MemberRow]], days: Callable[[], int]) -> None:
         self._scrubs, self._members, self._days = scrubs, members, days
 
     def operations(self) -> list[Operation]:
-        """The routes."""
+        """Returns the operations."""
         return [
-            Operation("GET", f"{V1}/scrub", "How far each member has checked its copies, and what it found", self._show,
-                      SCRUBS),
-            Operation("POST", f"{V1}/scrub", "Begin a round at full speed, on all members or on one", self._begin,
-                      SCRUBS, role=OPERATOR, body=(Field("member", "text", "the member's name or id"),),
+            Operation("GET", f"{V1}/scrub", "Show the progress and results of each member's scrub", self._show, SCRUBS),
+            Operation("POST", f"{V1}/scrub", "Start a scrub at full speed", self._begin, SCRUBS, role=OPERATOR,
+                      body=(Field("member", "text", "a member's name or id; default: all that store content"),),
                       deed="scrub now")]
 
     async def _show(self, _: Call) -> Any:
         rows = self._storing()
-        return self._told(rows, await self._scrubs.standing([row.id for row in rows]))
+        return self._report(rows, await self._scrubs.standing([row.id for row in rows]))
 
     async def _begin(self, call: Call) -> Any:
         rows, name = self._storing(), call.body.get("member")
@@ -46,17 +45,17 @@ class ScrubApi:
             rows = [row for row in rows if name in (row.name, row.id)]
             if not rows:
                 raise Rejected(Code.NOT_FOUND, f"no member {name[:64]!r} stores content; see raftmft member list")
-        return self._told(rows, await self._scrubs.begin([row.id for row in rows]))
+        return self._report(rows, await self._scrubs.begin([row.id for row in rows]))
 
     def _storing(self) -> list[MemberRow]:
         return sorted((row for row in self._members() if row.stores), key=lambda row: row.name)
 
-    def _told(self, rows: Sequence[MemberRow], answers: dict[str, Any]) -> dict[str, Any]:
-        return {"days": self._days(), "members": [{"name": row.name, **_standing(answers[row.id])} for row in rows]}
+    def _report(self, rows: Sequence[MemberRow], answers: dict[str, Any]) -> dict[str, Any]:
+        return {"days": self._days(), "members": [{"name": row.name, **_progress(answers[row.id])} for row in rows]}
 
 
-def _standing(answer: Any) -> dict[str, Any]:
-    """A member's answer, as far as it is one."""
+def _progress(answer: Any) -> dict[str, Any]:
+    """Converts a member's reply. A missing or malformed reply gives the state SILENT."""
     try:
         return {"state": str(answer["state"]), "done_bytes": int(answer["done_bytes"]),
                 "all_bytes": int(answer["all_bytes"]), "missing": int(answer["missing"]),
@@ -65,9 +64,9 @@ def _standing(answer: Any) -> dict[str, Any]:
         return {"state": SILENT, "done_bytes": 0, "all_bytes": 0, "missing": 0, "now": None, "last": None}
 
 
-def _round(told: Any) -> dict[str, Any] | None:
-    if not told["began_ms"]:
+def _round(reply: Any) -> dict[str, Any] | None:
+    if not reply["began_ms"]:
         return None
-    return {"began": iso(max(0, int(told["began_ms"]))),
-            "ended": iso(max(0, int(told["ended_ms"]))) if told["ended_ms"] else None,
-            **{name: int(told[name]) for name in _COUNTS}}
+    return {"began": iso(max(0, int(reply["began_ms"]))),
+            "ended": iso(max(0, int(reply["ended_ms"]))) if reply["ended_ms"] else None,
+            **{name: int(reply[name]) for name in _COUNTS}}

@@ -1,5 +1,7 @@
-"""The admin HTTP server: hypercorn on trio, on the data directory's Unix socket (0600, trusted) and on a TCP port
-(guard.py; TLS beyond loopback). Both serve the same routes.
+"""The admin HTTP server, which is hypercorn on trio.
+
+It serves the same routes on the data directory's Unix socket (mode 0600, so its clients are trusted) and on a TCP port.
+The port authenticates requests (guard.py), and uses TLS unless it listens on loopback.
 """
 
 from __future__ import annotations
@@ -29,10 +31,10 @@ MAX_CONNECTIONS = 256
 
 
 async def run(app: App, listener: socket.socket, tls: AdminTls | None = None) -> None:
-    """Serves on one listener until cancelled.
+    """Serves at most MAX_CONNECTIONS concurrent connections on one listener, until cancelled.
 
-    hypercorn's own `serve` would let whatever goes wrong in its handling of one connection (a malformed HTTP/2 upgrade
-    is enough) end the server, and with it the node: here it ends the connection. At most MAX_CONNECTIONS at once.
+    With hypercorn's own `serve`, any error in one connection, such as a malformed HTTP/2 upgrade, would stop the server
+    and the node with it. Here an error closes only that connection.
     """
     config = Config()
     config.keep_alive_timeout = KEEP_ALIVE_S
@@ -52,7 +54,7 @@ async def run(app: App, listener: socket.socket, tls: AdminTls | None = None) ->
                 stream = trio.SSLStream(stream, tls.context, server_side=True, https_compatible=True)
             await Connection(guarded, config, context, ConnectionState({}), stream)
         except* Exception as group:
-            log.info("an admin connection ended: %s", _first(group))
+            log.info("an admin connection ended with an error: %s", _first(group))
         finally:
             open_now -= 1
 
@@ -60,24 +62,28 @@ async def run(app: App, listener: socket.socket, tls: AdminTls | None = None) ->
     await trio.serve_listeners(handle, [accepting])
 
 
-class NotSpoken(RaftmftError):
-    """The client wants a protocol that the admin port does not speak."""
+class UnsupportedProtocol(RaftmftError):
+    """The client asked for a protocol that the admin port does not support."""
 
 
 class Connection(TCPServer):
-    """hypercorn's, but for three things. It speaks HTTP/1.1 only: its HTTP/2 and websockets can be brought to fail by
-    any stranger. It ends when the client is gone and what it asked for is answered, not KEEP_ALIVE_S later. And an
-    answer that meets the end of its connection is no error.
+    """hypercorn's connection, with three changes.
+
+    - It supports only HTTP/1.1, because any unauthenticated client can crash hypercorn's HTTP/2 and WebSocket code.
+    - It ends as soon as the client has disconnected and its requests are answered, instead of KEEP_ALIVE_S later.
+    - A response that races with the closing of its connection is not an error.
     """
 
     _is_over = False
 
     async def protocol_send(self, event: Event) -> None:
-        """What the protocol wants done."""
+        """Performs an event of the HTTP protocol on the connection."""
         if not (self._is_over and isinstance(event, Updated)):
             try:
                 await super().protocol_send(event)
-            except trio.BusyResourceError:  # closed beside, for what came behind the request: nobody hears the answer
+            # Another task is closing the connection because of data after the request, so the response cannot be
+            # delivered.
+            except trio.BusyResourceError:
                 await self.protocol.handle(Closed())
 
     async def _read_data(self) -> None:
@@ -85,10 +91,10 @@ class Connection(TCPServer):
 
         async def check(request: Any) -> None:
             wanted = [value.lower() for name, value in request.headers if name.lower() == b"upgrade"]
-            # A wish for h2c may be ignored (RFC 9110, 7.8).
+            # A request to upgrade to h2c may be ignored (RFC 9110, 7.8).
             if request.method == b"PRI" or any(value != b"h2c" for value in wanted):
                 await http11._send_error_response(400)
-                raise NotSpoken("only HTTP/1.1 is spoken here")
+                raise UnsupportedProtocol("the admin port supports only HTTP/1.1")
 
         assert callable(http11._check_protocol)
         http11._check_protocol = check

@@ -1,4 +1,4 @@
-"""The admin API's sessions, of all members."""
+"""Admin API operations for the client sessions on all members."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from raftmft.core.commands import SessionKill
 from raftmft.core.outcome import Code
 from raftmft.node.admin.api import OPERATOR, V1, Call, Operation
 from raftmft.node.admin.audit import iso
-from raftmft.node.admin.fields import LIMIT, Field
+from raftmft.node.admin.fields import Field, limit_field
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected
 from raftmft.node.state import ReplicatedState
@@ -17,22 +17,22 @@ SESSION = {"id": int, "user": str, "address": str, "member": str, "since": str, 
 
 
 class SessionsApi:
-    """Who is logged in, and out with them."""
+    """Lists and ends sessions. A manager sees only the sessions of the users in its groups."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch) -> None:
         self._state, self._epoch = state, epoch
 
     def operations(self) -> list[Operation]:
-        """The routes."""
+        """Returns the operations."""
         user = Field("user", "text", "only this user's sessions")
         number = Field("id", "whole", "the session's id", low=1)
         return [
-            Operation("GET", f"{V1}/sessions", "List the live sessions of all members, oldest first", self._list,
-                      {"sessions": [SESSION]}, query=(
-                          user, Field("contains", "text", "only those with this text in user, address or member"),
-                          Field("after", "whole", "only those after this id"), LIMIT)),
+            Operation("GET", f"{V1}/sessions", "List the open sessions on all members, oldest first", self._list,
+                      {"sessions": [SESSION]}, managers=True, query=(
+                          user, Field("contains", "text", "only sessions with this text in user, address or member"),
+                          Field("after", "whole", "only sessions after this id"), limit_field("sessions"))),
             Operation("DELETE", f"{V1}/sessions/{{id}}", "End a session and disconnect its client", self._kill,
-                      {"user": str, "member": str}, OPERATOR, (number,)),
+                      {"user": str, "member": str}, OPERATOR, (number,), managers=True),
         ]
 
     async def _list(self, call: Call) -> Any:

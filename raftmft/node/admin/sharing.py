@@ -1,4 +1,4 @@
-"""The admin API's groups and folders, and who is in or has which."""
+"""Admin API operations for groups, shared folders, group memberships and grants."""
 
 from __future__ import annotations
 
@@ -24,44 +24,46 @@ _MORE: dict[str, Fields] = {
     GROUP: {"members": [str]},
     FOLDER: {"files": int, "used_bytes": int, "partial_bytes": int,
              "grants": [dict.fromkeys(("kind", "name", "at", "path", "rights", f"{SUBDIRECTORY}?"), str)]}}
-_HOLDER = (Field(USER, "text", "for this user"), Field(GROUP, "text", "or for this group"))
+_HOLDER = (Field(USER, "text", "the user that the grant is for"),
+           Field(GROUP, "text", "instead of user: the group that the grant is for"))
 _GRANT = (*_HOLDER, *fields_of(Grant, without=(FOLDER,)))
 _WHICH = (*_HOLDER, *fields_of(Grant, without=(FOLDER, "rights", SUBDIRECTORY)))
 
 
 class SharingApi:
-    """What `raftmft group` and `raftmft folder` do."""
+    """The operations behind `raftmft group` and `raftmft folder`."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch) -> None:
         self._catalog, self._managers, self._epoch = state.machine.catalog, state.machine.managers, epoch
         self._state, self._machine = state, state.machine
 
     def operations(self) -> list[Operation]:
-        """The routes."""
+        """Returns the operations."""
         members, grants = f"{V1}/groups/{{name}}/members", f"{V1}/folders/{{name}}/grants"
         return [
             *self._of_kind(GROUP), *self._of_kind(FOLDER),
-            Operation("POST", members, "Put users into a group", self._join, {}, OPERATOR,
-                      body=(Field("users", "texts", "their names", required=True),)),
-            Operation("DELETE", members, "Take a user out of a group", self._leave, {}, OPERATOR,
-                      query=(Field(USER, "text", "its name", required=True),)),
-            Operation("POST", grants, "Give rights in a folder", self._grant,
+            Operation("POST", members, "Add users to a group", self._join, {}, OPERATOR,
+                      body=(Field("users", "texts", "the users' names", required=True),)),
+            Operation("DELETE", members, "Remove a user from a group", self._leave, {}, OPERATOR,
+                      query=(Field(USER, "text", "the user's name", required=True),)),
+            Operation("POST", grants, "Grant a user or group rights in a folder", self._grant,
                       shape_of(USER)["grants"][0], OPERATOR, body=_GRANT),
-            Operation("DELETE", grants, "Take grants back: all that fit", self._revoke, {}, OPERATOR, query=_WHICH),
+            Operation("DELETE", grants, "Revoke all grants of a user or group in a folder that match the given fields",
+                      self._revoke, {}, OPERATOR, query=_WHICH),
         ]
 
     def _of_kind(self, kind: str) -> list[Operation]:
         every, one = f"{V1}/{SECTIONS[kind]}", f"{V1}/{SECTIONS[kind]}/{{name}}"
         shape: dict[str, Any] = {"name": str, **shape_of(kind), **_MORE[kind]}
-        force = (Field("force", "flag", "also with the files in it"),) if kind == FOLDER else ()
+        force = (Field("force", "flag", "also delete the files in the folder"),) if kind == FOLDER else ()
         return [
             Operation("GET", every, f"List the {SECTIONS[kind]}", partial(self._list, kind), {SECTIONS[kind]: [shape]},
                       managers=kind == GROUP),
             Operation("POST", every, f"Add a {kind}", partial(self._change, "add", kind), {}, OPERATOR,
-                      body=(Field("name", "text", "its name", required=True), *body_of(kind))),
+                      body=(Field("name", "text", f"the new {kind}'s name", required=True), *body_of(kind))),
             Operation("GET", one, f"Show a {kind}", partial(self._show, kind), shape, managers=kind == GROUP),
-            Operation("PATCH", one, "Change what is given", partial(self._change, "set", kind), {}, OPERATOR,
-                      body=body_of(kind)),
+            Operation("PATCH", one, f"Change the given fields of a {kind}", partial(self._change, "set", kind), {},
+                      OPERATOR, body=body_of(kind)),
             Operation("DELETE", one, f"Remove a {kind} and its grants", partial(self._remove, kind),
                       {"warnings": [str]}, OPERATOR, query=force),
         ]
@@ -116,10 +118,10 @@ class SharingApi:
         return await self._make(call, Change("revoke", kind, name, which))
 
     def _place(self, kind: str, name: str, folder: str) -> str:
-        """Where the holder sees the folder by now: a rule that was meant to forbid must not make a second mount."""
+        """Returns the folder's existing mount point, so that a grant meant to deny access adds no second mount."""
         places = {grant["at"] for grant in self._grants_in(kind, name, folder)}
         if len(places) > 1:
-            raise BadRequest(f"{name} sees {folder} at {' and '.join(sorted(places))}; say which by --at")
+            raise BadRequest(f"{name} sees {folder} at {' and '.join(sorted(places))}; choose one with --at")
         return min(places, default=folder)
 
     def _grants_in(self, kind: str, name: str, folder: str) -> list[Fields]:

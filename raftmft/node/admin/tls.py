@@ -1,8 +1,8 @@
-"""The certificate of the admin port: the site's own, or one for this host that the cluster's authority signs.
+"""The certificate of the admin port: either the site's own, or one for this host that the cluster's CA signs.
 
-The latter is made here, for the member's key. It cannot serve a link between members: its fingerprint is not listed.
-Files and addresses are looked at again and again. Whatever is wrong with them is told once, and the port goes on with
-what it has: a certificate for administrators must not keep partners out.
+The second kind is issued here, for the member's key. It cannot authenticate a link between members, because its
+fingerprint is not listed. The certificate files and the host's addresses are checked periodically. A problem is logged
+once, and the port keeps its current certificate, because an admin certificate must never stop file transfers.
 """
 
 from __future__ import annotations
@@ -41,12 +41,15 @@ _UNUSABLE = (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm, x509
 
 
 def needs_tls(host: str) -> bool:
-    """Whether what is sent to a listener at this address may leave the host."""
+    """Whether traffic to a listener on this address can leave the host."""
     return not ipaddress.ip_address(host.partition("%")[0]).is_loopback
 
 
 class AdminTls:
-    """`context` is for the next connection, None if the port speaks plain HTTP. `bound`: the listener's address."""
+    """Keeps the admin port's TLS context up to date. `bound` is the listener's address.
+
+    `context` applies to the next connection, and is None if the port serves plain HTTP.
+    """
 
     def __init__(self, settings: Settings, data_dir: DataDir, bound: str, authority_key: Callable[[], bytes]) -> None:
         self._settings, self._data_dir, self._authority_key = settings, data_dir, authority_key
@@ -54,21 +57,21 @@ class AdminTls:
         host = settings.advertise if ipaddress.ip_address(bound).is_unspecified else bound
         self.url = settings.admin_url.rstrip("/") or (
             f"{'https' if self.is_on else 'http'}://{address_text(host, settings.admin_port)}")
-        """Where browsers find the port."""
+        """The address at which browsers reach the port."""
         self.context: ssl.SSLContext | None = None
         self.end_s = 0.0
         self.authority_end_s = expires_at(data_dir.certificates.authority.read_bytes()).timestamp()
-        self._shown: Issued | None = None
-        self._is_sites, self._told = False, ""
+        self._installed: Issued | None = None
+        self._uses_site_certificate, self._last_problem = False, ""
         if self.is_on:  # a host that has just joined cannot sign yet
-            self._show(Issued(_read(data_dir.certificates.certificate), _read(data_dir.certificates.key)))
-            self._look(self._signer())
+            self._install(Issued(_read(data_dir.certificates.certificate), _read(data_dir.certificates.key)))
+            self._refresh(self._signer())
 
     async def run(self) -> None:
-        """Takes a new certificate into use within LOOK_EVERY_S; until cancelled."""
+        """Loads a new certificate within LOOK_EVERY_S of a change. Runs until cancelled."""
         while self.is_on:
             await trio.sleep(LOOK_EVERY_S)
-            await trio.to_thread.run_sync(self._look, self._signer(), abandon_on_cancel=True)
+            await trio.to_thread.run_sync(self._refresh, self._signer(), abandon_on_cancel=True)
 
     def _signer(self) -> bytes | None:
         try:
@@ -76,26 +79,26 @@ class AdminTls:
         except RaftmftError:
             return None
 
-    def _look(self, signer: bytes | None) -> None:
-        settings, folder, trouble = self._settings, self._data_dir.path, ""
+    def _refresh(self, signer: bytes | None) -> None:
+        settings, folder, problem = self._settings, self._data_dir.path, ""
         if settings.admin_certificate:
             try:
-                self._show(Issued(_read(folder / settings.admin_certificate),
+                self._install(Issued(_read(folder / settings.admin_certificate),
                                   _read(folder / (settings.admin_key or settings.admin_certificate))))
-                self._is_sites = True
+                self._uses_site_certificate = True
             except (ConfigError, *_UNUSABLE) as error:
-                trouble = f"admin_certificate or admin_key: {error}"
-        if not self._is_sites and signer is not None:
+                problem = f"admin_certificate or admin_key: {error}"
+        if not self._uses_site_certificate and signer is not None:
             try:
-                self._show(self._own(signer))
+                self._install(self._own(signer))
             except (ConfigError, OSError, *_UNUSABLE) as error:
-                trouble = trouble or f"none can be made for this host: {error}"
-        if trouble and trouble != self._told:
-            log.warning("the admin port goes on with the certificate that it has; %s", trouble)
-        self._told = trouble
+                problem = problem or f"cannot issue a certificate for this host: {error}"
+        if problem and problem != self._last_problem:
+            log.warning("the admin port keeps its current certificate; %s", problem)
+        self._last_problem = problem
 
     def _own(self, signer: bytes) -> Issued:
-        """The one on disk while it is good, since browsers remember it."""
+        """Returns this host's certificate. The stored one is reused while it is valid, since browsers remember it."""
         files, names = self._data_dir.certificates, _names(self._settings)
         key, authority = _read(files.key), _read(files.authority)
         with suppress(ConfigError, *_UNUSABLE):
@@ -106,13 +109,13 @@ class AdminTls:
                     and found.not_valid_before_utc < datetime.now(UTC) < found.not_valid_after_utc - RENEW_BEFORE
                     and set(names) <= set(found.extensions.get_extension_for_class(x509.SubjectAlternativeName).value)):
                 return Issued(kept, key)
-        made = sign_server(Issued(authority, signer), key, names)
-        write_file(self._data_dir.admin_certificate, made, mode=0o644)
-        return Issued(made, key)
+        issued = sign_server(Issued(authority, signer), key, names)
+        write_file(self._data_dir.admin_certificate, issued, mode=0o644)
+        return Issued(issued, key)
 
-    def _show(self, files: Issued) -> None:
-        """ConfigError, and nothing is changed, if these are no certificate and its key."""
-        if files == self._shown:
+    def _install(self, files: Issued) -> None:
+        """Starts using a certificate and its key. Raises ConfigError, and changes nothing, if they are unusable."""
+        if files == self._installed:
             return
         context, both = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), _as_pem(files)
         context.minimum_version = ssl.TLSVersion.TLSv1_3
@@ -121,8 +124,8 @@ class AdminTls:
             with memory_file(both) as path:
                 context.load_cert_chain(path)
         except OSError as error:
-            raise ConfigError(f"OpenSSL does not take them ({error.strerror})") from None
-        self.context, self._shown, self.end_s = context, files, expires_at(both).timestamp()
+            raise ConfigError(f"OpenSSL rejects the certificate or key ({error.strerror})") from None
+        self.context, self._installed, self.end_s = context, files, expires_at(both).timestamp()
 
 
 def _read(path: Path) -> bytes:
@@ -134,7 +137,7 @@ def _read(path: Path) -> bytes:
 
 
 def _as_pem(files: Issued) -> bytes:
-    """Certificate, chain and key as OpenSSL wants them, out of DER, or PEM in any order and encoding. ConfigError."""
+    """Converts DER, or PEM in any order and encoding, into the PEM that OpenSSL expects. Raises ConfigError."""
     def is_der(data: bytes) -> bool:
         return data.startswith(b"\x30") and b"-----" not in data
 
@@ -148,17 +151,17 @@ def _as_pem(files: Issued) -> bytes:
                else pem.load_pem_private_key(text(files.key), None))
         chain.sort(key=lambda one: one.public_key() != key.public_key())
     except TypeError:
-        raise ConfigError("the key is under a passphrase; take it off by openssl pkey -in FILE") from None
+        raise ConfigError("the key has a passphrase; remove it with openssl pkey -in FILE") from None
     except _UNUSABLE:
-        raise ConfigError("they are no certificate and key in PEM or DER") from None
+        raise ConfigError("the files do not contain a certificate and key in PEM or DER format") from None
     if chain[0].public_key() != key.public_key():
-        raise ConfigError("the key is not that of the certificate")
+        raise ConfigError("the key does not match the certificate")
     return b"".join(one.public_bytes(pem.Encoding.PEM) for one in chain) + key.private_bytes(
         pem.Encoding.PEM, pem.PrivateFormat.PKCS8, pem.NoEncryption())
 
 
 def _names(settings: Settings) -> list[x509.GeneralName]:
-    """Whatever somebody may call this host."""
+    """Returns every name and address by which a client may reach this host."""
     hosts = [settings.advertise, urlsplit(settings.admin_url).hostname, settings.admin_listen, socket.gethostname(),
              "localhost", *(ip.ip if isinstance(ip.ip, str) else ip.ip[0]
                             for adapter in ifaddr.get_adapters() for ip in adapter.ips)]

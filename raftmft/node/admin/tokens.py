@@ -1,9 +1,9 @@
-"""Who bears which token of the admin API: the data directory's own, or a replicated one.
+"""Authenticates admin tokens: the one in the data directory, and the replicated ones.
 
-A replicated token reads raftmft-INDEX-SECRET. INDEX is the Raft index of the entry that made it, so that a node which
-has not applied that yet waits for it instead of refusing, and strangers cannot make it ask the cluster. Before a known
-token is believed the node makes sure that it was not revoked elsewhere; without a quorum it must believe what it
-knows, and then nothing can be changed anyway.
+A replicated token has the form raftmft-INDEX-SECRET, where INDEX is the Raft index of the entry that created it. A node
+that has not applied that entry yet can therefore wait for it instead of refusing the token, and an unauthenticated
+client cannot make the node query the cluster. Before the node accepts a known token, it waits for a barrier to learn of
+any revocation. Without a quorum it relies on its local state, but then nothing can be changed anyway.
 """
 
 from __future__ import annotations
@@ -24,29 +24,29 @@ SECRET_BYTES = 32
 WAIT_LIMIT_S = 1.0
 LOOK_EVERY_S = 0.01
 MAX_AHEAD = 100_000
-"""A token from further ahead of what is applied here is nobody's, or this node is of no use yet."""
+"""A token whose index is further ahead of the applied index is either invalid, or this node is too far behind."""
 _SHAPE = re.compile(rb"raftmft-(\d{1,18})-([A-Za-z0-9_-]{43})")
 
 
 def make_secret(salt: str = "") -> tuple[str, str]:
-    """A new secret, and the hash to be kept of it."""
+    """Returns a new secret, and the hash that is stored for it."""
     secret = secrets.token_urlsafe(SECRET_BYTES)
     return secret, _hash((salt + secret).encode())
 
 
 def render(index: int, secret: str) -> str:
-    """The token as its bearer has it."""
+    """Returns the token in the form that a client presents."""
     return f"raftmft-{index}-{secret}"
 
 
 class Tokens:
-    """`authenticate` is the guard's. `barrier` waits for what was acknowledged anywhere."""
+    """Authenticates tokens for guard.py. `barrier()` waits until this node has applied every acknowledged change."""
 
     def __init__(self, own: bytes, state: ReplicatedState, barrier: Callable[[], Awaitable[None]]) -> None:
         self._own, self._state, self._barrier = own, state, barrier
 
     async def authenticate(self, given: bytes) -> Caller | None:
-        """Whose token it is, or None."""
+        """Returns the caller that a token belongs to, or None if the token is invalid."""
         if self._own and hmac.compare_digest(given, self._own):
             return Caller("administrator by token", ADMIN)
         find = self._state.machine.admin_tokens.find
@@ -54,7 +54,7 @@ class Tokens:
         return None if row is None else Caller(f"admin token {row.name}", row.role)
 
     async def confirmed(self, given: bytes, find: Callable[[str], object], salt: str = "") -> str:
-        """The hash of a token, once `find` can be believed about it; "" if it is none."""
+        """Returns a token's hash once `find` is up to date for it, or "" if the token is unknown."""
         match = _SHAPE.fullmatch(given)
         if match is None:
             return ""

@@ -1,4 +1,4 @@
-"""The admin API's one-time codes of users."""
+"""Admin API operations for the one-time codes (TOTP) that users enter as a second factor."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ class TotpApi:
         self._codes = codes
 
     def operations(self) -> list[Operation]:
-        """The routes."""
+        """Returns the operations."""
         one = f"{V1}/users/{{name}}/totp"
-        secret = Field("secret", "text", "the seed in base32 or as otpauth:// URI; without: a new one")
+        secret = Field("secret", "text", "the seed in base32 or as an otpauth:// URI; omit it to generate one")
         return [
-            Operation("POST", one, "Ask the user for one-time codes (TOTP) of a new seed, which only this answer tells",
-                      self._enable, {"secret": str, "uri": str}, OPERATOR, (_NAME,), body=(secret,)),
-            Operation("DELETE", one, "Ask the user for no one-time codes any more", self._disable, {}, OPERATOR,
-                      (_NAME,)),
+            Operation("POST", one, "Require one-time codes (TOTP) from a user; the seed is shown only in this response",
+                      self._enable, {"secret": str, "uri": str}, OPERATOR, (_NAME,), body=(secret,), managers=True),
+            Operation("DELETE", one, "Stop requiring one-time codes from a user", self._disable, {}, OPERATOR,
+                      (_NAME,), managers=True),
         ]
 
     async def _enable(self, call: Call) -> Any:

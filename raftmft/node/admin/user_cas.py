@@ -1,4 +1,4 @@
-"""The admin API's authorities of user certificates."""
+"""Admin API operations for the certificate authorities (CAs) whose OpenSSH certificates authenticate users."""
 
 from __future__ import annotations
 
@@ -20,27 +20,28 @@ _MAX_SERIAL = (1 << 64) - 1
 
 
 class UserCasApi:
-    """What `raftmft user-ca` does."""
+    """The operations behind `raftmft user-ca`."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch) -> None:
         self._state, self._epoch = state, epoch
 
     def operations(self) -> list[Operation]:
-        """The routes."""
+        """Returns the operations."""
         all_, one = f"{V1}/user-cas", f"{V1}/user-cas/{{name}}"
-        name = Field("name", "text", "the authority's name", required=True)
-        what = (Field("serial", "whole", "a certificate's serial number", low=1, high=_MAX_SERIAL),
-                Field("key_id", "text", "the key id of certificates"),
-                Field("key", "text", "the fingerprint of the key in certificates, like SHA256:..."),
-                Field("lift", "flag", "to let them count again"))
+        name = Field("name", "text", "the certificate authority's name", required=True)
+        what = (Field("serial", "whole", "select the certificate with this serial number", low=1, high=_MAX_SERIAL),
+                Field("key_id", "text", "instead of serial: select the certificates with this key id"),
+                Field("key", "text", "instead of serial: select the certificates of the key with this fingerprint"),
+                Field("lift", "flag", "lift the revocation, so that the certificates are accepted again"))
         return [
-            Operation("GET", all_, "List the authorities of user certificates", self._list, {"user_cas": [USER_CA]}),
-            Operation("POST", all_, "Let users in by certificates of an authority", self._add, {"fingerprint": str},
-                      OPERATOR, body=(name, *fields_of(UserCa, without=("revoked",)))),
-            Operation("DELETE", one, "Let nobody in by its certificates any more", self._remove, {"fingerprint": str},
-                      OPERATOR, (name,)),
-            Operation("POST", f"{one}/revoked", "Revoke some of its certificates", self._revoke, {}, OPERATOR, (name,),
-                      body=what),
+            Operation("GET", all_, "List the certificate authorities for user logins", self._list,
+                      {"user_cas": [USER_CA]}),
+            Operation("POST", all_, "Add a certificate authority whose OpenSSH certificates authenticate users",
+                      self._add, {"fingerprint": str}, OPERATOR, body=(name, *fields_of(UserCa, without=("revoked",)))),
+            Operation("DELETE", one, "Remove a certificate authority, and stop accepting its certificates",
+                      self._remove, {"fingerprint": str}, OPERATOR, (name,)),
+            Operation("POST", f"{one}/revoked", "Revoke certificates of an authority, or lift a revocation",
+                      self._revoke, {}, OPERATOR, (name,), body=what),
         ]
 
     async def _list(self, _: Call) -> Any:

@@ -1,4 +1,4 @@
-"""The admin API's users and their keys."""
+"""Admin API operations for users and their public keys."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from raftmft.core.outcome import Code
 from raftmft.node.admin.api import OPERATOR, V1, Call, Operation
 from raftmft.node.admin.audit import iso
 from raftmft.node.admin.effective import EFFECTIVE, effective
-from raftmft.node.admin.fields import LIMIT, Field
+from raftmft.node.admin.fields import Field, limit_field
 from raftmft.node.admin.terms import body_of, shape_of, tidied
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import BadRequest, Rejected
@@ -33,7 +33,7 @@ from raftmft.node.tenants.plans import run_plan
 from raftmft.node.tenants.proposing import arrange
 from raftmft.text.addresses import networks_text
 
-HASHING, USERS_A_TURN = 2, 100
+HASHING, USERS_PER_TURN = 2, 100
 KEY = {"fingerprint": str, "key": str, "from": [str], "expires": (str, None), "type": str, "bits": int,
        "comment": str}
 USER = {"name": str, "uid": int, **shape_of(terms.USER),
@@ -42,9 +42,9 @@ USER = {"name": str, "uid": int, **shape_of(terms.USER),
 _NAME = Field("name", "text", "the user's name")
 _FIELDS = {field.name: field for field in body_of(terms.USER)}
 _NEWER = body_of(terms.USER, (*COLUMNS, "keys", "directory"))
-"""Without any of these a request is a command that every feature level has."""
+"""A request without any of these fields becomes a command that every feature level supports."""
 _LIMITS = (
-    Field("password", "text", "the password; \"\" for none", most=MAX_PASSWORD_BYTES),
+    Field("password", "text", "the password; an empty string means no password", most=MAX_PASSWORD_BYTES),
     _FIELDS["quota_bytes"], _FIELDS["read_only"],
     replace(_FIELDS["max_sessions"], high=MAX_SESSIONS),  # the bound of UserAdd and UserSet
     *_NEWER,
@@ -52,39 +52,42 @@ _LIMITS = (
 
 
 class UsersApi:
-    """What the cluster's operators do with users."""
+    """The operations behind `raftmft user`. A manager can use them for the users in its groups."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch) -> None:
         self._state, self._epoch = state, epoch
         self._hashing = trio.CapacityLimiter(HASHING)
 
     def operations(self) -> list[Operation]:
-        """The routes."""
+        """Returns the operations."""
         users, one = f"{V1}/users", f"{V1}/users/{{name}}"
         keys, enabled = _FIELDS["keys"], _FIELDS["enabled"]
         line = Field("key", "text", "an OpenSSH public key line", required=True, most=1 << 14)
-        limits = (Field("from", "text", "from where it counts, like 192.0.2.0/24,!192.0.2.7; without: anywhere"),
-                  Field("expires", "time", "until when it counts; without: for ever"))
-        print_ = Field("fingerprint", "text", "of the key, like SHA256:...", required=True)
+        limits = (Field("from", "text", "the networks from which the key is accepted, like 192.0.2.0/24,!192.0.2.7; "
+                                        "default: all"),
+                  Field("expires", "time", "when the key expires; default: never"))
+        fingerprint = Field("fingerprint", "text", "the key's fingerprint, SHA256:...", required=True)
         name = Field("name", "text", "the new user's name", required=True)
         return [
-            Operation("GET", users, "List the users", self._list, {"users": [USER]}, query=(
-                Field("contains", "text", "only those with this text in their name"),
-                Field("after", "text", "only those after this name"), LIMIT)),
-            Operation("POST", users, "Add a user", self._add, {"uid": int}, OPERATOR, body=(name, keys, *_LIMITS)),
-            Operation("GET", one, "Show a user", self._show, USER, where=(_NAME,)),
-            Operation("GET", f"{one}/effective", "The rights and limits that hold for a user", self._effective,
-                      EFFECTIVE, where=(_NAME,), query=(Field("path", "text", "only the rights at this path"),)),
-            Operation("PATCH", one, "Change what is given", self._set, {}, OPERATOR, (_NAME,),
-                      body=(enabled, *_LIMITS)),
-            Operation("DELETE", one, "Remove a user, its home and all files in it", self._remove,
-                      {"sessions": [int], "warnings": [str]}, OPERATOR, (_NAME,)),
+            Operation("GET", users, "List the users, sorted by name", self._list, {"users": [USER]}, managers=True,
+                      query=(Field("contains", "text", "only users with this text in their name"),
+                             Field("after", "text", "only users after this name"), limit_field("users"))),
+            Operation("POST", users, "Add a user", self._add, {"uid": int}, OPERATOR, body=(name, keys, *_LIMITS),
+                      managers=True),
+            Operation("GET", one, "Show a user", self._show, USER, where=(_NAME,), managers=True),
+            Operation("GET", f"{one}/effective", "Show a user's effective rights and limits, and where each comes from",
+                      self._effective, EFFECTIVE, where=(_NAME,), managers=True,
+                      query=(Field("path", "text", "only the rights at this path, as the user sees it"),)),
+            Operation("PATCH", one, "Change the given fields of a user", self._set, {}, OPERATOR, (_NAME,),
+                      body=(enabled, *_LIMITS), managers=True),
+            Operation("DELETE", one, "Remove a user, and delete the user's home with all its files", self._remove,
+                      {"sessions": [int], "warnings": [str]}, OPERATOR, (_NAME,), managers=True),
             Operation("GET", f"{one}/keys", "List a user's public keys", self._list_keys, {"keys": [KEY]},
-                      where=(_NAME,)),
-            Operation("POST", f"{one}/keys", "Add a public key", self._add_key, {"fingerprint": str}, OPERATOR,
-                      (_NAME,), body=(line, *limits)),
-            Operation("DELETE", f"{one}/keys", "Remove a public key", self._remove_key, {}, OPERATOR, (_NAME,),
-                      query=(print_,)),
+                      where=(_NAME,), managers=True),
+            Operation("POST", f"{one}/keys", "Add a public key to a user", self._add_key, {"fingerprint": str},
+                      OPERATOR, (_NAME,), body=(line, *limits), managers=True),
+            Operation("DELETE", f"{one}/keys", "Remove a public key from a user", self._remove_key, {}, OPERATOR,
+                      (_NAME,), query=(fingerprint,), managers=True),
         ]
 
     async def _list(self, call: Call) -> Any:
@@ -96,7 +99,7 @@ class UsersApi:
         for row in machine.users.list(**call.query):
             if (part is None or row.name in theirs) and self._is_seen(part, row.name):
                 found.append(self._user(row))
-                if len(found) % USERS_A_TURN == 0:
+                if len(found) % USERS_PER_TURN == 0:
                     await trio.lowlevel.checkpoint()
         return {"users": found[:most]}
 
@@ -134,7 +137,7 @@ class UsersApi:
             body.get("max_sessions"), body.get("read_only"), body.get("enabled"), call.actor))
 
     async def _arranged(self, verb: str, name: str, call: Call) -> bool:
-        """Makes the change if it has any of the newer fields."""
+        """Applies the request as a configuration change if it has a field in _NEWER. Returns whether it did."""
         if not any(field.name in call.body for field in _NEWER):
             return False
         fields = tidied(terms.USER, call.body)
@@ -159,7 +162,7 @@ class UsersApi:
         body = call.body
         sources = networks_text(body["from"]) if "from" in body else None
         if sources == "":
-            raise BadRequest("from is empty: give networks like 192.0.2.0/24, or leave it out for anywhere")
+            raise BadRequest("from is empty; give networks like 192.0.2.0/24, or omit it to allow all addresses")
         line = with_limits(key_line(body["key"]), sources, body.get("expires"))
         return await self._epoch.value(c.UserKeyAdd(await self._known_as(call), line, call.actor))
 
@@ -168,7 +171,7 @@ class UsersApi:
             c.UserKeyRemove(await self._known_as(call), call.query["fingerprint"], call.actor))
 
     async def _known_as(self, call: Call) -> str:
-        """The name of the user that is asked for. New names are composed; others may be kept as they were typed."""
+        """Returns the requested user's stored name. New names are normalized, but older ones may not be."""
         name = str(call.path["name"])
         if (usual := composed(name)) == name:
             return name
@@ -197,7 +200,7 @@ class UsersApi:
 
 
 def key_line(text: str) -> str:
-    """The OpenSSH line of the public key that somebody gave in whatever form. BadRequest if it is none, or several."""
+    """Converts a public key in any supported format to an OpenSSH line. Raises BadRequest unless it is one key."""
     try:
         return read_public_key(text)
     except ValueError as error:
@@ -205,7 +208,7 @@ def key_line(text: str) -> str:
 
 
 def _key_lines(texts: Iterable[str]) -> tuple[str, ...]:
-    """The same of many; each text may hold several."""
+    """Like `key_line`, for several texts, each of which may contain several keys."""
     try:
         return tuple(line for text in texts for line in read_public_keys(text))
     except ValueError as error:
@@ -213,9 +216,9 @@ def _key_lines(texts: Iterable[str]) -> tuple[str, ...]:
 
 
 def _new_name(name: str) -> str:
-    """The name, composed. Rejected if nobody could log in by it."""
+    """Returns the normalized name. Raises Rejected if it could not be used to log in."""
     if user_name_problem(name) is not None:
-        return name  # to be refused by all members alike
+        return name  # the state machine rejects it
     try:
         return login_name(name)
     except ValueError as error:

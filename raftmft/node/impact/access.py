@@ -76,7 +76,7 @@ def group_removal(view: StateView, name: str) -> Impact:
     for directory in view.catalog.names(DIRECTORY):
         terms = view.catalog.terms(DIRECTORY, directory)
         if name in terms.get("group_map", ()) or name in terms.get("template", {}).get("groups", ()):
-            impact.warnings.append(f"Directory {directory} puts its users into group {name}; change that directory.")
+            impact.warnings.append(f"LDAP directory {directory} adds its users to group {name}; update its settings.")
     return impact
 
 
@@ -157,7 +157,7 @@ def key_removal(machine: Machine, user: str, fingerprint: str) -> Impact:
 def authority_removal(view: StateView, name: str) -> Impact:
     """Previews the removal of a user certificate authority. Raises Refuse if it does not exist."""
     if not view.rows("SELECT 1 FROM user_cas WHERE name = ?", name):
-        raise Refuse(Code.NOT_FOUND, "there is no such authority; see raftmft user-ca list")
+        raise Refuse(Code.NOT_FOUND, "there is no such certificate authority; see raftmft user-ca list")
     users = [user for user, in view.rows("SELECT name FROM users WHERE enabled AND password_hash IS NULL AND uid NOT "
                                          "IN (SELECT uid FROM user_keys)")
              if not view.catalog.terms(USER, user).get("directory")]
@@ -170,7 +170,7 @@ def authority_removal(view: StateView, name: str) -> Impact:
 
 
 def keeper_removal(machine: Machine, name: str) -> Impact:
-    """Previews the end of an administrator's or token's credential. `name` is spelled as in the list of keepers."""
+    """Previews removing an administrator or revoking a token. `name` is spelled as in the list of keepers."""
     keepers = {keeper for keeper, counts in machine.retention.keepers.all().items() if counts}
     impact = Impact()
     if name in keepers:

@@ -21,11 +21,11 @@ def member_removal(facts: Facts, member: MemberRow, stored: Amount, force: bool)
     """
     impact = Impact()
     impact.count("members", Amount(1))
-    held = size_text(facts.load_of(member).live_mib << 20)
+    size = size_text(facts.load_of(member).live_mib << 20)
     if force:
-        impact.lines.append(f"Cuts off {member.name} at once, without first copying its content (about {held}).")
+        impact.lines.append(f"Disconnects {member.name} immediately, without first copying its content (about {size}).")
     else:
-        impact.lines.append(f"Copies the content of {member.name} (about {held}) to the other members first.")
+        impact.lines.append(f"Copies the content of {member.name} (about {size}) to the other members first.")
     impact.lose("sessions", Amount(facts.recorded_sessions.get(member.id, 0)), "Ends")
     if len(facts.members) == 1:
         impact.refusal = f"{member.name} is the only member"
@@ -81,7 +81,7 @@ def _add_fewer_copies(impact: Impact, stored: Amount, before: int, after: int) -
     if 0 < after < before:
         impact.count("copies", Amount(stored.number * (before - after), stored.size * (before - after)))
         impact.warnings.append(f"Every file goes from {before} copies to {after}; the cluster has "
-                               f"{stored.text('files')}." + " One failed disk then loses files." * (after == 1))
+                               f"{stored.text('files')}." + " A single disk failure then loses files." * (after == 1))
 
 
 def _why_at_risk(facts: Facts, member: MemberRow) -> str:

@@ -1,4 +1,4 @@
-"""Previews of operations that delete stored data: homes, folders, events and held files."""
+"""Previews of operations that delete stored data: homes, folders, events and files that are pending inspection."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from raftmft.node.impact.report import Amount, Impact
 from raftmft.node.impact.view import StateView
 from raftmft.text.display import counted
 
-_HELD = "held JOIN inodes USING (id)"
+_PENDING = "held JOIN inodes USING (id)"
 _PARTIALS = "partials p JOIN inodes directory ON directory.id = p.parent"
 
 
@@ -24,8 +24,8 @@ def user_removal(view: StateView, name: str) -> Impact:
     """Previews the removal of a user and its home. Raises Refuse if the user does not exist."""
     view.catalog.require(USER, name)
     ((uid, files, size),) = view.rows("SELECT uid, files, file_bytes FROM users WHERE name = ?", name)
-    # Below level 7, the user's held uploads to shared folders are deleted too.
-    elsewhere = view.total(f"{_HELD} WHERE gid = ?1 AND uid <> ?1", uid, size="size", level=FIFTH)
+    # Below level 7, the user's pending uploads to shared folders are deleted too.
+    elsewhere = view.total(f"{_PENDING} WHERE gid = ?1 AND uid <> ?1", uid, size="size", level=FIFTH)
     is_kept = view.level >= SEVENTH
     impact = _tree_removal(view, uid, Amount(files, size), Amount(0) if is_kept else elsewhere)
     impact.lose("partials", view.total(f"{_PARTIALS} WHERE ?1 IN (p.uid, directory.uid)", uid, size="p.size"))
@@ -89,15 +89,15 @@ def rule_removal(view: StateView, name: str, triggers: list[str], is_enabled: bo
     return impact
 
 
-def held_file_drop(machine: Machine, number: int) -> Impact:
+def pending_file_drop(machine: Machine, number: int) -> Impact:
     """Previews deleting a file that waits for inspection. Raises Refuse if there is none with this id."""
     row = machine.inspection.held.get(number)
     if row is None:
-        raise Refuse(Code.NOT_FOUND, f"there is no held file {number}; see raftmft inspection list")
+        raise Refuse(Code.NOT_FOUND, f"there is no pending file {number}; see raftmft inspection list")
     facts = machine.inspection.case_of_held(row).facts
     impact = Impact()
     impact.lose("held_files", Amount(1, row.size))
-    impact.lines.append(f"It is {facts['file'] or facts['path']}. Its uploader, {row.user}, is not notified.")
+    impact.lines.append(f"The file is {facts['file'] or facts['path']}. Its uploader, {row.user}, is not notified.")
     return impact
 
 
@@ -107,14 +107,14 @@ def require_rule(machine: Machine, name: str) -> None:
         raise Refuse(Code.NOT_FOUND, missing("rule", name))
 
 
-def _tree_removal(view: StateView, tree: int, stored: Amount, held_elsewhere: Amount) -> Impact:
-    """`stored` is what the quota counts, which includes held files."""
-    held = view.total(f"{_HELD} WHERE uid = ?", tree, size="size", level=FIFTH)
+def _tree_removal(view: StateView, tree: int, stored: Amount, pending_elsewhere: Amount) -> Impact:
+    """Previews deleting a home or folder. `stored` is what its quota counts, which includes pending files."""
+    held = view.total(f"{_PENDING} WHERE uid = ?", tree, size="size", level=FIFTH)
     impact = Impact()
     impact.lose("files", Amount(stored.number - held.number, stored.size - held.size))
     impact.lose("versions", view.total("kept WHERE tree = ? AND file > 0", tree, size="size", level=FIFTH))
     impact.lose("trash", view.total("kept WHERE tree = ? AND file = 0", tree, size="size", level=FIFTH))
-    impact.lose("held_files", Amount(held.number + held_elsewhere.number, held.size + held_elsewhere.size))
+    impact.lose("held_files", Amount(held.number + pending_elsewhere.number, held.size + pending_elsewhere.size))
     policy = view.policies.get(tree)
     if policy is not None and policy.holds:
         impact.refusal = f"{policy.path} has a legal hold; see raftmft hold list"

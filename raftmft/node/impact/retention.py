@@ -54,10 +54,10 @@ def hold_release(view: StateView, name: str, now_ms: int) -> Impact:
         due = Amount(*view.rows(_RELEASED_AND_DUE, hold, tree, policy.offset_ms, clock_ms - policy.life_ms)[0])
         if policy.archive:
             impact.count("archived_files", due)
-            impact.lines.append(f"The policy then moves {due.text('files')} to {policy.archive} at once.")
+            impact.lines.append(f"The policy then immediately moves {due.text('files')} to {policy.archive}.")
         else:
             impact.count("files", due)
-            impact.lines.append(f"The policy then deletes {due.text('files')} at once."
+            impact.lines.append(f"The policy then immediately deletes {due.text('files')}."
                                 + (f" {_what_is_kept(policy)}" if due.number else ""))
     if policy.holds == 1:  # any hold stops all purging in its tree
         impact.lose("trash", _purged(view, policy, clock_ms), "The policy then purges")

@@ -25,7 +25,7 @@ from raftmft.core.identity.admins.commands import AdminVouched
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
 from raftmft.node.admin.admins import CALLBACK
-from raftmft.node.admin.api import ANYBODY, STRANGER, Call, Operation
+from raftmft.node.admin.api import ANONYMOUS, ANYBODY, Call, Operation
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected
 from raftmft.node.host.clock import now_ms
@@ -78,7 +78,7 @@ class Oidc:
 
     async def _back(self, request: Request) -> Response:
         try:
-            with self._attempts.one(Call({}, {}, {}, STRANGER, request)) as address:
+            with self._attempts.one(Call({}, {}, {}, ANONYMOUS, request)) as address:
                 response = await self._finish(request, address)
         except RaftmftError as trouble:
             self._failures.say("single sign-on failed: %s", trouble)
