@@ -1,1 +1,1 @@
-"""The audit log as a node packs it, signs it and sends it on."""
+"""The node's work on the audit log: reading it, packing old records, signing checkpoints and sending it to syslog."""

@@ -1,4 +1,4 @@
-"""Who may read a shared folder, and who did."""
+"""The folder access report: which users can read a shared folder, and which users have read from it."""
 
 from __future__ import annotations
 
@@ -19,8 +19,10 @@ NOTHING: dict[str, list[str]] = {"may_read": [], "except": [], "groups": []}
 
 
 def who_did(audit: AuditLog, wanted: AuditQuery) -> dict[str, dict[str, Any]]:
-    """For a thread: how often each user opened to read, or to write `in_place` with the content there to be read; and
-    the first and the last time.
+    """Returns, for each user, the number of matching opens and the times of the first and the last. This blocks.
+
+    `opens` counts files opened for reading. `in_place` counts non-empty files opened for writing, because such a handle
+    can also read the existing content.
     """
     seen: dict[str, dict[str, Any]] = {}
     for record in audit.records(wanted):
@@ -33,7 +35,11 @@ def who_did(audit: AuditLog, wanted: AuditQuery) -> dict[str, dict[str, Any]]:
 
 
 async def who_may(machine: Machine, folder: str) -> dict[str, dict[str, list[str]]]:
-    """Of each user who may read something there: from which paths downward, from which not, and by which groups."""
+    """Returns the users who can read any part of a folder.
+
+    For each user, `may_read` lists the readable paths, `except` the unreadable paths below them, and `groups` the
+    groups that grant the access.
+    """
     granted = {(grant["kind"], grant["name"]) for grant in machine.catalog.grants_of(folder)}
     users = {user for kind, name in granted for user in (machine.catalog.members(name) if kind == GROUP else [name])}
     found = {}
@@ -43,7 +49,7 @@ async def who_may(machine: Machine, folder: str) -> dict[str, dict[str, list[str
             continue
         view = profile.view
         rules = [rule for rule in view.rules.values() if rule.mount.folder == folder]
-        # A folder may be mounted twice: what one mount denies, another may give.
+        # A folder can be mounted twice, and one mount may allow what the other denies.
         may = {names: any(view.rule(path).rights & READ for path in view.paths(rules[0].mount.root, names))
                for names in sorted(rule.mount.below + rule.path[len(rule.mount.at):] for rule in rules)}
         if given := [names for names in may if may[names]]:
@@ -56,7 +62,7 @@ async def who_may(machine: Machine, folder: str) -> dict[str, dict[str, list[str
 
 
 def account_of(machine: Machine, user: str, now_ms: int) -> str:
-    """enabled, disabled, expired or removed."""
+    """Returns the state of a user's account: "enabled", "disabled", "expired" or "removed"."""
     if (row := machine.users.get(user)) is None:
         return "removed"
     expires = machine.profiles.of(user).own.get("expires")

@@ -1,4 +1,4 @@
-"""The leader moves old audit records out of the state, into packs (core/audit/packs.py)."""
+"""Moves old audit records out of the replicated state and into packs (core/audit/packs.py)."""
 
 from __future__ import annotations
 
@@ -29,20 +29,24 @@ STORE_LIMIT_S = 60.0
 
 
 class Packer:
-    """Two members that both believe that they lead do no harm: the second pack of the same records is rejected."""
+    """Packs records while this node is the leader.
+
+    It is safe for two nodes to act as the leader at the same time: the state machine rejects a second pack of the same
+    records.
+    """
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, reader: AuditReader, contents: Contents,
                  leads: Callable[[], bool]) -> None:
         self._machine, self._epoch, self._reader = state.machine, epoch, reader
         self._contents, self._leads = contents, leads
         self._packed = 0
-        """At least so many records are."""
+        """A lower bound for the number of packed records."""
         self._due = trio.Event()
         state.subscribe(lambda *_: self._due.set() if self._is_due() else None)
 
     async def run(self) -> None:
-        """Until cancelled."""
-        told = ""
+        """Packs records whenever enough have accumulated, and retries after errors. Runs until cancelled."""
+        last_error = ""
         while True:
             self._due, self._packed = trio.Event(), self._machine.audit.packed()[0]
             if not self._is_due():
@@ -51,9 +55,9 @@ class Packer:
             began = trio.current_time()
             try:
                 await self._pack(self._machine.options.get(KEEP_RECORDS_KEY))
-            except (RaftmftError, Rejected, OSError) as trouble:
-                if told != (told := str(trouble)):
-                    log.warning("old audit records are packed later: %s", trouble)
+            except (RaftmftError, Rejected, OSError) as error:
+                if last_error != (last_error := str(error)):
+                    log.warning("cannot pack old audit records, will retry: %s", error)
                 await trio.sleep(AGAIN_S)
             took = trio.current_time() - began
             await trio.sleep(min(MAX_REST_S, took / WORK_SHARE - took))
@@ -67,11 +71,11 @@ class Packer:
         def drafted(audit: AuditLog) -> Draft | None:
             return draft(audit, keep) if _has_surplus(audit.count, audit.packed()[0], keep) else None
 
-        if (made := await self._reader.read(drafted)) is None:
+        if (pack := await self._reader.read(drafted)) is None:
             return
         with trio.move_on_after(STORE_LIMIT_S):
-            await self._contents.store(_once(made.data), lambda content, _, placement: self._epoch.value(
-                AuditPack(made.records, made.head, made.root, made.bloom, content, placement)), encrypts=False)
+            await self._contents.store(_once(pack.data), lambda content, _, placement: self._epoch.value(
+                AuditPack(pack.records, pack.head, pack.root, pack.bloom, content, placement)), encrypts=False)
             return
         raise RaftmftError(f"a pack was not stored within {STORE_LIMIT_S:.0f} s")
 

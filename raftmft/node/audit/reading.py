@@ -1,4 +1,4 @@
-"""Reads the whole audit log, packs and all, beside a node that goes on applying."""
+"""Reads the whole audit log, including its packs, in threads while the node continues to apply commands."""
 
 from __future__ import annotations
 
@@ -21,28 +21,29 @@ Fetch = Callable[[bytes], Awaitable[bytes | bytearray]]
 
 
 class AuditReader:
-    """Of the state at `path`. `fetch` gives a chunk from whichever member holds it."""
+    """Reads the log in the state database at `path`. `fetch` returns a chunk from any member that stores it."""
 
     def __init__(self, path: str, fetch: Fetch) -> None:
         self._path, self._fetch = path, fetch
         self._threads = trio.CapacityLimiter(MAX_THREADS)
 
     async def read(self, work: Callable[[AuditLog], T]) -> T:
-        """What `work` makes, in a thread, of the log as of one moment. Cancelled, it ends at the next pack.
-        RaftmftError.
+        """Calls `work` in a thread with a consistent view of the log, and returns its result. Raises RaftmftError.
+
+        If the caller is cancelled, the thread stops when it next fetches a pack.
         """
         return await trio.to_thread.run_sync(self._read, work, limiter=self._threads)
 
     async def chunk(self, chunk_id: bytes) -> bytes | bytearray:
-        """A pack's bytes. RaftmftError, OSError."""
+        """Returns the content of a pack. Raises RaftmftError or OSError."""
         with trio.move_on_after(FETCH_LIMIT_S):
             return await self._fetch(chunk_id)
-        raise RaftmftError(f"no member gave their pack within {FETCH_LIMIT_S:.0f} s")
+        raise RaftmftError(f"no member returned the audit pack within {FETCH_LIMIT_S:.0f} s")
 
     def _read(self, work: Callable[[AuditLog], T]) -> T:
         try:
             with closing(open_reader(self._path)) as db:
                 db.execute("BEGIN")
                 return work(AuditLog(db, lambda chunk_id: trio.from_thread.run(self.chunk, chunk_id)))
-        except sqlite3.Error as error:  # a snapshot may just take the state's place
+        except sqlite3.Error as error:  # a snapshot may be replacing the database
             raise RaftmftError(f"the audit log cannot be read now ({error}); try again") from None

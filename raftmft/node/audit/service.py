@@ -1,4 +1,4 @@
-"""All that a node does with the audit log besides writing it."""
+"""The audit log's background tasks and its reader. The state machine, not this package, writes the records."""
 
 from __future__ import annotations
 
@@ -16,7 +16,10 @@ from raftmft.node.state import ReplicatedState
 
 
 class AuditService:
-    """`reader` is for the admin API. Packing and sending have threads of their own, which no long query holds up."""
+    """Runs the packer and the syslog sender, and provides `reader` to the admin API.
+
+    The background tasks have their own reader and threads, so that long queries cannot delay them.
+    """
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, fetch: Fetch, contents: Contents, vault: Vault,
                  leads: Callable[[], bool]) -> None:
@@ -25,7 +28,7 @@ class AuditService:
         self._sender = Sender(state, epoch, own, vault, leads)
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Runs the background tasks until cancelled."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._packer.run)
             nursery.start_soon(self._sender.run)

@@ -1,7 +1,8 @@
-"""Audit checkpoints: the cluster's signed word that its log began with so many records, which have this Merkle root.
+"""Signs and verifies audit checkpoints.
 
-The signature is Ed25519 over a JSON array of the values of SIGNED, written as a record's line is. The key is sealed in
-the vault, and signs nothing else.
+A checkpoint is the cluster's signed statement that the first N records of its audit log have a given Merkle root. The
+signature is Ed25519 over a JSON array of the values of SIGNED, encoded like the line of a record. The key is sealed in
+the vault, and is used for nothing else.
 """
 
 from __future__ import annotations
@@ -23,23 +24,24 @@ _HASH_BYTES = 32
 
 
 def public_line(key: Ed25519PrivateKey) -> str:
-    """What a verifier keeps, as OpenSSH writes public keys."""
+    """Returns the public key, which a verifier keeps, in OpenSSH format."""
     return key.public_key().public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH).decode()
 
 
 def sign(key: Ed25519PrivateKey, **values: Any) -> dict[str, Any]:
-    """The checkpoint with these values of SIGNED."""
+    """Returns a signed checkpoint. `values` are the fields of SIGNED other than `format`."""
     checkpoint = {"format": FORMAT, **values}
     return {**checkpoint, "signature": key.sign(_statement(checkpoint)).hex()}
 
 
 def verified(document: Any, public: str) -> tuple[dict[str, Any], list[Record]]:
-    """The checkpoint of a document that `audit prove` or `audit checkpoint` wrote, and the records that it proves.
-    RaftmftError unless the key vouches for all of it.
+    """Verifies the output of `audit prove` or `audit checkpoint`, and returns its checkpoint and proven records.
+
+    Raises RaftmftError unless the public key `public` verifies the checkpoint and every record.
     """
     if not public.startswith("ssh-ed25519 ") or not isinstance(
             key := load_ssh_public_key(public.encode()), Ed25519PublicKey):
-        raise RaftmftError("this is no audit key; give the one that raftmft audit key printed")
+        raise RaftmftError("this is not an audit key; give the public key that raftmft audit key printed")
     try:
         checkpoint = document["checkpoint"]
         if checkpoint["format"] != FORMAT or set(checkpoint) != {*SIGNED, "signature"}:
@@ -47,9 +49,9 @@ def verified(document: Any, public: str) -> tuple[dict[str, Any], list[Record]]:
         key.verify(bytes.fromhex(checkpoint["signature"]), _statement(checkpoint))
         return checkpoint, [_proven(proof, _hash(checkpoint["root"])) for proof in document["proofs"]]
     except InvalidSignature:
-        raise RaftmftError("the checkpoint was changed, or signed with another key; do not rely on it") from None
+        raise RaftmftError("the checkpoint was modified, or signed with another key; do not rely on it") from None
     except (ValueError, KeyError, TypeError, RecursionError):
-        raise RaftmftError("this is no proof or checkpoint; make one with raftmft audit prove") from None
+        raise RaftmftError("this is not a proof or checkpoint; create one with raftmft audit prove") from None
 
 
 def _proven(proof: Any, root: bytes) -> Record:
@@ -66,6 +68,7 @@ def _statement(checkpoint: dict[str, Any]) -> bytes:
 
 def _hash(text: str) -> bytes:
     digest = bytes.fromhex(text)
-    if len(digest) != _HASH_BYTES:  # or the border between a hash and what follows could be moved
+    # Otherwise a forger could shift the boundary between a hash and the data that follows it.
+    if len(digest) != _HASH_BYTES:
         raise ValueError
     return digest

@@ -1,10 +1,13 @@
-"""The leader sends the audit log to a syslog receiver over TLS (RFC 5425), each record at least once.
+"""Sends the audit log from the leader to a syslog receiver over TLS (RFC 5425). Each record is sent at least once.
 
-The log itself is the queue, and the replicated state holds the cursor. Syslog acknowledges nothing, and a write that
-succeeded says only that a kernel has the bytes. What does tell is the end of a connection: a receiver that ends with
-bytes unread resets it. So records leave at once, but in *rounds* of one connection each, and the cursor moves only when
-a round has ended in order: the receiver closed its side, and all was acknowledged without a reset. One that closes
-without TLS's close_notify looks like one that read all and crashed, so it must also take another connection.
+The audit log itself is the queue, and the cursor is in the replicated state. Syslog has no acknowledgments, and a
+successful write proves only that the kernel has the bytes. The way a connection ends proves more, because a receiver
+that closes with unread bytes resets the connection.
+
+Records are therefore sent immediately, but in *rounds* of one connection each. The cursor advances only when a round
+ends cleanly: the receiver has closed its side, and TCP has acknowledged all bytes without a reset. A receiver that
+closes without TLS close_notify cannot be distinguished from one that read everything and then crashed, so it must also
+accept another connection before the cursor advances.
 """
 
 from __future__ import annotations
@@ -49,29 +52,33 @@ ROUND_S, LOOK_S, LEADS_S = 2.0, 0.1, 0.5
 FIRST_RETRY_S, MAX_RETRY_S = 0.5, 30.0
 CONNECT_LIMIT_S, ROUND_LIMIT_S = 10.0, 120.0
 PAGE, MAX_PAGES = 2000, 20
-"""Records that are read at once, and how often in one round: no more than that is sent again after a failure."""
+"""The records per read, and the reads per round. Their product limits how many are sent again after a failure."""
 MAX_ERROR_CHARS = 400
 
 Stream = trio.SSLStream[trio.SocketStream]
 
 
 def tls_context(ca: str, identity: bytes) -> ssl.SSLContext:
-    """Trusts only `ca`; shows `identity`, a certificate and its key, if there is one. Both are PEM. ConfigError."""
+    """Returns a TLS context that trusts only `ca` and presents `identity`, if any. Raises ConfigError.
+
+    `identity` is a client certificate with its key. Both arguments are in PEM format.
+    """
     try:
         context = tls.client_context(ca, require_close_notify=True)
     except ValueError:
-        raise ConfigError("ca holds no certificate; give that of the receiver's authority, as PEM") from None
+        raise ConfigError("ca contains no certificate; give the receiver's CA certificate in PEM format") from None
     if identity:
         with memory_file(identity) as path:
             try:
                 context.load_cert_chain(path, password="")
             except ssl.SSLError:
-                raise ConfigError("identity must hold a certificate and its key, as PEM without a passphrase") from None
+                raise ConfigError("identity must contain a certificate and its key, in PEM format and without a "
+                                  "passphrase") from None
     return context
 
 
 class Sender:
-    """`run` must be running on every member."""
+    """Sends records while this node is the leader. Every node must call `run`."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, reader: AuditReader, vault: Vault,
                  leads: Callable[[], bool]) -> None:
@@ -81,7 +88,7 @@ class Sender:
         state.on_installed(lambda: self._setting.cancel())
 
     async def run(self) -> None:
-        """Until cancelled; the round under way is then sent again by whoever leads next."""
+        """Runs until cancelled. The next leader repeats a round that was interrupted."""
         while True:
             with trio.CancelScope() as self._setting:
                 await self._serve()
@@ -103,19 +110,19 @@ class Sender:
                 await self._epoch.value(SyslogSent(receiver.version, through))
                 retry_s = FIRST_RETRY_S
             except (RaftmftError, Rejected, SealBroken, OSError, trio.BrokenResourceError, trio.TooSlowError) as error:
-                await self._tell(receiver, _reason(error))
+                await self._report_error(receiver, _reason(error))
                 await trio.sleep(retry_s)
                 retry_s = min(2 * retry_s, MAX_RETRY_S)
 
-    async def _tell(self, receiver: Receiver, reason: str) -> None:
+    async def _report_error(self, receiver: Receiver, reason: str) -> None:
         if reason != receiver.error:
-            log.warning("audit records wait for the syslog receiver %s: %s", receiver.address, reason,
+            log.warning("cannot send audit records to the syslog receiver %s, will retry: %s", receiver.address, reason,
                         extra=fields(address=receiver.address, reason=reason))
-            with suppress(RaftmftError, Rejected):  # the next failure tells it again
+            with suppress(RaftmftError, Rejected):  # the next failure records it again
                 await self._epoch.value(SyslogSent(receiver.version, receiver.sent, reason))
 
     async def _round(self, receiver: Receiver) -> int:
-        """Gives the index through which the receiver has read."""
+        """Sends records over one connection, and returns the last index that the receiver has read."""
         identity = receiver.sealed_identity and self._vault.open(IDENTITY, receiver.sealed_identity)
         context, at = await trio.to_thread.run_sync(tls_context, receiver.ca, identity), receiver.sent
         async with _connected(receiver.address, context) as stream:
@@ -127,10 +134,10 @@ class Sender:
                 if trio.current_time() >= until:
                     break
                 await trio.sleep(LOOK_S)
-            has_answered = await _end(stream)
+            has_answered = await _close(stream)
         if not has_answered:
             async with _connected(receiver.address, context) as stream:
-                await _end(stream)
+                await _close(stream)
         return at
 
 
@@ -153,20 +160,25 @@ async def _connected(address: str, context: ssl.SSLContext) -> AsyncIterator[Str
         yield stream
 
 
-async def _end(stream: Stream) -> bool:
-    """Returns only if the receiver has read all; whether it answered with close_notify."""
+async def _close(stream: Stream) -> bool:
+    """Closes the connection, and returns whether the receiver replied with close_notify.
+
+    Raises an error unless the receiver has read all data.
+    """
     tcp, has_answered = stream.transport_stream, True
     try:
         await stream.unwrap()
     except trio.BrokenResourceError as error:
-        cause = error.__cause__  # how an end without close_notify is told depends on Python and OpenSSL
+        # The exception for a missing close_notify depends on the versions of Python and OpenSSL.
+        cause = error.__cause__
         if not (isinstance(cause, ssl.SSLEOFError | ssl.SSLSyscallError) or "UNEXPECTED_EOF" in str(cause)):
             raise
         has_answered = False
     await tcp.send_eof()
     while await tcp.receive_some():
         pass
-    # Its end may have crossed our last bytes on the way. Those are then never acknowledged, and a reset follows.
+    # The receiver may have closed while the last bytes were in flight. It then never acknowledges them, and sends a
+    # reset.
     while not (code := tcp.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)):
         if not any(fcntl.ioctl(tcp.socket.fileno(), termios.TIOCOUTQ, bytes(4))):
             return has_answered
@@ -176,7 +188,7 @@ async def _end(stream: Stream) -> bool:
 
 def _reason(error: BaseException) -> str:
     if isinstance(error, trio.TooSlowError):
-        return "it does not answer, or does not read"
+        return "the receiver does not respond, or does not read"
     if isinstance(error, SealBroken):
-        return "the client's key cannot be opened; give it again by raftmft audit syslog set"
+        return "the client key cannot be decrypted; provide it again with raftmft audit syslog set"
     return clipped(str(error) or str(error.__cause__), MAX_ERROR_CHARS)

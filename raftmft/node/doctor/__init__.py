@@ -1,1 +1,1 @@
-"""`raftmft doctor`: what is wrong with a host and its ways to the others, and what to do."""
+"""`raftmft doctor`: diagnoses a host and its connections to the other members, and suggests fixes."""

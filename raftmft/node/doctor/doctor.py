@@ -1,4 +1,4 @@
-"""All checks put together: by the running node, with the help of the other members, or without a node."""
+"""Runs all checks: in a running node, which also asks the other members, or without a node."""
 
 from __future__ import annotations
 
@@ -32,24 +32,24 @@ SKEW_S, HOST_LIMIT_S = 1.0, 10.0
 
 
 async def without_node(settings: Settings, data_dir: DataDir) -> list[Finding]:
-    """What may keep it from running."""
-    findings = [Finding("node", PROBLEM, "it does not answer, so UDP, clocks and versions are not checked",
+    """Returns the findings for a host whose node is not running, including what may prevent it from starting."""
+    findings = [Finding("node", PROBLEM, "it does not respond, so UDP, clocks and versions are not checked",
                         "start it (systemctl start raftmft), or read its log (journalctl -u raftmft)")]
     try:
         check_host(settings, data_dir)
-    except ConfigError as trouble:
-        findings.append(Finding("ports", PROBLEM, str(trouble).partition(";")[0],
-                                "stop what uses it, or change raftmft.toml"))
+    except ConfigError as error:
+        findings.append(Finding("ports", PROBLEM, str(error).partition(";")[0],
+                                "stop the program that uses the port, or change raftmft.toml"))
     spare, seed = read_spare(data_dir), data_dir.read_seed()
     others = sorted({(one.host, one.port) for one in spare.others} if spare else
                     {(one.host, one.peer_port) for one in seed.members if one.id != seed.me})
-    return findings + host.examine(settings, data_dir) + await network.at_once([
+    return findings + host.examine(settings, data_dir) + await network.run_concurrently([
         *(partial(network.dns, name) for name in sorted({settings.advertise, *dict(others)})),
         *(partial(network.port, "a member", *address) for address in others)])
 
 
 class Doctor:
-    """`dial(member)` opens a new connection to a member, which must prove who it is."""
+    """The checks of a running node. `dial(member)` opens a new, authenticated connection to a member."""
 
     def __init__(self, me: str, settings: Settings, data_dir: DataDir, view: ClusterView, links: PeerLinks,
                  gossip: Gossip, dial: Callable[[str], Awaitable[TlsStream]], had_crashed: bool,
@@ -58,17 +58,17 @@ class Doctor:
         self._links, self._gossip, self._dial = links, gossip, dial
         self._had_crashed, self._admin_end_s = had_crashed, admin_end_s
         self._turn, self._at_disk = trio.Lock(), trio.CapacityLimiter(1)
-        links.handle(CLOCK, self._tell_clock)
-        links.handle(CALL_BACK, lambda member, _: self._why_not_found(member))
+        links.handle(CLOCK, self._report_clock)
+        links.handle(CALL_BACK, lambda member, _: self._connection_error(member))
 
     async def examine(self) -> list[Finding]:
-        """Takes a few seconds; one at a time."""
+        """Runs all checks, which takes a few seconds. Concurrent calls run one after another."""
         members = sorted(self._view.members(), key=lambda member: member.name)
         async with self._turn:
-            return await network.at_once([
+            return await network.run_concurrently([
                 self._node, self._host, *(partial(network.dns, name) for name in sorted({m.host for m in members})),
-                *(partial(look, member) for member in members if member.id != self._me
-                  for look in (self._tcp, self._udp, self._ask))])
+                *(partial(check, member) for member in members if member.id != self._me
+                  for check in (self._tcp, self._udp, self._ask))])
 
     async def _node(self) -> list[Finding]:
         runs: dict[str, list[str]] = {}
@@ -76,15 +76,15 @@ class Doctor:
             runs.setdefault(f"{member.version or 'unknown'} (feature level {member.supports})", []).append(member.name)
         has_quorum, end_s = self._view.has_quorum(), self._admin_end_s()
         return [
-            judged("node", f"{self._settings.name} runs, {'with' if has_quorum else 'without'} a quorum",
-                   "start the other members, or mend the ways to them", problem=not has_quorum),
-            judged("last stop", "killed, crashed or without power" if self._had_crashed else "clean",
-                   "find the reason in the log from before this start", warning=self._had_crashed),
+            judged("node", f"{self._settings.name} is running {'with' if has_quorum else 'without'} a quorum",
+                   "start the other members, or repair the connections to them", problem=not has_quorum),
+            judged("last stop", "killed, crashed or lost power" if self._had_crashed else "clean",
+                   "look for the cause in the log from before this start", warning=self._had_crashed),
             judged("versions", "; ".join(f"{what} on {', '.join(sorted(who))}" for what, who in runs.items()),
                    "finish the upgrade (docs/operations/upgrade.md)", warning=len(runs) > 1),
             self._copies(),
-            *([host.ending("admin port", datetime.fromtimestamp(end_s, UTC), "renew the file admin_certificate")]
-              if end_s else [])]
+            *([host.expiry("admin port", datetime.fromtimestamp(end_s, UTC),
+                           "renew the certificate that admin_certificate names")] if end_s else [])]
 
     def _copies(self) -> Finding:
         facts = self._view.facts()
@@ -95,45 +95,49 @@ class Doctor:
         with trio.move_on_after(HOST_LIMIT_S):
             return await trio.to_thread.run_sync(host.examine, self._settings, self._data_dir, abandon_on_cancel=True,
                                                  limiter=self._at_disk)
-        return [Finding("disk sync", PROBLEM, f"no answer in {HOST_LIMIT_S:g} s", "look at the disk (dmesg)")]
+        return [Finding("disk sync", PROBLEM, f"no response within {HOST_LIMIT_S:g} s",
+                        "check the disk for errors (dmesg)")]
 
     async def _tcp(self, member: MemberRow) -> list[Finding]:
-        if not (why := await self._why_not_found(member.id)):
-            return [Finding(f"TCP to {member.name}", OK, f"{address_text(member.host, member.peer_port)} answers")]
+        if not (why := await self._connection_error(member.id)):
+            return [Finding(f"TCP to {member.name}", OK, f"{address_text(member.host, member.peer_port)} responds")]
         (plain,) = await network.port(member.name, member.host, member.peer_port)
-        return [plain if plain.verdict != OK else Finding(plain.check, PROBLEM, why, "run raftmft doctor there")]
+        if plain.verdict != OK:
+            return [plain]
+        return [Finding(plain.check, PROBLEM, why, "run raftmft doctor on that host")]
 
     async def _udp(self, member: MemberRow) -> list[Finding]:
         answers = await self._gossip.answers_by_udp(member.id, LIMIT_S)
-        advice = (f"firewall? TCP gets through; let {member.gossip_port}/udp through, too, in both directions"
-                  if self._links.hears(member.id) else "mend TCP first")
+        advice = (f"TCP works, so check the firewall: also allow {member.gossip_port}/udp in both directions"
+                  if self._links.hears(member.id) else "fix the TCP connection first")
         where = address_text(member.host, member.gossip_port)
-        return [judged(f"UDP to {member.name}", f"{where} {'answers' if answers else 'does not answer'}", advice,
+        return [judged(f"UDP to {member.name}", f"{where} {'responds' if answers else 'does not respond'}", advice,
                        problem=not answers)]
 
     async def _ask(self, member: MemberRow) -> list[Finding]:
         try:
             asked = time.time()
             theirs = float(await self._links.request(member.id, CLOCK, timeout_s=LIMIT_S))
-            ahead_s = theirs - min(max(theirs, asked), time.time())  # at least: the answer took its time
+            ahead_s = theirs - min(max(theirs, asked), time.time())  # a lower bound, since the reply takes time
             why = await self._links.request(member.id, CALL_BACK, timeout_s=2 * LIMIT_S)
         except RaftmftError:
-            return [Finding(f"clock of {member.name}", WARNING, "it does not tell", "start it, or upgrade it")]
+            return [Finding(f"clock of {member.name}", WARNING, "the member does not report its time",
+                            "start or upgrade that member")]
         here = address_text(self._settings.advertise, self._settings.peer_port)
         return [
-            judged(f"clock of {member.name}", f"{ahead_s:+.1f} s", "keep both clocks right (timedatectl set-ntp true)",
+            judged(f"clock of {member.name}", f"{ahead_s:+.1f} s", "synchronize both clocks (timedatectl set-ntp true)",
                    warning=abs(ahead_s) > SKEW_S, problem=abs(ahead_s) > FRESH_S),
-            judged("advertised address", f"{member.name} {'does not find' if why else 'finds'} this member at {here}",
+            judged("advertised address", f"{member.name} {'cannot' if why else 'can'} reach this member at {here}",
                    "check advertise and listen in raftmft.toml, and this host's firewall", problem=bool(why))]
 
-    async def _why_not_found(self, member: str) -> str:
+    async def _connection_error(self, member: str) -> str:
         with trio.move_on_after(LIMIT_S):
             try:
                 (await self._dial(member)).close()
                 return ""
-            except (RaftmftError, KeyError) as trouble:  # the latter: it was removed meanwhile
-                return str(trouble)
-        return "it does not say who it is"
+            except (RaftmftError, KeyError) as error:  # KeyError: the member was removed meanwhile
+                return str(error)
+        return "the port is open, but the member does not identify itself"
 
-    async def _tell_clock(self, _: str, __: dict[str, Any]) -> float:
+    async def _report_clock(self, _: str, __: dict[str, Any]) -> float:
         return time.time()

@@ -9,7 +9,7 @@ OK, WARNING, PROBLEM = "ok", "warning", "problem"
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """What was checked, one of the three verdicts, what was found, and what to do unless all is well."""
+    """The result of a check: its name, its verdict, what it found and, unless the verdict is OK, how to fix that."""
 
     check: str
     verdict: str
@@ -18,6 +18,6 @@ class Finding:
 
 
 def judged(check: str, found: str, advice: str, *, warning: bool = False, problem: bool = False) -> Finding:
-    """The finding with the worst verdict that holds."""
+    """Returns a finding with the most severe verdict that applies."""
     verdict = PROBLEM if problem else WARNING if warning else OK
     return Finding(check, verdict, found, "" if verdict == OK else advice)

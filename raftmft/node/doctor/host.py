@@ -1,4 +1,4 @@
-"""What can be found out about this host, whether its node runs or not. All of it blocks."""
+"""The checks of this host that work with or without a running node. All of them block."""
 
 from __future__ import annotations
 
@@ -21,33 +21,33 @@ SYNCS, SYNCS_LIMIT_S = 20, 2.0
 SLOW_MS, TOO_SLOW_MS = 20, 500
 ENOUGH_FILES = 4096
 SOON_DAYS = 21
-"""A member's certificate renews 30 days before its end."""
+"""A member's certificate is renewed 30 days before it expires, so fewer days mean that renewal is failing."""
 
 
 def examine(settings: Settings, data_dir: DataDir) -> list[Finding]:
-    """Disk, limits, certificates. A check that fails is a finding, too."""
+    """Checks the disk, the resource limits and the certificates. A check that raises an error reports a problem."""
     files, findings = data_dir.certificates, []
-    for check, look in (
+    for check, run in (
         ("disk sync", lambda: _sync(data_dir)),
         ("free space", lambda: _space(settings, data_dir)),
         ("open files", _limit),
-        ("certificate", lambda: ending("certificate", expires_at(files.certificate.read_bytes()),
+        ("certificate", lambda: expiry("certificate", expires_at(files.certificate.read_bytes()),
                                        "check the clock, then run raftmft cert renew")),
-        ("authority", lambda: ending("authority", expires_at(files.authority.read_bytes()),
+        ("authority", lambda: expiry("authority", expires_at(files.authority.read_bytes()),
                                      "see docs/operations/runbook.md")),
     ):
         try:
-            findings.append(look())
+            findings.append(run())
         except (OSError, ValueError, RaftmftError) as error:
             findings.append(Finding(check, PROBLEM, getattr(error, "strerror", None) or "it cannot be read",
-                                    f"look at {data_dir.path} and its disk"))
+                                    f"check {data_dir.path} and its disk"))
     return findings
 
 
-def ending(check: str, end: datetime, advice: str) -> Finding:
-    """Of a certificate."""
+def expiry(check: str, end: datetime, advice: str) -> Finding:
+    """Returns the finding for a certificate that expires at `end`."""
     days = (end - datetime.now(UTC)).days
-    return judged(check, f"{'ended' if days < 0 else 'ends'} on {end:%Y-%m-%d}", advice, warning=days < SOON_DAYS,
+    return judged(check, f"{'expired' if days < 0 else 'expires'} on {end:%Y-%m-%d}", advice, warning=days < SOON_DAYS,
                   problem=days < 0)
 
 
@@ -60,15 +60,15 @@ def _sync(data_dir: DataDir) -> Finding:
             os.fdatasync(file.fileno())
             times.append(time.monotonic() - began)
     usual_ms = 1000 * statistics.median(times)
-    return judged("disk sync", f"{usual_ms:.1f} ms, at most {1000 * max(times):.1f} ms",
-                  "every upload waits for it: use a faster or less busy disk", warning=usual_ms > SLOW_MS,
+    return judged("disk sync", f"{usual_ms:.1f} ms (median), {1000 * max(times):.1f} ms (slowest)",
+                  "every upload waits for a sync; use a faster or less busy disk", warning=usual_ms > SLOW_MS,
                   problem=usual_ms > TOO_SLOW_MS)
 
 
 def _space(settings: Settings, data_dir: DataDir) -> Finding:
     disk = look_at(data_dir.chunks, settings.segment_bytes)
-    return judged("free space", f"{disk.percent} % full, room for {disk.room / (1 << 30):.1f} GiB",
-                  "free space, add a member, or lower this one's weight (raftmft member set-weight)",
+    return judged("free space", f"{disk.percent} % full, {disk.room / (1 << 30):.1f} GiB available for content",
+                  "free up space, add a member, or lower this member's weight (raftmft member set-weight)",
                   warning=disk.room < disk.size // FILLING_SHARE, problem=disk.room < LEAST_ROOM_BYTES)
 
 
