@@ -1,9 +1,10 @@
-"""The cluster's configuration as one document: `raftmft export` and `raftmft apply`. All of it runs in a thread.
+"""The cluster's configuration as one document, for `raftmft export` and `raftmft apply`. This package runs in a thread.
 
-stored.py reads the configuration, export.py writes it, and left_out.py names what a document cannot contain.
-planning.py compares a document with it and fills a Plan, by one module for each family of sections.
+stored.py reads the configuration, export.py writes it as a document, and left_out.py lists what a document cannot
+contain. planning.py compares a document with the stored configuration and fills a Plan, using one module for each
+family of sections.
 
-No secret is ever exported: the document has a reference in its place. A secret that is not available never weakens
-anything. The stored one is kept if there is one, and otherwise the resource arrives in a state that lets nobody in and
-no file pass, with a warning that names the file or variable to provide.
+Secrets are never exported; the document has references in their place. A secret that is unavailable never weakens a
+protection. The stored secret is kept if there is one. Otherwise the resource is created in a state in which it
+authenticates nobody and passes no file, with a warning that names the file or variable to provide.
 """

@@ -37,7 +37,7 @@ def plan_all(plan: Plan) -> None:
 
 
 def _plan_bans(plan: Plan) -> None:
-    """Temporary bans are not configuration, and stay."""
+    """Temporary bans are not configuration, so pruning does not remove them."""
     stored = {network: ban.reason for network, ban in plan.stored.bans.items() if not ban.until_ms}
     listed = plan.entries("bans", BAN, stored, access.banned_network)
     for network, given in listed.items():
@@ -46,13 +46,13 @@ def _plan_bans(plan: Plan) -> None:
         with about(BAN, network):
             fields = access.Ban.complete(given)
             if network not in stored and not fields["force"] and (risk := access.lockout_risk(network)):
-                raise ValueError(f"{risk}: that could lock you out; add force: true if you mean it")
+                raise ValueError(f"{risk}: this ban could lock you out; set force: true to add it anyway")
         if (reason := clipped(fields["reason"], MAX_REASON_CHARS)) != stored.get(network):
             plan.add(Phase.PROTECTIONS, c.BanAdd(network, 0, reason, plan.actor))
-            plan.tell("change" if network in stored else "add", BAN, network, [reason])
+            plan.describe("change" if network in stored else "add", BAN, network, [reason])
     for network in sorted(stored.keys() - listed.keys() if plan.prunes("bans") else ()):
         plan.add(Phase.REMOVED_PROTECTIONS, c.BanRemove(network, plan.actor))
-        plan.tell("remove", BAN, network)
+        plan.describe("remove", BAN, network)
 
 
 def _plan_authorities(plan: Plan) -> None:
@@ -60,8 +60,8 @@ def _plan_authorities(plan: Plan) -> None:
     listed = plan.entries("user_cas", USER_CA, stored, partial(new_name, USER_CA))
     for name in sorted(stored.keys() - listed.keys() if plan.prunes("user_cas") else ()):
         plan.add(Phase.AUTHORITIES, c.UserCaRemove(name, plan.actor))  # first: its key may return under another name
-        plan.tell("remove", USER_CA, name)
-        plan.lose(f"remove {USER_CA} {name}", ["its certificates no longer let anybody log in"])
+        plan.describe("remove", USER_CA, name)
+        plan.lose(f"remove {USER_CA} {name}", ["its certificates are no longer accepted for logins"])
     for name, given in listed.items():
         with about(USER_CA, name):
             if given is not None:
@@ -69,7 +69,7 @@ def _plan_authorities(plan: Plan) -> None:
 
 
 def _plan_authority(plan: Plan, name: str, fields: Fields) -> None:
-    """Only pruning lifts a revocation: a file from before it must not let a stolen certificate in again."""
+    """Only pruning lifts a revocation, so that applying an older file cannot make a stolen certificate valid again."""
     present, fingerprint = plan.stored.user_cas.get(name), parse_key(fields["key"])[1]
     words = []
     if present is None or present.fingerprint != fingerprint:
@@ -86,15 +86,15 @@ def _plan_authority(plan: Plan, name: str, fields: Fields) -> None:
         words.append(f"{counted(len(lifted), 'revocation')} lifted")
         plan.lose(f"change {USER_CA} {name}", [f"{what} is no longer revoked" for what in lifted])
     if words:
-        plan.tell("add" if present is None else "change", USER_CA, name, words)
+        plan.describe("add" if present is None else "change", USER_CA, name, words)
 
 
 def _plan_provider(plan: Plan, given: Fields) -> None:
     present = plan.stored.provider
     if not given and present is not None and plan.prunes("oidc"):
         plan.add(Phase.PROVIDER, ProviderSet(actor=plan.actor))
-        plan.tell("remove", "oidc", present.issuer)
-        plan.lose("remove oidc", ["administrators can no longer sign in at the provider"])
+        plan.describe("remove", "oidc", present.issuer)
+        plan.lose("remove oidc", ["administrators can no longer sign in through the provider"])
     if not given or plan.skips("oidc", "provider", present is not None):
         return
     wanted = access.ProviderInFile.complete(filled(given))
@@ -107,15 +107,15 @@ def _plan_provider(plan: Plan, given: Fields) -> None:
     elif wanted != before or sealed != stored:
         plan.add(Phase.PROVIDER, ProviderSet(wanted["issuer"], wanted["client_id"], sealed, wanted["scope"],
                                              wanted["claim"], access.role_pairs(wanted["grants"]), plan.actor))
-        plan.tell("change" if present else "add", "oidc", wanted["issuer"],
-                  differences(before, wanted, is_new=present is None, text=_text) or ["another client secret"])
+        plan.describe("change" if present else "add", "oidc", wanted["issuer"],
+                      differences(before, wanted, is_new=present is None, text=_text) or ["a new client secret"])
 
 
 def _plan_syslog(plan: Plan, given: Fields) -> None:
     present = plan.stored.receiver
     if not given and present is not None and plan.prunes("syslog"):
         plan.add(Phase.PROTECTIONS, SyslogSet("", actor=plan.actor))
-        plan.tell("remove", "syslog", present.address)
+        plan.describe("remove", "syslog", present.address)
         plan.lose("remove syslog", ["the audit log is no longer sent there"])
     if not given or plan.skips("syslog", "receiver", present is not None):
         return
@@ -137,13 +137,14 @@ def _plan_syslog(plan: Plan, given: Fields) -> None:
         after = None if present else plan.stored.view.rows("SELECT applied FROM clock")[0][0]
         plan.add(Phase.PROTECTIONS,
                  SyslogSet(wanted["address"], wanted["ca"], sealed, wanted["format"], after, plan.actor))
-        plan.tell("change" if present else "add", "syslog", wanted["address"],
-                  differences(before, wanted, is_new=present is None, text=_text) or ["another client certificate"])
+        plan.describe("change" if present else "add", "syslog", wanted["address"],
+                      differences(before, wanted, is_new=present is None, text=_text) or ["a new client certificate"])
 
 
 def _sealed(plan: Plan, name: str, reference: Reference | None, stored: bytes, *, is_new: bool) -> bytes | None:
-    """Returns the encrypted secret afterwards, or None if a new resource lacks it. Without a reference, the stored
-    secret stays, or else it is empty.
+    """Returns the encrypted secret to store, or None if a new resource lacks its secret.
+
+    Without a reference, the stored secret is kept. If there is none, the secret is empty.
     """
     if reference is None:
         return stored or plan.keyring.seal(name, b"")

@@ -1,4 +1,4 @@
-"""The vault, for a thread that plans or exports."""
+"""Access to the vault from the thread that plans or exports."""
 
 from __future__ import annotations
 
@@ -42,6 +42,6 @@ class Keyring:
             return None
 
     def rule(self, before: specs.Spec, fields: specs.Spec, wanted: list[specs.Wanted], level: int) -> Any:
-        """Returns the rule as the state keeps it. Only a new rule may lack secrets: one that works must not stop."""
+        """Returns the rule in its stored form. Only a new rule may lack secrets, so that a working one never stops."""
         return trio.from_thread.run(lambda: specs.assembled(before, fields, wanted, self.vault, level,
                                                             may_lack_secrets=not before))

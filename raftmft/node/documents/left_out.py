@@ -1,4 +1,4 @@
-"""Names what a cluster has and its export does not contain.
+"""Lists the parts of a cluster that its export does not contain.
 
 Every table of the state is in EXPORTED, in LEFT_OUT, or in the list of tables without configuration that
 tests/node/test_documents.py keeps. That test fails for a new table, so that no configuration is forgotten.
@@ -24,7 +24,7 @@ EXPORTED = ("settings", "users", "user_keys", "totp", "terms", "folders", "membe
 
 
 class Omission(NamedTuple):
-    """`query` selects a name for each omitted row, from feature level `level` on. `remedy` says how to carry them."""
+    """Rows that are not exported. `query` selects their names from feature level `level` on; `remedy` is advice."""
 
     table: str
     what: str
@@ -47,7 +47,7 @@ LEFT_OUT = (
              "revoke them again if you add such an authority"),
 )
 ALWAYS_LEFT_OUT = {
-    "host_keys": "SSH host keys: clients see new ones unless you use raftmft hostkey import, or restore a backup",
+    "host_keys": "SSH host keys: clients see new keys unless you use raftmft hostkey import or restore a backup",
     "members": "members with their modes, zones and raftmft.toml; stored files; the audit log",
 }
 _NEW_CLUSTER_DEFAULTS = {key: option.default for key, option in OPTIONS.items()} | {"replicas": "3", ENCRYPTION_KEY: ON}
@@ -65,7 +65,7 @@ def left_out(stored: Stored, keyring: Keyring, *, hashes: bool = False) -> list[
                if not row.is_set and row.value != _NEW_CLUSTER_DEFAULTS[row.key]]:
         lines.append(f"defaults that a new cluster may not share ({', '.join(own)}): to keep them, add them to options")
     if stored.settings.get("sealed_audit_key", b""):
-        lines.append("the key that signs audit checkpoints: another cluster makes its own")
+        lines.append("the key that signs audit checkpoints: another cluster generates its own")
     return [one_line(line) for line in (*lines, *ALWAYS_LEFT_OUT.values())]
 
 
@@ -76,7 +76,7 @@ def _secrets(stored: Stored, keyring: Keyring) -> Iterator[str]:
                    if stored.catalog.terms(DIRECTORY, name).get("bind_dn")]
     if stored.seeds:
         yield (f"seeds of one-time codes, the second factor of {counted(len(stored.seeds), 'user')} "
-               f"({some_of(stored.seeds)}): on another cluster they arrive disabled, unless you provide "
+               f"({some_of(stored.seeds)}): on another cluster these users are created disabled, unless you provide "
                f"{SECRETS}/totp/NAME")
     if rules:
         yield f"secrets of rules ({some_of(rules)}): for another cluster, provide the files in {SECRETS}/rules/"

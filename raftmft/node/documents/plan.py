@@ -45,9 +45,10 @@ class Phase(Enum):
 
 @dataclass
 class Plan:
-    """The request, and the result so far. Planning raises ValueError with one line that says where the error is.
+    """An apply request, and the result of planning it so far.
 
-    `prune`: remove what a section of the document does not list. `only_new`: leave alone what exists.
+    Planning raises ValueError with one line that says where the error is. `prune` removes resources that a section of
+    the document does not list, and `only_new` leaves existing resources unchanged.
     """
 
     stored: Stored
@@ -77,13 +78,13 @@ class Plan:
         """Appends steps to their phase."""
         self._steps[phase] += steps
 
-    def tell(self, verb: str, kind: str, name: str, words: Iterable[str] = ()) -> None:
+    def describe(self, verb: str, kind: str, name: str, words: Iterable[str] = ()) -> None:
         """Describes one change."""
         details = "; ".join(words)
         self.changes.append(one_line(f"{verb} {kind} {name}{details and ': '}{details}"))
 
     def warn(self, line: str) -> None:
-        """Reports something that does not arrive as the document says, or will not work."""
+        """Reports something that cannot be configured as the document says, or that will not work."""
         self.warnings.append(one_line(line))
 
     def lose(self, subject: str, lines: Iterable[str]) -> None:
@@ -115,14 +116,14 @@ class Plan:
             with about(kind, given):
                 name = given if given in present else canonical(given)
                 if name in found:
-                    raise ValueError("it is listed twice, in two spellings")
+                    raise ValueError("it is listed twice, with different spellings")
                 found[name] = None if self.skips(kind, name, name in present) else filled(table(fields, "it"))
         return found
 
     def skips(self, kind: str, name: str, is_present: bool) -> bool:
         """Whether `only_new` leaves a resource alone, which is then reported."""
         if self.only_new and is_present:
-            self.skipped.append(f"{kind} {name} exists already, and stays as it is")
+            self.skipped.append(f"{kind} {name} already exists, and is left unchanged")
         return self.only_new and is_present
 
 
@@ -138,14 +139,14 @@ def about(kind: str, name: str = "") -> Iterator[None]:
 def table(value: Any, what: str) -> Fields:
     """Returns a mapping of the document, where None stands for an empty one."""
     if value is not None and not isinstance(value, dict):
-        raise ValueError(f"{what} must consist of lines like 'name: ...'; raftmft export shows the form")
+        raise ValueError(f"{what} must consist of lines like 'name: ...'; raftmft export shows the format")
     return value or {}
 
 
 def filled(fields: Fields) -> Fields:
     """Refuses a field without a value, which would lift a limit unnoticed."""
     if empty := [name for name, value in fields.items() if value is None]:
-        raise ValueError(f"{clipped(empty[0], 64)} is empty; give it a value, or leave it out")
+        raise ValueError(f"{clipped(empty[0], 64)} is empty; give it a value, or omit it")
     return fields
 
 
@@ -159,7 +160,7 @@ def differences(before: Fields, wanted: Fields, *, is_new: bool, text: Callable[
 
 def _difference(name: str, old: Any, new: Any, text: Callable[[str, Any], str]) -> str:
     if name == "password_hash":
-        return "another password" if new else "no password"
+        return "a new password" if new else "no password"
     if not isinstance(old, list) or sorted(map(str, old)) == sorted(map(str, new)):
         return f"{name} from {text(name, old)} to {text(name, new)}"
     return f"{name} " + ", ".join(

@@ -15,13 +15,14 @@ from raftmft.text.display import clipped
 
 
 def fill(plan: Plan) -> Plan:
-    """What the document lists becomes as it says: an omitted field gets its default. Only passwords, secrets, second
-    factors, revocations, and the groups and keys that a directory gave stay if they are omitted.
+    """Adds the steps that make each listed resource match the document, and returns the plan.
 
-    Raises ValueError with one line that says where the error is.
+    An omitted field gets its default. The exceptions, which are kept if omitted, are passwords, secrets, second
+    factors, revocations, and the groups and keys that come from an LDAP directory. Raises ValueError with one line that
+    says where the error is.
     """
     if unknown := sorted(plan.document.keys() - {*SECTIONS, LEFT_OUT}):
-        raise ValueError(f"there is no section '{clipped(unknown[0], 64)}'; known are {', '.join(SECTIONS)}")
+        raise ValueError(f"there is no section '{clipped(unknown[0], 64)}'; the sections are {', '.join(SECTIONS)}")
     policies = retention.read(plan)
     tenants.plan_all(plan, guarded_homes={path[1:] for path in policies})
     _plan_options(plan)
@@ -46,7 +47,7 @@ def _plan_options(plan: Plan) -> None:
             raise ValueError(f"option {key}: {not_yet(OPTIONS[key].level, plan.stored.level)}")
         plan.add(Phase.LAST_OPTIONS if key == ALGORITHMS_KEY else Phase.OPTIONS,
                  Change("set", OPTION, key, {"value": text}))
-        plan.tell("change", OPTION, key, [f"from {stored.get(key, 'its default')} to {text or 'its default'}"])
+        plan.describe("change", OPTION, key, [f"from {stored.get(key, 'its default')} to {text or 'its default'}"])
         if key == "replicas" and (copies := int(text or plan.stored.settings.first_replicas)) < (
                 plan.stored.settings.replicas):
             plan.lose("change option replicas", [f"all copies of each file beyond {copies} are deleted"])

@@ -31,7 +31,7 @@ def plan_all(plan: Plan, listed: dict[str, Fields]) -> None:
     """Needs `plan.names`."""
     stored = {path: policy.terms for path, policy in plan.stored.policies.items()}
     wanted = {path: OFF if plan.prunes("retention") else terms for path, terms in stored.items()} | listed
-    # An archive's own policy is set before those that lead to it, so that no step in between closes a circle.
+    # An archive's policy is set before the policies that point to it, so that no intermediate step creates a cycle.
     for path in sorted(wanted, key=lambda path: (_archives_after(path, wanted), path)):
         with about(KIND, path):
             if path in listed:
@@ -52,14 +52,15 @@ def _plan_policy(plan: Plan, path: str, before: Fields, terms: Fields) -> None:
     is_new_home = kind == USER and not plan.stored.catalog.has(kind, name)
     plan.add(Phase.NEW_USERS_PROTECTIONS if is_new_home else Phase.PROTECTIONS, command)
     verb = "remove" if terms == OFF else "add" if before == OFF else "change"
-    plan.tell(verb, KIND, path, [] if terms == OFF else differences(before, terms, is_new=before == OFF, text=_text))
+    details = [] if terms == OFF else differences(before, terms, is_new=before == OFF, text=_text)
+    plan.describe(verb, KIND, path, details)
     plan.lose(f"{verb} {KIND} {path}", forecast(plan.stored.view.db, command, plan.now_ms).lines())
 
 
 def _check_trees(plan: Plan, path: str, terms: Fields) -> None:
     for kind, name in map(_owner, filter(None, (path, terms["archive"]))):
         if not plan.exists(kind, name):
-            raise ValueError(f"there would be no {kind} {name}; list it under {SECTIONS[kind]}")
+            raise ValueError(f"the {kind} {name} would not exist; list it under {SECTIONS[kind]}")
 
 
 def _owner(path: str) -> tuple[str, str]:
@@ -67,7 +68,7 @@ def _owner(path: str) -> tuple[str, str]:
 
 
 def _archives_after(path: str, policies: dict[str, Fields]) -> int:
-    """Counts the archives that a file passes. A circle ends the count; the state machine refuses it."""
+    """Counts the archives that a file passes through. A cycle ends the count; the state machine refuses it."""
     seen = set()
     while path and path not in seen:
         seen.add(path)

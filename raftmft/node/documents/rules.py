@@ -28,9 +28,9 @@ def plan_all(plan: Plan) -> None:
                 remaining[name] = _plan_rule(plan, name, given)
     for name in sorted(stored.keys() - remaining.keys()):
         plan.add(Phase.REMOVED_PROTECTIONS, RuleSet(name, "", stored[name].version, plan.actor))
-        plan.tell("remove", RULE, name)
+        plan.describe("remove", RULE, name)
         if _inspects(stored[name].spec):
-            plan.lose(f"remove rule {name}", ["uploads are published without its inspection, also those that are held"])
+            plan.lose(f"remove rule {name}", ["uploads are published without its inspection, including pending files"])
     _report_missing(plan, remaining, {name for name, given in listed.items() if given is not None})
 
 
@@ -51,7 +51,7 @@ def _plan_rule(plan: Plan, name: str, given: Fields) -> specs.Spec:
     if spec != before:
         words = differences(_shown(before or specs.DEFAULTS), _shown(spec), is_new=present is None)
         plan.add(Phase.PROTECTIONS, RuleSet(name, json.dumps(spec), present.version if present else 0, plan.actor))
-        plan.tell("change" if present else "add", RULE, name, words or ["new secrets"])
+        plan.describe("change" if present else "add", RULE, name, words or ["new secrets"])
         if before and _inspects(before) and not _inspects(spec):
             plan.lose(f"change rule {name}", ["uploads are published without its inspection"])
     return spec
@@ -75,7 +75,7 @@ def _resolved(plan: Plan, action: Action) -> specs.Wanted:
 
 
 def _report_missing(plan: Plan, remaining: dict[str, specs.Spec], listed: set[str]) -> None:
-    """A rule that names something missing is still applied: it may be the export of a cluster where that is so."""
+    """Reports missing references. Such a rule is still applied, since an export can legitimately contain one."""
     for name, spec in sorted(remaining.items()):
         for missing in references.missing_references(spec, plan.exists):
             problem = references.problem_text(spec, missing, plan.exists)

@@ -21,7 +21,7 @@ from raftmft.node.impact.view import StateView
 
 
 class Ban(NamedTuple):
-    """`until_ms` is 0 for a permanent one."""
+    """A stored ban. `until_ms` is 0 if it is permanent."""
 
     until_ms: int
     reason: str
@@ -53,7 +53,7 @@ class Stored:
 
     @cached_property
     def rules(self) -> dict[str, Rule]:
-        """By name."""
+        """The rules, by name."""
         rows = self.view.rows("SELECT name, version, since_ms, spec FROM rules JOIN rule_specs USING (version) "
                               "ORDER BY name", level=FIFTH)
         return {name: Rule(name, version, since_ms, json.loads(spec)) for name, version, since_ms, spec in rows}
@@ -70,7 +70,7 @@ class Stored:
 
     @cached_property
     def user_cas(self) -> dict[str, UserCaRow]:
-        """By name."""
+        """The user certificate authorities, by name."""
         return {row.name: row for row in UserCas(self._state, self._audit).list()}
 
     def revocations(self, fingerprint: str) -> set[str]:
@@ -79,7 +79,7 @@ class Stored:
 
     @cached_property
     def bans(self) -> dict[str, Ban]:
-        """By network."""
+        """The bans, by network."""
         rows = self.view.rows("SELECT network, until_ms, reason FROM bans ORDER BY network")
         return {network: Ban(until_ms, reason) for network, until_ms, reason in rows}
 

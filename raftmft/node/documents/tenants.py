@@ -58,7 +58,7 @@ def _plan_simple(kind: str, phase: Phase, plan: Plan, name: str, given: Fields) 
     fields = _changed(before, wanted)
     if present is None or fields:
         plan.add(phase, Change("add" if present is None else "set", kind, name, fields))
-        _tell(plan, kind, name, present is None, differences(before, wanted, is_new=present is None))
+        _describe(plan, kind, name, present is None, differences(before, wanted, is_new=present is None))
 
 
 def _plan_directory(plan: Plan, name: str, given: Fields) -> None:
@@ -71,7 +71,7 @@ def _plan_directory(plan: Plan, name: str, given: Fields) -> None:
     password, sealed = plan.secret(reference), before.get(SEALED, "")
     if not wanted["bind_dn"]:
         if reference is not None:
-            raise ValueError("bind_dn: say whose the bind password is")
+            raise ValueError("a bind password needs bind_dn; give the account that it belongs to")
         if sealed and "bind_dn" in fields:
             fields[SEALED] = ""
     elif password is None and not sealed:
@@ -83,12 +83,12 @@ def _plan_directory(plan: Plan, name: str, given: Fields) -> None:
         words.append("a new bind password")
     if present is None or fields:
         plan.add(Phase.DIRECTORIES, Change("add" if present is None else "set", DIRECTORY, name, fields))
-        _tell(plan, DIRECTORY, name, present is None, words)
+        _describe(plan, DIRECTORY, name, present is None, words)
 
 
 def _plan_user(guarded_homes: Container[str], plan: Plan, name: str, given: Fields) -> None:
     if "password" in given:
-        raise ValueError("a password does not belong into a file; set it by raftmft user set --password-stdin")
+        raise ValueError("a password must not be in the file; set it with raftmft user set --password-stdin")
     wanted = {field: value for field, value in DEFAULTS[USER].items() if field not in PASSWORD_FIELDS}
     wanted |= UserInFile.read(given)
     _check_named(plan, wanted)
@@ -114,7 +114,7 @@ def _plan_user(guarded_homes: Container[str], plan: Plan, name: str, given: Fiel
     if seed != stored_seed:
         plan.add(Phase.PROTECTIONS if present else Phase.NEW_USERS_PROTECTIONS, UserTotp(name, seed, plan.actor))
         words.append({b"": "no one-time codes", MISSING_SEED: "one-time codes, without a seed"}.get(
-            seed, "one-time codes of a new seed"))
+            seed, "one-time codes with a new seed"))
         if not seed:
             plan.lose(f"change user {name}", ["it no longer needs a one-time code"])
     if present is None and wanted["enabled"] and (seed or name in guarded_homes):
@@ -123,7 +123,7 @@ def _plan_user(guarded_homes: Container[str], plan: Plan, name: str, given: Fiel
     elif present is None or fields:
         plan.add(Phase.USERS, Change("add" if present is None else "set", USER, name, fields))
     if present is None or words:
-        _tell(plan, USER, name, present is None, words)
+        _describe(plan, USER, name, present is None, words)
 
 
 def _password_hash(plan: Plan, name: str, reference: Reference, stored: str) -> str:
@@ -154,7 +154,7 @@ def _check_named(plan: Plan, fields: Fields) -> None:
              *((FOLDER, grant["folder"]) for grant in fields.get("grants", ()))]
     for kind, name in named:
         if not plan.exists(kind, name):
-            raise ValueError(f"there would be no {kind} {clipped(name, 64)}; list it under {SECTIONS[kind]}")
+            raise ValueError(f"the {kind} {clipped(name, 64)} would not exist; list it under {SECTIONS[kind]}")
 
 
 def _plan_removal(plan: Plan, kind: str, name: str) -> None:
@@ -162,7 +162,7 @@ def _plan_removal(plan: Plan, kind: str, name: str) -> None:
     if kind in (USER, FOLDER) and (files := catalog.stored(kind, name)[0]):
         raise ValueError(not_empty(kind, name, files))
     plan.add(Phase.REMOVED_TENANTS, Change("remove", kind, name, {}))
-    plan.tell("remove", kind, name)
+    plan.describe("remove", kind, name)
     if kind == USER:
         lines = data.user_removal(view, name).lines
     elif kind == FOLDER:
@@ -190,5 +190,5 @@ def _changed(before: Fields, wanted: Fields) -> Fields:
     return {field: value for field, value in wanted.items() if value != before.get(field)}
 
 
-def _tell(plan: Plan, kind: str, name: str, is_new: bool, words: list[str]) -> None:
-    plan.tell("add" if is_new else "change", kind, name, words)
+def _describe(plan: Plan, kind: str, name: str, is_new: bool, words: list[str]) -> None:
+    plan.describe("add" if is_new else "change", kind, name, words)

@@ -1,4 +1,4 @@
-"""Who may connect and sign in: user certificate authorities, bans and the OpenID Connect provider."""
+"""Resources that control who may connect: user certificate authorities, bans and the OpenID Connect provider."""
 
 from __future__ import annotations
 
@@ -31,25 +31,25 @@ def _key(text: str) -> str:
 
 
 class UserCa(Resource):
-    """An authority whose OpenSSH certificates let users log in."""
+    """A certificate authority whose OpenSSH certificates authenticate users."""
 
-    unknown: ClassVar[str] = "a certificate authority has no"
+    unknown: ClassVar[str] = "a certificate authority has no field"
 
     key: Annotated[str, Field(max_length=MAX_KEY_CHARS), AfterValidator(_key)] = Field(
-        description="its OpenSSH public key line")
+        description="the certificate authority's OpenSSH public key line")
     revoked: Annotated[list[Annotated[str, Field(max_length=MAX_REVOKED_CHARS)]],
                        values.from_texts(lambda texts: sorted(set(texts)))] = Field(
-        [], description="each like 'serial 7', 'id laptop' or 'key SHA256:...'")
+        [], description="the revoked certificates, each like 'serial 7', 'id laptop' or 'key SHA256:...'")
 
 
 class Ban(Resource):
     """A banned address or network."""
 
-    unknown: ClassVar[str] = "a ban has no"
+    unknown: ClassVar[str] = "a ban has no field"
 
     reason: Annotated[str, Field(max_length=MAX_REASON_CHARS)] = Field(
-        "", description="why, for those who read the list")
-    force: values.Flag = Field(False, description="also if it covers loopback or every address")
+        "", description="the reason for the ban, which is shown in the list of bans")
+    force: values.Flag = Field(False, description="allow a ban that covers loopback or every address")
 
 
 def banned_network(text: str) -> str:
@@ -58,12 +58,12 @@ def banned_network(text: str) -> str:
 
 
 def lockout_risk(network: str) -> str | None:
-    """Says why a ban of this canonical network needs `force`, if it does."""
+    """Returns why a ban of this canonical network needs `force`, or None if it does not."""
     return danger_of(parse_network(network))
 
 
 def is_private_way(url: str) -> bool:
-    """Whether what is sent there is encrypted, or stays on this host."""
+    """Whether traffic to this URL is encrypted, or stays on this host."""
     parts = urlsplit(url)
     try:
         return parts.scheme == "https" or (parts.scheme == "http" and (
@@ -96,21 +96,22 @@ def _grants(texts: list[str]) -> list[str]:
 
 
 class Provider(Resource):
-    """The OpenID Connect provider at which administrators sign in."""
+    """The OpenID Connect provider through which administrators sign in."""
 
-    unknown: ClassVar[str] = "the provider has no"
+    unknown: ClassVar[str] = "the provider has no field"
 
-    issuer: Annotated[str, Field(max_length=512), AfterValidator(_issuer)] = Field(description="the provider's URL")
-    client_id: Annotated[str, Field(max_length=512)] = Field(description="as the provider knows this cluster")
+    issuer: Annotated[str, Field(max_length=512), AfterValidator(_issuer)] = Field(
+        description="the provider's issuer URL")
+    client_id: Annotated[str, Field(max_length=512)] = Field(description="this cluster's client id at the provider")
     scope: Annotated[str, Field(max_length=512), AfterValidator(_scope)] = Field(
-        "openid profile email", description="what is asked for; default: openid profile email")
+        "openid profile email", description="the scopes to request; default: openid profile email")
     claim: Annotated[str, Field(max_length=256), AfterValidator(lambda text: text or "groups")] = Field(
-        "groups", description="which claim gives roles; default: groups")
+        "groups", description="the claim whose values determine an administrator's role; default: groups")
     grants: Annotated[list[Annotated[str, Field(max_length=256)]], values.from_texts(_grants)] = Field(
-        description="each VALUE=ROLE")
+        description="the role for each value of the claim, as VALUE=ROLE, like sftp-admins=admin")
 
 
 class ProviderInFile(Provider):
-    """The OpenID Connect provider at which administrators sign in."""
+    """The OpenID Connect provider through which administrators sign in."""
 
-    client_secret: values.Secret = Field(None, description="a public client has none")
+    client_secret: values.Secret = Field(None, description="a reference to the client secret; a public client has none")

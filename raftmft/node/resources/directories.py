@@ -1,4 +1,4 @@
-"""An LDAP directory. docs/guides/directories.md explains each field. The state keeps them as JSON, beside SEALED."""
+"""An LDAP directory. The state stores its fields as JSON, with SEALED. docs/guides/directories.md explains each."""
 
 from __future__ import annotations
 
@@ -40,12 +40,12 @@ def sealed_as(directory: str) -> str:
 
 
 def parts_of(dn: str) -> Dn:
-    """A distinguished name (RFC 4514) to compare: without escapes, letter case and spare blanks. ValueError."""
+    """Parses a distinguished name (RFC 4514) for comparison, ignoring escapes, case and padding. Raises ValueError."""
     parts, at = [], 0
     while at < len(dn) or not dn:
         match = _PART.match(dn, at)
         if match is None:
-            raise ValueError(f"'{clipped(dn, 64)}' is no distinguished name; write it like ou=people,dc=example,dc=com")
+            raise ValueError(f"'{clipped(dn, 64)}' is not a distinguished name like ou=people,dc=example,dc=com")
         value = _ESCAPE.sub(lambda escape: escape[2] or bytes.fromhex(escape[1].decode()), match[2].encode())
         parts.append((match[1].lower(), value.decode().strip(" ").lower()))
         at = match.end()
@@ -60,7 +60,7 @@ def _line(value: Any) -> str:
 
 def _lines(texts: list[str]) -> list[str]:
     if len(texts) > MAX_TEXTS:
-        raise ValueError(f"give at most {MAX_TEXTS}")
+        raise ValueError(f"give at most {MAX_TEXTS} values")
     return [text for text in map(_line, texts) if text]
 
 
@@ -78,7 +78,7 @@ def _server(url: str) -> str:
         if (parts.scheme not in PORTS or not re.fullmatch(r"[a-z0-9_.:-]+", parts.hostname or "") or parts.port == 0
                 or "@" in parts.netloc or parts.path.strip("/") or parts.query or parts.fragment):
             raise ValueError
-    except ValueError:  # the text is not repeated: a password may be in it
+    except ValueError:  # the error does not quote the URL, which may contain a password
         raise ValueError("write each as ldaps://HOST[:PORT], or ldap://HOST[:PORT] for StartTLS") from None
     return f"{parts.scheme}://{parts.netloc}"
 
@@ -87,7 +87,7 @@ def _certificates(pem: str) -> str:
     try:
         found = x509.load_pem_x509_certificates(tls.certificates_in(pem).encode())
     except (ValueError, x509.InvalidVersion):
-        raise ValueError("give the text of a certificate in PEM, from -----BEGIN CERTIFICATE----- on") from None
+        raise ValueError("give a certificate in PEM format, starting with -----BEGIN CERTIFICATE-----") from None
     return "".join(certificate.public_bytes(Encoding.PEM).decode() for certificate in found)
 
 
@@ -98,13 +98,13 @@ def _filter(text: str, places: tuple[str, ...]) -> str:
     text = text if text.startswith("(") else f"({text})"
     for place in re.findall(r"\{\w*\}|%s|%u\w*%?", text):
         if place not in places:
-            raise ValueError(f"{place} stands for nothing here; write {' or '.join(places)}")
+            raise ValueError(f"{place} is not a valid placeholder here; use {' or '.join(places)}")
     try:
         if text.count("(") != text.count(")"):
             raise ValueError
         parse_filter(text, None, False, False, None, False)
     except (LDAPException, ValueError, AttributeError):
-        raise ValueError(f"'{clipped(text, 64)}' is no LDAP filter; write it like (objectClass=person)") from None
+        raise ValueError(f"'{clipped(text, 64)}' is not an LDAP filter like (objectClass=person)") from None
     return text
 
 
@@ -130,7 +130,8 @@ def _attribute(text: str) -> str:
 
 def _bind_pattern(text: str) -> str:
     if text.count("{user}") != 1:
-        raise ValueError("put {user} in it once, like uid={user},ou=people,dc=example,dc=com or {user}@example.com")
+        raise ValueError("it must contain {user} exactly once, like uid={user},ou=people,dc=example,dc=com or "
+                         "{user}@example.com")
     return _dn(text) if "=" in text else text
 
 
@@ -141,7 +142,7 @@ def _template(value: Any) -> Any:
     if not isinstance(value, dict):
         raise ValueError("give a user's fields with their values")
     if taken := [key for key in NOT_IN_TEMPLATE if key in value]:
-        raise ValueError(f"leave out {taken[0]}: the directory decides that")
+        raise ValueError(f"omit {taken[0]}, which comes from the directory")
     return User.read(value)
 
 
@@ -174,46 +175,48 @@ _TEMPLATE = {"propertyNames": {"enum": [name for name in User.fields() if name n
 class Directory:
     """The canonical fields of a directory. Constructing one checks nothing: `DirectoryModel` does that."""
 
-    kind: Annotated[Literal["ldap", "ad"], Read(_line)] = _field("ldap", "ldap, or ad for Active Directory")
+    kind: Annotated[Literal["ldap", "ad"], Read(_line)] = _field(
+        "ldap", "the type of directory: ldap (the default), or ad for Active Directory")
     servers: Annotated[list[Text], values.from_texts(_servers)] = _field(
-        list, "ldaps://HOST, or ldap://HOST for StartTLS")
-    plain: Flag = _field(False, "whether ldap:// servers get passwords without TLS")
+        list, "the servers' URLs: ldaps://HOST[:PORT], or ldap://HOST[:PORT] for StartTLS")
+    plain: Flag = _field(False, "connect to ldap:// servers without TLS, which sends passwords unencrypted")
     ca_certificate: Annotated[str, Field(max_length=MAX_PEM_CHARS), _unless_empty(_certificates)] = _field(
-        "", "the servers' authority in PEM; else those of the host")
-    bind_dn: _Line = _field("", "the account that searches")
+        "", "the servers' CA certificate in PEM format; default: the CAs that the host trusts")
+    bind_dn: _Line = _field("", "the service account that searches the directory")
     bind_pattern: Annotated[_Line, _unless_empty(_bind_pattern)] = _field(
-        "", "as whom a user binds, like uid={user},dc=example,dc=com")
-    base: _DnText = _field("", "where to search for users")
+        "", "the name with which a user binds, like uid={user},dc=example,dc=com")
+    base: _DnText = _field("", "the base DN of user searches")
     filter: Annotated[_Line, _unless_empty(lambda text: _filter(text, ("{user}",)))] = _field(
-        "", "what a user's entry must match, beside its name")
-    name_attribute: _Attribute = _field("", "which has the user's name; else uid, or sAMAccountName")
-    key_attribute: _Attribute = _field("sshPublicKey", "which has the user's public keys")
-    group_base: _DnText = _field("", "where to search for groups; else memberOf is read")
+        "", "an additional LDAP filter that a user's entry must match")
+    name_attribute: _Attribute = _field("", "the attribute with the user name; default: uid, or sAMAccountName for ad")
+    key_attribute: _Attribute = _field("sshPublicKey", "the attribute with the public keys; default: sshPublicKey")
+    group_base: _DnText = _field("", "the base DN of group searches; if it is empty, the user's memberOf is read")
     group_filter: Annotated[_Line, _unless_empty(lambda text: _filter(text, ("{user}", "{dn}")))] = _field(
-        "", "finds a user's groups, like (member={dn})")
+        "", "the LDAP filter that finds a user's groups, like (member={dn})")
     group_map: Annotated[list[Text], values.from_texts(lambda texts: sorted(set(map(_pair, _lines(texts)))))] = _field(
-        list, "GROUP=DN: members of DN are in the cluster's GROUP")
+        list, "entries of the form GROUP=DN; members of the LDAP group DN belong to the cluster's group GROUP")
     require_group: Flag = _field(False, "whether only members of a mapped group may log in")
     template: Annotated[Fields, Field(json_schema_extra=_TEMPLATE), Read(_template, (values.STRINGS,))] = _field(
         dict, "the fields of new accounts, like quota_bytes=10GiB")
-    cache_seconds: Annotated[int, Field(ge=0, le=86_400), values.READ_SECONDS] = _field(60, "how long an answer counts")
+    cache_seconds: Annotated[int, Field(ge=0, le=86_400), values.READ_SECONDS] = _field(
+        60, "how long a node caches a response of the directory, in seconds; default: 60")
     timeout_seconds: Annotated[int, Field(ge=1, le=20), values.READ_SECONDS] = _field(
-        5, "how long each server may take")
-    note: _Line = _field("", "a line for people")
+        5, "how long each server may take to respond, in seconds; default: 5")
+    note: _Line = _field("", "a one-line comment")
 
     @property
     def named_by(self) -> str:
-        """The attribute that has the user's name."""
+        """The attribute that contains the user name."""
         return self.name_attribute or ("sAMAccountName" if self.kind == "ad" else "uid")
 
     @property
     def can_look_up(self) -> bool:
-        """Whether an entry can be read without its user's password, which logins by key need."""
+        """Whether an entry can be read without its user's password, as a login with a key requires."""
         return bool(self.bind_dn) or not self.bind_pattern
 
     @property
     def mapped(self) -> list[tuple[str, Dn]]:
-        """(a group of the cluster, a group of the directory whose members are in it)."""
+        """The pairs of a group of the cluster and the LDAP group whose members belong to it."""
         return [(group, parts_of(dn)) for group, _, dn in (pair.partition("=") for pair in self.group_map)]
 
 
@@ -222,7 +225,7 @@ class _Base(Resource):
 
     @classmethod
     def complete(cls, given: Any) -> Fields:
-        """None stands for a field's default, and SEALED is ignored. Also checks that the fields fit together."""
+        """Also checks that the fields are consistent. None means a field's default, and SEALED is ignored."""
         fields = super().complete({name: value for name, value in given.items()
                                    if name != SEALED and (value is not None or name not in DEFAULTS)})
         _check_together(Directory(**{name: fields[name] for name in DEFAULTS}))
@@ -231,20 +234,20 @@ class _Base(Resource):
 
 DirectoryModel = model_of(Directory, _Base)
 DirectoryInFile = create_model("Directory", __base__=DirectoryModel, bind_password=(
-    values.Secret, Field(None, description="the password of bind_dn; if it is omitted, the stored one stays")))
+    values.Secret, Field(None, description="a reference to the password of bind_dn; omit it to keep the stored one")))
 DEFAULTS = DirectoryModel.defaults()
 
 
 def _check_together(it: Directory) -> None:
     if not 1 <= len(it.servers) <= MAX_SERVERS:
-        raise ValueError(f"servers: give 1 to {MAX_SERVERS}, like ldaps://ldap.example.com")
+        raise ValueError(f"servers: give 1 to {MAX_SERVERS} URLs, like ldaps://ldap.example.com")
     if not it.base and "=" not in it.bind_pattern:
-        raise ValueError("base: say where the users are, like ou=people,dc=example,dc=com")
+        raise ValueError("base: give the base DN of user searches, like ou=people,dc=example,dc=com")
     if it.kind == "ad" and not it.bind_dn and not it.bind_pattern:
-        raise ValueError("Active Directory lets no stranger search: give bind_dn or bind_pattern")
+        raise ValueError("Active Directory does not allow anonymous searches; give bind_dn or bind_pattern")
     if it.group_filter and not it.group_base:
-        raise ValueError("group_base: say where group_filter is to search, like ou=groups,dc=example,dc=com")
+        raise ValueError("group_base: give the base DN for group_filter, like ou=groups,dc=example,dc=com")
     if it.group_filter and "{dn}" not in it.group_filter and "{user}" not in it.group_filter:
-        raise ValueError("group_filter: everybody would be in these groups; put {dn} or {user} in it")
+        raise ValueError("group_filter: it must contain {dn} or {user}, or every user would be in the same groups")
     if it.require_group and not it.group_map:
-        raise ValueError("require_group would let nobody in: give group_map, too")
+        raise ValueError("require_group needs group_map; without it, no user could log in")

@@ -18,7 +18,7 @@ from raftmft.node.resources.syslog import SyslogInFile
 from raftmft.node.resources.tenants import MODELS, UserInFile
 
 LEFT_OUT = "left_out"
-"""A list of lines in an export that has no other place for comments. `apply` ignores it."""
+"""The key that lists omissions in an export whose format has no comments. `apply` ignores it."""
 
 
 class Section(NamedTuple):
@@ -38,7 +38,7 @@ SECTIONS = {
     "users": Section(UserInFile, "users, by name"),
     "rules": Section(Rule, "rules and inspections, by name", needs_admin=True),
     "retention": Section(RetentionPolicy, "retention policies, by /:FOLDER or /USER", needs_admin=True),
-    "user_cas": Section(UserCa, "authorities of user certificates, by name"),
+    "user_cas": Section(UserCa, "certificate authorities for user logins, by name"),
     "bans": Section(Ban, "permanent bans, by address or network"),
     "oidc": Section(ProviderInFile, "the OpenID Connect provider", needs_admin=True, is_named=False),
     "syslog": Section(SyslogInFile, "the syslog receiver of the audit log", needs_admin=True, is_named=False),

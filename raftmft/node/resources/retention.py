@@ -15,19 +15,24 @@ Period = Annotated[int, Field(ge=0, le=FOREVER_S), values.from_text(spelling.per
 
 
 class RetentionPolicy(Resource):
-    """How long the files of a home or folder stay, and what is kept of them."""
+    """How long a home or folder keeps its files, their former versions and its trash."""
 
-    unknown: ClassVar[str] = "a retention policy has no"
+    unknown: ClassVar[str] = "a retention policy has no field"
 
-    expire_s: Period = Field(OFF["expire_s"], description="files expire this long after they were published; 0: never")
-    archive: values.Line = Field(OFF["archive"], description="the /:FOLDER that they move to; empty: they are deleted")
+    expire_s: Period = Field(
+        OFF["expire_s"], description="seconds after publishing at which a file expires; 0 means never")
+    archive: values.Line = Field(
+        OFF["archive"], description="the /:FOLDER to which expired files are moved; if it is empty, they are deleted")
     versions: Annotated[int, Field(ge=0, le=MAX_VERSIONS), values.READ_WHOLE] = Field(
-        OFF["versions"], description="how many former versions of a file are kept")
-    trash_s: Period = Field(OFF["trash_s"], description="how long removed or replaced files are kept")
+        OFF["versions"], description="the number of former versions that are kept of each file")
+    trash_s: Period = Field(
+        OFF["trash_s"], description="seconds for which deleted or replaced files are kept; 0 means no trash")
     max_kept_bytes: values.Size = Field(
-        OFF["max_kept_bytes"], description="above this size, trash is deleted early; 0: no limit")
+        OFF["max_kept_bytes"],
+        description="the size of trash and versions above which trash is purged early; 0 means no limit")
     write_once_s: Period = Field(
-        OFF["write_once_s"], description="how long a file cannot be changed or removed; shortening takes two keepers")
+        OFF["write_once_s"],
+        description="seconds for which a published file cannot be changed or deleted; shortening it needs two keepers")
 
 
 def tree_of(path: str) -> str:

@@ -31,44 +31,45 @@ MAX_RULE_BYTES = 128 << 10
 _CONDITIONS = ("users", "groups", "folders", "names", "min_bytes", "max_bytes", "networks")
 _KNOWN_TO = {SCHEDULE: (), "member-down": (), "expiry": ("users", "groups"),
              **dict.fromkeys(("login", "login-refused"), ("users", "groups", "networks"))}
-"""The conditions that can hold, for triggers without a file."""
+"""The conditions that can apply to each trigger that has no file."""
 
 
 def _schedule(text: str) -> str:
     return "" if text == "none" else " ".join(text.split())
 
 
-# Unlike in other lists of names, an empty name stays: without it the condition would be empty, and always hold.
+# Unlike in other lists of names, an empty name is kept: dropping it could empty the condition, which then matches all.
 _Names = Annotated[list[Text], Field(max_length=MAX_TEXTS),
                    values.from_texts(lambda texts: sorted(set(map(composed, texts))))]
 
 
 class Rule(Resource):
-    """What is done when something happens, and under which conditions."""
+    """The actions that run when a trigger occurs, and the conditions under which they run."""
 
-    unknown: ClassVar[str] = "a rule has no"
+    unknown: ClassVar[str] = "a rule has no field"
 
-    on: _Names = Field([], description=f"some of {', '.join(TRIGGERS)}")
-    enabled: Flag = Field(True, description="whether it makes events")
-    users: _Names = Field([], description="only for these users")
-    groups: _Names = Field([], description="only for these groups")
-    folders: _Names = Field([], description="only for these folders")
-    names: values.Patterns = Field("", description="only names like *.csv,!tmp*")
-    min_bytes: Size = Field(0, description="only files of at least this size")
-    max_bytes: Size = Field(0, description="only files of at most this size")
-    networks: values.Networks = Field("", description="only clients from there")
+    on: _Names = Field([], description=f"the triggers: one or more of {', '.join(TRIGGERS)}")
+    enabled: Flag = Field(True, description="whether the rule is active; default: true")
+    users: _Names = Field([], description="apply the rule only to these users")
+    groups: _Names = Field([], description="apply the rule only to members of these groups")
+    folders: _Names = Field([], description="apply the rule only to files in these shared folders")
+    names: values.Patterns = Field("", description="apply the rule only to matching file names, like *.csv,!tmp*")
+    min_bytes: Size = Field(0, description="apply the rule only to files of at least this size")
+    max_bytes: Size = Field(0, description="apply the rule only to files of at most this size; 0 means no limit")
+    networks: values.Networks = Field("", description="apply the rule only to clients from these networks")
     actions: Annotated[list[Annotated[str, Field(max_length=MAX_RULE_BYTES)]], values.from_texts(list)] = Field(
-        [], description="in order, like: webhook url=https://example.com/in")
+        [], description="the actions in the order in which they run, each like: webhook url=https://example.com/in")
     schedule: Annotated[str, Field(max_length=256), AfterValidator(_schedule)] = Field(
-        "", description="as in cron, like 30 6 * * mon-fri Europe/Berlin")
+        "", description="for the trigger schedule: a cron expression, like 30 6 * * mon-fri Europe/Berlin")
     attempts: Annotated[int, Field(ge=1, le=10_000), values.READ_WHOLE] = Field(
-        100, description="how often an action is tried")
+        100, description="the maximum number of attempts for an action; default: 100")
     parallel: Annotated[int, Field(ge=1, le=64), values.READ_WHOLE] = Field(
-        8, description="events that each member works on at once")
-    note: Text = Field("", description="a line for people")
-    hold: Flag = Field(False, description="on inspect: the file is held back, and the client does not wait")
+        8, description="the number of this rule's events that each member processes concurrently; default: 8")
+    note: Text = Field("", description="a one-line comment")
+    hold: Flag = Field(
+        False, description="for the trigger inspect: the client does not wait, and the file is pending until inspected")
     quarantine: Annotated[Text, AfterValidator(lambda name: "" if name == "none" else composed(name))] = Field(
-        "", description="on inspect: the folder for what is refused")
+        "", description="for the trigger inspect: the shared folder that receives refused files")
 
 
 class Action(NamedTuple):
@@ -79,14 +80,15 @@ class Action(NamedTuple):
 
     @classmethod
     def parse(cls, line: str) -> Action:
-        """Raises ValueError."""
+        """Parses an action's line. Raises ValueError."""
         try:
             name, *words = shlex.split(line)
             given = dict(word.split("=", 1) for word in words)
         except ValueError:
-            raise ValueError("an action is a name and options like to=/:done/; put quotes around blanks") from None
+            raise ValueError("an action is a name followed by options like to=/:done/; quote values that contain "
+                             "spaces") from None
         if name not in KINDS:
-            raise ValueError(f"there is no action '{clipped(name, 32)}'; known are {', '.join(KINDS)}")
+            raise ValueError(f"there is no action '{clipped(name, 32)}'; the actions are {', '.join(KINDS)}")
         if len(given) < len(words):
             raise ValueError(f"{name}: an option is given twice")
         return cls(name, given)
@@ -114,17 +116,18 @@ class Action(NamedTuple):
         """Returns all options, with their defaults. Raises ValueError if one is unknown or missing."""
         known = {**self.kind.options, "file": "", "timeout": f"{self.kind.timeout_s}s"}
         if unknown := sorted(self.given.keys() - known.keys()):
-            raise ValueError(f"{self.name} has no option '{clipped(unknown[0], 32)}'; known are {', '.join(known)}")
+            raise ValueError(f"{self.name} has no option '{clipped(unknown[0], 32)}'; its options are "
+                             f"{', '.join(known)}")
         if lacking := [option for option, default in known.items() if default is None and not self.given.get(option)]:
             raise ValueError(f"{self.name} needs {lacking[0]}=")
         return {option: self.given.get(option, default or "") for option, default in known.items()}
 
     def check(self, *, has_secrets: bool = True) -> None:
-        """Raises ValueError. The checks of the action's own kind need the secrets, and are omitted without them."""
+        """Raises ValueError if the action is invalid. Without secrets, the checks of its own kind are skipped."""
         options = self.options()
         try:
             if not 0 < duration_of(options["timeout"]) <= MAX_TIMEOUT_S:
-                raise ValueError("timeout is 1s to 1d")
+                raise ValueError("timeout must be between 1s and 1d")
             for option in self.given.keys() - self.secrets.keys():
                 check_template(self.given[option])
             if has_secrets:
@@ -134,42 +137,46 @@ class Action(NamedTuple):
 
 
 def runs(schedule: str, moment_ms: int, *, back: bool = False) -> int:
-    """The next run after a moment, or the last before it; 0 if there is none. ValueError."""
+    """Returns the time of the next run after a moment, or with `back` of the last run before it, in milliseconds.
+
+    Returns 0 if there is no such run. Raises ValueError if the schedule is invalid.
+    """
     words = schedule.split()
     try:
         zone = ZoneInfo(words.pop()) if len(words) > 5 and words[-1][0].isalpha() and (
             "/" in words[-1] or words[-1] == "UTC") else UTC
         found = next(CronSim(" ".join(words), datetime.fromtimestamp(moment_ms // 1000, zone), reverse=back), None)
     except (CronSimError, KeyError, ValueError, OSError):
-        raise ValueError(f"'{clipped(schedule, 64)}' is no schedule like '30 6 * * mon-fri Europe/Berlin'") from None
+        raise ValueError(f"'{clipped(schedule, 64)}' is not a schedule like '30 6 * * mon-fri Europe/Berlin'") from None
     return int(found.timestamp()) * 1000 if found else 0
 
 
 def check_rule(spec: Fields, actions: Sequence[Action]) -> None:
-    """Raises ValueError unless the complete, canonical fields of a rule and its actions fit together."""
+    """Raises ValueError unless the complete, canonical fields of a rule are consistent with its actions."""
     if not spec["on"] or not set(spec["on"]) <= set(TRIGGERS):
-        raise ValueError(f"a rule is on some of {', '.join(TRIGGERS)}")
+        raise ValueError(f"a rule needs one or more of the triggers {', '.join(TRIGGERS)}")
     if (SCHEDULE in spec["on"]) != bool(spec["schedule"]):
-        raise ValueError("--on schedule and --schedule go together")
+        raise ValueError("--on schedule and --schedule must be used together")
     if spec["schedule"]:
         runs(spec["schedule"], 0)
     if 0 < spec["max_bytes"] < spec["min_bytes"]:
-        raise ValueError("the least size is above the largest")
+        raise ValueError("the minimum size is larger than the maximum size")
     _check_inspection(spec, {action.name for action in actions})
     for trigger in spec["on"]:
         for condition in _CONDITIONS:
             if spec[condition] and condition not in _KNOWN_TO.get(trigger, _CONDITIONS):
-                raise ValueError(f"no event on {trigger} can meet the condition {condition}; make two rules")
+                raise ValueError(f"the condition {condition} does not apply to the trigger {trigger}; use two rules")
         for action in actions:
             if action.kind.needs_file and trigger not in WITH_FILE:
-                raise ValueError(f"{action.name} needs a file, and only {', '.join(WITH_FILE)} have one")
+                raise ValueError(f"{action.name} needs a file, and only the triggers {', '.join(WITH_FILE)} have one")
 
 
 def _check_inspection(spec: Fields, names: set[str]) -> None:
     if INSPECT not in spec["on"]:
         if spec["hold"] or spec["quarantine"] or names - ACTIONS.keys():
-            raise ValueError("--hold, --quarantine, http and icap are for rules --on inspect")
+            raise ValueError("--hold, --quarantine, http and icap are only for rules with --on inspect")
     elif len(spec["on"]) > 1 or names - INSPECTORS.keys():
-        raise ValueError(f"a rule on inspect has no other trigger, and does only {', '.join(INSPECTORS)}; make two")
+        raise ValueError(f"a rule with --on inspect can have no other trigger, and only the actions "
+                         f"{', '.join(INSPECTORS)}; use two rules")
     elif spec["quarantine"] in spec["folders"]:
-        raise ValueError("the quarantine is a folder that the rule guards; give one of its own")
+        raise ValueError("the quarantine is one of the folders that the rule inspects; use a separate folder")

@@ -23,22 +23,22 @@ def _address(text: str) -> str:
 
 def _authority(pem: str) -> str:
     if "PRIVATE KEY" in pem:
-        raise ValueError("it holds a private key; give only the authority's certificate")
+        raise ValueError("it contains a private key; give only the CA certificate")
     return pem
 
 
 class Syslog(Resource):
     """The receiver to which the audit log is sent."""
 
-    unknown: ClassVar[str] = "the syslog receiver has no"
+    unknown: ClassVar[str] = "the syslog receiver has no field"
 
-    address: Annotated[values.Text, AfterValidator(_address)] = Field(description="HOST:PORT")
+    address: Annotated[values.Text, AfterValidator(_address)] = Field(description="the receiver's address, HOST:PORT")
     ca: Annotated[str, Field(max_length=MAX_PEM_CHARS), AfterValidator(_authority)] = Field(
-        description="the receiver's authority, as PEM")
-    format: Literal["json", "cef"] = Field("json", description="of each message")
+        description="the CA certificate that verifies the receiver, in PEM format")
+    format: Literal["json", "cef"] = Field("json", description="the format of the messages; default: json")
 
 
 class SyslogInFile(Syslog):
     """The receiver to which the audit log is sent."""
 
-    identity: values.Secret = Field(None, description="a client certificate and its key, as PEM")
+    identity: values.Secret = Field(None, description="a reference to a client certificate and its key, in PEM format")

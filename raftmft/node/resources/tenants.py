@@ -27,10 +27,10 @@ class Grant(Resource):
     unknown: ClassVar[str] = "a grant has no"
 
     folder: Annotated[Text, AfterValidator(composed)] = Field(description="the folder's name")
-    at: _Path = Field("", description="where they see the folder")
-    path: _Path = Field("", description="a path inside the folder")
+    at: _Path = Field("", description="the mount point, which is the path at which the user or group sees the folder")
+    path: _Path = Field("", description="the path inside the folder to which the rights apply")
     rights: Annotated[Text, values.from_text(spelling.rights_of, values.STRINGS)] = Field(
-        description=f"some of {', '.join(rights.WORDS | rights.SETS)}, with commas")
+        description=f"a comma-separated list of rights: {', '.join(rights.WORDS | rights.SETS)}")
     subdirectory: _Path = Field("", description="mount only this directory of the folder, like /{user}")
 
     def canonical(self) -> Fields:
@@ -113,8 +113,8 @@ _HashOrReference = Annotated[Any, PlainValidator(_hash_or_reference),
 _SecondFactor = Annotated[Any, PlainValidator(_second_factor),
                           WithJsonSchema({"anyOf": [values.REFERENCE, {"type": "boolean"}, values.FLAG_WORDS]})]
 _IN_FILE: Fields = {
-    "password_hash": (_HashOrReference, Field("", description="the password's hash; if omitted, the password stays")),
-    "totp": (_SecondFactor, Field(None, description="the seed of one-time codes; true: a code is required; false: none "
-                                                    "is; if omitted, the second factor stays")),
+    "password_hash": (_HashOrReference, Field("", description="the password's hash; omit it to keep the password")),
+    "totp": (_SecondFactor, Field(None, description="a reference to the seed of one-time codes, or whether a code is "
+                                                    "required; omit it to keep the current second factor")),
 }
 UserInFile = create_model("User", __base__=User, **_IN_FILE)

@@ -51,9 +51,10 @@ class Shape(NamedTuple):
 
 
 class Resource(BaseModel):
-    """Types are strict: other spellings are converted only by a field's own reader. Validators are built at first use.
+    """The base class of resources. Types are strict: only a field's own reader converts other spellings.
 
-    `unknown` and `between` word the errors for an unknown field and for a range.
+    Validators are built on first use. `unknown` and `between` are the wording of the errors for an unknown field and
+    for a range.
     """
 
     model_config = ConfigDict(strict=True, extra="forbid", frozen=True, defer_build=True)
@@ -128,7 +129,7 @@ def _line(model: type[Resource], error: ValidationError) -> str:
         model = get_args(model.fields()[name].annotation)[0]
     where, known = ": ".join(names), model.fields()
     if kind == "extra_forbidden":
-        allowed = f"known are {', '.join(sorted(known))}" if known else "none is known here"
+        allowed = f"known are {', '.join(sorted(known))}" if known else "no fields are accepted here"
         return ": ".join([*names[:-1], f"{model.unknown} '{clipped(names[-1], MAX_SHOWN_CHARS)}'; {allowed}"])
     asked = Shape.of(known[names[-1]]).asked(model.between)
     match kind:
@@ -137,13 +138,13 @@ def _line(model: type[Resource], error: ValidationError) -> str:
         case "string_too_short":
             return f"{where} is missing or empty; give it a value"
         case "string_too_long":
-            return f"{where} has at most {context['max_length']} characters"
+            return f"{where} must have at most {context['max_length']} characters"
         case "too_long":
             return f"{where} must be {asked}, at most {context['max_length']}"
         case "string_unicode":
             return f"{where} is not valid Unicode text"
         case "model_type":
-            return f"{where}: each must have fields, like {{name: value}}"
+            return f"{where}: each entry must have fields, like {{name: value}}"
     given = problem["input"]
     is_shown = isinstance(given, str | int | float)
     return f"{where} must be {asked}" + (f", not '{clipped(str(given), MAX_SHOWN_CHARS)}'" if is_shown else "")

@@ -74,7 +74,7 @@ def rights_of(text: str) -> str:
 
 
 def expiry_of(text: str) -> str:
-    """Reads the end of an account. A date without a time means the end of that day."""
+    """Reads an account's expiry time. A date without a time means the end of that day."""
     moment = moment_of(text, datetime.now(UTC), day=timedelta(days=1, seconds=-1))
     if not 1970 <= moment.year < 9999:
         raise ValueError("give a time between 1970 and 9998, or never")

@@ -62,7 +62,7 @@ def limit_text(read: Callable[[str], str]) -> Read:
 def reference_of(value: Any) -> Reference:
     """Reads a reference to a secret. The error does not repeat the value."""
     if (reference := in_field(value)) is None:
-        raise ValueError("a secret does not belong into the file; write {file: PATH} or {env: NAME}")
+        raise ValueError("a secret must not be in the file; write {file: PATH} or {env: NAME}")
     return reference
 
 
@@ -74,8 +74,8 @@ def _texts(value: Any) -> list[str] | None:
 
 REFERENCE: dict[str, Any] = {
     "type": "object", "minProperties": 1, "maxProperties": 1, "additionalProperties": False,
-    "properties": {FILE: STRING | {"description": "a file with the secret, relative to this file"},
-                   ENV: STRING | {"description": "an environment variable with the secret"}}}
+    "properties": {FILE: STRING | {"description": "the path of a file that contains the secret, relative to this file"},
+                   ENV: STRING | {"description": "the name of an environment variable that contains the secret"}}}
 _FLAG_WORDS = [spelt for word in spelling.FLAGS for spelt in dict.fromkeys((word, word.title(), word.upper()))]
 FLAG_WORDS: dict[str, Any] = {"enum": [*_FLAG_WORDS, 0, 1]}
 READ_WHOLE = from_text(spelling.whole_of)
