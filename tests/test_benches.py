@@ -1,7 +1,7 @@
-"""Benches must not rot: each runs for a moment and gives figures. What they say is not looked at here.
+"""The entry point finds every benchmark, and short runs of the benchmarks produce figures.
 
-The suite loads every benchmark, and runs the short ones and those that check a bound of the product. Those that
-measure a real cluster for many seconds run in the soak.
+The suite loads every benchmark, and runs the fast ones and those that check a bound of the product. Those that measure
+a real cluster for many seconds run only in the soak.
 """
 
 from __future__ import annotations
@@ -14,18 +14,21 @@ from pathlib import Path
 
 import pytest
 
+from bench.__main__ import main
+from bench.catalog import MODULES
+
 CHECKOUT = Path(__file__).parents[1]
 pytestmark = pytest.mark.slow
 
 
-def run(*words: str) -> list[str]:
-    """The lines of JSON that a bench prints."""
+def python(*words: str) -> list[str]:
+    """Runs Python in the checkout and returns the lines of its standard output."""
     bench = subprocess.Popen([sys.executable, *words], cwd=CHECKOUT, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
                              text=True)
     try:
         printed, errors = bench.communicate(timeout=480)
     except BaseException:
-        bench.send_signal(signal.SIGINT)  # killed at once, it would leave its nodes running
+        bench.send_signal(signal.SIGINT)  # SIGKILL would leave its nodes running
         bench.communicate(timeout=60)
         raise
     finally:
@@ -34,28 +37,50 @@ def run(*words: str) -> list[str]:
     return printed.splitlines()
 
 
-def test_every_benchmark_loads() -> None:
+def run(name: str, *options: str) -> list[str]:
+    """Runs a benchmark and returns the lines of JSON that it prints."""
+    return python("-m", "bench", name, *options)
+
+
+def test_every_benchmark_loads_and_has_help() -> None:
     """Fails when a benchmark imports something that has been renamed or removed."""
-    names = [path.stem for path in sorted((CHECKOUT / "bench").glob("*.py"))]
-    assert len(names) > 30
-    run("-c", "".join(f"import bench.{name}\n" for name in names))
+    printed = python("-c", f"""
+import contextlib
+from bench.__main__ import main
+for arguments in [[name] for name in {list(MODULES)}] + [["--rounds", "1"]]:
+    with contextlib.suppress(SystemExit):
+        main([*arguments, "--help"])
+""")
+    started = [line.split()[2] for line in printed if line.startswith("usage: ./scripts/bench")]
+    assert started == [*MODULES, "compare"], "options without a name select the comparison"
 
 
-def test_commit(tmp_path: Path) -> None:
-    words = "bench/commit.py", "--seconds", "0.2", "--proposers", "4", "--dir", str(tmp_path)
+def test_the_list_names_every_benchmark(capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["--list"]) == 0
+    listed = [line.split()[0] for line in capsys.readouterr().out.splitlines() if line.startswith(" ")]
+    present = [path.stem.replace("_", "-") for path in CHECKOUT.glob("bench/*/*.py")
+               if "\ndef add_options(" in path.read_text()]
+    assert sorted(listed) == sorted(present)
+
+
+@pytest.mark.parametrize("name, suggestion", [
+    ("failovr", "failover"), ("etcd", "etcd-commits or etcd-reads"), ("admin", "audit-log or panel or hardening")])
+def test_an_unknown_name_gets_a_suggestion(name: str, suggestion: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert main([name]) == 2
+    assert f"Did you mean {suggestion}?" in capsys.readouterr().err
+
+
+def test_commits(tmp_path: Path) -> None:
+    words = "commits", "--seconds", "0.2", "--proposers", "4", "--dir", str(tmp_path)
     (line,) = run(*words)
-    told = json.loads(line)
-    assert told["digests_equal"] and [row["kind"] for row in told["rows"][::2]] == ["noop", "command", "publish"]
-    assert all(row["per_s"] > 0 for row in told["rows"])
-
-
-def test_raft_inproc() -> None:
-    assert all(json.loads(line)["per_s"] > 0 for line in run("bench/raft_inproc.py", "0.1"))
+    result = json.loads(line)
+    assert result["digests_equal"] and [row["kind"] for row in result["rows"][::2]] == ["noop", "command", "publish"]
+    assert all(row["per_s"] > 0 for row in result["rows"])
 
 
 @pytest.mark.soak
 def test_snapshots(tmp_path: Path) -> None:
-    (line,) = run("bench/snapshots.py", "--files", "3000", "--rounds", "1", "--seconds", "0.5", "--replay", "200",
+    (line,) = run("snapshots", "--files", "3000", "--rounds", "1", "--seconds", "0.5", "--replay", "200",
                   "--log-mb", "2", "--dir", str(tmp_path))
     rows = json.loads(line)["rows"]
     assert {row["kind"] for row in rows} >= {"quiet", "one snapshot", "all snapshots", "install", "start, clean",
@@ -63,28 +88,28 @@ def test_snapshots(tmp_path: Path) -> None:
     assert next(row for row in rows if row["kind"] == "install")["installed"] == 1
 
 
-def test_audit(tmp_path: Path) -> None:
-    unpacked, packed = run("-m", "bench.audit", "--records", "3000", "--unpacked", "1000", "--keep", "512",
+def test_audit_log(tmp_path: Path) -> None:
+    unpacked, packed = run("audit-log", "--records", "3000", "--unpacked", "1000", "--keep", "512",
                            "--dir", str(tmp_path))
     assert json.loads(packed)["packs"] > json.loads(unpacked)["packs"] == 0
 
 
 @pytest.mark.soak
 def test_panel(tmp_path: Path) -> None:
-    (line,) = run("-m", "bench.panel", "--scale", "0.001", "--rounds", "1", "--dir", str(tmp_path))
+    (line,) = run("panel", "--scale", "0.001", "--rounds", "1", "--dir", str(tmp_path))
     assert json.loads(line)["audit, ms"] > 0
 
 
 @pytest.mark.soak
 def test_catch_up(tmp_path: Path) -> None:
-    (line,) = run("bench/catch_up.py", "--stop", "1", "--proposers", "4", "--dir", str(tmp_path))
+    (line,) = run("catch-up", "--stop", "1", "--proposers", "4", "--dir", str(tmp_path))
     rows = json.loads(line)["rows"]
     assert set(rows) == {"before", "stopped", "catching up"} and rows["catching up"]["commits_per_s"] > 0
 
 
 @pytest.mark.soak
-def test_publishes(tmp_path: Path) -> None:
-    (line,) = run("bench/publishes.py", "--only", "strict", "relaxed", "--sessions", "2", "--rounds", "1", "--seconds",
+def test_small_files(tmp_path: Path) -> None:
+    (line,) = run("small-files", "--only", "strict", "relaxed", "--sessions", "2", "--rounds", "1", "--seconds",
                   "0.5", "--dir", str(tmp_path))
     rows = json.loads(line)["rows"]
     assert [(row["subject"], row["way"]) for row in rows] == [
@@ -94,80 +119,80 @@ def test_publishes(tmp_path: Path) -> None:
 
 
 @pytest.mark.soak
-def test_anysize() -> None:
-    (line,) = run("bench/anysize.py", "--size-gib", "1", "--nodes", "1", "--short")
+def test_huge_file() -> None:
+    (line,) = run("huge-file", "--size-gib", "1", "--nodes", "1", "--short")
     assert all(row["ms"] > 0 for row in json.loads(line)["rows"])
 
 
 def test_checkpoints() -> None:
-    (line,) = run("bench/checkpoints.py", "--gib", "1", "32")
+    (line,) = run("checkpoints", "--gib", "1", "32")
     assert all(row["percent"] < 1 and row["most_ids_bytes"] <= 4096 for row in json.loads(line)["rows"])
 
 
 def test_links() -> None:
-    (line,) = run("bench/links.py", "--mib", "32", "--rounds", "1")
-    told = json.loads(line)
-    assert all(told[name]["gb_per_s"] > 0 for name in ("plain", "floor", "newer", "sslstream", "tlsstream", "link"))
+    (line,) = run("links", "--mib", "32", "--rounds", "1")
+    result = json.loads(line)
+    assert all(result[name]["gb_per_s"] > 0 for name in ("plain", "floor", "newer", "sslstream", "tlsstream", "link"))
 
 
 @pytest.mark.soak
-def test_ingest(tmp_path: Path) -> None:
-    (line,) = run("bench/ingest.py", "--mib", "70", "--rounds", "1", "--idle-s", "1", "--dir", str(tmp_path))
-    told = json.loads(line)
-    assert all(told[way]["mb_per_s"] > 0 and told[way]["left_to_repair"] == 0 for way in ("chain", "fan-out"))
-    assert told["idle_cpu_s_per_s"] > 0
-    assert all(0 < told[way]["bare_cpu_s_per_gb"] < told[way]["cpu_s_per_gb"] for way in ("chain", "fan-out"))
-    assert told["pipeline"]["cpu_s_per_gb"] > 0 and told["chain_of_pipeline"] > 0
-    first, *others = told["counts"]
+def test_replication(tmp_path: Path) -> None:
+    (line,) = run("replication", "--mib", "70", "--rounds", "1", "--idle-s", "1", "--dir", str(tmp_path))
+    result = json.loads(line)
+    assert all(result[way]["mb_per_s"] > 0 and result[way]["left_to_repair"] == 0 for way in ("chain", "fan-out"))
+    assert result["idle_cpu_s_per_s"] > 0
+    assert all(0 < result[way]["bare_cpu_s_per_gb"] < result[way]["cpu_s_per_gb"] for way in ("chain", "fan-out"))
+    assert result["pipeline"]["cpu_s_per_gb"] > 0 and result["chain_of_pipeline"] > 0
+    first, *others = result["counts"]
     assert first["chained"] and all(node["passed_on"] for node in others)
 
 
 @pytest.mark.soak
-def test_reuploads(tmp_path: Path) -> None:
-    (line,) = run("bench/reuploads.py", "--mb", "8", "--rounds", "1", "--dir", str(tmp_path))
+def test_deduplication(tmp_path: Path) -> None:
+    (line,) = run("deduplication", "--mb", "8", "--rounds", "1", "--dir", str(tmp_path))
     written = {row["kind"]: row["written_mb"] for row in json.loads(line)["rows"]}
     assert written["new"] > 23 and written["same"] < 4
 
 
 def test_index_memory() -> None:
-    rows = json.loads(run("bench/index_memory.py", "--chunks", "1000000")[0])
+    rows = json.loads(run("index-memory", "--chunks", "1000000")[0])
     assert [row["way"] for row in rows] == ["load", "add"] and all(row["chunks"] == 1_000_000 for row in rows)
-    assert all(0 < row["bytes_a_chunk"] <= 64 for row in rows), "what a node's index may take"
+    assert all(0 < row["bytes_a_chunk"] <= 64 for row in rows), "the memory bound of the chunk index"
 
 
 @pytest.mark.soak
 def test_memory(tmp_path: Path) -> None:
-    (line,) = run("bench/memory.py", "--files", "2", "--mib", "8", "--dir", str(tmp_path))
+    (line,) = run("memory", "--files", "2", "--mib", "8", "--dir", str(tmp_path))
     rows = json.loads(line)["rows"]
     assert [row["way"] for row in rows] == ["put", "get"]
     assert all(row["node_mib"] > 10 and row["worker_mib"] > 10 for row in rows)
 
 
 def test_scrub(tmp_path: Path) -> None:
-    (line,) = run("-m", "bench.scrub", "--mib", "8", "--dir", str(tmp_path))
+    (line,) = run("scrub", "--mib", "8", "--dir", str(tmp_path))
     assert all(row["gb_per_s"] > 0 and row["cpu_s_per_gb"] > 0 for row in json.loads(line)["rows"])
 
 
-def test_space(tmp_path: Path) -> None:
-    (line,) = run("-m", "bench.space", "--mib", "64", "--dir", str(tmp_path))
+def test_reclaim(tmp_path: Path) -> None:
+    (line,) = run("reclaim", "--mib", "64", "--dir", str(tmp_path))
     assert all(row["ratio"] <= 1.25 for row in json.loads(line)["rows"])
 
 
 @pytest.mark.soak
-def test_imports() -> None:
-    (line,) = run("-m", "bench.imports", "--users", "2", "--rounds", "1", "--nodes", "1")
+def test_user_import() -> None:
+    (line,) = run("user-import", "--users", "2", "--rounds", "1", "--nodes", "1")
     assert [row["kind"] for row in json.loads(line)["rows"]] == ["passwd", "sftpgo", "csv"]
 
 
 def test_sweep() -> None:
-    (line,) = run("-m", "bench.sweep", "--chunks", "10000")
-    told = json.loads(line)
-    assert told["mark_s"] > 0 < told["look_s"] and told["found"] > 0.5
+    (line,) = run("sweep", "--chunks", "10000")
+    result = json.loads(line)
+    assert result["mark_s"] > 0 < result["look_s"] and result["found"] > 0.5
 
 
 @pytest.mark.soak
-def test_peers(tmp_path: Path) -> None:
-    (line,) = run("-m", "bench.peers", "--only", "sshd: large", "sshd: ls", "first", "floor", "--rounds", "1",
+def test_compare(tmp_path: Path) -> None:
+    (line,) = run("compare", "--only", "sshd: large", "sshd: ls", "first", "floor", "--rounds", "1",
                   "--scale", "0.02", "--dir", str(tmp_path))
     rows = json.loads(line)["rows"]
     assert len(rows) == 5 and all(row["ours"]["per_s"] > 0 < row["theirs"]["per_s"] for row in rows)
@@ -175,6 +200,6 @@ def test_peers(tmp_path: Path) -> None:
 
 @pytest.mark.soak
 def test_bandwidth(tmp_path: Path) -> None:
-    (line,) = run("-m", "bench.bandwidth", "--seconds", "1", "--rate", "500000", "--only", "group steady download",
+    (line,) = run("bandwidth", "--seconds", "1", "--rate", "500000", "--only", "group steady download",
                   "--dir", str(tmp_path))
     assert [row["limit"] for row in json.loads(line)["rows"]] == ["group"]

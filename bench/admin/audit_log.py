@@ -1,9 +1,10 @@
-"""What a long audit log costs: state, snapshot, queries and proofs, packed and not. One line of JSON for each.
+"""Measures the state size, snapshot time, query times and proof time of a long audit log.
 
-One process, no network. Records are written by the real AuditWriter without the commands that would cause them, and
-packed by the real `draft` and AuditPack into a real chunk store; reads come from the page cache. The log is measured
-unpacked on its way, so that no record is made twice. Sessions of 1000 users each put two files of new names and
-digests, and get one.
+The benchmark runs in one process, without a network. It writes records with the real AuditWriter, without the commands
+that would cause them, and packs them into a real chunk store. Reads are served from the page cache. Each simulated
+session belongs to one of 1,000 users, uploads two new files and downloads one.
+
+It prints two lines of JSON: one for the log before any record is packed, and one for the full, packed log.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ USERS, FOLDERS, SESSIONS_AT_ONCE, ROUNDS, ENOUGH_MS = 1000, 100, 100, 5, 500
 
 
 class Log:
-    """A state and its packs."""
+    """A replicated state with an audit log, and the chunk store that contains its packs."""
 
     def __init__(self, folder: str, store: SegmentStore) -> None:
         self.folder, self.store, self.world = folder, store, World(f"{folder}/state.db")
@@ -119,22 +120,20 @@ def usual_ms(work: Callable[[], object]) -> float:
     return round(median(times), 1)
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--records", type=int, default=10_000_000)
-    parser.add_argument("--unpacked", type=int, default=1_000_000)
-    parser.add_argument("--keep", type=int, default=int(OPTIONS[KEEP_RECORDS_KEY].default))
-    parser.add_argument("--verify", action="store_true", help="also time the check of the whole chain")
-    parser.add_argument("--dir")
-    args = parser.parse_args()
-    with tempfile.TemporaryDirectory(dir=args.dir) as folder:
+def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--records", type=int, default=10_000_000, help="records in the full log")
+    parser.add_argument("--unpacked", type=int, default=1_000_000, help="records in the unpacked log")
+    parser.add_argument("--keep", type=int, default=int(OPTIONS[KEEP_RECORDS_KEY].default),
+                        help="value of audit.keep_records")
+    parser.add_argument("--verify", action="store_true", help="also time the verification of the whole hash chain")
+    parser.add_argument("--dir", help="directory for the data, on a real disk (default: the temporary directory)")
+
+
+def run(options: argparse.Namespace) -> None:
+    with tempfile.TemporaryDirectory(dir=options.dir) as folder:
         os.mkdir(f"{folder}/chunks")
         with closing(SegmentStore(f"{folder}/chunks")) as store:
             log = Log(folder, store)
-            for records, keep in (args.unpacked, 0), (args.records, args.keep):
+            for records, keep in (options.unpacked, 0), (options.records, options.keep):
                 log.grow(records, keep)
-                print(json.dumps(log.measure(args.verify)), flush=True)
-
-
-if __name__ == "__main__":
-    main()
+                print(json.dumps(log.measure(options.verify)), flush=True)

@@ -1,6 +1,7 @@
-"""What do OpenSSH's sshd with its defaults and raftmft offer, allow and bear? Both are asked, nothing is looked up.
+"""Compares the algorithms, permitted requests and login limits of raftmft with those of a default OpenSSH sshd.
 
-Prints a table; `--quick` leaves out what takes minutes: how long a client may take to log in, and keepalive.
+The benchmark starts both servers on loopback, connects to each as a client, and prints what it observed as a Markdown
+table. It takes about two minutes.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ import asyncssh
 from asyncssh.constants import MSG_REQUEST_SUCCESS
 from asyncssh.packet import String, UInt32
 
-from bench.transfer import Sshd
+from bench.common.servers import Sshd
 from tests.e2e.harness import Cluster
 from tests.e2e.test_login_timing import Guesser
 from tests.sftp.test_advisories import offer
@@ -32,14 +33,14 @@ Row = tuple[str, str]
 
 
 class Server(NamedTuple):
-    """Where to ask, as whom, with which key."""
+    """The port of a server, and the user and key to log in with."""
 
     port: int
     user: str
     key: str
 
     async def connect(self, **options: Any) -> Any:
-        """A client's connection."""
+        """Opens a client connection."""
         return await asyncssh.connect("127.0.0.1", self.port, known_hosts=None, config=None, agent_path=None, **{
             "username": self.user, "client_keys": [self.key], **options})
 
@@ -49,7 +50,7 @@ def text(names: list[bytes]) -> str:
 
 
 async def algorithms(server: Server) -> list[Row]:
-    """What is offered."""
+    """Returns the algorithms that the server offers."""
     kex, host_keys, ciphers, _, macs, _, compression, _ = await asyncio.to_thread(offer, server.port)
     connection = await server.connect()
     signatures = sorted(connection._server_sig_algs)
@@ -62,7 +63,7 @@ async def algorithms(server: Server) -> list[Row]:
 
 
 async def what_is_refused(server: Server) -> list[Row]:
-    """Everything but files."""
+    """Returns which requests other than file transfer the server allows."""
     rows = []
     connection = await server.connect()
     loop = asyncio.get_running_loop()
@@ -91,7 +92,7 @@ async def what_is_refused(server: Server) -> list[Row]:
 
 
 async def tries(server: Server) -> list[Row]:
-    """How many wrong passwords one connection may try."""
+    """Returns how many wrong passwords one connection may try."""
     made: list[Guesser] = []
 
     def make() -> Guesser:
@@ -106,7 +107,7 @@ async def tries(server: Server) -> list[Row]:
 
 
 async def siege(server: Server) -> list[Row]:
-    """Honest logins while others hold as many connections as they get, and never log in."""
+    """Returns how many valid logins succeed while another client keeps many unauthenticated connections open."""
     held = []
     for _ in range(HALF_OPEN):
         try:
@@ -126,12 +127,12 @@ async def siege(server: Server) -> list[Row]:
     for connection in held:
         connection.close()
     longest = f", the slowest in {max(took):.1f} s" if took else ""
-    return [(f"logins while {HALF_OPEN} connections of one stranger are half open",
+    return [(f"logins while {HALF_OPEN} connections of one client are unauthenticated",
              f"{len(took)} of {HONEST}{longest}")]
 
 
 async def patience(server: Server) -> list[Row]:
-    """How long a client may take to log in, and whether a silent session is asked if it lives."""
+    """Returns the login timeout, and when the server sends a keepalive to an idle session."""
     asked = asyncio.get_running_loop().create_future()
     connection = await server.connect()
     answer = connection._process_keepalive_at_openssh_dot_com_global_request
@@ -153,11 +154,11 @@ async def patience(server: Server) -> list[Row]:
     await asyncio.wait([asked], timeout=max(0.0, begun + 35 - time.monotonic()))
     keepalive = f"after {asked.result():.0f} s" if asked.done() else "never"
     connection.close()
-    return [("time to log in", limit), ("a silent session is asked whether it lives", keepalive)]
+    return [("login timeout", limit), ("keepalive to an idle session", keepalive)]
 
 
 async def ask(server: Server, quick: bool) -> list[Row]:
-    """All rows of one server."""
+    """Returns all rows for one server."""
     rows = []
     for question in (algorithms, what_is_refused, tries, *([] if quick else [patience]), siege):
         rows += await question(server)
@@ -165,15 +166,15 @@ async def ask(server: Server, quick: bool) -> list[Row]:
 
 
 async def both(servers: list[Server], quick: bool) -> list[list[Row]]:
-    """Of both at once: most of it is waiting."""
+    """Checks the servers concurrently, because most of the time is spent waiting."""
     return await asyncio.gather(*(ask(server, quick) for server in servers))
 
 
-def main() -> None:
-    """Starts both, asks them, prints the table."""
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--quick", action="store_true")
-    quick = parser.parse_args().quick
+def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--quick", action="store_true", help="skip the login timeout and keepalive, which take minutes")
+
+
+def run(options: argparse.Namespace) -> None:
     with tempfile.TemporaryDirectory(prefix="raftmft-hardening-") as name:
         folder = Path(name)
         cluster, sshd = Cluster(folder / "c", 1), None
@@ -183,7 +184,7 @@ def main() -> None:
             port = int(cluster.node("n1")["sftp"].rsplit(":", 1)[1])
             servers = [Server(sshd.port, getpass.getuser(), str(folder / "sshd" / "user")),
                        Server(port, "demo", cluster.about["users"][0]["key"])]
-            theirs, ours = asyncio.run(both(servers, quick))
+            theirs, ours = asyncio.run(both(servers, options.quick))
         finally:
             cluster.stop()
             if sshd is not None:
@@ -192,7 +193,3 @@ def main() -> None:
     print("| check | OpenSSH's sshd with its defaults | raftmft |\n|---|---|---|")
     for (what, their), (_, our) in zip(theirs, ours, strict=True):
         print(f"| {what} | {their} | {our} |")
-
-
-if __name__ == "__main__":
-    main()

@@ -1,10 +1,8 @@
-"""How quick are the control panel and /metrics when there is much, and what does an open panel cost a node?
+"""Measures the response times of the control panel and /metrics with a large state, and the CPU cost of an open panel.
 
-    python -m bench.panel [--dir DISK] [--scale 1] [--rounds 5]
-
-One real node, whose state is given a million files, 10,000 users, 10,000 sessions and ten million audit records while
-it is stopped: no client stands behind the sessions, and the added records are not chained. A page's time runs from the
-address to its first rows, in Chromium with an empty cache.
+While a single node is stopped, the benchmark writes a million files, 10,000 users, 10,000 sessions and ten million
+audit records into its state. The sessions have no clients, and the added records are not hash-chained. A page's time
+runs from navigation until its first rows appear, in Chromium with an empty cache.
 """
 
 from __future__ import annotations
@@ -23,7 +21,7 @@ from statistics import median
 
 from playwright.sync_api import Browser
 
-from bench import snapshots
+from bench.raft import snapshots
 from raftmft.bench.cpu import cpu_s
 from tests.e2e.harness import Cluster, wait_for
 from tests.panel.people import Person, chromium
@@ -34,7 +32,7 @@ NUMBERS = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE 
 
 
 def fill(state: Path, files: int) -> tuple[int, int]:
-    """As snapshots.fill, with the rest in proportion."""
+    """Calls `snapshots.fill`, then adds users, sessions and audit records in proportion to the files."""
     index, placement = snapshots.fill(state, files)
     given = {"index": index, "users": files // 100, "records": 9 * files}
     with closing(sqlite3.connect(state)) as db, db:
@@ -51,14 +49,14 @@ def fill(state: Path, files: int) -> tuple[int, int]:
 
 
 def took_ms(work: Callable[[], object]) -> float:
-    """By the wall clock."""
+    """Returns the wall-clock time of the work."""
     began = time.perf_counter()
     work()
     return 1e3 * (time.perf_counter() - began)
 
 
 def page_ms(browser: Browser, person: Person, place: str, wanted: str = ".table td") -> float:
-    """By the page's own clock."""
+    """Returns the time until the element `wanted` appears, measured by the page's own clock."""
     with browser.new_context() as context:
         person.sit_down(page := context.new_page())
         page.goto(f"{person.cluster.node('n1')['admin']}/#/{place}", wait_until="commit")
@@ -68,7 +66,7 @@ def page_ms(browser: Browser, person: Person, place: str, wanted: str = ".table 
 
 
 def figures(cluster: Cluster, browser: Browser, rounds: int, span_s: float) -> Iterator[tuple[str, float]]:
-    """Medians."""
+    """Yields the name and median of each measurement."""
     def percent(address: str) -> float:
         page.goto(address)
         time.sleep(span_s / 10)
@@ -89,13 +87,14 @@ def figures(cluster: Cluster, browser: Browser, rounds: int, span_s: float) -> I
     yield "% of a core with an open one", median(opened)
 
 
-def main() -> None:
-    """A table on standard error, JSON on standard output."""
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--dir", type=Path, help="a disk with 6 GB free")
-    parser.add_argument("--scale", type=float, default=1.0)
-    parser.add_argument("--rounds", type=int, default=5)
-    options, rows = parser.parse_args(), {}
+def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--dir", type=Path, help="directory for the data, on a disk with 6 GB free")
+    parser.add_argument("--scale", type=float, default=1.0, help="multiplier for the size of the state")
+    parser.add_argument("--rounds", type=int, default=5, help="number of rounds")
+
+
+def run(options: argparse.Namespace) -> None:
+    rows = {}
     with tempfile.TemporaryDirectory(dir=options.dir) as folder:
         snapshots.make(Path(folder), int(1e6 * options.scale), 1, fill)
         cluster = Cluster(Path(folder, "c"), 1)
@@ -107,7 +106,3 @@ def main() -> None:
         finally:
             cluster.stop()
     print(json.dumps(rows))
-
-
-if __name__ == "__main__":
-    main()

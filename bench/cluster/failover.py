@@ -1,10 +1,11 @@
-"""How long can nobody write when the leader is killed?
+"""Measures how long writes pause when the leader is killed.
 
-A real three-node `raftmft dev` at its defaults. On each of the two other nodes lives an SFTP session (asyncssh's
-client) that makes one directory after another. The leader is ended by SIGKILL; the pause is the longest time between
-two directories that were acknowledged in one session, from the last one before the kill on: detection, election, the
-retries of the write that was under way, and its reply. Then the dead node is started again and the next round begins
-when it serves and holds all that it should.
+The benchmark starts a three-node cluster with default settings. An SFTP session on each follower creates directories in
+a loop, and the leader is killed with SIGKILL. The pause is the longest gap between two acknowledged writes of one
+session. It includes failure detection, the election, and the retry of the write that was in progress. The killed node
+is then restarted, and the next round begins when it is ready.
+
+The exit code is 1 if any pause exceeds 3 seconds.
 """
 
 from __future__ import annotations
@@ -22,7 +23,6 @@ from typing import Any
 
 import asyncssh
 
-sys.path.insert(0, str(Path(__file__).parent.parent))
 from tests.e2e.harness import Cluster
 
 MAX_TRIES = 6
@@ -32,7 +32,7 @@ WATCH_S = 20.0
 
 
 class Writer:
-    """One session on `member`, and when its writes were acknowledged."""
+    """One session on `member`, with the times at which its writes were acknowledged."""
 
     def __init__(self, member: str, connection: asyncssh.SSHClientConnection, sftp: asyncssh.SFTPClient) -> None:
         self.member, self.connection, self._sftp = member, connection, sftp
@@ -40,7 +40,7 @@ class Writer:
         self.failures: list[str] = []
 
     async def run(self, prefix: str) -> None:
-        """Until cancelled. A write that is refused is not repeated: the next one is made."""
+        """Creates directories until cancelled. A refused write is recorded and not retried."""
         number = 0
         while True:
             number += 1
@@ -54,13 +54,13 @@ class Writer:
                 self.times.append(time.monotonic())
 
     def pause_s(self, killed: float) -> float | None:
-        """The longest gap that ended after the kill; None while no write succeeded since."""
+        """Returns the longest gap that ended after the kill, or None if no write has succeeded since."""
         pairs = zip(self.times, self.times[1:], strict=False)
         return max((b - a for a, b in pairs if b > killed), default=None)
 
 
 async def connect(cluster: Cluster, through: str) -> asyncssh.SSHClientConnection:
-    """A connection through that node."""
+    """Opens a connection through the given node."""
     host, port = cluster.node(through)["sftp"].rsplit(":", 1)
     user = cluster.about["users"][0]
     return await asyncssh.connect(
@@ -75,7 +75,7 @@ async def connect(cluster: Cluster, through: str) -> asyncssh.SSHClientConnectio
 
 
 async def writers_beside(cluster: Cluster, leader: str) -> list[Writer]:
-    """One on each node but the leader. Routing decides where a session lives, so that several are opened."""
+    """Returns a writer on each follower. Routing decides which node serves a session, so several are opened."""
     wanted = [name for name in cluster.names if name != leader]
     found: dict[str, Writer] = {}
     connections: list[asyncssh.SSHClientConnection] = []
@@ -95,12 +95,12 @@ async def writers_beside(cluster: Cluster, leader: str) -> list[Writer]:
         if connection not in taken:
             connection.close()
     if not found:
-        raise SystemExit(f"no session came to live on {wanted} in {MAX_TRIES} tries")
+        raise SystemExit(f"no session was routed to {wanted} in {MAX_TRIES} tries")
     return list(found.values())
 
 
 async def one_round(cluster: Cluster, number: int) -> dict[str, Any]:
-    """Kills the leader once and says how long each session's writes paused."""
+    """Kills the leader once and returns how long each session's writes paused."""
     leader = await asyncio.to_thread(cluster.leader)
     writers = await writers_beside(cluster, leader)
     tasks = [asyncio.create_task(writer.run(f"r{number}-{writer.member}")) for writer in writers]
@@ -126,7 +126,7 @@ async def one_round(cluster: Cluster, number: int) -> dict[str, Any]:
 
 
 async def ready_again(cluster: Cluster, name: str) -> None:
-    """The node serves and holds all that it should. A busy machine gets more time than the command's 60 s."""
+    """Waits until the node is ready. The wait is repeated, because a busy machine may need more than 60 s."""
     for _ in range(READY_TRIES):
         done = await asyncio.to_thread(
             cluster.run, "status", "--wait", "ready", "--timeout", "60", node=name, check=False
@@ -137,7 +137,7 @@ async def ready_again(cluster: Cluster, name: str) -> None:
 
 
 async def until(condition: Any, tasks: list[asyncio.Task[None]]) -> None:
-    """Waits for the condition, for WATCH_S at most, while the writers live."""
+    """Waits up to WATCH_S for the condition, and raises the error of any writer that fails meanwhile."""
     deadline = time.monotonic() + WATCH_S
     while not condition():
         for task in tasks:
@@ -148,12 +148,13 @@ async def until(condition: Any, tasks: list[asyncio.Task[None]]) -> None:
         await asyncio.sleep(0.01)
 
 
-def main() -> None:
-    """Prints a table on standard error, JSON on standard output. Exit code 1 if a pause was over 3 s."""
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--kills", type=int, default=20)
-    parser.add_argument("--dir", default=None, help="where the nodes keep their files (a real disk)")
-    options = parser.parse_args()
+def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--kills", type=int, default=20, help="how often the leader is killed")
+    parser.add_argument("--dir", default=None,
+                        help="directory for the data, on a real disk (default: the temporary directory)")
+
+
+def run(options: argparse.Namespace) -> None:
     folder = Path(tempfile.mkdtemp(prefix="raftmft-failover-", dir=options.dir))
     cluster = Cluster(folder / "dev")
     rounds: list[dict[str, Any]] = []
@@ -175,7 +176,3 @@ def main() -> None:
     print(json.dumps({**result, "rounds": rounds}))
     if result["max_s"] > 3:
         raise SystemExit(1)
-
-
-if __name__ == "__main__":
-    main()

@@ -1,7 +1,7 @@
-"""Gossip in virtual time: how soon all know of a death, whether anybody is wrongly held for dead, and what it costs.
+"""Simulates gossip in virtual time to measure failure detection time, false positives and network traffic.
 
-The members are coordination/swim.py, ticked as nodes tick it, each with a load that changes all the time. Datagrams
-take 1 to 20 ms, and the given share is lost. The links that real nodes fall back on are left out.
+The members run coordination/swim.py at the tick rate of real nodes, and each reports a load that changes constantly.
+Datagrams take 1 to 20 ms, and a given fraction is lost. The peer links that real nodes fall back on are not simulated.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ LOAD = Load(70, 40 << 20, 0.3, 1 << 40, "active", 10**7, 0, "0.1.0", True, disk_
 LOAD_EVERY_S, SETTLE_S, GIVE_UP_S = 0.25, 10.0, 30.0
 WEIGHED_EVERY = 97
 AROUND_BYTES = 28 + BOOT_SIZE + 2 * TOKEN_SIZE
-"""IP and UDP, and what members that know each other add."""
+"""The size of the IP and UDP headers, plus the boot id and tokens that members add to each datagram."""
 
 
 class Network:
-    """`sessions` is what each member reports from now on."""
+    """A simulated network of members. `sessions` contains the session count that each member reports."""
 
     def __init__(self, count: int, loss: float, seed: int) -> None:
         self.chance, self._loss, self.now = random.Random(seed), loss, 0.0
@@ -71,7 +71,7 @@ class Network:
                 heapq.heappush(self._due, (arrival, next(self._order), to, sender, message))
 
     def death(self) -> float:
-        """Kills one; the seconds until the last of the others holds it for dead. It comes back afterwards."""
+        """Kills a member and returns the seconds until all others have declared it dead. Restarts it afterwards."""
         self.run(self.chance.uniform(3, 4))
         name, began = self.chance.choice(self.names), self.now
         del self.members[name]
@@ -82,7 +82,7 @@ class Network:
 
 
 def measure(count: int, minutes: float, deaths: int, loss: float = 0.1, seed: int = 1) -> dict[str, Any]:
-    """One row."""
+    """Returns the figures for a cluster of `count` members."""
     network = Network(count, loss, seed)
     network.run(60 * minutes)
     bytes_per_s = round(network.bytes / count / (60 * minutes))

@@ -1,11 +1,14 @@
-"""How fast is a peer link, and at what cost, beside plain TCP with two passes of AES-GCM and beside trio.SSLStream?
+"""Measures the throughput and CPU time of a link between members, compared with plain TCP and trio.SSLStream.
 
-Two processes on 127.0.0.1, chunks of 1 MiB, each answered by a few bytes, WINDOW unanswered at most; nothing is hashed
-or stored. Subjects: *plain* (TCP by trio), *floor* (the same, and one AES-256-GCM pass over each chunk on each side, in
-records of 16 KiB by the OpenSSL that `ssl` uses: what no TLS can do without), *newer* (the same by the OpenSSL within
-`cryptography`, which may be a newer one), *sslstream* (trio.SSLStream over the same TCP), *tlsstream* (cluster/tls.py
-alone), *link* (BulkPool and BulkServer: what members use). Rounds are interleaved, medians given; CPU is that of both
-processes.
+One process sends chunks of 1 MiB to another on loopback, with up to eight unacknowledged. Nothing is hashed or stored.
+Rounds are interleaved, and the figures are medians. CPU time is the sum of both processes. The subjects are:
+
+  plain      TCP with trio
+  floor      TCP plus AES-256-GCM on each side, in 16 KiB records, with the OpenSSL of `ssl`: the minimum for TLS
+  newer      TCP plus AES-256-GCM with the OpenSSL bundled with `cryptography`, which may be newer
+  sslstream  trio.SSLStream
+  tlsstream  cluster/tls.py alone
+  link       BulkPool and BulkServer, which members use
 """
 
 from __future__ import annotations
@@ -29,8 +32,7 @@ from typing import Any
 import trio
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-sys.path.insert(0, str(Path(__file__).parent.parent))
-from bench.realnode import prefer
+from bench.common.priority import set_nice
 from raftmft.cluster import certificates
 from raftmft.cluster.bulk import BulkPool
 from raftmft.cluster.bulk_server import BulkServer
@@ -45,28 +47,28 @@ ANSWER = b"answered"
 SUBJECTS = ("plain", "floor", "newer", "sslstream", "tlsstream", "link")
 RECORD = 16 << 10
 RECEIVE_BYTES = 256 << 10
-"""What one receive_some of plain TCP and of SSLStream takes at most: 64 KiB to 1 MiB make little difference."""
+"""The largest read from SSLStream. Values from 64 KiB to 1 MiB make little difference."""
 
 SendAll = Callable[[bytes], Awaitable[None]]
 FillExactly = Callable[[memoryview], Awaitable[None]]
 
 
 class NoStore:
-    """Holdings that keep nothing and say so at once."""
+    """A chunk store that discards everything."""
 
     async def add(self, chunk_id: bytes, data: memoryview, *, again: bool) -> None:
-        """Nothing."""
+        """Discards the chunk."""
 
     def when_durable(self, place: None, callback: Callable[[str], None]) -> None:
-        """At once."""
+        """Reports success immediately."""
         callback("")
 
 
 class SslsCipher:
-    """AES-256-GCM by the libcrypto that Python's own `ssl` is linked with, without a copy more than TLS must make."""
+    """AES-256-GCM with the libcrypto that Python's `ssl` is linked with, making no more copies than TLS must."""
 
     def __init__(self) -> None:
-        self._lib = ctypes.CDLL(_ssl.__file__)  # its symbols include those of what it is linked with
+        self._lib = ctypes.CDLL(_ssl.__file__)  # its symbols include those of libcrypto
         for name in ("EVP_CIPHER_CTX_new", "EVP_aes_256_gcm"):
             getattr(self._lib, name).restype = ctypes.c_void_p
         self._context = ctypes.c_void_p(self._lib.EVP_CIPHER_CTX_new())
@@ -77,7 +79,7 @@ class SslsCipher:
                                             bytes(12)) == 1
 
     def passes(self, data: bytes | bytearray) -> None:
-        """One pass over `data`, record by record."""
+        """Encrypts `data` once, record by record."""
         start = ctypes.addressof((ctypes.c_char * len(data)).from_buffer(data)) if isinstance(
             data, bytearray) else ctypes.cast(data, ctypes.c_void_p).value
         assert start is not None
@@ -89,13 +91,13 @@ class SslsCipher:
 
 
 class NewerCipher:
-    """AES-256-GCM by what `cryptography` brings."""
+    """AES-256-GCM with the OpenSSL that is bundled with `cryptography`."""
 
     def __init__(self) -> None:
         self._cipher = AESGCM(os.urandom(32))
 
     def passes(self, data: bytes | bytearray) -> None:
-        """One pass over `data`."""
+        """Encrypts `data` once."""
         self._cipher.encrypt(bytes(12), data, None)
 
 
@@ -113,14 +115,14 @@ async def exactly(receive_into: Callable[[memoryview], Awaitable[int]], view: me
 
 async def opened(subject: str, sock: socket.socket, files: CertificateFiles, *, is_server: bool) -> tuple[
         SendAll, FillExactly]:
-    """How a subject sends and receives on a connection."""
+    """Returns the functions with which a subject sends and receives on a connection."""
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     if subject == "tlsstream":
         stream = await secured(sock, files, is_server=is_server)
         return stream.send_all, lambda view: exactly(stream.receive_into, view)
     plain = trio.SocketStream(trio.socket.from_stdlib_socket(sock))
     if subject != "sslstream":
-        # receive_into, as an honest plain reader would: no copy more than needed.
+        # recv_into avoids an extra copy, which would be unfair to plain TCP.
         return plain.send_all, lambda view: exactly(plain.socket.recv_into, view)
     context = (certificates.server_context if is_server else certificates.client_context)(files)
     tls: trio.SSLStream[trio.SocketStream] = trio.SSLStream(
@@ -136,7 +138,7 @@ async def opened(subject: str, sock: socket.socket, files: CertificateFiles, *, 
 
 
 async def send(subject: str, address: tuple[str, int], files: CertificateFiles, chunks: int) -> tuple[float, float]:
-    """(seconds, CPU seconds) until all chunks were answered."""
+    """Sends the chunks and returns (seconds, CPU seconds) until all were acknowledged."""
     if subject == "link":
         return await send_by_pool(address, files, chunks)
     data, chunk_id = os.urandom(CHUNK), os.urandom(32)
@@ -158,7 +160,7 @@ async def send(subject: str, address: tuple[str, int], files: CertificateFiles, 
 
 
 async def secured(sock: socket.socket, files: CertificateFiles, *, is_server: bool) -> TlsStream:
-    """A bulk connection as members have them, without the greetings."""
+    """Returns a bulk connection like those between members, without the hello exchange."""
     context = (certificates.server_context if is_server else certificates.client_context)(files)
     stream = TlsStream(sock, context, server_side=is_server)
     await stream.handshake(10)
@@ -167,7 +169,7 @@ async def secured(sock: socket.socket, files: CertificateFiles, *, is_server: bo
 
 
 async def send_by_pool(address: tuple[str, int], files: CertificateFiles, chunks: int) -> tuple[float, float]:
-    """The same through BulkPool, which dials as many connections as it wants."""
+    """Like `send`, but through BulkPool, which opens as many connections as it needs."""
     data, chunk_id, left = os.urandom(CHUNK), os.urandom(32), chunks
     pool = BulkPool(lambda member: secured(socket.create_connection(address), files, is_server=False))
 
@@ -189,7 +191,7 @@ async def send_by_pool(address: tuple[str, int], files: CertificateFiles, chunks
 
 
 async def receive_by_server(listening: socket.socket, files: CertificateFiles) -> float:
-    """The same by BulkServer, until the first connection ends."""
+    """Like `receive`, but through BulkServer. Returns when the first connection ends."""
     accepting, server = trio.socket.from_stdlib_socket(listening), BulkServer(NoStore())  # type: ignore[arg-type]
 
     async def serve() -> None:
@@ -205,7 +207,7 @@ async def receive_by_server(listening: socket.socket, files: CertificateFiles) -
 
 
 async def receive(subject: str, listening: socket.socket, files: CertificateFiles, chunks: int) -> float:
-    """CPU seconds of the receiving side."""
+    """Receives the chunks and returns the CPU seconds used."""
     if subject == "link":
         return await receive_by_server(listening, files)
     sock = (await trio.socket.from_stdlib_socket(listening).accept())[0]
@@ -224,7 +226,7 @@ async def receive(subject: str, listening: socket.socket, files: CertificateFile
 
 
 def forked(work: Callable[[], Any]) -> int:
-    """Runs it in a process of its own; a descriptor from which its result can be read."""
+    """Runs the work in a child process and returns a descriptor for `result_of`."""
     reading, writing = os.pipe()
     if not os.fork():
         status = 1
@@ -240,17 +242,17 @@ def forked(work: Callable[[], Any]) -> int:
 
 
 def result_of(descriptor: int) -> Any:
-    """What `forked` gave."""
+    """Waits for a process that `forked` started and returns its result."""
     with open(descriptor, "rb") as pipe:
         text = pipe.read()
     os.wait()
     if not text:
-        raise SystemExit("a side of the bench failed: see above")
+        raise SystemExit("a child process failed; its traceback is above")
     return json.loads(text)
 
 
 def measure(subject: str, files: CertificateFiles, chunks: int) -> tuple[float, float]:
-    """(GB/s, CPU seconds a GB of both sides)."""
+    """Returns (GB/s, CPU seconds per GB of both sides)."""
     with socket.create_server(("127.0.0.1", 0)) as listening:
         receiver = forked(lambda: trio.run(receive, subject, listening, files, chunks))
         address = listening.getsockname()
@@ -261,15 +263,16 @@ def measure(subject: str, files: CertificateFiles, chunks: int) -> tuple[float, 
     return gigabytes / took, (sent_cpu + received_cpu) / gigabytes
 
 
-def main() -> None:
-    """Prints a table on standard error, JSON on standard output."""
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--mib", type=int, default=1024, help="sent by each subject in each round")
-    parser.add_argument("--rounds", type=int, default=7)
-    parser.add_argument("--nice", type=int, default=0, help="go before others (negative: as root) or after them")
-    options = parser.parse_args()
+def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--mib", type=int, default=1024, help="MiB that each subject sends per round")
+    parser.add_argument("--rounds", type=int, default=7, help="number of rounds")
+    parser.add_argument("--nice", type=int, default=0,
+                        help="nice value of all processes; a negative value requires root")
+
+
+def run(options: argparse.Namespace) -> None:
     if options.nice:
-        prefer(options.nice)
+        set_nice(options.nice)
     folder = Path(tempfile.mkdtemp(prefix="raftmft-bench-"))
     try:
         authority = certificates.make_authority("bench")
@@ -282,17 +285,13 @@ def main() -> None:
                 rows[subject].append(measure(subject, files, options.mib * (1 << 20) // CHUNK))
     finally:
         shutil.rmtree(folder, ignore_errors=True)
-    told: dict[str, Any] = {
+    result: dict[str, Any] = {
         subject: {"gb_per_s": round(statistics.median(r[0] for r in done), 2),
                   "cpu_s_per_gb": round(statistics.median(r[1] for r in done), 3)} for subject, done in rows.items()}
-    told["link_cpu_of_floor"] = round(told["link"]["cpu_s_per_gb"] / told["floor"]["cpu_s_per_gb"], 2)
-    told["link_cpu_of_newer"] = round(told["link"]["cpu_s_per_gb"] / told["newer"]["cpu_s_per_gb"], 2)
-    told["link_speed_of_sslstream"] = round(told["link"]["gb_per_s"] / told["sslstream"]["gb_per_s"], 2)
+    result["link_cpu_of_floor"] = round(result["link"]["cpu_s_per_gb"] / result["floor"]["cpu_s_per_gb"], 2)
+    result["link_cpu_of_newer"] = round(result["link"]["cpu_s_per_gb"] / result["newer"]["cpu_s_per_gb"], 2)
+    result["link_speed_of_sslstream"] = round(result["link"]["gb_per_s"] / result["sslstream"]["gb_per_s"], 2)
     print(f"{'':12}{'GB/s':>8}{'CPU s/GB':>10}", file=sys.stderr)
     for subject in SUBJECTS:
-        print(f"{subject:12}{told[subject]['gb_per_s']:>8}{told[subject]['cpu_s_per_gb']:>10}", file=sys.stderr)
-    print(json.dumps(told))
-
-
-if __name__ == "__main__":
-    main()
+        print(f"{subject:12}{result[subject]['gb_per_s']:>8}{result[subject]['cpu_s_per_gb']:>10}", file=sys.stderr)
+    print(json.dumps(result))

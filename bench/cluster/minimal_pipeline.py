@@ -1,16 +1,14 @@
-"""The least that three copies can cost: three processes that hash, append, sync and pass chunks on, and nothing else.
+"""The baseline of the `replication` benchmark: three processes that only hash, append, sync and forward chunks.
 
-The first one makes chunks of 1 MiB, the second and the third receive them over mutual TLS (cluster/tls.py, one
-connection, WINDOW unanswered) and check their hashes; each appends to one file with an fdatasync every SYNC_EVERY
-chunks. No cluster, no index, no second connection, nothing that could fail over: bench/ingest.py puts its figures
-beside these, since a machine's own speed is in both.
+The first process generates chunks of 1 MiB. The second and third receive them over one mutual-TLS connection each and
+verify their hashes. Each process appends to one file and calls fdatasync every SYNC_EVERY chunks. There is no cluster,
+index or failover, so the result shows how fast the machine itself is.
 """
 
 from __future__ import annotations
 
 import os
 import socket
-import sys
 import time
 from collections.abc import Awaitable, Callable
 from pathlib import Path
@@ -18,8 +16,7 @@ from pathlib import Path
 import trio
 from blake3 import blake3
 
-sys.path.insert(0, str(Path(__file__).parent.parent))
-from bench.links import ANSWER, CHUNK, WINDOW, exactly, forked, result_of, secured
+from bench.cluster.links import ANSWER, CHUNK, WINDOW, exactly, forked, result_of, secured
 from raftmft.cluster import certificates
 from raftmft.cluster.certificates import CertificateFiles
 from raftmft.cluster.tls import TlsStream
@@ -31,7 +28,7 @@ Keep = Callable[[memoryview], Awaitable[None]]
 
 
 def appender(path: Path) -> Keep:
-    """Appends chunks to a new file, and syncs in a thread."""
+    """Returns a function that appends chunks to a new file and syncs it in a thread."""
     file, count = os.open(path, os.O_RDWR | os.O_CREAT | os.O_TRUNC, 0o600), 0
 
     async def keep(chunk: memoryview) -> None:
@@ -45,31 +42,31 @@ def appender(path: Path) -> Keep:
 
 
 class Next:
-    """Whoever a chunk is passed on to."""
+    """The connection to the next process in the pipeline."""
 
     def __init__(self, stream: TlsStream) -> None:
         self._stream, self._unanswered, self._answer = stream, 0, memoryview(bytearray(len(ANSWER)))
 
     async def send(self, chunk_id: bytes, chunk: memoryview) -> None:
-        """Sends it, and waits while too much is unanswered."""
+        """Sends a chunk, and waits while WINDOW chunks are unacknowledged."""
         await self._stream.send_all(chunk_id, chunk)
         self._unanswered += 1
         await self.answered(WINDOW - 1)
 
     async def answered(self, most: int) -> None:
-        """Returns when at most so many are unanswered."""
+        """Waits until at most `most` chunks are unacknowledged."""
         while self._unanswered > most:
             await exactly(self._stream.receive_into, self._answer)
             self._unanswered -= 1
 
 
 async def dialled(address: tuple[str, int], files: CertificateFiles) -> Next:
-    """The next one, on a fresh connection."""
+    """Connects to the next process."""
     return Next(await secured(socket.create_connection(address), files, is_server=False))
 
 
 async def make(path: Path, address: tuple[str, int], files: CertificateFiles, chunks: int) -> tuple[float, float]:
-    """(seconds until all was answered, CPU seconds) of the first one."""
+    """Runs the first process. Returns (seconds until all chunks were acknowledged, CPU seconds)."""
     keep, then = appender(path), await dialled(address, files)
     data = bytearray(os.urandom(CHUNK))
     begun, cpu = time.perf_counter(), time.process_time()
@@ -84,7 +81,7 @@ async def make(path: Path, address: tuple[str, int], files: CertificateFiles, ch
 
 async def take(path: Path, listening: socket.socket, address: tuple[str, int] | None, files: CertificateFiles,
                chunks: int) -> float:
-    """CPU seconds of one who receives, and passes on if there is an address."""
+    """Runs a receiving process, which forwards to `address` if there is one. Returns its CPU seconds."""
     sock = (await trio.socket.from_stdlib_socket(listening).accept())[0]
     stream = await secured(socket.socket(fileno=sock.detach()), files, is_server=True)
     keep, then = appender(path), None if address is None else await dialled(address, files)
@@ -104,15 +101,15 @@ async def take(path: Path, listening: socket.socket, address: tuple[str, int] | 
 
 
 def measure(folder: Path, mib: int) -> tuple[float, list[float]]:
-    """(MB/s, CPU s/GB of each of the three)."""
+    """Returns (MB/s, CPU seconds per GB of each process)."""
     authority = certificates.make_authority("bench")
     files = CertificateFiles(folder / "ca.pem", folder / "node.pem", folder / "node.key")
     certificates.write_member_files(files, authority.certificate, certificates.issue_member(authority, "bench"))
     with socket.create_server(("127.0.0.1", 0)) as second, socket.create_server(("127.0.0.1", 0)) as third:
-        told = [forked(lambda: trio.run(take, folder / "third", third, None, files, mib)),
-                forked(lambda: trio.run(take, folder / "second", second, third.getsockname(), files, mib)),
-                forked(lambda: trio.run(make, folder / "first", second.getsockname(), files, mib))]
-        (seconds, first), *rest = (result_of(descriptor) for descriptor in reversed(told))
+        pipes = [forked(lambda: trio.run(take, folder / "third", third, None, files, mib)),
+                 forked(lambda: trio.run(take, folder / "second", second, third.getsockname(), files, mib)),
+                 forked(lambda: trio.run(make, folder / "first", second.getsockname(), files, mib))]
+        (seconds, first), *rest = (result_of(descriptor) for descriptor in reversed(pipes))
     for name in ("first", "second", "third"):
         (folder / name).unlink()
     gigabytes = mib * CHUNK / 1e9

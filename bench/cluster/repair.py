@@ -1,11 +1,12 @@
-"""How fast is a lost member's content copied anew, and what do clients notice of it?
+"""Measures how fast a member that lost its disk gets its copies back, and how much that slows a client.
 
-    python -m bench.heal --dir DISK [--mib 1024] [--seconds 20]
+Three members store --mib of files. One of them loses its data directory and rejoins, first in an idle cluster and then
+while a client uploads and downloads continuously. The results are:
 
-Three members keep so many MiB of files. A client of `a` uploads and downloads on and on: `client_mb_s` is what it moves
-while nothing else happens. Then `c` loses its data directory and joins anew, twice: `copied_mb_s` is how fast its share
-comes while no client is there, and `copied_busy_mb_s` while the client goes on; `client_share` is what that one then
-still moves, of what it moved before. Prints JSON.
+  client_mb_s       the client's throughput without a repair
+  copied_mb_s       the repair rate without the client
+  copied_busy_mb_s  the repair rate with the client
+  client_share      the client's throughput during the repair, as a fraction of client_mb_s
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ FILE_MIB, CLIENT_MIB = 16, 16
 
 
 class Client:
-    """OpenSSH's client of one host, with a key of its own."""
+    """An OpenSSH client with its own key. Inside a `with` block, it uploads and downloads continuously."""
 
     def __init__(self, hosts: Hosts, host: Host, folder: Path) -> None:
         self.key, self.port, self.source, self.moved = folder / "key", sftp_port(host), folder / "source", 0
@@ -41,13 +42,13 @@ class Client:
         self._over = threading.Event()
 
     def run(self, batch: str) -> None:
-        """An sftp batch."""
+        """Runs an sftp batch."""
         subprocess.run(["sftp", "-q", "-b", "-", "-F", "/dev/null", "-P", str(self.port), "-i", str(self.key), "-o",
                         "StrictHostKeyChecking=no", "-o", "UserKnownHostsFile=/dev/null", "-o", "LogLevel=ERROR",
                         "ann@127.0.0.1"], input=batch.encode(), check=True, stdout=subprocess.DEVNULL)
 
     def put(self, name: str, mib: int) -> None:
-        """Uploads new bytes."""
+        """Uploads a file of random bytes."""
         self.source.write_bytes(os.urandom(mib * MIB))
         self.run(f"put {self.source} {name}\n")
 
@@ -69,12 +70,12 @@ class Client:
             self.moved += CLIENT_MIB
 
     def rate(self, begun: float, before: int) -> float:
-        """MB a second since then."""
+        """Returns the MB/s since the time `begun`, when `before` MiB had been transferred."""
         return (self.moved - before) * MIB / 1e6 / (time.monotonic() - begun)
 
 
 def lose_and_join(hosts: Hosts, a: Host, lost: Host) -> Host:
-    """The member's data directory is gone, and it joins anew."""
+    """Kills the member, deletes its data directory, and joins a replacement."""
     hosts.end(lost, signal.SIGKILL)
     shutil.rmtree(lost.data_dir)
     wait_for("its death to be noticed", lambda: any(
@@ -86,19 +87,21 @@ def lose_and_join(hosts: Hosts, a: Host, lost: Host) -> Host:
 
 
 def fetched(hosts: Hosts, host: Host, wanted: int) -> None:
-    """Until the host has so many bytes."""
+    """Waits until the host stores `wanted` bytes and lacks no chunk."""
     def has_all() -> bool:
         row = next(m for m in hosts.json(host, "status")["members"] if m["name"] == host.name)
         return (row["live_bytes"] or 0) >= wanted and not row["missing_chunks"]
     wait_for("all copies", has_all, 900)
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--dir", type=Path, help="where the members' data lie (default: the temporary folder)")
-    parser.add_argument("--mib", type=int, default=1024)
-    parser.add_argument("--seconds", type=float, default=20.0, help="how long the client is watched alone")
-    options = parser.parse_args()
+def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--dir", type=Path,
+                        help="directory for the data, on a real disk (default: the temporary directory)")
+    parser.add_argument("--mib", type=int, default=1024, help="total size of the files")
+    parser.add_argument("--seconds", type=float, default=20.0, help="how long the client is measured without a repair")
+
+
+def run(options: argparse.Namespace) -> None:
     with tempfile.TemporaryDirectory(dir=options.dir) as name:
         folder, hosts = Path(name), Hosts(Path(name))
         try:
@@ -134,7 +137,3 @@ def main() -> None:
     for key, value in found.items():
         print(key, round(value, 2), file=sys.stderr)
     print(json.dumps({key: round(value, 3) for key, value in found.items()}))
-
-
-if __name__ == "__main__":
-    main()

@@ -1,8 +1,8 @@
-"""How many uploads fail in a rolling upgrade from a released commit, and in rolling restarts after it.
+"""Counts failed uploads during a rolling upgrade from a released commit, and during rolling restarts afterwards.
 
-Three nodes are stopped by SIGTERM and started again, one after another, under the clients of raftmft drill, which never
-try twice. With --drain the upgrade is done as required for 0.1.0: a host is first taken from the clients'
-addresses, and drained.
+Three nodes are stopped with SIGTERM and restarted one after another. The clients are those of `raftmft drill`, which
+never retry. The benchmark prints one line of JSON for the upgrade, one for the restarts, and one with the number of
+stops.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ BETWEEN_S = 2.0
 
 
 def roll(cluster: Cluster, traffic: Traffic, drain: bool, due: Callable[[int], int] = lambda turn: 0) -> None:
-    """The member whose turn it is stops once `due(turn)` uploads are acknowledged."""
+    """Restarts the members in turn. Each is stopped when `due(turn)` uploads have been acknowledged."""
     everywhere = traffic.commands
     for turn, name in enumerate(cluster.names):
         time.sleep(BETWEEN_S)
@@ -57,12 +57,13 @@ async def measure(target: Target, what: str, act: Callable[[Traffic], None]) -> 
     print(json.dumps({"what": what, **found}), flush=True)
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--released", default=RELEASED, metavar="COMMIT")
-    parser.add_argument("--uploads", type=int, default=2000, help="at least, for each of the two")
-    parser.add_argument("--drain", action="store_true")
-    options = parser.parse_args()
+def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--released", default=RELEASED, metavar="COMMIT", help="the commit to upgrade from")
+    parser.add_argument("--uploads", type=int, default=2000, help="minimum number of uploads in each phase")
+    parser.add_argument("--drain", action="store_true", help="drain each member before upgrading it, as 0.1.0 requires")
+
+
+def run(options: argparse.Namespace) -> None:
 
     def upgrade(traffic: Traffic) -> None:
         assert cluster.status()["feature_level"] == 1 or options.released != RELEASED
@@ -84,7 +85,3 @@ def main() -> None:
             print(json.dumps({"stops": len(cluster.restarted)}))
         finally:
             cluster.stop()
-
-
-if __name__ == "__main__":
-    main()

@@ -1,9 +1,9 @@
-"""The choice of a member in virtual time, beside other ways to choose, on the same arrivals.
+"""Simulates session routing in virtual time, and compares it with other methods on the same arrivals.
 
-Each connection comes to a random member's door, which knows the others' loads by simulated gossip (gossip.py), so late.
-The figure is the busiest member's sessions for each unit of weight, averaged over time, as a multiple of what an
-omniscient chooser has: one that sees every member's sessions at once, though not the future. The rivals go by weights,
-too, and "power of two" has the door's view.
+Each connection arrives at a random member, which learns the others' loads with a delay, through simulated gossip. The
+result is the busiest member's sessions per unit of weight, averaged over time, as a multiple of the same figure for an
+omniscient router. That router sees every member's current sessions, but not the future. The other methods also respect
+weights, and "power of two" uses the same delayed loads as raftmft.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ import random
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
-from bench.gossip import LOAD, Network
+from bench.cluster.gossip_simulation import LOAD, Network
 from raftmft.coordination import routing
 
 STEP_S, WARM_S = 0.02, 90.0
@@ -31,7 +31,11 @@ class Member:
 
 @dataclass(frozen=True)
 class Case:
-    """`lives_s`: mean lengths of sessions, each as likely. `burst`: so many more for each member every 30 s, in 1 s."""
+    """A workload.
+
+    `lives_s` are mean session lengths, all equally likely. Every 30 s, `burst` extra sessions per member arrive within
+    one second.
+    """
 
     weights: tuple[int, ...]
     lives_s: tuple[float, ...] = (30,)
@@ -51,7 +55,7 @@ CASES = {
 
 
 def _arrivals(case: Case, seconds: float, seed: int) -> list[tuple[float, int, float]]:
-    """When, at which door, for how long; the last one first."""
+    """Returns (time, member that accepts it, duration) for each connection, latest first."""
     chance, units = random.Random(seed), sum(case.weights) // 100
     per_s = SESSIONS_EACH * units * len(case.lives_s) / sum(case.lives_s)
     times = [chance.uniform(0, seconds) for _ in range(round(per_s * seconds))]
@@ -102,6 +106,6 @@ def _busiest(case: Case, way: str, seconds: float, seed: int) -> float:
 
 
 def measure(case: Case, minutes: float, ways: tuple[str, ...] = WAYS, seed: int = 1) -> dict[str, float]:
-    """One row."""
+    """Returns the result of each routing method for one workload."""
     best = _busiest(case, "omniscient", 60 * minutes, seed)
     return {way: round(_busiest(case, way, 60 * minutes, seed) / best, 3) for way in ways}

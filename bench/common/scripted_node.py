@@ -1,7 +1,7 @@
-"""A real node process that also takes orders, several at once: one JSON line each on standard input, one line of answer
-on its output.
+"""A real node process that also executes requests from a benchmark, for measurements that need a complete node.
 
-For benches that ask what a whole node does, with its workers, repair and links; run as `realnode.py DATA_DIR`.
+Each request is one line of JSON on standard input, and each response one line on standard output. Requests run
+concurrently. `Handle` starts the process and sends the requests.
 """
 
 from __future__ import annotations
@@ -12,7 +12,6 @@ import subprocess
 import sys
 import time
 from collections import deque
-from contextlib import suppress
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -20,7 +19,6 @@ from typing import Any
 import trio
 from blake3 import blake3
 
-sys.path.insert(0, str(Path(__file__).parent.parent))
 from raftmft.core import commands as c
 from raftmft.core.manifest import CHUNK_SIZE, IDS_PER_INDEX, INLINE_IDS, Manifest
 from raftmft.node import process
@@ -33,14 +31,14 @@ from raftmft.store.writer import Location, SegmentWriter
 CHUNK = b"every file of the bench has this one chunk\n" * 95
 FEEL_EVERY_S = 0.002
 MAX_KEPT = 20_000
-"""Of what is measured: a long run must not take memory for it."""
+"""The maximum number of samples kept, so that a long run does not inflate the node's memory."""
 
 
-class OrderedNode(Node):
-    """A node whose `run` also serves orders."""
+class ScriptedNode(Node):
+    """A node that answers the request NAME with its method `do_NAME`."""
 
     async def run(self) -> None:
-        """As Node.run."""
+        """Runs the node and serves requests until the node stops."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._serve_orders)
             nursery.start_soon(self._feel)
@@ -60,7 +58,7 @@ class OrderedNode(Node):
                     nursery.start_soon(obey, json.loads(line))
 
     async def do_look(self) -> dict[str, Any]:
-        """Where Raft is, what the log and this process take, and whether clients are served."""
+        """Returns the Raft position, the sizes of the log and the process, and whether the node serves clients."""
         status = self.driver.status()
         memory = dict(line.split(":", 1) for line in Path("/proc/self/status").read_text().splitlines())
         return {"role": status.role, "term": status.term, "applied": status.applied_index,
@@ -72,7 +70,7 @@ class OrderedNode(Node):
                 "missing": self.repairer.missing}
 
     async def _feel(self) -> None:
-        """Keeps how late the loop comes to what is due, and how long the journal's syncs take."""
+        """Samples the event loop's lag and the duration of journal syncs."""
         self.late = deque[tuple[float, float]](maxlen=MAX_KEPT)
         self.syncs = deque[tuple[float, float]](maxlen=MAX_KEPT)
         persist = self.replica.persist
@@ -91,44 +89,44 @@ class OrderedNode(Node):
                 self.late.append((time.monotonic(), time.monotonic() - due))
 
     async def do_numb(self) -> dict[str, Any]:
-        """Feels nothing any more: that costs CPU."""
+        """Stops sampling the lag, which costs CPU time."""
         self.numb.cancel()
         return {}
 
     async def do_felt(self, begun: float, ended: float) -> dict[str, Any]:
-        """Of the span: how late the loop was, and how long syncs took."""
-        told = {}
+        """Returns the p99 and maximum of the loop's lag and of sync durations between the two times."""
+        result = {}
         for name, felt in (("late", self.late), ("sync", self.syncs)):
             ordered = sorted(span for at, span in felt if begun <= at <= ended) or [0.0]
-            told[f"{name}_p99_ms"] = round(1e3 * ordered[int(len(ordered) * 0.99)], 1)
-            told[f"{name}_max_ms"] = round(1e3 * ordered[-1], 1)
-        return told
+            result[f"{name}_p99_ms"] = round(1e3 * ordered[int(len(ordered) * 0.99)], 1)
+            result[f"{name}_max_ms"] = round(1e3 * ordered[-1], 1)
+        return result
 
     async def do_forget_peak(self) -> dict[str, Any]:
-        """Counts the peak of memory anew."""
+        """Resets the process's peak memory."""
         Path("/proc/self/clear_refs").write_text("5")
         return {}
 
     async def do_digest(self) -> str:
-        """The state's digest."""
+        """Returns the digest of the state."""
         return await trio.to_thread.run_sync(self.state.machine.digest)
 
     async def do_bound(self, keep_bytes: int, segment_bytes: int) -> dict[str, Any]:
-        """Has less log kept than by default, so that a follower needs a snapshot soon."""
+        """Reduces how much log is kept, so that a stopped follower soon needs a snapshot."""
         compaction.KEEP_BYTES, journal.SEGMENT_BYTES = keep_bytes, segment_bytes
         return {}
 
     async def do_snapshot(self) -> dict[str, Any]:
-        """Makes a snapshot."""
+        """Takes a snapshot."""
         begun = time.monotonic()
         made = await self.snapshotter.make()
         assert made is not None
         return {"seconds": time.monotonic() - begun, "begun": begun, "mb": made.size_bytes / 1e6, "index": made.index}
 
     async def do_publish(self, proposers: int, pause_s: float, chunks: int = 1) -> list[tuple[float, float]]:
-        """Each proposer publishes, pauses, and so on, until `hush`: (when it ended, how long the Publish took) of each.
+        """Publishes files in a loop until `do_hush` is called. Returns (end time, duration) of each Publish.
 
-        A publish that fails counts with the time that it took.
+        A failed publish is counted with the time that it took.
         """
         me, epoch = self.me, self.epoch.number
         credential = self.state.machine.users.get("demo").credential
@@ -162,7 +160,7 @@ class OrderedNode(Node):
         return list(took)
 
     async def do_ingest(self, mib: int, chained: bool) -> float:
-        """One file of fresh chunks goes in as a worker would bring it, without SSH, and is published: the seconds."""
+        """Stores and publishes a file of new chunks as a worker would, without SSH. Returns the seconds taken."""
         self.replicator.chains = chained
         execute, name = self.epoch.execute, f"worker{time.time_ns():x}"
         login = c.Login(self.me, self.epoch.number, "demo", "127.0.0.1:1", "bench",
@@ -211,8 +209,10 @@ class OrderedNode(Node):
         return took
 
     async def do_forget_pages(self) -> dict[str, Any]:
-        """The kernel keeps no page of this node's chunks: else each file takes memory never used before, and where a
-        machine is a guest that costs more than all else (its host has to find it).
+        """Evicts this node's chunks from the page cache.
+
+        Otherwise each file would use memory that was never touched before. In a virtual machine, faulting that memory
+        in costs more than everything else.
         """
         def forget() -> None:
             for segment in Path(self.data_dir.chunks).glob("*.seg"):
@@ -224,11 +224,11 @@ class OrderedNode(Node):
         return {}
 
     async def do_replicated(self) -> dict[str, Any]:
-        """What became of the copies so far."""
+        """Returns the counters of replication, forwarding and repair."""
         return {**self.replicator.counts, **self.forwarding.counts, "repaired": self.repairer.repaired}
 
     async def do_hush(self) -> dict[str, Any]:
-        """Ends `publish`."""
+        """Ends `do_publish`."""
         self.hushed.set()
         return {}
 
@@ -238,24 +238,24 @@ class OrderedNode(Node):
 
 
 class Handle:
-    """The parent's side of one node process."""
+    """Starts a scripted node and sends requests to it."""
 
     def __init__(self, path: Path) -> None:
         with open(path.with_suffix(".log"), "ab") as log:
             self.process = subprocess.Popen(
-                [sys.executable, __file__, str(path)], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log,
+                [sys.executable, "-m", __name__, str(path)], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log,
                 text=True, bufsize=1)
         self.path = path
         self._answers: dict[str, Any] = {}
 
     def order(self, do: str, **rest: Any) -> None:
-        """An order whose answer is read later; one of a kind at a time."""
+        """Sends a request without waiting. Only one request of each kind may be outstanding."""
         assert self.process.stdin
         self.process.stdin.write(json.dumps({"do": do, **rest}) + "\n")
         self.process.stdin.flush()
 
     def answer(self, do: str) -> Any:
-        """The answer to the order of this kind."""
+        """Waits for the response to the request of this kind."""
         assert self.process.stdout
         while do not in self._answers:
             line = self.process.stdout.readline()
@@ -267,12 +267,12 @@ class Handle:
         return self._answers.pop(do)
 
     def ask(self, do: str, **rest: Any) -> Any:
-        """One order and its answer."""
+        """Sends a request and returns its response."""
         self.order(do, **rest)
         return self.answer(do)
 
     def end(self, *, kill: bool = False) -> None:
-        """Ends it, cleanly or not."""
+        """Stops the node with SIGTERM, or with SIGKILL if `kill` is set."""
         self.process.kill() if kill else self.process.terminate()
         self.process.wait(60)
         for pipe in (self.process.stdin, self.process.stdout):
@@ -280,18 +280,8 @@ class Handle:
                 pipe.close()
 
 
-def prefer(nice: int) -> None:
-    """Has this process and those that it starts go before others, or after, as far as a Linux that shares itself among
-    sessions first (sched(7), autogroup) is concerned. Negative: needs root.
-    """
-    with suppress(PermissionError):  # started by hand, it leads its group and stays in its session
-        os.setsid()
-    os.nice(nice)
-    Path("/proc/self/autogroup").write_text(str(nice))
-
-
 def pack(ids: list[bytes]) -> Manifest:
-    """The manifest of a file of whole chunks."""
+    """Returns the manifest of a file that consists of full chunks."""
     if len(ids) <= INLINE_IDS:
         return Manifest(len(ids) * CHUNK_SIZE, 0, b"".join(ids))
     groups = [b"".join(ids[start : start + IDS_PER_INDEX]) for start in range(0, len(ids), IDS_PER_INDEX)]
@@ -303,5 +293,5 @@ def _size(path: str) -> int:
 
 
 if __name__ == "__main__":
-    process.Node = OrderedNode  # type: ignore[misc]
+    process.Node = ScriptedNode  # type: ignore[misc]
     raise SystemExit(process.run_node(sys.argv[1], 0))

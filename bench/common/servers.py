@@ -1,20 +1,21 @@
-"""The SFTP servers that bench/peers.py compares, each for the time of a `with`: all on loopback, below one folder."""
+"""The SFTP servers that benchmarks compare. Each runs on loopback and keeps its files in one directory."""
 
 from __future__ import annotations
 
 import getpass
 import os
+import shutil
+import socket
 import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from bench.transfer import Sshd
 from tests.e2e.harness import Cluster, wait_for
 
 GLUSTER_HOST = "127.0.0.77"
-"""GlusterFS takes no bricks on 127.0.0.1."""
+"""GlusterFS does not accept bricks on 127.0.0.1."""
 GLUSTERD = f"""
 for own in /run /var/lib/glusterd /var/log/glusterfs; do mkdir -p $own; mount -t tmpfs tmpfs $own; done
 glusterd --xlator-option management.transport.socket.bind-address={GLUSTER_HOST}
@@ -23,13 +24,13 @@ gluster --mode=script volume start files
 touch "$1/started"
 read -r || true
 """
-"""Runs as the first process of namespaces of its own: nothing of the host's GlusterFS is touched, and all ends with it.
+"""Runs as PID 1 of new PID and mount namespaces, so it leaves the host's GlusterFS alone and its daemons end with it.
 """
 
 
 @dataclass(frozen=True, slots=True)
 class Server:
-    """`home`: where clients put their files. `pids`: the processes whose CPU counts, with their children."""
+    """A running server. Clients put files in `home`. Its CPU time is that of `pids` and their children."""
 
     user: str
     key: str
@@ -39,15 +40,44 @@ class Server:
     pids: list[int]
 
     def options(self, session: int = 0, cipher: str = "") -> list[str]:
-        """For ssh and sftp; sessions take the ports in turn."""
+        """Returns the options for ssh and sftp. Sessions are distributed over the ports round robin."""
         return ["-F", "/dev/null", "-i", self.key, "-oIdentitiesOnly=yes", "-oBatchMode=yes", f"-oUser={self.user}",
                 f"-oUserKnownHostsFile={self.known_hosts}", f"-oPort={self.ports[session % len(self.ports)]}",
                 *(["-c", cipher] if cipher else [])]
 
 
+class Sshd:
+    """OpenSSH's server on loopback, for the current user and with its own keys. `settings` are extra config lines."""
+
+    def __init__(self, folder: Path, settings: str = "") -> None:
+        (folder / "files").mkdir(parents=True)
+        for key in ("host", "user"):
+            subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(folder / key)], check=True)
+        with socket.create_server(("127.0.0.1", 0)) as probe:
+            self.port = probe.getsockname()[1]
+        (folder / "known").write_text(f"[127.0.0.1]:{self.port} {(folder / 'host.pub').read_text()}")
+        (folder / "config").write_text(
+            f"Port {self.port}\nListenAddress 127.0.0.1\nHostKey {folder}/host\nAuthorizedKeysFile {folder}/user.pub\n"
+            f"StrictModes no\nUsePAM no\nPidFile none\nSubsystem sftp internal-sftp\nPermitRootLogin yes\n{settings}")
+        if os.getuid() == 0:
+            Path("/run/sshd").mkdir(exist_ok=True)
+        self.process = subprocess.Popen(
+            [str(shutil.which("sshd", path="/usr/sbin:/usr/bin")), "-D", "-e", "-f", str(folder / "config")],
+            stderr=subprocess.DEVNULL)
+        self.server = Server(getpass.getuser(), str(folder / "user"), str(folder / "known"), [self.port],
+                             str(folder / "files"), [self.process.pid])
+        login = ["sftp", "-q", "-b", "/dev/null", *self.server.options(), "127.0.0.1"]
+        wait_for("sshd", lambda: subprocess.run(login, capture_output=True).returncode == 0)
+
+    def stop(self) -> None:
+        """Stops the server and waits for it to exit."""
+        self.process.terminate()
+        self.process.wait()
+
+
 @contextmanager
 def raftmft(folder: Path, nodes: int) -> Iterator[Server]:
-    """A cluster with its defaults. The nodes share this host's cores for their workers."""
+    """Runs a cluster with default settings. This host's cores are divided among the nodes' workers."""
     cluster = Cluster(folder, nodes, "--workers", str(max(1, len(os.sched_getaffinity(0)) // nodes)))
     try:
         about = cluster.start().about
@@ -61,18 +91,17 @@ def raftmft(folder: Path, nodes: int) -> Iterator[Server]:
 
 @contextmanager
 def sshd(folder: Path) -> Iterator[Server]:
-    """OpenSSH's server on the plain disk."""
-    server = Sshd(folder)
+    """Runs OpenSSH's server on the local disk."""
+    daemon = Sshd(folder)
     try:
-        yield Server(getpass.getuser(), str(folder / "user"), str(folder / "known"), [server.port],
-                     str(folder / "files"), [server.process.pid])
+        yield daemon.server
     finally:
-        server.stop()
+        daemon.stop()
 
 
 @contextmanager
 def gluster(folder: Path) -> Iterator[Server]:
-    """OpenSSH's server over a mount of three bricks, replica 3, with GlusterFS's defaults. Needs root."""
+    """Runs OpenSSH's server on a GlusterFS replica-3 volume with default settings. Requires root."""
     with ExitStack() as stack:
         server = stack.enter_context(sshd(folder))
         bricks = stack.enter_context(subprocess.Popen(
@@ -80,7 +109,7 @@ def gluster(folder: Path) -> Iterator[Server]:
             stdin=subprocess.PIPE, stdout=subprocess.DEVNULL))
         wait_for("the bricks", lambda: (folder / "started").exists() or bricks.poll() is not None)
         if bricks.poll() is not None:
-            raise SystemExit("GlusterFS did not start; it needs root, and apt-get install glusterfs-server")
+            raise SystemExit("GlusterFS did not start; it requires root and the package glusterfs-server")
         mount = stack.enter_context(subprocess.Popen(
             ["glusterfs", "-N", "-s", GLUSTER_HOST, "--volfile-id", "files", "-l", folder / "mount.log", server.home]))
         stack.callback(mount.terminate)

@@ -1,14 +1,13 @@
-"""Does a member that was stopped and catches up hold up the others?
+"""Measures whether a follower that was paused delays commits while it catches up.
 
-The three processes of commit.py. `--proposers` proposers run at the leader; one follower gets SIGSTOP for some seconds,
-then SIGCONT. Before, meanwhile and afterwards: commits a second, latencies, the longest time without any commit, and
-how late the leader's loop was at worst (which is what holds up everybody).
+Three Raft members run as in the `commits` benchmark, with proposers on the leader. One follower is paused with SIGSTOP
+and resumed with SIGCONT. For the time before, during and after the pause, the benchmark reports commits per second,
+latencies, the longest gap between commits, and the worst lag of the leader's event loop.
 """
 
 from __future__ import annotations
 
 import argparse
-import gc
 import json
 import shutil
 import signal
@@ -22,23 +21,18 @@ from typing import Any
 
 import trio
 
-sys.path.insert(0, str(Path(__file__).parent))
-from commit import Handle, Member, wait
-
-from raftmft.cli.dev import free_ports
+from bench.raft.members import Handle, Member, serve, three_members
 from raftmft.core import commands as c
 from raftmft.node.errors import value_of
-from raftmft.node.host.settings import Settings
-from raftmft.node.offline.bootstrap import FirstMember, make_cluster
 
 LAG_EVERY_S = 0.005
 
 
 class Watched(Member):
-    """Tells every commit's end and latency, and the loop's lags."""
+    """A member that records every commit and the lag of its event loop."""
 
     async def watch(self, proposers: int, seconds: float, kind: str) -> dict[str, Any]:
-        """(end, latency) of each commit, (time, lag) of the loop."""
+        """Runs the proposers. Returns (end time, latency) of each commit and (time, lag) samples of the loop."""
         took: list[tuple[float, float]] = []
         lags: list[tuple[float, float]] = []
         deadline = trio.current_time() + seconds
@@ -67,7 +61,7 @@ class Watched(Member):
 
 
 def summary(found: dict[str, Any], since: float, until: float) -> dict[str, float]:
-    """Of what ended between the two times."""
+    """Returns the figures for the commits that ended between the two times."""
     took = [(end, latency) for end, latency in found["took"] if since <= end < until]
     ends = [since, *(end for end, _ in took), until]
     return {
@@ -80,35 +74,20 @@ def summary(found: dict[str, Any], since: float, until: float) -> dict[str, floa
     }
 
 
-def main() -> None:
-    """Prints a table on standard error, JSON on standard output."""
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--member", help=argparse.SUPPRESS)
-    parser.add_argument("--proposers", type=int, default=128)
-    parser.add_argument("--kind", choices=("noop", "command"), default="noop")
-    parser.add_argument("--stop", type=float, default=5.0, help="seconds")
-    parser.add_argument("--dir", default=None, help="where the journals lie (a real disk)")
-    options = parser.parse_args()
-    if options.member:
-        gc.freeze()  # as node/process.py does
-        trio.run(Watched(options.member).run)
-        return
+def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--proposers", type=int, default=128, help="concurrent proposers")
+    parser.add_argument("--kind", choices=("noop", "command"), default="noop", help="kind of command, as in `commits`")
+    parser.add_argument("--stop", type=float, default=5.0, help="seconds for which the follower is paused")
+    parser.add_argument("--dir", default=None,
+                        help="directory for the data, on a real disk (default: the temporary directory)")
+
+
+def run(options: argparse.Namespace) -> None:
     folder = Path(tempfile.mkdtemp(prefix="raftmft-catch-up-", dir=options.dir))
     members: list[Handle] = []
     try:
-        ports = free_ports(12)
-        first = [
-            FirstMember(folder / f"n{n}", Settings(name=f"n{n}", advertise="127.0.0.1", sftp_port=ports.pop(),
-                                                   peer_port=ports.pop(), gossip_port=ports.pop(),
-                                                   admin_port=ports.pop()))
-            for n in range(3)
-        ]
-        make_cluster("bench", first)
-        members = [Handle(m.data_dir, __file__) for m in first]
-        wait(lambda: any(m.ask("look")["role"] == "leader" for m in members))
+        members += three_members(folder, __name__)
         members.sort(key=lambda m: m.ask("look")["role"] != "leader")
-        for member in members:
-            member.ask("prepare")
         leader, _, victim = members
         term = leader.ask("look")["term"]
         found: dict[str, Any] = {}
@@ -135,7 +114,7 @@ def main() -> None:
         for name, row in rows.items():
             print(f"{name:14}{row['commits_per_s']:>11}{row['p50_ms']:>9}{row['p99_ms']:>9}{row['max_ms']:>9}"
                   f"{row['longest_pause_ms']:>10}{row['loop_late_ms']:>14}", file=sys.stderr)
-        print(f"terms that passed: {terms}", file=sys.stderr)
+        print(f"elections: {terms}", file=sys.stderr)
         print(json.dumps({"rows": rows, "terms": terms}))
     finally:
         for member in members:
@@ -148,4 +127,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    serve(Watched)

@@ -1,8 +1,8 @@
-"""How many commits a second, at what latency, for what CPU, beside three members of etcd on the same machine?
+"""Compares the commit rate, latency and CPU time of three raftmft members with those of three etcd members.
 
-What is compared, and over what transport, stands at the head of rivals.py. Rounds of both are interleaved; every figure
-is the median of its rounds. "servers" is the CPU of all three members. With --check-perf also etcd's own
-`etcdctl check perf` (gRPC, in Go; it takes a minute), which says what etcd does without its JSON gateway.
+The same HTTP client writes 200 bytes per request to both. Both sync each commit on a majority and use mutual TLS
+between members. Rounds are interleaved, and the figures are medians. "servers" is the CPU time of all three members.
+Requires the packages etcd-server and etcd-client.
 """
 
 from __future__ import annotations
@@ -18,12 +18,11 @@ import tempfile
 from pathlib import Path
 from typing import Any
 
-sys.path.insert(0, str(Path(__file__).parent.parent))
-from bench.rivals import HEAD, Etcd, Raftmft, Subject, interleaved, settle, show, show_ratios
+from bench.raft.etcd_comparison import HEAD, Etcd, Raftmft, Subject, interleaved, settle, show, show_ratios
 
 
 def check_perf(etcd: Etcd, load: str) -> dict[str, Any]:
-    """What `etcdctl check perf` says of the leader."""
+    """Returns the verdict of `etcdctl check perf` against the leader."""
     host, port = etcd.address(etcd.roles().index("leader"))
     run = subprocess.run(
         ["etcdctl", f"--endpoints=http://{host}:{port}", "--command-timeout=90s", "check", "perf", f"--load={load}"],
@@ -39,16 +38,19 @@ def check_perf(etcd: Etcd, load: str) -> dict[str, Any]:
     return {"load": load, "lines": lines}
 
 
-def main() -> None:
-    """Prints a table on standard error, JSON on standard output."""
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--seconds", type=float, default=2.5)
-    parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--proposers", type=int, nargs="*", default=[1, 16, 128, 1000])
-    parser.add_argument("--role", choices=("leader", "follower"), default="leader")
-    parser.add_argument("--check-perf", nargs="?", const="l", default=None, help="s, m, l or xl: 150 to 15,000/s")
-    parser.add_argument("--dir", default=None, help="where both keep their files (a real disk)")
-    options = parser.parse_args()
+def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--seconds", type=float, default=2.5, help="duration of each measurement")
+    parser.add_argument("--rounds", type=int, default=3, help="number of rounds")
+    parser.add_argument("--proposers", type=int, nargs="*", default=[1, 16, 128, 1000], help="concurrent proposers")
+    parser.add_argument("--role", choices=("leader", "follower"), default="leader",
+                        help="the member that receives the requests")
+    parser.add_argument("--check-perf", nargs="?", const="l", default=None,
+                        help="also run `etcdctl check perf`, which uses gRPC directly, with load s, m, l or xl")
+    parser.add_argument("--dir", default=None,
+                        help="directory for the data, on a real disk (default: the temporary directory)")
+
+
+def run(options: argparse.Namespace) -> None:
     folder = Path(tempfile.mkdtemp(prefix="raftmft-etcd-", dir=options.dir))
     subjects: list[Subject] = []
     try:
@@ -73,7 +75,3 @@ def main() -> None:
         for subject in subjects:
             subject.stop()
         shutil.rmtree(folder, ignore_errors=True)
-
-
-if __name__ == "__main__":
-    main()

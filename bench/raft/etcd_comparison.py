@@ -1,10 +1,9 @@
-"""Three raftmft members and three etcd members on the same disk, to be driven by the same client (http_client.py).
+"""Runs three raftmft members and three etcd members on the same disk, and drives both with http_client.py.
 
-Both keep every commit by fsync on a majority, speak mutual TLS between members on 127.0.0.1, and take the same JSON
-request ({"key", "value"} in base64) over HTTP/1.1 with keep-alive. etcd answers with its own v3 JSON gateway, which
-goes through gRPC within the same process; raftmft's members (this file, run with --member) answer with the few lines
-below. etcd stores the 200 bytes under one key. raftmft commits them in an audit record: hash-chained, in SQLite, under
-a command id that makes it happen once.
+Both sync every commit on a majority, use mutual TLS between members on loopback, and accept the same JSON request (a
+base64 key and value) over HTTP/1.1 with keep-alive. etcd serves it with its v3 JSON gateway, which calls gRPC within
+the same process, and stores the 200 bytes under one key. raftmft serves it with `ServedMember` and commits the bytes
+exactly once, as a hash-chained audit record in SQLite.
 """
 
 from __future__ import annotations
@@ -22,9 +21,9 @@ from typing import Any
 
 import trio
 
-sys.path.insert(0, str(Path(__file__).parent.parent))
-from bench import commit
-from bench.transfer import cpu_of_tree
+from bench.raft import http_client
+from bench.raft.members import Member, stop, three_members, wait
+from raftmft.bench.cpu import cpu_s
 from raftmft.cli.dev import free_ports
 from raftmft.core import commands as c
 from raftmft.errors import RaftmftError
@@ -35,8 +34,8 @@ KEY = b"bench"
 TIMEOUT_S = 5.0
 
 
-class ServedMember(commit.Member):
-    """A member of commit.py with an HTTP port: /put commits, /get is a linearizable read."""
+class ServedMember(Member):
+    """A member with an HTTP port, where /put commits and /get performs a linearizable read."""
 
     value = VALUE
 
@@ -47,7 +46,7 @@ class ServedMember(commit.Member):
         return int(listener.socket.getsockname()[1])
 
     async def run(self) -> None:
-        """Until standard input ends."""
+        """Runs until standard input is closed."""
         async with trio.open_nursery() as self.nursery:
             await super().run()
             self.nursery.cancel_scope.cancel()
@@ -86,56 +85,56 @@ class ServedMember(commit.Member):
 
     async def _get(self, key: bytes) -> dict[str, Any]:
         index = await self.driver.barrier(timeout_s=TIMEOUT_S)
-        user = self.state.machine.users.get(f"bench-{self.seed.me}")  # one look into SQLite, as a stat would be
+        user = self.state.machine.users.get(f"bench-{self.seed.me}")  # one SQLite lookup, like a stat
         assert user is not None
         kv = {"key": base64.b64encode(key).decode(), "value": base64.b64encode(self.value).decode()}
         return {"header": {"revision": index}, "kvs": [kv], "count": "1"}
 
 
 class Raftmft:
-    """Three members in processes."""
+    """Three raftmft members, each in its own process."""
 
     name = "raftmft"
     put, get = "/put", "/get"
 
     def __init__(self, folder: Path) -> None:
         folder.mkdir()
-        self.members = commit.three_members(folder, __file__)
+        self.members = three_members(folder, __name__)
         self._ports = [member.ask("listen") for member in self.members]
 
     def roles(self) -> list[str]:
-        """Of each member, in order."""
+        """Returns the role of each member."""
         return [member.ask("look")["role"] for member in self.members]
 
     def address(self, number: int) -> tuple[str, int]:
-        """Where the member takes requests."""
+        """Returns the member's HTTP address."""
         return "127.0.0.1", self._ports[number]
 
     def cpu_s(self) -> float:
-        """CPU seconds of all members so far."""
-        return sum(cpu_of_tree(member.process.pid) for member in self.members)
+        """Returns the total CPU seconds of all members."""
+        return sum(cpu_s([member.process.pid]) for member in self.members)
 
     def digests_equal(self) -> bool:
-        """Whether all members come to the same state."""
+        """Returns whether all members reach the same state."""
         last = max(member.ask("look")["commit"] for member in self.members)
-        commit.wait(lambda: all(member.ask("look")["applied"] >= last for member in self.members))
+        wait(lambda: all(member.ask("look")["applied"] >= last for member in self.members))
         return len({member.ask("digest") for member in self.members}) == 1
 
     def stop(self) -> None:
-        """Ends the processes."""
-        commit.stop(self.members)
+        """Stops the processes."""
+        stop(self.members)
 
 
 class Etcd:
-    """Three members in processes, with etcd's defaults but for mutual TLS between peers."""
+    """Three etcd members with default settings, except for mutual TLS between peers."""
 
     name = "etcd"
     put, get = "/v3/kv/put", "/v3/kv/range"
 
     def __init__(self, folder: Path) -> None:
         if shutil.which("etcd") is None:
-            raise SystemExit("there is no etcd here: apt-get install etcd-server etcd-client")
-        import trustme  # of raftmft's test extra
+            raise SystemExit("etcd is not installed; run: apt-get install etcd-server etcd-client")
+        import trustme  # part of the `test` extra
 
         folder.mkdir()
         authority = trustme.CA()
@@ -169,13 +168,13 @@ class Etcd:
                     subprocess.Popen(["etcd", *(f"--{k}={v}" for k, v in options.items())], stdout=log, stderr=log)
                 )
         try:
-            commit.wait(lambda: "leader" in self.roles())
+            wait(lambda: "leader" in self.roles())
         except BaseException:
             self.stop()
             raise
 
     def roles(self) -> list[str]:
-        """Of each member, in order; "?" while it does not answer."""
+        """Returns the role of each member, or "?" for a member that does not respond or has no leader."""
         found = []
         for port in self._ports:
             try:
@@ -191,15 +190,15 @@ class Etcd:
         return found
 
     def address(self, number: int) -> tuple[str, int]:
-        """Where the member takes requests."""
+        """Returns the member's HTTP address."""
         return "127.0.0.1", self._ports[number]
 
     def cpu_s(self) -> float:
-        """CPU seconds of all members so far."""
-        return sum(cpu_of_tree(process.pid) for process in self._processes)
+        """Returns the total CPU seconds of all members."""
+        return sum(cpu_s([process.pid]) for process in self._processes)
 
     def stop(self) -> None:
-        """Ends the processes."""
+        """Stops the processes."""
         for process in self._processes:
             process.terminate()
         for process in self._processes:
@@ -214,8 +213,8 @@ Subject = Raftmft | Etcd
 
 
 def drive(subject: Subject, role: str, path: str, connections: int, seconds: float) -> dict[str, float]:
-    """One round of one subject: what the client measured, and the CPU milliseconds of servers and client for 1,000."""
-    number = commit.wait(lambda: [n + 1 for n, found in enumerate(subject.roles()) if found == role])[0] - 1
+    """Runs one round. Returns the client's figures and the CPU milliseconds per 1,000 requests."""
+    number = wait(lambda: [n + 1 for n, found in enumerate(subject.roles()) if found == role])[0] - 1
     values = {"key": base64.b64encode(KEY).decode()}
     if path == subject.put:
         values["value"] = base64.b64encode(VALUE).decode()
@@ -228,7 +227,7 @@ def drive(subject: Subject, role: str, path: str, connections: int, seconds: flo
     }
     before = subject.cpu_s()
     run = subprocess.run(
-        [sys.executable, str(Path(__file__).with_name("http_client.py")), json.dumps(order)],
+        [sys.executable, "-m", http_client.__name__, json.dumps(order)],
         stdout=subprocess.PIPE,
         text=True,
         timeout=seconds + 30,
@@ -249,7 +248,7 @@ def drive(subject: Subject, role: str, path: str, connections: int, seconds: flo
 def interleaved(
     subjects: list[Subject], role: str, what: str, connections: int, seconds: float, rounds: int
 ) -> dict[str, dict[str, float]]:
-    """The medians of `rounds` rounds of each subject, taken in turn, in an order that rotates."""
+    """Runs the subjects in alternating order for `rounds` rounds, and returns the medians of each."""
     found: dict[str, list[dict[str, float]]] = {subject.name: [] for subject in subjects}
     for number in range(rounds):
         for subject in subjects if number % 2 == 0 else subjects[::-1]:
@@ -281,7 +280,7 @@ def show(role: str, connections: int, medians: dict[str, dict[str, float]]) -> l
 
 
 def show_ratios(rows: list[dict[str, Any]]) -> list[dict[str, Any]]:
-    """raftmft's figures over etcd's, of rows that belong together."""
+    """Prints and returns the ratios of raftmft's figures to etcd's."""
     found: dict[tuple[str, int], dict[str, dict[str, Any]]] = {}
     for row in rows:
         found.setdefault((row["from"], row["at_once"]), {})[row["subject"]] = row
@@ -297,9 +296,9 @@ def show_ratios(rows: list[dict[str, Any]]) -> list[dict[str, Any]]:
 
 
 def settle(seconds: float = 1.0) -> None:
-    """Lets what was just started come to rest."""
+    """Gives newly started members time to become idle."""
     time.sleep(seconds)
 
 
 if __name__ == "__main__":
-    trio.run(ServedMember(sys.argv[2]).run)
+    trio.run(ServedMember(sys.argv[1]).run)

@@ -1,8 +1,8 @@
-"""What does a linearizable read cost, alone and among 100, beside etcd's?
+"""Compares the linearizable reads of three raftmft members with those of three etcd members.
 
-raftmft: a barrier (a round of confirmations that all readers share who came before it; raft/readindex.py) and then one
-look into the local state, as a stat has it. etcd: a get, which is linearizable by default (a read-index round). Both
-over the same HTTP client and in rounds as in commit_etcd.py, through the leader's member and through a follower's.
+A raftmft read waits for a read barrier, which concurrent readers share, and then does one lookup in the local state,
+like a stat. An etcd read is a get, which is linearizable by default. The client and the rounds are those of
+`etcd-commits`. Requires the package etcd-server.
 """
 
 from __future__ import annotations
@@ -15,19 +15,20 @@ import tempfile
 from pathlib import Path
 from typing import Any
 
-sys.path.insert(0, str(Path(__file__).parent.parent))
-from bench.rivals import HEAD, Etcd, Raftmft, Subject, drive, interleaved, settle, show, show_ratios
+from bench.raft.etcd_comparison import HEAD, Etcd, Raftmft, Subject, drive, interleaved, settle, show, show_ratios
 
 
-def main() -> None:
-    """Prints a table on standard error, JSON on standard output."""
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--seconds", type=float, default=2.5)
-    parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--readers", type=int, nargs="*", default=[1, 100])
-    parser.add_argument("--roles", nargs="*", default=["leader", "follower"])
-    parser.add_argument("--dir", default=None, help="where both keep their files (a real disk)")
-    options = parser.parse_args()
+def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--seconds", type=float, default=2.5, help="duration of each measurement")
+    parser.add_argument("--rounds", type=int, default=3, help="number of rounds")
+    parser.add_argument("--readers", type=int, nargs="*", default=[1, 100], help="concurrent readers")
+    parser.add_argument("--roles", nargs="*", default=["leader", "follower"],
+                        help="the members that receive the requests")
+    parser.add_argument("--dir", default=None,
+                        help="directory for the data, on a real disk (default: the temporary directory)")
+
+
+def run(options: argparse.Namespace) -> None:
     folder = Path(tempfile.mkdtemp(prefix="raftmft-reads-", dir=options.dir))
     subjects: list[Subject] = []
     try:
@@ -35,7 +36,7 @@ def main() -> None:
         subjects.append(Etcd(folder / "etcd"))
         settle()
         for subject in subjects:
-            drive(subject, "leader", subject.put, 1, 0.2)  # so that there is something to be read
+            drive(subject, "leader", subject.put, 1, 0.2)  # writes the key that is read below
         print(HEAD, file=sys.stderr)
         rows: list[dict[str, Any]] = []
         for role in options.roles:
@@ -47,7 +48,3 @@ def main() -> None:
         for subject in subjects:
             subject.stop()
         shutil.rmtree(folder, ignore_errors=True)
-
-
-if __name__ == "__main__":
-    main()

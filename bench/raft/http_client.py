@@ -1,8 +1,8 @@
-"""The client process of commit_etcd.py and reads.py: HTTP/1.1 with keep-alive over plain TCP, and little else.
+"""A minimal HTTP/1.1 client process for the comparisons with etcd.
 
-Usage: http_client.py '{"address": [host, port], "path": "/put", "body": "...", "connections": N, "seconds": S}'. Each
-connection is one proposer (or reader): it sends the request, waits for the whole answer, and sends it again. The same
-code drives every subject. Prints count, seconds, latencies and its own CPU as JSON; any answer but 200 ends it with 1.
+Its only argument is a JSON object with the keys `address` ([host, port]), `path`, `body`, `connections` and `seconds`.
+Each connection sends the request, waits for the complete response, and repeats. The client prints the request count,
+duration, latencies and its own CPU time as JSON. Any status other than 200 ends it with exit code 1.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ import time
 
 
 def main() -> None:
-    """One run."""
+    """Runs the load that the command line describes."""
     order = json.loads(sys.argv[1])
     host, port = order["address"]
     body = order["body"].encode()
@@ -75,7 +75,7 @@ def main() -> None:
 
 
 def is_whole(answer: bytes) -> bool:
-    """Whether head and body are there. Answers must say their length."""
+    """Returns whether the response is complete. Responses must have a Content-Length header."""
     end = answer.find(b"\r\n\r\n")
     if end < 0:
         return False

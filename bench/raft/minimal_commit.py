@@ -1,6 +1,6 @@
-"""The least that a replicated commit costs in Python: TLS, a write and an fdatasync on three processes, a majority.
+"""The baseline for commits: three Python processes that only use TLS, write, fdatasync and wait for a majority.
 
-No framework, no threads, no state machine, and one commit at a time.
+There is no framework, thread or state machine, and only one commit is in progress at a time.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ def _follow(listener: socket.socket, context: ssl.SSLContext, path: Path) -> Non
 
 
 def commits(folder: Path, count: int) -> tuple[float, float]:
-    """Leads two followers through so many commits; gives the median seconds of one, and its CPU seconds on all."""
+    """Commits `count` entries. Returns the median seconds per commit, and the CPU seconds per commit of all three."""
     authority = trustme.CA()
     server, client = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     server.num_tickets = 0

@@ -1,16 +1,16 @@
-"""What do snapshots of a state with many files cost those who work meanwhile, and how long does a start take?
+"""Measures commit latency while a large state is snapshotted or installed, and the startup time of a node.
 
-Three real nodes on loopback (bench/realnode.py), whose state is filled with files before they start: as members that
-have been at it for long, with a log that begins behind it. Clients are stood in for by proposers, each of which begins
-an upload, publishes it, and pauses; what counts is the time of the Publish. Rounds alternate, so that what else the
-machine does meets all of them alike:
+Three real nodes run on loopback, with a state that was filled with files before they started. Proposers take the place
+of clients: each begins an upload, publishes it and pauses. The latency is that of Publish. The rows are:
 
-  quiet          nothing else
-  one snapshot   the leader makes one
-  all snapshots  all three make one at once, which happens, since all count the same entries
-  install        a follower that was away too long is given one; "gap": the longest time without a commit
-  start          to serving, after a clean stop; after SIGKILL, with a log to apply on top of the snapshot
-  long           commits without a pause, until several times as much log was written as is kept
+  quiet          no snapshot is taken
+  one snapshot   the leader takes a snapshot
+  all snapshots  all three take one at the same time, which is common because they count the same entries
+  start          the time until a node serves, after a clean stop and after SIGKILL with a log to replay
+  long           continuous commits, until several times the retained log size has been written
+  install        a follower that has fallen too far behind receives a snapshot
+
+"gap_ms" is the longest time without a commit.
 """
 
 from __future__ import annotations
@@ -26,8 +26,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-sys.path.insert(0, str(Path(__file__).parent.parent))
-from bench.realnode import CHUNK, Handle, prefer
+from bench.common.priority import set_nice
+from bench.common.scripted_node import CHUNK, Handle
 from raftmft.cluster.repairer import Marker
 from raftmft.core.audit.log import chain
 from raftmft.node.host.datadir import DataDir
@@ -43,7 +43,7 @@ Took = list[tuple[float, float]]
 
 # --- the cluster -----------------------------------------------------------------------------------------------------
 def make(folder: Path, files: int, nodes: int, fill: Callable[[Path, int], tuple[int, int]]) -> list[Path]:
-    """The data directories of members whose state `fill` gave so many files."""
+    """Creates a stopped cluster whose state `fill` has populated, and returns its data directories."""
     cluster = Cluster(folder / "c", nodes)
     chunk = folder / "chunk"
     chunk.write_bytes(CHUNK)
@@ -87,7 +87,7 @@ def _applied(state: Path) -> int:
 
 
 def fill(state: Path, files: int) -> tuple[int, int]:
-    """Puts so many files into the state, as if each had been published; the index it is of then, and the placement."""
+    """Inserts files into the state as if each had been published. Returns the applied index and placement epoch."""
     db = sqlite3.connect(state, isolation_level=None)
     db.execute("PRAGMA synchronous=OFF")
     db.execute("BEGIN")
@@ -123,7 +123,7 @@ def fill(state: Path, files: int) -> tuple[int, int]:
 
 # --- measuring -------------------------------------------------------------------------------------------------------
 def wait(what: str, condition: Callable[[], Any], limit_s: float = 120) -> Any:
-    """The condition's first true value."""
+    """Returns the condition's first true value. Exits if there is none within `limit_s`."""
     deadline = time.monotonic() + limit_s
     while not (value := condition()):
         if time.monotonic() > deadline:
@@ -133,7 +133,7 @@ def wait(what: str, condition: Callable[[], Any], limit_s: float = 120) -> Any:
 
 
 def figures(took: Took, begun: float, ended: float) -> dict[str, Any]:
-    """Of the commits that were under way or ended in the span: latencies, and the longest time without one."""
+    """Returns the latencies of the commits that overlap the period, and the longest gap between them."""
     within = [(at, span) for at, span in took if at >= begun and at - span <= ended]
     if not within:
         return {"commits": 0}
@@ -152,7 +152,7 @@ def _ready(node: Handle) -> dict[str, Any] | None:
 
 
 class Bench:
-    """The running nodes, and what was measured."""
+    """The running nodes and the rows measured so far."""
 
     def __init__(self, folders: list[Path], options: argparse.Namespace) -> None:
         self.options, self.rows = options, list[dict[str, Any]]()
@@ -163,8 +163,8 @@ class Bench:
     def _leader(self) -> Handle | None:
         return next((node for node in self.nodes if node.ask("look")["role"] == "leader"), None)
 
-    def tell(self, kind: str, **row: Any) -> None:
-        """Prints and keeps a row."""
+    def report(self, kind: str, **row: Any) -> None:
+        """Prints and records a row."""
         self.rows.append({"kind": kind, **row})
         print(f"{kind:16}" + "  ".join(f"{name} {value}" for name, value in row.items()), file=sys.stderr, flush=True)
 
@@ -180,7 +180,7 @@ class Bench:
         return sorted((at, span) for node in nodes for at, span in node.answer("publish"))
 
     def making(self, kind: str, makers: list[Handle]) -> None:
-        """Load on all members, while these make a snapshot."""
+        """Measures commits on all members while `makers` take a snapshot."""
         for node in makers:
             node.ask("forget_peak")
         self._begin_load(self.nodes)
@@ -198,12 +198,12 @@ class Bench:
             more |= {"snapshot_s": round(max(snapshot["seconds"] for snapshot in done), 1),
                     "snapshot_mb": round(done[0]["mb"]), "wal_mb": round(max(look["wal_mb"] for look in looks)),
                     "peak_mb": round(max(look["peak_mb"] for look in looks))}
-        self.tell(kind, **figures(took, begun, ended), **more)
+        self.report(kind, **figures(took, begun, ended), **more)
         if makers:
-            self.tell("  just after", **figures(took, ended, ended + SETTLE_S))
+            self.report("  just after", **figures(took, ended, ended + SETTLE_S))
 
     def install(self) -> None:
-        """A follower is away until the others have dropped what it lacks, and comes back."""
+        """Stops a follower until the others have discarded the entries that it lacks, then restarts it."""
         away = next(node for node in self.nodes if node is not self.leader)
         others = [node for node in self.nodes if node is not away]
         end = away.ask("look")["commit"]
@@ -222,13 +222,13 @@ class Bench:
         ready = wait("the follower to catch up", lambda: _ready(back))
         ended = time.monotonic()
         took = self._end_load(others)
-        installed = back.path.with_suffix(".log").read_text().count("is installed")
-        self.tell("install", **figures(took, begun, ended), peak_mb=round(ready["peak_mb"]), installed=installed,
+        installed = int(back.ask("look")["base"] > end)  # its log starts beyond the last entry that it had
+        self.report("install", **figures(took, begun, ended), peak_mb=round(ready["peak_mb"]), installed=installed,
                   terms_changed=self.leader.ask("look")["term"] - term)
         wait("its state", lambda: back.ask("look")["applied"] >= self.leader.ask("look")["commit"] - 50)
 
     def starts(self) -> None:
-        """A follower starts after a clean stop, and after SIGKILL with --replay entries of log beyond its snapshot."""
+        """Times a follower's start after a clean stop, and after SIGKILL with --replay entries to apply."""
         node = next(node for node in self.nodes if node is not self.leader)
         node.end()
         node = self._start("start, clean", node, entries=0)
@@ -246,11 +246,11 @@ class Bench:
         begun = time.monotonic()
         back = self.nodes[self.nodes.index(node)] = Handle(node.path)
         look = wait("a ready node", lambda: _ready(back))
-        self.tell(kind, seconds=round(time.monotonic() - begun, 2), entries=entries, peak_mb=round(look["peak_mb"]))
+        self.report(kind, seconds=round(time.monotonic() - begun, 2), entries=entries, peak_mb=round(look["peak_mb"]))
         return back
 
     def long(self) -> None:
-        """Commits of 2 KiB, as files of 64 MiB are, without a pause until --log-mb of log were written."""
+        """Commits 2 KiB entries, the size for a 64 MiB file, until --log-mb of log have been written."""
         node = self.leader
         begin = node.ask("look")
         node.order("publish", proposers=64, pause_s=0, chunks=64)
@@ -262,40 +262,43 @@ class Bench:
             time.sleep(0.2)
         node.ask("hush")
         node.answer("publish")
-        self.tell("long", written_mb=round(look["written_mb"] - begin["written_mb"]),
+        self.report("long", written_mb=round(look["written_mb"] - begin["written_mb"]),
                   commits=look["commit"] - begin["commit"], rss_mb_before=round(begin["rss_mb"]),
                   rss_mb_halfway=round(half["rss_mb"]), **{f"most_{name}": round(most[name]) for name in most})
 
     def check(self) -> None:
-        """All three hold the same state."""
+        """Exits with an error unless all three members have the same state."""
         wait("one applied index", lambda: len({node.ask("look")["applied"] for node in self.nodes}) == 1)
         digests = {node.ask("digest") for node in self.nodes}
-        self.tell("digests", equal=len(digests) == 1)
+        self.report("digests", equal=len(digests) == 1)
         if len(digests) != 1:
             raise SystemExit("the states of the members differ")
 
 
-def main() -> None:
-    """Rows on standard error, JSON on standard output."""
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--files", type=int, default=1_000_000)
-    parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--seconds", type=float, default=12.0, help="of load without a snapshot")
-    parser.add_argument("--proposers", type=int, default=15)
-    parser.add_argument("--pause-s", type=float, default=0.05)
-    parser.add_argument("--replay", type=int, default=50_000)
-    parser.add_argument("--nice", type=int, default=0, help="of the nodes; negative where others use the machine, too")
-    parser.add_argument("--log-mb", type=int, default=500, help="of log to be written in the long run")
-    parser.add_argument("--only", nargs="*", default=("making", "starts", "long", "install"))
-    parser.add_argument("--dir", default=None, help="where the nodes lie (a real disk)")
-    options = parser.parse_args()
+def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--files", type=int, default=1_000_000, help="files in the state")
+    parser.add_argument("--rounds", type=int, default=3, help="number of rounds")
+    parser.add_argument("--seconds", type=float, default=12.0, help="duration of the quiet row")
+    parser.add_argument("--proposers", type=int, default=15, help="concurrent proposers")
+    parser.add_argument("--pause-s", type=float, default=0.05, help="each proposer's pause between files")
+    parser.add_argument("--replay", type=int, default=50_000, help="entries to replay after SIGKILL")
+    parser.add_argument("--nice", type=int, default=0,
+                        help="nice value of all processes; a negative value requires root")
+    parser.add_argument("--log-mb", type=int, default=500, help="log to write in the long row")
+    parser.add_argument("--only", nargs="*", default=("making", "starts", "long", "install"),
+                        help="parts to run: making (the first three rows), starts, long, install")
+    parser.add_argument("--dir", default=None,
+                        help="directory for the data, on a real disk (default: the temporary directory)")
+
+
+def run(options: argparse.Namespace) -> None:
     if options.nice:
-        prefer(options.nice)
+        set_nice(options.nice)
     folder = Path(tempfile.mkdtemp(prefix="raftmft-snapshots-", dir=options.dir))
     bench = None
     try:
         bench = Bench(make(folder, options.files, 3, fill), options)
-        bench.tell("begin", **{name: round(value) for name, value in bench.leader.ask("look").items()
+        bench.report("begin", **{name: round(value) for name, value in bench.leader.ask("look").items()
                                if name.endswith("_mb")})
         for _ in range(options.rounds if "making" in options.only else 0):
             bench.making("quiet", [])
@@ -313,7 +316,3 @@ def main() -> None:
         for node in bench.nodes if bench else []:
             node.end(kill=True)
         shutil.rmtree(folder, ignore_errors=True)
-
-
-if __name__ == "__main__":
-    main()

@@ -1,17 +1,14 @@
-"""How fast is the chunk store, beside a bare loop that appends to a file and fdatasyncs it?
+"""Measures the write and read rate of the chunk store, compared with plain file I/O.
 
-    python -m bench.store [--directory D] [--rounds 5] [--budget-s 0.5] [--sync-every 64]
+A put hashes, appends and indexes a chunk, and syncs after --sync-every chunks. A get reads and verifies a random chunk.
+The store and the baselines take turns every few milliseconds, so the ratios are more reliable than the rates. All
+figures are medians of the rounds.
 
-Store and bare loop take turns, a few milliseconds each, so that a slow moment of the machine hits both; trust the
-ratio. Puts hash, append and enter the index, and sync every so many chunks, as the bare loop does (to a file that it
-never preallocates). Gets read at random places and never give out what was not verified. `put_ratio` and `get_ratio`
-are beside the bare loop, which hashes nothing and leaves a file that nobody can take apart again; `put_hashed_ratio`
-and `get_hashed_ratio` beside one that hashes the same bytes and, when it puts, writes a header of the same size before
-them: that is the same work. `least_ratio` is what a loop reaches beside the bare one that does only what a store must:
-hash, header with its checksum, write, an entry of the hint file, a dict as the index; no lock, no bounds, one segment.
-Prints JSON: chunks a second and the ratios, medians of the rounds. Also the time and memory to open an index of
-1,000,000 chunks from hint files; `first_lookups_s` is work that opening leaves to the first look-ups (store/table.py),
-all 256 pieces of it together.
+  put_ratio, get_ratio                the store relative to a loop that only writes and syncs, or only reads
+  put_hashed_ratio, get_hashed_ratio  the store relative to a loop that also hashes, and writes a header
+  least_ratio                         a minimal store (one segment, a dict, no locks) relative to the plain loop
+  open                                the time and memory to open an index of a million chunks from hint files
+  first_lookups_s                     the part of opening that is deferred to the first lookups
 """
 
 from __future__ import annotations
@@ -36,13 +33,13 @@ from raftmft.store.index import ChunkIndex
 
 SIZES = (4 << 10, 64 << 10, 1 << 20)
 VARIANTS = 32
-"""Different contents, made beforehand; each put changes the first bytes, so that no two chunks are the same."""
+"""The number of pregenerated contents. Each put also changes the first bytes, so that every chunk is unique."""
 MAX_BYTES = 512 << 20
 INDEXED, PER_SEGMENT = 1_000_000, 4000
 
 
 def timed(step: Callable[[int], None], budget_s: float) -> float:
-    """Runs steps for the budget; returns steps a second."""
+    """Repeats the step for `budget_s`, and returns steps per second."""
     count, began = 0, time.perf_counter()
     while time.perf_counter() - began < budget_s:
         step(count)
@@ -52,8 +49,9 @@ def timed(step: Callable[[int], None], budget_s: float) -> float:
 
 def take_turns(ways: dict[str, tuple[Callable[[int], None], Callable[[], None]]], budget_s: float, most: int,
                sync_every: int, chance: random.Random) -> tuple[dict[str, float], int]:
-    """Each way puts `sync_every` chunks and syncs, one way after the other in an order that changes, until the budget
-    of each is spent. Returns puts a second and how many each way has put.
+    """Runs the methods in random order, `sync_every` puts and one sync at a time, until the time budget is spent.
+
+    Returns each method's puts per second, and the number of puts per method.
     """
     spent, done = dict.fromkeys(ways, 0.0), 0
     while sum(spent.values()) < budget_s * len(ways) and done + sync_every <= most:
@@ -69,7 +67,7 @@ def take_turns(ways: dict[str, tuple[Callable[[int], None], Callable[[], None]]]
 
 
 def one_round(folder: Path, size: int, budget_s: float, sync_every: int, seed: int) -> dict[str, float]:
-    """One turn of each; the folder is empty afterwards."""
+    """Measures each method once, and empties the directory afterwards."""
     chance = random.Random(seed)
     contents = [bytearray(chance.randbytes(size)) for _ in range(VARIANTS)]
     store, ids = SegmentStore(folder / "store"), []
@@ -137,7 +135,7 @@ def one_round(folder: Path, size: int, budget_s: float, sync_every: int, seed: i
 
 
 def open_index(folder: Path) -> dict[str, float]:
-    """Opens an index of INDEXED chunks from hint files; the segments hold nothing but their headers."""
+    """Times opening an index of INDEXED chunks from hint files. The segments contain only their headers."""
     chance = random.Random(1)
     for number in range(1, INDEXED // PER_SEGMENT + 1):
         name, salt = format.segment_name("bench", number), chance.randbytes(format.SALT_SIZE)
@@ -161,28 +159,26 @@ def _resident() -> int:
     return int(Path("/proc/self/statm").read_text().split()[1]) * os.sysconf("SC_PAGESIZE")
 
 
-def main() -> None:
-    """Prints one JSON document."""
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--directory", default=None, help="where to write (default: a temporary directory)")
-    parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--budget-s", type=float, default=0.5)
-    parser.add_argument("--sync-every", type=int, default=64)
-    args = parser.parse_args()
-    report: dict[str, Any] = {"rounds": args.rounds, "sync_every": args.sync_every, "sizes": {}}
-    with tempfile.TemporaryDirectory(dir=args.directory) as folder:
+def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--dir", default=None,
+                        help="directory for the data, on a real disk (default: the temporary directory)")
+    parser.add_argument("--rounds", type=int, default=5, help="number of rounds")
+    parser.add_argument("--budget-s", type=float, default=0.5, help="seconds for each method per round")
+    parser.add_argument("--sync-every", type=int, default=64, help="chunks between syncs")
+
+
+def run(options: argparse.Namespace) -> None:
+    report: dict[str, Any] = {"rounds": options.rounds, "sync_every": options.sync_every, "sizes": {}}
+    with tempfile.TemporaryDirectory(dir=options.dir) as folder:
         report["open"] = open_index(Path(folder))
         for path in Path(folder).iterdir():
             path.unlink()
         for size in SIZES:
-            rounds = [one_round(Path(folder), size, args.budget_s, args.sync_every, n) for n in range(args.rounds)]
+            rounds = [one_round(Path(folder), size, options.budget_s, options.sync_every, n)
+                      for n in range(options.rounds)]
             median = {key: round(statistics.median(r[key] for r in rounds), 1) for key in rounds[0]}
             ratios = {f"{way}{kind}_ratio": round(statistics.median(r[way] / r[f"{beside}_{way}"] for r in rounds), 2)
                       for way in ("put", "get") for kind, beside in (("", "bare"), ("_hashed", "hashed"))}
             ratios["least_ratio"] = round(statistics.median(r["least_put"] / r["bare_put"] for r in rounds), 2)
             report["sizes"][size] = median | ratios
     print(json.dumps(report, indent=2))
-
-
-if __name__ == "__main__":
-    main()

@@ -1,8 +1,8 @@
-"""How much of a node's memory does the index of its chunks take, and what does a look-up cost?
+"""Measures the memory per chunk and the lookup time of a node's chunk index.
 
-Each size is filled in a process of its own, in both ways in which a node's index grows: from hint files at a start
-("load"), and chunk by chunk as uploads come ("add"). Memory is the growth of the process's resident set, so that what
-the allocator wastes counts; the promise is 64 bytes a chunk. Chunk ids are random, as BLAKE3's are.
+Each size is filled in a separate process, in two ways: from hint files, as at startup ("load"), and chunk by chunk, as
+during uploads ("add"). Memory is the growth of the resident set, so it includes allocator overhead. The index is
+designed to use at most 64 bytes per chunk. Chunk ids are random, like BLAKE3 digests.
 """
 
 from __future__ import annotations
@@ -14,10 +14,8 @@ import random
 import subprocess
 import sys
 import time
-from pathlib import Path
 from typing import Any
 
-sys.path.insert(0, str(Path(__file__).parent.parent))
 from raftmft.store import format
 from raftmft.store.format import Location
 from raftmft.store.table import ChunkTable
@@ -27,13 +25,13 @@ WAYS = ("load", "add")
 
 
 def resident() -> int:
-    """Bytes of this process that are in memory."""
+    """Returns the resident set size of this process in bytes."""
     with open("/proc/self/statm", encoding="ascii") as file:
         return int(file.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
 
 
 def fill(way: str, chunks: int) -> dict[str, Any]:
-    """One process's measurement."""
+    """Fills an index in this process and returns its figures."""
     chance = random.Random(1)
     before = resident()
     table, begun = ChunkTable(), time.process_time()
@@ -58,20 +56,16 @@ def fill(way: str, chunks: int) -> dict[str, Any]:
             "lookup_us": round(lookup * 1e6, 2), "cpu_s": round(seconds, 1)}
 
 
-def main() -> None:
-    """Prints a table on standard error, JSON on standard output."""
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--chunks", type=int, nargs="*", default=[1_000_000, 10_000_000])
-    parser.add_argument("--fill", choices=WAYS, help=argparse.SUPPRESS)
-    options = parser.parse_args()
-    if options.fill:
-        print(json.dumps(fill(options.fill, options.chunks[0])))
-        return
+def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--chunks", type=int, nargs="*", default=[1_000_000, 10_000_000], help="index sizes")
+
+
+def run(options: argparse.Namespace) -> None:
     found = []
     print(f"{'chunks':>10}  {'way':<5}{'B a chunk':>10}{'MB':>7}{'look-up us':>12}{'fill CPU s':>12}", file=sys.stderr)
     for chunks in options.chunks:
         for way in WAYS:
-            done = subprocess.run([sys.executable, __file__, "--chunks", str(chunks), "--fill", way],
+            done = subprocess.run([sys.executable, "-m", __name__, way, str(chunks)],
                                   capture_output=True, check=True)
             row = json.loads(done.stdout)
             found.append(row)
@@ -81,4 +75,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    print(json.dumps(fill(sys.argv[1], int(sys.argv[2]))))

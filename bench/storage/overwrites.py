@@ -1,10 +1,9 @@
-"""How much room does a cluster take whose files are overwritten on and on?
+"""Measures the disk usage of a cluster whose files are overwritten continuously.
 
-    python -m bench.overwrites --dir DISK [--files 16] [--mib 16] [--rate 20] [--seconds 180]
-
-A client overwrites one file after the other at a steady rate, in MiB a second. Every five seconds: what the content
-takes on each member's disk, beside what its files need. `most` is the worst of these once each file was written twice,
-`quiet` what is left after all is quiet, and `wait_s` how long that took. Prints JSON.
+A client overwrites the files in turn at a constant rate. Once every file has been written twice, the benchmark samples
+the largest disk usage of any member every five seconds, as a multiple of the total file size. `most` and `median`
+summarize the samples. After the client stops, `wait_s` is the time until the ratio is at most 1.25, and `quiet` is the
+ratio at that point.
 """
 
 from __future__ import annotations
@@ -24,26 +23,28 @@ MIB, LOOK_EVERY_S, QUIET = 1 << 20, 5.0, 1.25
 
 
 def taken(cluster: Cluster) -> list[int]:
-    """Bytes that each member's chunks take on disk."""
+    """Returns the bytes that each member's chunks occupy on disk."""
     def size(name: str) -> int:
         total = 0
         for entry in os.scandir(cluster.folder / name / "chunks"):
             try:
                 total += entry.stat().st_blocks * 512
             except FileNotFoundError:
-                continue  # it was reclaimed just now
+                continue  # the segment has just been reclaimed
         return total
     return [size(name) for name in cluster.names]
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--dir", type=Path, help="where the members' data lie (default: the temporary folder)")
-    parser.add_argument("--files", type=int, default=16)
-    parser.add_argument("--mib", type=int, default=16, help="the size of each")
-    parser.add_argument("--rate", type=float, default=20.0)
-    parser.add_argument("--seconds", type=float, default=180.0)
-    options = parser.parse_args()
+def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--dir", type=Path,
+                        help="directory for the data, on a real disk (default: the temporary directory)")
+    parser.add_argument("--files", type=int, default=16, help="number of files")
+    parser.add_argument("--mib", type=int, default=16, help="size of each file")
+    parser.add_argument("--rate", type=float, default=20.0, help="MiB per second")
+    parser.add_argument("--seconds", type=float, default=180.0, help="duration of each measurement")
+
+
+def run(options: argparse.Namespace) -> None:
     live, over = options.files * options.mib * MIB, threading.Event()
     with tempfile.TemporaryDirectory(dir=options.dir) as name:
         source, cluster, written = Path(name) / "source", Cluster(Path(name) / "c"), 0
@@ -78,7 +79,3 @@ def main() -> None:
             over.set()
             cluster.stop()
     print(json.dumps(found))
-
-
-if __name__ == "__main__":
-    main()

@@ -1,10 +1,11 @@
-"""What does it cost to give the space of deleted chunks back?
+"""Measures the time to free the disk space of deleted chunks.
 
-    python -m bench.space [--dir D] [--mib 512]
+The benchmark fills a store with chunks of one size, drops most or some of them, and reclaims the space without
+throttling, both with hole punching and by rewriting segments only. The results are:
 
-Fills a store with chunks of one size, drops most or some of them, and reclaims without any rest: by punching holes
-where that is enough, and by rewriting alone. Per GB that came back: `s_per_gb` seconds and `cpu_s_per_gb` of a core;
-`rewritten_mib` is what was copied for it, and `ratio` what the store takes afterwards, beside what lives. Prints JSON.
+  s_per_gb, cpu_s_per_gb  seconds and CPU seconds per GB freed
+  rewritten_mib           the amount of data copied
+  ratio                   the disk usage afterwards, as a multiple of the live data
 """
 
 from __future__ import annotations
@@ -24,12 +25,12 @@ from raftmft.store.format import Location
 
 SIZES = (4 << 10, 64 << 10, 1 << 20)
 KEPT = {"most": 0.1, "some": 0.6}
-"""How much is dropped -> the part that is kept, in runs of RUN chunks as files leave them."""
+"""The fraction of chunks that each case keeps. Chunks are dropped in runs of RUN, as when files are deleted."""
 RUN = 8
 
 
 def fill(store: SegmentStore, size: int, total: int) -> list[tuple[bytes, Location]]:
-    """So many bytes in finished segments."""
+    """Writes `total` bytes into finished segments."""
     data, chunks = bytearray(os.urandom(size)), []
     for number in range(total // size):
         data[:8] = number.to_bytes(8, "big")
@@ -40,7 +41,7 @@ def fill(store: SegmentStore, size: int, total: int) -> list[tuple[bytes, Locati
 
 
 def reclaim(folder: Path, size: int, total: int, kept: float, punches: bool) -> dict[str, float]:
-    """One store, filled, emptied in part and reclaimed."""
+    """Fills a store, drops part of it, and times reclaiming the space."""
     store = SegmentStore(folder, "bench", 64 << 20, reserve_bytes=0, punches=punches)
     for number, (chunk_id, place) in enumerate(fill(store, size, total)):
         if (number // RUN * 7919 % 100) >= kept * 100:
@@ -62,11 +63,13 @@ def reclaim(folder: Path, size: int, total: int, kept: float, punches: bool) -> 
             "rewritten_mib": rewritten >> 20, "ratio": round(after.on_disk / after.live, 3)}
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--dir", type=Path, help="where the store is made (default: the temporary folder)")
-    parser.add_argument("--mib", type=int, default=512)
-    options = parser.parse_args()
+def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--dir", type=Path,
+                        help="directory for the data, on a real disk (default: the temporary directory)")
+    parser.add_argument("--mib", type=int, default=512, help="size of the store")
+
+
+def run(options: argparse.Namespace) -> None:
     rows = []
     for size in SIZES:
         for dropped, kept in KEPT.items():
@@ -76,7 +79,3 @@ def main() -> None:
                 rows.append({"chunk_bytes": size, "dropped": dropped, "punches": punches, **found})
                 print(*(f"{key} {value}" for key, value in rows[-1].items()), sep="  ", file=sys.stderr)
     print(json.dumps({"rows": rows}))
-
-
-if __name__ == "__main__":
-    main()

@@ -1,10 +1,8 @@
-"""What does checking all copies on a disk cost?
+"""Measures the speed and CPU time of verifying all chunks on a disk, as `raftmft scrub` does.
 
-    python -m bench.scrub [--dir D] [--mib 512]
-
-Fills a store with chunks of one size and has a member's scrubber go through a round that was asked for, with its rests.
-`gb_per_s` is what it reads in a second, `cpu_s_per_gb` what that takes of a core, and `cached_mib` how much of the
-store's files is in the page cache afterwards, where none of it was before. Prints JSON.
+The benchmark fills a store with chunks of one size, evicts it from the page cache, and runs one requested scrub with
+its normal throttling. `gb_per_s` is the read rate, `cpu_s_per_gb` the CPU time, and `cached_mib` the amount of the
+store that is in the page cache afterwards.
 """
 
 from __future__ import annotations
@@ -29,21 +27,21 @@ SIZES = (4 << 10, 64 << 10, 1 << 20)
 
 
 class Repairer:
-    """Has nothing to do."""
+    """A stub for the repairer, which has nothing to do on an intact store."""
 
     missing = 0
 
     def damaged(self, chunk_id: bytes) -> None:
-        """Nothing is."""
+        """Fails, because no chunk should be damaged."""
         raise AssertionError(f"{chunk_id.hex()} is damaged")
 
     async def check_all(self) -> None:
-        """All is there."""
+        """Returns immediately, because no chunk is missing."""
         await trio.lowlevel.checkpoint()
 
 
 def fill(folder: Path, size: int, total: int) -> SegmentStore:
-    """A store with so many bytes in finished segments, none of them in the page cache."""
+    """Returns a store with `total` bytes in finished segments, none of them in the page cache."""
     store = SegmentStore(folder, "bench", 64 << 20, reserve_bytes=0)
     data = bytearray(os.urandom(size))
     for number in range(total // size):
@@ -57,7 +55,7 @@ def fill(folder: Path, size: int, total: int) -> SegmentStore:
 
 
 def cached_bytes(folder: Path) -> int:
-    """How much of the files can be read without the disk."""
+    """Returns how many bytes of the segments are in the page cache."""
     found, buffer = 0, bytearray(64 << 10)
     for path in folder.glob("*.seg"):
         with open(path, "rb") as file:
@@ -70,7 +68,7 @@ def cached_bytes(folder: Path) -> int:
 
 
 async def scrub(store: SegmentStore, folder: Path) -> dict[str, float]:
-    """One round."""
+    """Runs one scrub and returns its figures."""
     async def files_of(_: Any) -> dict[bytes, str]:
         return {}
 
@@ -89,12 +87,13 @@ async def scrub(store: SegmentStore, folder: Path) -> dict[str, float]:
     return {"gb_per_s": round(gigabytes / took, 3), "cpu_s_per_gb": round(used / gigabytes, 2)}
 
 
-def main() -> None:
-    """Measures each size."""
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--dir", type=Path, help="where the disk is")
-    parser.add_argument("--mib", type=int, default=512)
-    options = parser.parse_args()
+def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--dir", type=Path,
+                        help="directory for the data, on a real disk (default: the temporary directory)")
+    parser.add_argument("--mib", type=int, default=512, help="size of the store")
+
+
+def run(options: argparse.Namespace) -> None:
     rows = []
     for size in SIZES:
         with tempfile.TemporaryDirectory(dir=options.dir) as folder:
@@ -106,7 +105,3 @@ def main() -> None:
         rows.append(row)
         print(row, file=sys.stderr)
     print(json.dumps({"rows": rows}))
-
-
-if __name__ == "__main__":
-    main()

@@ -1,11 +1,11 @@
-"""What does it cost a member to find the chunks that nobody needs any more?
+"""Measures the CPU time that a member needs to find unreferenced chunks.
 
-    python -m bench.sweep [--chunks 1000000] [--a-file 8]
+The state refers to --chunks chunks, and the index contains these plus 1% garbage. The results of one pass are:
 
-A state that names so many chunks, `a-file` of them in each file, and an index that holds them and one in a hundred
-beside. Times are of one pass, in seconds of CPU for each million chunks: `mark_s` to read what the state names,
-`look_s` to compare the index with it. `marks_mb` is what the pass takes in memory, `found` the part of the garbage that
-one pass finds. Prints JSON.
+  mark_s    CPU seconds per million chunks to read the references from the state
+  look_s    CPU seconds per million chunks to compare the index with them
+  marks_mb  the memory that the pass uses
+  found     the fraction of the garbage that the pass finds
 """
 
 from __future__ import annotations
@@ -13,7 +13,6 @@ from __future__ import annotations
 import argparse
 import json
 import random
-import sys
 import tempfile
 import time
 from pathlib import Path
@@ -33,7 +32,7 @@ GARBAGE = 100
 
 
 def fill(path: str, chunks: int, a_file: int) -> ChunkTable:
-    """The state at `path` and the index."""
+    """Creates the state at `path` and returns the matching index."""
     chance, table = random.Random(1), ChunkTable()
     db = database.open_state(path)
     db.execute("BEGIN")
@@ -51,7 +50,7 @@ def fill(path: str, chunks: int, a_file: int) -> ChunkTable:
 
 
 def measure(chunks: int, a_file: int, folder: str) -> dict[str, Any]:
-    """One pass."""
+    """Runs one pass and returns its figures."""
     cpu_throttle.WORK_SHARE = 1.0
     path = str(Path(folder) / "state.db")
     table = fill(path, chunks, a_file)
@@ -67,16 +66,11 @@ def measure(chunks: int, a_file: int, folder: str) -> dict[str, Any]:
             "found": round(len(found) / (len(table) - chunks), 2)}
 
 
-def main() -> int:
-    """Prints what was measured."""
-    parser = argparse.ArgumentParser(description="What finding the chunks that nobody needs costs a member.")
-    parser.add_argument("--chunks", type=int, default=1_000_000)
-    parser.add_argument("--a-file", type=int, default=8, help="chunks of each file")
-    options = parser.parse_args()
+def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--chunks", type=int, default=1_000_000, help="referenced chunks")
+    parser.add_argument("--a-file", type=int, default=8, help="chunks per file")
+
+
+def run(options: argparse.Namespace) -> None:
     with tempfile.TemporaryDirectory() as folder:
         print(json.dumps(measure(options.chunks, options.a_file, folder)))
-    return 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())

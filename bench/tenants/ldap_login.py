@@ -1,11 +1,12 @@
-"""How long does a login by LDAP take with its server well, slow, gone and back? python -m bench.directory
+"""Measures the login time of an LDAP user while the LDAP server is healthy, slow, down and recovered.
 
-Whole runs of OpenSSH's sftp by password, through each of three nodes, against slapd over TLS. A local user logs in
-at the same node while the other one waits, or right after it.
+Each figure is the median of three complete runs of OpenSSH's sftp with a password, one through each node, against slapd
+over TLS. A local user logs in at the same node while the LDAP user is waiting, or immediately afterwards.
 """
 
 from __future__ import annotations
 
+import argparse
 import json
 import signal
 import statistics
@@ -23,12 +24,12 @@ DELAY_S, HEAD_START_S = 0.5, 1.0
 
 
 def measure(cluster: Cluster, case: str) -> dict[str, Any]:
-    """Medians of the three nodes."""
+    """Logs both users in through each node, and returns the medians."""
     def log_in(node: str, user: str) -> tuple[float, str]:
         began_s = time.monotonic()
         done = cluster.sftp_with_password(node, "ls\n", "the right one", user, "-v")
-        told = "in" if not done.returncode else "try again later" if b"try again later" in done.stderr else "denied"
-        return time.monotonic() - began_s, told
+        result = "in" if not done.returncode else "try again later" if b"try again later" in done.stderr else "denied"
+        return time.monotonic() - began_s, result
 
     with ThreadPoolExecutor(1) as pool:
         pairs = []
@@ -39,14 +40,15 @@ def measure(cluster: Cluster, case: str) -> dict[str, Any]:
             pairs.append((waiting.result(), local))
     row: dict[str, Any] = {"case": case}
     for who, runs in zip(("directory", "local"), zip(*pairs, strict=True), strict=True):
-        row |= {who: ", ".join({told for _, told in runs}), f"{who}_s": round(statistics.median(s for s, _ in runs), 2)}
+        row |= {who: ", ".join({result for _, result in runs}),
+                f"{who}_s": round(statistics.median(s for s, _ in runs), 2)}
     print("{case:<28} {directory:<16} {directory_s:5.2f} s   local user: {local} {local_s:.2f} s".format(**row),
           file=sys.stderr)
     return row
 
 
 def cases(cluster: Cluster, slapd: Slapd) -> list[dict[str, Any]]:
-    """One after the other, in one cluster."""
+    """Runs all cases in sequence on one cluster."""
     def case(name: str, *options: str) -> None:
         if options:
             cluster.run("directory", "set", "corp", *options)
@@ -57,7 +59,7 @@ def cases(cluster: Cluster, slapd: Slapd) -> list[dict[str, Any]]:
     cluster.run("user", "add", "local", "--password-stdin", input=b"the right one")
     slapd.add_to(cluster, "corp")
     case("first login at a node", "--cache", "0s", "--timeout", "5s")
-    case("well")
+    case("healthy")
     with slowed(slapd.tls_port, DELAY_S) as port:
         case("slow", "--server", f"ldaps://{HOST}:{port}")
     with slowed(slapd.tls_port, 6.0) as port:
@@ -66,16 +68,19 @@ def cases(cluster: Cluster, slapd: Slapd) -> list[dict[str, Any]]:
     slapd.process.send_signal(signal.SIGSTOP)
     case("hangs", "--server", slapd.ldaps)
     slapd.stop()
-    case("gone", "--cache", "60s")
+    case("down", "--cache", "60s")
     slapd.start()
-    case("back")
+    case("recovered")
     slapd.stop()
-    case("gone, cached")
+    case("down, cached")
     return rows
 
 
-def main() -> None:
-    """Prints the figures."""
+def add_options(parser: argparse.ArgumentParser) -> None:
+    """This benchmark has no options."""
+
+
+def run(options: argparse.Namespace) -> None:
     with tempfile.TemporaryDirectory() as folder, Slapd(Path(folder)) as slapd:
         cluster = Cluster(Path(folder, "c"))
         try:
@@ -83,7 +88,3 @@ def main() -> None:
             print(json.dumps({"rows": cases(cluster, slapd)}))
         finally:
             cluster.stop()
-
-
-if __name__ == "__main__":
-    main()

@@ -1,5 +1,7 @@
-"""What many users, groups and folders cost three real nodes, beside the same cluster with ten of each; and how soon
-a guess, a disabled user and a dead node's sessions are known everywhere.
+"""Measures login and configuration times on three nodes, first with ten users and then with --users.
+
+There is one group and one folder for every ten users, and at least ten of each. The benchmark also measures how quickly
+a wrong password, a disabled user and the loss of a node's sessions take effect on all nodes. It prints text.
 """
 
 from __future__ import annotations
@@ -29,7 +31,7 @@ LOGINS = 150
 
 
 def document(users: int, groups: int, key: str) -> dict[str, Any]:
-    """Each user has a key, a password and two groups; each group has two folders."""
+    """Returns a configuration in which each user has a key, a password and two groups, and each group two folders."""
     hashed = hash_password(os.urandom(16).hex())
     return {
         "folders": {f"f{n}": {"quota_bytes": "1GiB"} for n in range(groups)},
@@ -47,7 +49,7 @@ def timed(what: str, work: Callable[[], object]) -> None:
 
 
 async def logins(cluster: Cluster, users: int) -> list[float]:
-    """Milliseconds from connecting to a listed root, of one user after another."""
+    """Returns the milliseconds from connecting until the root directory is listed, for one user after another."""
     key, times = asyncssh.read_private_key(cluster.about["users"][0]["key"]), []
     for n in range(LOGINS):
         host, port = cluster.node(cluster.names[n % 3])["sftp"].rsplit(":", 1)
@@ -87,7 +89,7 @@ def news(cluster: Cluster) -> None:
     p = Partners(cluster, "partner")
     cluster.run("config", "set", "guess.always", "127.0.0.1")
     p.rush([p.name], ["n1"], password="wrong", source="127.0.20.1")
-    timed("a guess is known to all", lambda: wait_for("it", lambda: all(
+    timed("a wrong password is known to all nodes", lambda: wait_for("it", lambda: all(
         p.ask("GET", "attempts", name)["attempts"] for name in cluster.names)))
     sessions = p.rush([p.name] * 2)
     timed("a disabled user's sessions end", lambda: (
@@ -96,26 +98,23 @@ def news(cluster: Cluster) -> None:
     p.set("user", enabled=True, max_sessions=1)
     p.rush([p.name], ["n1"])
     cluster.kill(dead := p.sessions()[0]["member"])
-    timed("a login at the limit, after its node's death",
+    timed("a login at the session limit, after the other session's node was killed",
           lambda: p.rush([p.name], [min(set(cluster.names) - {dead})])[0])
     p.leave()
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--users", type=int, default=10_000)
-    users = parser.parse_args().users
+def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--users", type=int, default=10_000, help="number of users")
+
+
+def run(options: argparse.Namespace) -> None:
     with tempfile.TemporaryDirectory() as folder:
         cluster = Cluster(Path(folder) / "c")
         try:
             cluster.start().settle()
             cluster.run("config", "set", "login.rate_per_address", "1000")
             grow(cluster, 10, 10)
-            grow(cluster, users, max(10, users // 10))
+            grow(cluster, options.users, max(10, options.users // 10))
             news(cluster)
         finally:
             cluster.stop()
-
-
-if __name__ == "__main__":
-    main()

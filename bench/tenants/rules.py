@@ -1,5 +1,8 @@
-"""Rules on three real nodes: what one costs a put of 4 KiB, how soon a webhook comes, a burst at a slow receiver, and
-whether every acknowledged upload has one event that is delivered while nodes are killed.
+"""Measures the cost of a webhook rule on three nodes, and checks event delivery while nodes are killed.
+
+The benchmark uploads 4 KiB files and prints text. It reports the upload rate with and without the rule, the delay until
+the webhook arrives, and the backlog behind a slow receiver. It fails unless every acknowledged upload produces exactly
+one event that is delivered.
 """
 
 from __future__ import annotations
@@ -27,7 +30,7 @@ SESSIONS = 32
 
 
 class Run:
-    """Clients, and the receiver of webhooks."""
+    """The clients and the webhook receiver."""
 
     def __init__(self, cluster: Cluster) -> None:
         self.cluster, self.numbers, self.slow_s = cluster, itertools.count(), 0.0
@@ -49,7 +52,7 @@ class Run:
         writer.close()
 
     async def put(self, count: int, sessions: int = SESSIONS) -> float:
-        """Until so many more are acknowledged; how many a second."""
+        """Uploads files until `count` more are acknowledged, and returns files per second."""
         async def session(turn: int) -> None:
             while len(self.closed) < end:
                 host, port = self.cluster.node(self.cluster.names[(turn := turn + 1) % 3])["sftp"].rsplit(":", 1)
@@ -63,7 +66,7 @@ class Run:
                             await file.write(os.urandom(4096))
                             sent = time.monotonic()
                             await file.close()
-                            if not connection.is_closed():  # else asyncssh has sent no CLOSE
+                            if not connection.is_closed():  # otherwise asyncssh has not sent CLOSE
                                 self.closed[name] = sent
                 except (OSError, asyncssh.Error):
                     await asyncio.sleep(0.2)
@@ -137,19 +140,16 @@ async def measure(cluster: Cluster, uploads: int, kills: int) -> None:
         await run.kills(uploads, kills)
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--uploads", type=int, default=100_000)
-    parser.add_argument("--kills", type=int, default=6)
-    given = parser.parse_args()
+def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--uploads", type=int, default=100_000, help="uploads while nodes are killed")
+    parser.add_argument("--kills", type=int, default=6, help="how often a node is killed")
+
+
+def run(options: argparse.Namespace) -> None:
     with tempfile.TemporaryDirectory() as folder:
         cluster = Cluster(Path(folder) / "c")
         try:
             cluster.start().settle()
-            asyncio.run(measure(cluster, given.uploads, given.kills))
+            asyncio.run(measure(cluster, options.uploads, options.kills))
         finally:
             cluster.stop()
-
-
-if __name__ == "__main__":
-    main()

@@ -1,9 +1,7 @@
-"""How long does `raftmft user import` take, from the start of its process to its end?
+"""Measures how long `raftmft user import` takes, including the start of its process.
 
-    python -m bench.imports [--users 200] [--rounds 3] [--nodes 3]
-
-Each user has a key and a password: a hash in passwd and in SFTPGo's dump, a plain one in the CSV. `s` is the median of
-the rounds, `cpu_s` what the command itself took of all cores. Prints JSON.
+Each user has a key and a password. The password is a hash in the passwd and SFTPGo sources, and plaintext in the CSV
+file. `s` is the median wall-clock time, and `cpu_s` the median CPU time of the command.
 """
 
 from __future__ import annotations
@@ -26,7 +24,7 @@ from tests.e2e.harness import wait_for
 
 
 def passwd(folder: Path, keys: dict[str, str]) -> str:
-    """The text of the file, with the others written beside it."""
+    """Returns the text of a passwd file, and writes the shadow and authorized_keys files into the directory."""
     (folder / "shadow").write_text("".join(f"{name}:{DUMMY_HASH}:20000::::::\n" for name in keys))
     for name, key in keys.items():
         (folder / name / ".ssh").mkdir(parents=True)
@@ -35,44 +33,43 @@ def passwd(folder: Path, keys: dict[str, str]) -> str:
 
 
 def sftpgo(folder: Path, keys: dict[str, str]) -> str:
-    """With rights that make each home a folder."""
+    """Returns an SFTPGo dump, with permissions that turn each home into a shared folder."""
     return json.dumps({"users": [{"username": name, "status": 1, "password": DUMMY_HASH, "public_keys": [key],
                                   "permissions": {"/": ["list"], "/in": ["*"]}} for name, key in keys.items()]})
 
 
 def csv(folder: Path, keys: dict[str, str]) -> str:
-    """With passwords to hash."""
+    """Returns a CSV file with plaintext passwords, which the import must hash."""
     return "user;password;key\n" + "".join(f"{name};{os.urandom(8).hex()};{key}\n" for name, key in keys.items())
 
 
 def timed(file: Path, data_dir: Path | None, users: int) -> tuple[float, float]:
-    """Seconds of one import: on the clock, and of cores."""
+    """Returns the wall-clock seconds and CPU seconds of one import."""
     began, cpu_s = time.monotonic(), sum(os.times()[2:4])
-    told = subprocess.check_output(python_command("-m", "raftmft", "user", "import", str(file), "--data-dir",
+    result = subprocess.check_output(python_command("-m", "raftmft", "user", "import", str(file), "--data-dir",
                                                   str(data_dir), "-o", "json"))
-    assert len(json.loads(told)["added"]) == users
+    assert len(json.loads(result)["added"]) == users
     return time.monotonic() - began, sum(os.times()[2:4]) - cpu_s
 
 
-def main() -> None:
-    """Each kind of file into one cluster."""
-    parser = argparse.ArgumentParser(description=__doc__)
-    for name, default in (("users", 200), ("rounds", 3), ("nodes", 3)):
-        parser.add_argument(f"--{name}", type=int, default=default)
-    given, rows = parser.parse_args(), []
-    with found_or_started(None, given.nodes, "imports") as target, tempfile.TemporaryDirectory() as folder:
+def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--users", type=int, default=200, help="number of users")
+    parser.add_argument("--rounds", type=int, default=3, help="number of rounds")
+    parser.add_argument("--nodes", type=int, default=3, help="number of nodes")
+
+
+def run(options: argparse.Namespace) -> None:
+    rows = []
+    with found_or_started(None, options.nodes, "imports") as target, tempfile.TemporaryDirectory() as folder:
         wait_for("the feature level", lambda: target.client.get("/api/v1/status")["feature_level"] == LEVELS[-1].number)
         file = Path(folder) / "users"
         for kind in (passwd, sftpgo, csv):
             times = []
-            for turn in range(given.rounds):
-                keys = {f"{kind.__name__}-{turn}-{number}": make_ssh_key()[1].strip() for number in range(given.users)}
+            for turn in range(options.rounds):
+                keys = {f"{kind.__name__}-{turn}-{number}": make_ssh_key()[1].strip()
+                        for number in range(options.users)}
                 file.write_text(kind(file.parent, keys))
-                times.append(timed(file, target.client.data_dir, given.users))
+                times.append(timed(file, target.client.data_dir, options.users))
             clock_s, cpu_s = (round(statistics.median(column), 2) for column in zip(*times, strict=True))
             rows.append({"kind": kind.__name__, "s": clock_s, "cpu_s": cpu_s})
-    print(json.dumps({"users": given.users, "rows": rows}))
-
-
-if __name__ == "__main__":
-    main()
+    print(json.dumps({"users": options.users, "rows": rows}))

@@ -1,11 +1,9 @@
-"""Do limits of bandwidth hold for the sum through all nodes?
+"""Measures how closely the total rate through three nodes follows a bandwidth limit.
 
-    python -m bench.bandwidth --dir DISK [--rate 6000000] [--seconds 30] [--only WORD...]
-
-Three nodes of two workers each, and six of OpenSSH's clients that move as much as they may: of one user, or of two
-under the limit of a group or the cluster. Bytes are counted at the clients, by how far each has come in its local file.
-A fault begins after a quarter of the time; clients that it ends stay away. Each row has the mean, and the least and
-most in any two seconds, in percent of the limit. Prints JSON.
+Each node has two workers. Six OpenSSH clients transfer as fast as they are allowed to, either as one user or as two
+users under a group or cluster limit. Bytes are counted at the clients, from their positions in the local files. A fault
+starts after a quarter of the time, and clients that it disconnects do not reconnect. Each row shows the mean rate and
+the lowest and highest rate in any two seconds, as percentages of the limit.
 """
 
 from __future__ import annotations
@@ -34,7 +32,7 @@ CASES = (("user", "steady"), ("group", "steady"), ("cluster", "steady"), ("user"
 
 
 class Transfer:
-    """One client. It moves the file `name` once."""
+    """One client that transfers the file `name` once."""
 
     def __init__(self, cluster: Cluster, number: int, user: str, way: str, name: str, is_scp: bool) -> None:
         self._way, self._moved = way, 0
@@ -44,13 +42,13 @@ class Transfer:
         if way == "download":
             self._local.write_bytes(b"")
             ends.reverse()
-        # Few and small requests, so that an upload has read little more than was acknowledged.
+        # Few, small requests keep an upload's read position close to what has been acknowledged.
         protocol = ["-O"] if is_scp else ["-X", "nrequests=8", "-X", "buffer=32768"]
         self.process = subprocess.Popen(["scp", "-q", "-F", str(cluster.folder / "ssh_config"), *protocol, *ends],
                                         stdin=subprocess.DEVNULL, stderr=subprocess.DEVNULL, start_new_session=True)
 
     def moved(self) -> int:
-        """Bytes so far."""
+        """Returns the bytes transferred so far."""
         if self.process.poll() == 0 or self._way == "download":
             return self._local.stat().st_size
         with suppress(OSError, IndexError):
@@ -84,7 +82,7 @@ def disturb(cluster: Cluster, case: str, after_s: float) -> None:
         name = leader if case.startswith("leader") else follower
 
         def is_begun() -> bool:
-            with suppress(Conflict):  # while a member still fetches something
+            with suppress(Conflict):  # refused while a member is still fetching chunks
                 Client(cluster.node(name)["data_dir"], None).call(
                     "POST", f"/api/v1/members/{name}/fault", {"kind": "partition", "seconds": PARTITION_S})
                 return True
@@ -133,13 +131,17 @@ def measure(cluster: Cluster, scope: str, case: str, way: str, rate: int, second
             "least": min(windows, default=mean), "most": max(windows, default=mean)}
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--dir", type=Path, help="where the members' data lie (default: the temporary folder)")
-    parser.add_argument("--rate", type=int, default=6_000_000, help="bytes a second")
-    parser.add_argument("--seconds", type=float, default=30, help="of each row")
-    parser.add_argument("--only", nargs="+", default=[""], metavar="WORD", help='rows like "user steady upload"')
-    options, rows = parser.parse_args(), []
+def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--dir", type=Path,
+                        help="directory for the data, on a real disk (default: the temporary directory)")
+    parser.add_argument("--rate", type=int, default=6_000_000, help="the limit in bytes per second")
+    parser.add_argument("--seconds", type=float, default=30, help="duration of each measurement")
+    parser.add_argument("--only", nargs="+", default=[""], metavar="WORD",
+                        help='run only rows that contain one of these, such as "user steady upload"')
+
+
+def run(options: argparse.Namespace) -> None:
+    rows = []
     with tempfile.TemporaryDirectory(dir=options.dir) as name:
         folder = Path(name).resolve()
         (folder / "large").write_bytes(os.urandom(int(options.rate * (options.seconds + 10) / 2) + (8 << 20)))
@@ -161,7 +163,3 @@ def main() -> None:
         finally:
             cluster.stop()
     print(json.dumps({"rate": options.rate, "rows": rows}))
-
-
-if __name__ == "__main__":
-    main()

@@ -1,15 +1,14 @@
-"""What does deduplication within a home give, and what does it cost an upload of new bytes?
+"""Measures what deduplication within a home saves, and what it costs an upload of new content.
 
-Three real nodes on loopback and OpenSSH's client. Each round puts a file of each kind through the same node, under a
-name of its own:
+OpenSSH's client uploads to three real nodes on loopback. Each round uploads four files through the same node:
 
-  new       bytes that nobody has
-  same      the bytes of the round's new file
-  changed   the same, but for one chunk in 20
-  zeros     one chunk over and over
+  new      random content
+  same     the content of `new` again
+  changed  the same content, with one chunk in 20 modified
+  zeros    one chunk repeated
 
-Told: medians of the time, of the CPU of all nodes and workers together, and of what these wrote to their disks,
-journals and all.
+The figures are medians of the time, the CPU time of all nodes and workers, and the bytes that they wrote, including
+journals.
 """
 
 from __future__ import annotations
@@ -23,17 +22,16 @@ import tempfile
 import time
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).parent.parent))
 from tests.e2e.harness import Cluster, wait_for
 
 MIB = 1 << 20
 TICKS = os.sysconf("SC_CLK_TCK")
 SETTLE_S = 1.0
-"""The last copies arrive after the client has its answer: all three of new bytes are waited for, then so long."""
+"""The last copies are written after the client has finished, so the benchmark waits this long before it counts."""
 
 
 def cpu_s(cluster: Cluster) -> float:
-    """CPU of all nodes and their workers, until now."""
+    """Returns the total CPU seconds of all nodes and their workers."""
     nodes, total = {cluster.pid(name) for name in cluster.names}, 0
     for path in Path("/proc").glob("[0-9]*/stat"):
         try:
@@ -46,7 +44,7 @@ def cpu_s(cluster: Cluster) -> float:
 
 
 def written(cluster: Cluster) -> int:
-    """Bytes that all nodes and their workers have written to files, until now."""
+    """Returns the total bytes that all nodes and their workers have written."""
     nodes, total = {cluster.pid(name) for name in cluster.names}, 0
     for path in Path("/proc").glob("[0-9]*/stat"):
         try:
@@ -59,22 +57,23 @@ def written(cluster: Cluster) -> int:
     return total
 
 
-def main() -> None:
-    """Prints one line of JSON."""
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--mb", type=int, default=256)
-    parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--dir", type=Path)
-    args = parser.parse_args()
-    with tempfile.TemporaryDirectory(dir=args.dir) as folder:
-        rows = measure(Path(folder), args.mb, args.rounds)
+def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--mb", type=int, default=256, help="size of each file in MiB")
+    parser.add_argument("--rounds", type=int, default=3, help="number of rounds")
+    parser.add_argument("--dir", type=Path,
+                        help="directory for the data, on a real disk (default: the temporary directory)")
+
+
+def run(options: argparse.Namespace) -> None:
+    with tempfile.TemporaryDirectory(dir=options.dir) as folder:
+        rows = measure(Path(folder), options.mb, options.rounds)
     for row in rows:
         print(row, file=sys.stderr)
-    print(json.dumps({"mb": args.mb, "rounds": args.rounds, "rows": rows}))
+    print(json.dumps({"mb": options.mb, "rounds": options.rounds, "rows": rows}))
 
 
 def measure(folder: Path, size_mb: int, rounds: int) -> list[dict[str, object]]:
-    """One row for each kind."""
+    """Returns one row for each kind of file."""
     cluster, found = Cluster(folder / "c"), dict[str, list[tuple[float, float, float]]]()
     source = folder / "source"
     try:
@@ -99,7 +98,3 @@ def measure(folder: Path, size_mb: int, rounds: int) -> list[dict[str, object]]:
     return [{"kind": kind, "seconds": round(statistics.median(row[0] for row in rows), 2),
              "cpu_s": round(statistics.median(row[1] for row in rows), 2),
              "written_mb": round(statistics.median(row[2] for row in rows), 1)} for kind, rows in found.items()]
-
-
-if __name__ == "__main__":
-    main()

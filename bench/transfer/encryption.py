@@ -1,9 +1,7 @@
-"""What does encryption of stored content cost a transfer?
+"""Measures the effect of encryption at rest on throughput and CPU time.
 
-    python -m bench.encryption --dir DISK [--nodes 3] [--mib 192] [--rounds 6]
-
-OpenSSH's client uploads new bytes and downloads them, with `content.encryption` on and off in turns. For each: MB/s and
-CPU seconds of all nodes for a GB, as medians; the first round counts for nothing. Prints JSON.
+OpenSSH's client uploads random content and downloads it, with `content.encryption` alternately on and off. The figures
+are medians of MB/s and of the CPU seconds per GB of all nodes. The first round is a warm-up and is not counted.
 """
 
 from __future__ import annotations
@@ -18,19 +16,21 @@ import time
 from collections import defaultdict
 from pathlib import Path
 
-from bench.transfer import cpu_of_tree
+from raftmft.bench.cpu import cpu_s
 from tests.e2e.harness import Cluster
 
 MIB = 1 << 20
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--dir", type=Path, help="where the members' data lie (default: the temporary folder)")
-    parser.add_argument("--nodes", type=int, default=3)
-    parser.add_argument("--mib", type=int, default=192)
-    parser.add_argument("--rounds", type=int, default=6)
-    options = parser.parse_args()
+def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--dir", type=Path,
+                        help="directory for the data, on a real disk (default: the temporary directory)")
+    parser.add_argument("--nodes", type=int, default=3, help="number of nodes")
+    parser.add_argument("--mib", type=int, default=192, help="size of the file")
+    parser.add_argument("--rounds", type=int, default=6, help="number of rounds")
+
+
+def run(options: argparse.Namespace) -> None:
     found: dict[str, list[tuple[float, float]]] = defaultdict(list)
     gb = options.mib * MIB / 1e9
     with tempfile.TemporaryDirectory(dir=options.dir) as name:
@@ -43,10 +43,10 @@ def main() -> None:
                     cluster.run("config", "set", "content.encryption", mode)
                     source.write_bytes(os.urandom(options.mib * MIB))
                     for what, batch in (("up", f"put {source} file\n"), ("down", "get file /dev/null\n")):
-                        cpu, began = sum(cpu_of_tree(cluster.pid(n)) for n in cluster.names), time.monotonic()
+                        cpu, began = sum(cpu_s([cluster.pid(n)]) for n in cluster.names), time.monotonic()
                         cluster.sftp(cluster.names[0], batch, "-c", "aes128-gcm@openssh.com")
                         took = time.monotonic() - began
-                        cpu = sum(cpu_of_tree(cluster.pid(n)) for n in cluster.names) - cpu
+                        cpu = sum(cpu_s([cluster.pid(n)]) for n in cluster.names) - cpu
                         if number:
                             found[f"{what} {mode}"].append((gb * 1000 / took, cpu / gb))
                     cluster.sftp(cluster.names[0], "rm file\n")
@@ -57,7 +57,3 @@ def main() -> None:
     for key, row in rows.items():
         print(key, row, file=sys.stderr)
     print(json.dumps(rows))
-
-
-if __name__ == "__main__":
-    main()

@@ -1,12 +1,9 @@
-"""What does a file of 1 TiB cost: each step's time, and the most memory that any process takes for it?
+"""Measures the time and memory of each operation on a sparse file of 1 TiB.
 
-    .venv/bin/python bench/anysize.py [--size-gib 1024] [--nodes 3]
-
-A sparse file goes through everything that clients do with one: written far apart, published, read anywhere through
-another node, renamed, copied by copy-data, overwritten and appended to in part, cut, grown, shown by `file show`,
-removed. For each step: how long it took, how much the peak of the worker and of the node that grew most rose over
-what was resident before, and the CPU seconds of all nodes. While a step runs, another session on the same node asks
-for a stat every few milliseconds (`lag`: the longest that it waited).
+The file is written at distant offsets, published, read through another node, renamed, copied with copy-data, partly
+overwritten, appended to, truncated, extended, shown with `file show`, and removed. For each step, the benchmark reports
+the duration, the CPU time of all nodes, and the largest growth in peak memory of any node and any worker. Meanwhile a
+second session sends a stat every few milliseconds, and `lag` is its longest wait.
 """
 
 from __future__ import annotations
@@ -24,8 +21,7 @@ from typing import Any
 
 import asyncssh
 
-sys.path.insert(0, str(Path(__file__).parent.parent))
-from bench.transfer import cpu_of_tree
+from raftmft.bench.cpu import cpu_s
 from raftmft.files.attrs import FileAttrs
 from raftmft.protocols.ssh.sftp import packets as p
 from tests.e2e import memory
@@ -39,7 +35,7 @@ APPEND = p.FXF_WRITE | p.FXF_APPEND
 
 
 async def connect(cluster: Cluster, node: str, user: str, key: str) -> RawSftp:
-    """A session through a node."""
+    """Opens a session through the given node."""
     host, port = cluster.node(node)["sftp"].rsplit(":", 1)
     return await RawSftp.open(None, await asyncssh.connect(
         host, int(port), known_hosts=cluster.about["known_hosts"], username=user, config=[], agent_path=None,
@@ -47,14 +43,14 @@ async def connect(cluster: Cluster, node: str, user: str, key: str) -> RawSftp:
 
 
 class Steps:
-    """Runs steps and keeps what each cost."""
+    """Runs steps and records the cost of each."""
 
     def __init__(self, cluster: Cluster, ping: RawSftp) -> None:
         self._cluster, self._ping = cluster, ping
         self.rows: list[dict[str, Any]] = []
 
     async def run(self, name: str, step: Callable[[], Awaitable[Any]]) -> Any:
-        """One step."""
+        """Runs one step and returns its result."""
         pids = memory.processes(self._cluster)
         before = {pid: memory.resident_mib(pid) for pid in pids}
         memory.forget_peaks(pids)
@@ -77,7 +73,7 @@ class Steps:
         return result
 
     def _cpu(self) -> float:
-        return sum(cpu_of_tree(self._cluster.pid(name)) for name in self._cluster.names)
+        return sum(cpu_s([self._cluster.pid(name)]) for name in self._cluster.names)
 
     async def _lag(self) -> None:
         self._worst = 0.0
@@ -89,8 +85,9 @@ class Steps:
 
 
 async def life(cluster: Cluster, size: int, user: str, key: str, *, is_short: bool = False) -> list[dict[str, Any]]:
-    """A sparse file of `size` bytes from its beginning to its end; what it holds is checked on the way. `is_short`:
-    without copying it to another offset, which takes a step for each of its chunks.
+    """Runs all steps on a sparse file of `size` bytes, verifies its content, and returns one row per step.
+
+    `is_short` omits the copy to another offset, whose cost is proportional to the number of chunks.
     """
     first, other = cluster.names[0], cluster.names[-1]
     w, r, ping = [await connect(cluster, node, user, key) for node in (first, other, first)]
@@ -130,9 +127,9 @@ async def life(cluster: Cluster, size: int, user: str, key: str, *, is_short: bo
         await w.remove("partial")
 
     async def show(path: str) -> None:
-        told = json.loads(await asyncio.to_thread(lambda: cluster.run(
+        result = json.loads(await asyncio.to_thread(lambda: cluster.run(
             "file", "show", f"/{user}/{path}", "--first", str(size // MIB - 10), "-o", "json").stdout))
-        assert told["size"] == size and told["health"] == "ok", told
+        assert result["size"] == size and result["health"] == "ok", result
 
     run = steps.run
     await run("write, publish", lambda: write("sparse", PUT, marks))
@@ -161,13 +158,13 @@ async def life(cluster: Cluster, size: int, user: str, key: str, *, is_short: bo
     return steps.rows
 
 
-def main() -> None:
-    """Prints a table on standard error, JSON on standard output."""
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--size-gib", type=int, default=1024)
-    parser.add_argument("--nodes", type=int, default=3)
-    parser.add_argument("--short", action="store_true", help="leave out what takes a step for each chunk")
-    options = parser.parse_args()
+def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--size-gib", type=int, default=1024, help="size of the file")
+    parser.add_argument("--nodes", type=int, default=3, help="number of nodes")
+    parser.add_argument("--short", action="store_true", help="skip the copy to another offset, which is slow")
+
+
+def run(options: argparse.Namespace) -> None:
     folder = Path(tempfile.mkdtemp(prefix="raftmft-bench-"))
     cluster = Cluster(folder / "c", options.nodes)
     try:
@@ -182,7 +179,3 @@ def main() -> None:
         print(f"{row['step']:30}{row['ms']:>9}{row['cpu_ms']:>9}{row['node_mib']:>10}{row['worker_mib']:>12}"
               f"{row['lag_ms']:>9}", file=sys.stderr)
     print(json.dumps({"size_gib": options.size_gib, "nodes": options.nodes, "rows": rows}))
-
-
-if __name__ == "__main__":
-    main()

@@ -1,11 +1,10 @@
-"""How much memory do a node and its workers take while several large files come and go at once?
+"""Measures the peak memory of a node and its workers during concurrent large transfers.
 
-    .venv/bin/python bench/memory.py [--files 8] [--mib 1024] [--limit-mib 0] [--dir DISK]
+OpenSSH clients upload the files to a single node and then download them, and every downloaded byte is verified. The
+figures are the peak resident memory (VmHWM) of the node and of its largest worker in each phase.
 
-One real node and OpenSSH's clients. Told: the peak resident memory (VmHWM) of the node and of its largest worker while
-so many uploads run, then while so many downloads do. The node, its workers and the program that starts them lie in a
-memory cgroup (version 1, as root) of `--limit-mib`, page cache and all (0: in none). Every byte that comes back is
-compared, and `failcnt` tells how often the kernel had to reclaim. Prints one line of JSON.
+With --limit-mib, the node, its workers and their launcher run in a memory cgroup, whose limit includes the page cache.
+This requires root and cgroup v1. `failcnt` counts how often the kernel had to reclaim memory.
 """
 
 from __future__ import annotations
@@ -21,7 +20,6 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).parent.parent))
 from tests.e2e.harness import Cluster
 
 GROUPS = Path("/sys/fs/cgroup/memory")
@@ -30,7 +28,7 @@ TRANSFER_S = 900
 
 @contextmanager
 def limited(mib: int) -> Iterator[Path | None]:
-    """What this process starts within has so much memory together; the process itself does not stay in it."""
+    """Creates a memory cgroup with a limit of `mib` and removes it afterwards. Yields None if `mib` is 0."""
     if not mib:
         yield None
         return
@@ -44,7 +42,7 @@ def limited(mib: int) -> Iterator[Path | None]:
 
 
 def family(node: int) -> dict[int, str]:
-    """The node and its workers, by process id."""
+    """Maps the process ids of the node and its workers to "node" or "worker"."""
     found = {node: "node"}
     for path in Path("/proc").glob("[0-9]*/stat"):
         try:
@@ -57,7 +55,7 @@ def family(node: int) -> dict[int, str]:
 
 
 def peaks(node: int) -> dict[str, float]:
-    """The peak of the node and of the largest worker, in MiB, since `forget`."""
+    """Returns the peak memory in MiB of the node and of its largest worker since `forget` was called."""
     found: dict[str, float] = {}
     for pid, kind in family(node).items():
         lines = Path(f"/proc/{pid}/status").read_text().splitlines()
@@ -67,13 +65,13 @@ def peaks(node: int) -> dict[str, float]:
 
 
 def forget(node: int) -> None:
-    """Peaks are counted from now on."""
+    """Resets the peak memory of the node and its workers."""
     for pid in family(node):
         Path(f"/proc/{pid}/clear_refs").write_text("5")
 
 
 def measure(folder: Path, files: int, mib: int, limit_mib: int) -> list[dict[str, object]]:
-    """One row for uploads, one for downloads."""
+    """Returns one row for uploads and one for downloads."""
     source, rows = folder / "source", list[dict[str, object]]()
     with open(source, "wb") as file:
         file.writelines(os.urandom(1 << 20) for _ in range(mib))
@@ -99,26 +97,23 @@ def measure(folder: Path, files: int, mib: int, limit_mib: int) -> list[dict[str
                 rows.append({"way": way, **peaks(cluster.pid(name)), "failcnt": reclaimed})
             for n in range(files):
                 if not filecmp.cmp(source, folder / f"back{n}", shallow=False):
-                    raise SystemExit(f"file m{n} did not come back as it went")
+                    raise SystemExit(f"the downloaded file m{n} differs from the uploaded one")
         finally:
             cluster.stop()
     return rows
 
 
-def main() -> None:
-    """Prints one JSON document."""
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--files", type=int, default=8)
-    parser.add_argument("--mib", type=int, default=1024)
-    parser.add_argument("--limit-mib", type=int, default=0)
-    parser.add_argument("--dir", type=Path)
-    args = parser.parse_args()
-    with tempfile.TemporaryDirectory(dir=args.dir) as folder:
-        rows = measure(Path(folder), args.files, args.mib, args.limit_mib)
+def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--files", type=int, default=8, help="concurrent transfers")
+    parser.add_argument("--mib", type=int, default=1024, help="size of each file")
+    parser.add_argument("--limit-mib", type=int, default=0, help="memory limit; 0 means none")
+    parser.add_argument("--dir", type=Path,
+                        help="directory for the data, on a real disk (default: the temporary directory)")
+
+
+def run(options: argparse.Namespace) -> None:
+    with tempfile.TemporaryDirectory(dir=options.dir) as folder:
+        rows = measure(Path(folder), options.files, options.mib, options.limit_mib)
     for row in rows:
         print(row, file=sys.stderr)
-    print(json.dumps({"files": args.files, "mib": args.mib, "limit_mib": args.limit_mib, "rows": rows}))
-
-
-if __name__ == "__main__":
-    main()
+    print(json.dumps({"files": options.files, "mib": options.mib, "limit_mib": options.limit_mib, "rows": rows}))

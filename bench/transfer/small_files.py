@@ -1,13 +1,14 @@
-"""How many files of 4 KiB go in (published) and out a second, at 1, 8 and 64 sessions, beside OpenSSH's sshd?
+"""Measures uploads and downloads of 4 KiB files with 1, 8 and 64 sessions, compared with OpenSSH's sshd.
 
-Subjects, in turn and in an order that rotates: a three-node cluster with its default settings; the same with
-`audit.opens relaxed`; sshd (internal-sftp) whose client asks for an fsync before each CLOSE, since a raftmft CLOSE
-promises that and more. One client process (asyncssh, raw packets, sessions logged in before the clock starts) drives
-each subject: a put is OPEN, WRITE, CLOSE and a get OPEN, READ, CLOSE, each sent when the one before was answered, as
-OpenSSH does. Its CPU is told beside that of the servers: where it comes near one core it is the limit.
+The subjects take turns in rotating order:
 
-`commits` is how far the Raft log grew for each file. With --syncs, strace counts the fdatasyncs and fsyncs of all
-server processes in rounds of their own, whose other figures mean nothing.
+  strict   a three-node cluster with default settings
+  relaxed  the same cluster with `audit.opens` set to `relaxed`
+  sshd     internal-sftp, with an fsync before each CLOSE, because a raftmft CLOSE is also durable
+
+One asyncssh client process logs all sessions in before timing starts. An upload is OPEN, WRITE and CLOSE, and a
+download is OPEN, READ and CLOSE. Each request waits for the previous reply, as in OpenSSH's client. If `cores`, the
+client's CPU usage, approaches 1, the client is the bottleneck. `commits` is the number of Raft entries per file.
 """
 
 from __future__ import annotations
@@ -16,7 +17,6 @@ import argparse
 import asyncio
 import json
 import os
-import pwd
 import re
 import shutil
 import signal
@@ -32,28 +32,29 @@ from typing import Any
 import asyncssh
 import uvloop
 
-sys.path.insert(0, str(Path(__file__).parent.parent))
-from bench.transfer import TICK, Sshd, cpu_of_tree
+from bench.common.servers import Sshd
+from raftmft.bench.cpu import cpu_s
 from raftmft.protocols.ssh.sftp import packets as p
 from tests.e2e.harness import Cluster
 from tests.sftp.raw_client import PUT, RawSftp, s
 
 SIZE = 4096
+TICK = os.sysconf("SC_CLK_TCK")
 CONTENT = b"every file of the bench begins alike " * 120
 LOGINS_AT_ONCE = 8
 NAMES = 200
-"""Each session writes so many names again and again, so that the directory has one size."""
+"""Each session cycles through this many names, so that the size of the directory stays constant."""
 
 
 class Raftmft:
-    """A dev cluster."""
+    """A three-node development cluster."""
 
     def __init__(self, folder: Path) -> None:
         self.cluster = Cluster(folder).start()
         self.user, self.key = "demo", self.cluster.about["users"][0]["key"]
 
     def ports(self) -> list[int]:
-        """Where it takes connections."""
+        """Returns the SFTP ports."""
         return [int(self.cluster.node(name)["sftp"].rsplit(":", 1)[1]) for name in self.cluster.names]
 
     def set(self, opens: str) -> None:
@@ -61,53 +62,46 @@ class Raftmft:
         self.cluster.run("config", "set", "audit.opens", opens)
 
     def cpu(self) -> tuple[float, float]:
-        """CPU seconds so far: of the node processes, and of the workers."""
+        """Returns the CPU seconds of the node processes and of the workers."""
         nodes = trees = 0.0
         for name in self.cluster.names:
             pid = self.cluster.pid(name)
             fields = Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
             nodes += (int(fields[11]) + int(fields[12])) / TICK
-            trees += cpu_of_tree(pid)
+            trees += cpu_s([pid])
         return nodes, trees - nodes
 
     def commits(self) -> int:
-        """How long the Raft log is."""
+        """Returns the commit index."""
         return max(int(self.cluster.status(name)["commit_index"]) for name in self.cluster.names)
 
     def pids(self) -> list[int]:
-        """All server processes."""
+        """Returns the ids of all server processes."""
         nodes = [self.cluster.pid(name) for name in self.cluster.names]
         return nodes + [child for node in nodes for child in children(node)]
 
     def stop(self) -> None:
-        """Ends it."""
+        """Stops the cluster."""
         self.cluster.stop()
 
 
 class Plain(Sshd):
-    """sshd, with room for many sessions."""
+    """An sshd that accepts many concurrent sessions."""
 
     def __init__(self, folder: Path) -> None:
-        super().__init__(folder)
-        self.process.terminate()
-        self.process.wait()
-        with open(folder / "config", "a") as config:
-            config.write("MaxStartups 1000\nMaxSessions 1000\n")
-        self.process = subprocess.Popen(
-            [str(shutil.which("sshd", path="/usr/sbin:/usr/bin")), "-D", "-e", "-f", str(folder / "config")],
-            stderr=subprocess.DEVNULL)
-        self.user, self.key = pwd.getpwuid(os.getuid()).pw_name, str(folder / "user")
+        super().__init__(folder, "MaxStartups 1000\nMaxSessions 1000\n")
+        self.user, self.key = self.server.user, self.server.key
 
     def ports(self) -> list[int]:
-        """Where it takes connections."""
+        """Returns the SFTP port."""
         return [self.port]
 
     def cpu_pair(self) -> tuple[float, float]:
-        """CPU seconds so far, all of them as of workers."""
-        return 0.0, cpu_of_tree(self.process.pid)
+        """Returns the CPU seconds in the form of `Raftmft.cpu`, with all of them attributed to workers."""
+        return 0.0, cpu_s([self.process.pid])
 
     def pids(self) -> list[int]:
-        """All server processes."""
+        """Returns the ids of all server processes."""
         todo, found = [self.process.pid], []
         while todo:
             found.append(todo.pop())
@@ -116,28 +110,28 @@ class Plain(Sshd):
 
 
 class Subject:
-    """What is measured: a server under a setting."""
+    """A server together with the settings under which it is measured."""
 
     def __init__(self, name: str, server: Raftmft | Plain, folder: str = "", opens: str = "",
                  fsyncs: bool = False) -> None:
         self.name, self.server, self.folder, self.opens, self.fsyncs = name, server, folder, opens, fsyncs
 
     def prepare(self) -> None:
-        """Has the setting in force."""
+        """Applies the settings."""
         if self.opens and isinstance(self.server, Raftmft):
             self.server.set(self.opens)
 
     def cpu(self) -> tuple[float, float]:
-        """CPU seconds so far of nodes and of workers (of sshd: all of it)."""
+        """Returns the CPU seconds of the nodes and of the workers."""
         return self.server.cpu() if isinstance(self.server, Raftmft) else self.server.cpu_pair()
 
     def commits(self) -> int:
-        """How long the Raft log is; 0 where there is none."""
+        """Returns the commit index, or 0 for sshd."""
         return self.server.commits() if isinstance(self.server, Raftmft) else 0
 
 
 def children(pid: int) -> list[int]:
-    """Of a process, living ones."""
+    """Returns the running children of a process."""
     try:
         return [int(child) for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
     except (FileNotFoundError, ProcessLookupError):
@@ -145,7 +139,7 @@ def children(pid: int) -> list[int]:
 
 
 async def sessions(subject: Subject, count: int) -> list[RawSftp]:
-    """So many sessions, spread over the nodes by the cluster itself."""
+    """Opens `count` sessions. The cluster decides which node serves each."""
     ports, found, at_once = subject.server.ports(), list[RawSftp](), asyncio.Semaphore(LOGINS_AT_ONCE)
 
     async def one(number: int) -> None:
@@ -161,7 +155,7 @@ async def sessions(subject: Subject, count: int) -> list[RawSftp]:
 
 
 async def put(subject: Subject, sftp: RawSftp, path: str, number: int) -> None:
-    """One file in, as OpenSSH's client does it but for its STAT."""
+    """Uploads one file as OpenSSH's client does, without its STAT."""
     handle = await sftp.open_file(path, PUT)
     await sftp.call(p.WRITE, s(handle), struct.pack(">Q", 0), s(number.to_bytes(8, "big") + CONTENT[8:SIZE]))
     if subject.fsyncs:
@@ -170,7 +164,7 @@ async def put(subject: Subject, sftp: RawSftp, path: str, number: int) -> None:
 
 
 async def get(_: Subject, sftp: RawSftp, path: str, __: int) -> None:
-    """One file out."""
+    """Downloads one file."""
     handle = await sftp.open_file(path, p.FXF_READ)
     data = await sftp.read(handle, 0, p.MAX_DATA)
     assert len(data) == SIZE
@@ -178,7 +172,7 @@ async def get(_: Subject, sftp: RawSftp, path: str, __: int) -> None:
 
 
 async def phase(subject: Subject, clients: list[RawSftp], what: Any, seconds: float) -> dict[str, float]:
-    """All sessions at once for that long: what the client saw, and what it cost whom."""
+    """Runs the operation in all sessions for `seconds`. Returns the rate, latencies and CPU times."""
     took: list[float] = []
     commits, cpu, mine, begun = subject.commits(), subject.cpu(), time.process_time(), time.perf_counter()
     deadline = begun + seconds
@@ -206,11 +200,11 @@ async def phase(subject: Subject, clients: list[RawSftp], what: Any, seconds: fl
 
 
 written: dict[int, int] = {}
-"""How many names each session of the present round has written."""
+"""The number of files that each session has written in the current round."""
 
 
 async def one_round(subject: Subject, count: int, seconds: float, syncs: bool) -> dict[str, dict[str, float]]:
-    """Puts, then gets of what was put, by new sessions."""
+    """Opens new sessions, uploads files, and then downloads them."""
     subject.prepare()
     clients = await sessions(subject, count)
     found = {}
@@ -226,17 +220,17 @@ async def one_round(subject: Subject, count: int, seconds: float, syncs: bool) -
 
 
 class Counted:
-    """strace's count of syncs in these processes."""
+    """Counts the syncs of the given processes with strace."""
 
     def __init__(self, pids: list[int]) -> None:
         self._file = tempfile.NamedTemporaryFile(suffix=".strace")
         self._process = subprocess.Popen(
             ["strace", "-f", "-qq", "-e", "trace=fdatasync,fsync", "-o", self._file.name,
              *(word for pid in pids for word in ("-p", str(pid)))])
-        time.sleep(1.0)  # until it holds them all; what it costs does not matter here
+        time.sleep(1.0)  # gives strace time to attach to all of them
 
     def stop(self) -> int:
-        """How many."""
+        """Stops strace and returns the number of syncs."""
         self._process.send_signal(signal.SIGINT)
         self._process.wait()
         return len(re.findall(rb"(?m)^\d+ +f(?:data)?sync\(", Path(self._file.name).read_bytes()))
@@ -246,17 +240,19 @@ HEAD = (f"{'':16}{'at once':>8}{'':>5}{'per s':>8}{'p50 ms':>8}{'p99 ms':>8}{'no
         f"{'client s/1k':>13}{'cores':>7}{'commits':>9}{'syncs':>7}")
 
 
-def main() -> None:
-    """Prints a table on standard error, JSON on standard output."""
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--sessions", type=int, nargs="+", default=[1, 8, 64])
-    parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--seconds", type=float, default=3.0, help="of each of a round's phases")
-    parser.add_argument("--syncs", action="store_true", help="count syncs with strace; the other figures mean nothing")
+def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--sessions", type=int, nargs="+", default=[1, 8, 64], help="concurrent sessions")
+    parser.add_argument("--rounds", type=int, default=5, help="number of rounds")
+    parser.add_argument("--seconds", type=float, default=3.0, help="duration of each measurement")
+    parser.add_argument("--syncs", action="store_true",
+                        help="count syncs with strace, which distorts the other figures")
     every = ["strict", "relaxed", "sshd"]
-    parser.add_argument("--only", choices=every, nargs="+", default=every)
-    parser.add_argument("--dir", default=None, help="where servers keep their files (default: a temporary directory)")
-    options = parser.parse_args()
+    parser.add_argument("--only", choices=every, nargs="+", default=every, help="subjects to measure")
+    parser.add_argument("--dir", default=None,
+                        help="directory for the data, on a real disk (default: the temporary directory)")
+
+
+def run(options: argparse.Namespace) -> None:
     folder = Path(tempfile.mkdtemp(prefix="raftmft-bench-", dir=options.dir))
     servers: list[Raftmft | Plain] = []
     try:
@@ -290,7 +286,3 @@ def main() -> None:
         for server in servers:
             server.stop()
         shutil.rmtree(folder, ignore_errors=True)
-
-
-if __name__ == "__main__":
-    main()

@@ -1,0 +1,1 @@
+"""Benchmarks of the audit log, the control panel and SSH hardening."""

@@ -1,0 +1,55 @@
+"""The list of benchmarks. The benchmark `some-name` of a subject is the module `bench.SUBJECT.some_name`."""
+
+from __future__ import annotations
+
+DEFAULT = "compare"
+
+BENCHMARKS = {
+    "transfer": {
+        "compare": "Small files, large files and listings, compared with sshd and GlusterFS (the default)",
+        "small-files": "Rate, latency, CPU time, commits and syncs for 4 KiB files, compared with sshd",
+        "encryption": "Throughput with and without encryption at rest",
+        "deduplication": "Bytes written and CPU time when the same content is uploaded again",
+        "memory": "Peak memory of a node and its workers during large transfers",
+        "huge-file": "Time and memory of each operation on a sparse 1 TiB file",
+        "checkpoints": "Index data that the checkpoints of a very large upload write",
+        "bandwidth": "Accuracy of bandwidth limits across three nodes, also during faults",
+    },
+    "raft": {
+        "commits": "Commit rate, latency and CPU time",
+        "etcd-commits": "Commits, compared with etcd",
+        "etcd-reads": "Linearizable reads, compared with etcd",
+        "catch-up": "Commit latency while a paused follower catches up",
+        "snapshots": "Commit latency during snapshots, and startup time, with a million files",
+    },
+    "storage": {
+        "chunk-store": "Write and read rate of the chunk store, compared with plain file I/O",
+        "index-memory": "Memory per chunk and lookup time of the chunk index",
+        "sweep": "CPU time to find unreferenced chunks",
+        "reclaim": "Time to free the disk space of deleted chunks",
+        "overwrites": "Disk usage while files are overwritten continuously",
+        "scrub": "Speed and CPU time of verifying all chunks on a disk",
+    },
+    "cluster": {
+        "failover": "How long writes pause when the leader is killed",
+        "rolling-upgrade": "Failed uploads during a rolling upgrade and rolling restarts",
+        "repair": "How fast a member that lost its disk gets its copies back",
+        "replication": "Throughput and CPU time of storing three copies, without SSH",
+        "links": "Throughput and CPU time of a TLS link between members",
+        "load-balance": "How evenly sessions are distributed, and how gossip scales (simulated)",
+    },
+    "tenants": {
+        "many-users": "Login and configuration times with 10,000 users",
+        "user-import": "Time to import 200 users from each kind of source",
+        "ldap-login": "Login time with a healthy, slow or failed LDAP server",
+        "rules": "Cost of a webhook rule, and event delivery while nodes are killed",
+    },
+    "admin": {
+        "audit-log": "Size, query time and proof time of an audit log with ten million records",
+        "panel": "Response times of the control panel and /metrics with a large state",
+        "hardening": "Algorithms, refused requests and login limits, compared with sshd",
+    },
+}
+
+MODULES = {name: f"bench.{subject}.{name.replace('-', '_')}"
+           for subject, summaries in BENCHMARKS.items() for name in summaries}

@@ -1,0 +1,1 @@
+"""Benchmarks of failover, replication and load balancing."""

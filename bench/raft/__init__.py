@@ -1,0 +1,1 @@
+"""Benchmarks of commits, linearizable reads and snapshots."""

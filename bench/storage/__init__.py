@@ -1,0 +1,1 @@
+"""Benchmarks of a node's chunk store."""

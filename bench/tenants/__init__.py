@@ -1,0 +1,1 @@
+"""Benchmarks of users, logins and rules."""
