@@ -1,4 +1,4 @@
-"""The story that scripts/demo tells. Uses what a user has: the raftmft command and OpenSSH's sftp."""
+"""Demonstrates a three-node cluster that loses its leader, using only the raftmft command and OpenSSH's sftp."""
 
 from __future__ import annotations
 
@@ -21,27 +21,27 @@ started = time.monotonic()
 
 
 def say(text: str) -> None:
-    """One line of the story, with the time since the start."""
+    """Prints one line with the time since the start."""
     print(f"[{time.monotonic() - started:6.1f} s] {text}", flush=True)
 
 
 class DemoFailed(Exception):
-    """Something the demo promises was not so."""
+    """A step of the demo did not have the expected result."""
 
 
 def wait_for(what: str, condition, timeout_s: float):
-    """The condition's first true value; DemoFailed after timeout_s."""
+    """Returns the condition's first true value. Raises DemoFailed after `timeout_s`."""
     deadline = time.monotonic() + timeout_s
     while time.monotonic() < deadline:
         value = condition()
         if value:
             return value
         time.sleep(0.05)
-    raise DemoFailed(f"{what}: not within {timeout_s:.0f} s")
+    raise DemoFailed(f"{what}: timed out after {timeout_s:.0f} s")
 
 
 def make_tree(top: Path, seed: int) -> int:
-    """A tree as people have it: nested folders, odd names, empty, small, chunk-edge and large files."""
+    """Creates a tree with nested directories, unusual names and files of many sizes. Returns its size in bytes."""
     rng = random.Random(seed)
     sizes = {
         "empty": 0,
@@ -65,7 +65,7 @@ def make_tree(top: Path, seed: int) -> int:
 
 
 def compare(left: Path, right: Path) -> int:
-    """How many files are byte for byte equal; DemoFailed on any difference."""
+    """Returns the number of files in two identical trees. Raises DemoFailed on any difference."""
     files = sorted(p.relative_to(left) for p in left.rglob("*") if p.is_file())
     others = sorted(p.relative_to(right) for p in right.rglob("*") if p.is_file())
     if files != others:
@@ -77,14 +77,14 @@ def compare(left: Path, right: Path) -> int:
 
 
 class Story:
-    """One run: the dev cluster, its description, and the processes to end."""
+    """The development cluster of one run, and the processes to stop afterwards."""
 
     def __init__(self, folder: Path) -> None:
         self.folder, self.cluster = folder, {}
         self.processes: list[subprocess.Popen] = []
 
     def start(self) -> None:
-        """`raftmft dev`, until cluster.json stands."""
+        """Starts `raftmft dev` and waits until it has written cluster.json."""
         log = open(self.folder / "dev.log", "wb")
         self.processes.append(
             subprocess.Popen(
@@ -96,18 +96,18 @@ class Story:
         def ready():
             if self.processes[0].poll() is not None:
                 tail = (self.folder / "dev.log").read_text(errors="replace")[-2000:]
-                raise DemoFailed(f"raftmft dev ended with {self.processes[0].returncode}:\n{tail}")
+                raise DemoFailed(f"raftmft dev exited with code {self.processes[0].returncode}:\n{tail}")
             return where.exists()
 
         wait_for("cluster.json", ready, 180)
         self.cluster = json.loads(where.read_text())
 
     def node(self, name: str) -> dict:
-        """A node's entry of cluster.json."""
+        """Returns a node's entry in cluster.json."""
         return next(n for n in self.cluster["nodes"] if n["name"] == name)
 
     def sftp_command(self, name: str, *options: str) -> list[str]:
-        """OpenSSH's sftp to a node as the demo user, host key checked, batch from standard input."""
+        """Returns an sftp command that logs in to a node as the demo user and reads a batch from standard input."""
         host, port = self.node(name)["sftp"].rsplit(":", 1)
         user = self.cluster["users"][0]
         return [
@@ -134,29 +134,29 @@ class Story:
         ]
 
     def sftp(self, name: str, batch: str) -> None:
-        """Runs a batch; DemoFailed if the client does."""
+        """Runs an sftp batch. Raises DemoFailed if the client fails."""
         done = subprocess.run(self.sftp_command(name), input=batch.encode(), capture_output=True, timeout=120)
         if done.returncode:
             raise DemoFailed(f"sftp through {name} failed: {done.stderr.decode(errors='replace').strip()[-500:]}")
 
     def raftmft(self, *words: str, also: int = 3) -> str:
-        """A raftmft command's standard output; DemoFailed on exit codes other than 0, 3 (degraded) and `also`."""
+        """Returns a command's standard output. Raises DemoFailed unless it exits with 0, 3 (degraded) or `also`."""
         done = subprocess.run([RAFTMFT, *words], capture_output=True, text=True, timeout=60)
         if done.returncode not in (0, 3, also):
             raise DemoFailed(f"raftmft {' '.join(words[:3])}: {done.stderr.strip()[-500:]}")
         return done.stdout
 
     def status(self, name: str) -> dict:
-        """`raftmft status` through a node. 4, no quorum, is an answer, too: during an election."""
+        """Returns `raftmft status` of a node. Exit code 4 (no quorum) is accepted, because it occurs in elections."""
         return json.loads(self.raftmft("status", "-o", "json", "--data-dir", self.node(name)["data_dir"], also=4))
 
     def saved(self, name: str) -> int:
-        """How many bytes of the uploads under way another node could go on from."""
+        """Returns how many bytes of the uploads in progress could be resumed through another node."""
         listed = self.raftmft("file", "list", "--uploading", "-o", "json", "--data-dir", self.node(name)["data_dir"])
         return sum(upload["saved_bytes"] or 0 for upload in json.loads(listed))
 
     def stop(self) -> None:
-        """Ends what was started, by process id."""
+        """Stops the processes that the demo started."""
         for process in reversed(self.processes):
             if process.poll() is None:
                 process.terminate()
@@ -167,13 +167,13 @@ class Story:
                 process.kill()
 
 
-def tell(story: Story, folder: Path) -> None:
-    """The whole story; DemoFailed when a promise does not hold."""
+def run_demo(story: Story, folder: Path) -> None:
+    """Runs all steps. Raises DemoFailed if one of them fails."""
     say("starting three nodes on loopback: raftmft dev --nodes 3")
     story.start()
     n1, n2, _ = (n["name"] for n in story.cluster["nodes"])
     first = story.status(n1)
-    say(f"three nodes vote; leader is {first['leader']}, term {first['term']}; user demo can log in at each")
+    say(f"the cluster is ready: {first['leader']} is the leader in term {first['term']}; user demo can log in anywhere")
 
     tree, back = folder / "tree", folder / "back"
     size = make_tree(tree, seed=1)
@@ -182,14 +182,14 @@ def tell(story: Story, folder: Path) -> None:
     say(f"uploaded a tree of {size / 1e6:.0f} MB through {n1} in {time.monotonic() - begun:.1f} s (sftp put -r)")
     begun = time.monotonic()
     story.sftp(n2, f"get -r first {back}\n")
-    say(f"read it back through {n2} in {time.monotonic() - begun:.1f} s: {compare(tree, back)} files, every byte equal")
+    say(f"downloaded it through {n2} in {time.monotonic() - begun:.1f} s: {compare(tree, back)} files, all identical")
 
     leader = wait_for("a leader", lambda: story.status(n2)["leader"], 60)
     survivor = next(n["name"] for n in story.cluster["nodes"] if n["name"] != leader)
     big = folder / "big.bin"
     big.write_bytes(random.Random(2).randbytes(160 << 20))
-    say(f"second upload, 168 MB through the leader {leader}; it will be killed in the middle")
-    # -l holds the client to about 20 MB/s, so that the kill falls into the middle of the file.
+    say(f"uploading 168 MB through the leader {leader}, which will be killed during the transfer")
+    # -l limits the client to about 20 MB/s, so that the node is killed in the middle of the file.
     client = subprocess.Popen(
         story.sftp_command(leader, "-l", "160000"),
         stdin=subprocess.PIPE,
@@ -205,17 +205,17 @@ def tell(story: Story, folder: Path) -> None:
     pid = int((Path(story.node(leader)["data_dir"]) / "node.pid").read_text())
     os.kill(pid, signal.SIGKILL)
     killed = time.monotonic()
-    say(f"SIGKILL to {leader} (pid {pid})")
+    say(f"killed {leader} (pid {pid}) with SIGKILL")
     client.wait(60)
     if client.returncode == 0:
-        raise DemoFailed("the client of the killed node says that all went well")
+        raise DemoFailed("the client reported success although its node was killed")
     now = wait_for("a new leader", lambda: (s := story.status(survivor))["leader"] not in (None, leader) and s, 60)
     say(
-        f"{now['leader']} leads {time.monotonic() - killed:.1f} s after the kill, term {now['term']}; "
-        f"verdict {now['verdict']}"
+        f"{now['leader']} is the new leader {time.monotonic() - killed:.1f} s after the kill, in term {now['term']}; "
+        f"cluster status: {now['verdict']}"
     )
     wait_for(
-        "the survivors to take the upload on",
+        "a login on a surviving node",
         lambda: (
             subprocess.run(story.sftp_command(survivor), input=b"ls -l\n", capture_output=True, timeout=60).returncode
             == 0
@@ -224,22 +224,22 @@ def tell(story: Story, folder: Path) -> None:
     )
     begun = time.monotonic()
     story.sftp(survivor, f"reput {big} big.bin\n")
-    say(f"carried on through {survivor} (sftp reput) in {time.monotonic() - begun:.1f} s")
+    say(f"resumed the upload through {survivor} (sftp reput) in {time.monotonic() - begun:.1f} s")
 
-    say(f"starting {leader} again: raftmft node --data-dir {story.node(leader)['data_dir']}")
+    say(f"restarting {leader}: raftmft node --data-dir {story.node(leader)['data_dir']}")
     log = open(folder / "restarted.log", "wb")
     story.processes.append(
         subprocess.Popen([RAFTMFT, "node", "--data-dir", story.node(leader)["data_dir"]], stdout=log, stderr=log)
     )
     begun = time.monotonic()
     story.raftmft("status", "--wait", "ready", "--data-dir", story.node(leader)["data_dir"])
-    say(f"{leader} is back and has what it missed after {time.monotonic() - begun:.1f} s")
+    say(f"{leader} has rejoined and caught up after {time.monotonic() - begun:.1f} s")
     again = folder / "again"
     again.mkdir()
     story.sftp(leader, f"get -r first {again}/tree\nget big.bin {folder}/big.back\n")
     if not filecmp.cmp(big, folder / "big.back", shallow=False):
         raise DemoFailed("big.bin differs")
-    say(f"read everything back through {leader}: {compare(tree, again / 'tree')} files and big.bin, every byte equal")
+    say(f"downloaded everything through {leader}: {compare(tree, again / 'tree')} files and big.bin, all identical")
 
     print("\n$ raftmft status", flush=True)
     print(story.raftmft("status", "--data-dir", story.node(n2)["data_dir"]))
@@ -248,22 +248,22 @@ def tell(story: Story, folder: Path) -> None:
 
 
 def main() -> int:
-    """0 when every promise held, else 1."""
+    """Returns 0 if all steps succeeded, and 1 otherwise."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--keep", action="store_true", help="keep the folder with data and logs")
+    parser.add_argument("--keep", action="store_true", help="keep the directory with the data and logs")
     options = parser.parse_args()
     folder = Path(tempfile.mkdtemp(prefix="raftmft-demo-"))
     story, code = Story(folder), 0
     try:
-        tell(story, folder)
+        run_demo(story, folder)
         say("done: nothing was lost")
-    except (DemoFailed, subprocess.TimeoutExpired) as trouble:
-        say(f"FAILED: {trouble}")
+    except (DemoFailed, subprocess.TimeoutExpired) as error:
+        say(f"FAILED: {error}")
         code = 1
     finally:
         story.stop()
         if options.keep or code:
-            print(f"kept: {folder}", flush=True)
+            print(f"data and logs are in {folder}", flush=True)
         else:
             shutil.rmtree(folder, ignore_errors=True)
     return code
