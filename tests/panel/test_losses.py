@@ -38,7 +38,7 @@ def test_its_node_dies_then_the_majority_and_both_come_back(stranger, cluster):
     expect(page.get_by_text("n1 is not responding. Start its node")).to_be_visible()
     expect(page.get_by_text("The next node failure will stop the service.")).to_be_visible()
     expect(row(page, "n1")).to_contain_text("dead")
-    page.set_viewport_size({"width": 1280, "height": 800})
+    page.set_viewport_size({"width": 1280, "height": 635})
     picture(page, "degraded")
 
     cluster.kill("n3")
