@@ -62,7 +62,7 @@ function advice(live) {
     (state === "alive" ? [disk, mode, end && Date.parse(end) < live.now_ms + LATE_MS && "certificate"] : [state])
       .map((what) => T.advice[what]?.(name)));
   lines.push(...status.configuration_warnings.map(sentence));
-  lines.push(...status.reasons.filter((reason) => reason.includes("firewall?")));
+  lines.push(...status.reasons.filter((reason) => reason.includes("UDP"))); // blocked gossip has no field of its own
   if (status.to_copy.chunks) lines.push(T.advice.toCopy(status.to_copy));
   const newest = Math.max(...members.map((member) => member.feature_level));
   lines.push(...members.filter((member) => member.feature_level < newest).map(({ name }) => T.advice.older(name)));
