@@ -23,6 +23,8 @@ from raftmft.text.display import one_line
 ROUTE = "/api/v1/impact"
 LIMIT_S = 120.0
 TOO_OLD = "this node runs an older version and cannot preview the command"
+_NO_SUCH_ROUTE = (f"there is no route {ROUTE}/", f"there is no {ROUTE}/")
+"""How a node reports that it lacks a preview. The wording depends on its version."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,7 +49,7 @@ class Preview:
         except (NodeUnreachable, NoQuorum):
             raise
         except RaftmftError as error:
-            is_too_old = isinstance(error, NotFound) and str(error).startswith(f"there is no {ROUTE}/")
+            is_too_old = isinstance(error, NotFound) and str(error).startswith(_NO_SUCH_ROUTE)
             if is_too_old and self.dry_run:
                 raise RaftmftError(f"{TOO_OLD}, so nothing was changed; run it on an upgraded node") from None
             if not is_too_old and (self.dry_run or may_ask):
