@@ -188,7 +188,16 @@ def test_folders_import_each_other_in_no_circle() -> None:
 def test_no_protocol_imports_another() -> None:
     assert_no_violations((path, line, f"imports {name}") for path in (ROOT / "protocols").glob("*/**/*.py")
                          for line, name in imports(path) if name.startswith("raftmft.protocols.")
-                         and name.split(".")[2] != path.relative_to(ROOT).parts[1])
+                         and name.split(".")[2] not in ("host", path.relative_to(ROOT).parts[1]))
+
+
+def test_protocols_reach_files_only_through_a_file_session() -> None:
+    """Everything else in files/ would let them bypass pacing and counting. `buffers` also budgets SSH's windows."""
+    public = ("session", "user_session", "handles", "attrs", "paths", "errors", "limits", "digests.DigestRequest",
+              "operation_ids", "write.buffers")
+    assert_no_violations((path, line, f"imports {name}") for path in (ROOT / "protocols").rglob("*.py")
+                         for line, name in imports(path) if name.startswith("raftmft.files.")
+                         and not name.removeprefix("raftmft.files.").startswith(public))
 
 
 def test_scp_and_sftp_do_not_import_each_other() -> None:

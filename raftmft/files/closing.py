@@ -14,9 +14,9 @@ from contextlib import suppress
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
 from raftmft.files.errors import Refused
-from raftmft.files.handles import UserSession
 from raftmft.files.limits import MAX_DATA
 from raftmft.files.lookup import Lookup
+from raftmft.files.user_session import UserSession
 from raftmft.files.write.upload import Upload
 
 LAST_CHECKPOINT_S = 4.0

@@ -14,35 +14,43 @@ the source's manifest until the upload ends; afterwards the published file itsel
 from __future__ import annotations
 
 import asyncio
+from typing import NamedTuple
 
 from raftmft.core.manifest import CHUNK_SIZE, MAX_FILE_SIZE
 from raftmft.errors import RaftmftError
+from raftmft.files.errors import FileError, Reason
 from raftmft.files.handles import ReadFile, WriteHandle
 from raftmft.files.lookup import Lookup
 from raftmft.files.write.upload import Upload
-from raftmft.protocols.ssh.sftp import status
-from raftmft.protocols.ssh.sftp.extended import CopyData
-from raftmft.protocols.ssh.sftp.status import Answer
 
 MOVED_AT_ONCE = 256 << 10
 SLOTS_A_TURN = 256
 """Slots shared before others get their turn of the loop."""
 
 
-async def copy(lookup: Lookup, source: ReadFile | WriteHandle, target: Upload, request: CopyData) -> None:
-    """Copies as OpenSSH's server does: a length of 0 is until the end; Answer(EOF) if the source ends before `length`.
+class CopyRange(NamedTuple):
+    """What to copy, in bytes. A `length` of 0 means to the end of the source."""
+
+    offset: int
+    length: int
+    target_offset: int
+
+
+async def copy(lookup: Lookup, source: ReadFile | WriteHandle, target: Upload, request: CopyRange) -> None:
+    """Copies as OpenSSH's server does: a length of 0 is until the end; FileError(EOF) if the source ends before
+    `length`.
 
     Trouble poisons the upload, as a failed WRITE does. Cancelled: some of it may be copied.
     """
     if isinstance(source, WriteHandle) and source.upload is target:
-        raise Answer(status.FAILURE, "a file cannot be copied into itself")
+        raise FileError(Reason.FAILED, "a file cannot be copied into itself")
     size = source.upload.size if isinstance(source, WriteHandle) else source.size
     wanted_end = request.offset + request.length
     end = min(size, wanted_end) if request.length else size
     at = target.size if target.appends else request.target_offset
     count = max(0, end - request.offset)
     if at + count > MAX_FILE_SIZE:
-        raise Answer(status.FAILURE, f"File too large: at most {MAX_FILE_SIZE} bytes")
+        raise FileError(Reason.FAILED, f"File too large: at most {MAX_FILE_SIZE} bytes")
     try:
         target.saves.check()
         if isinstance(source, ReadFile):
@@ -59,7 +67,7 @@ async def copy(lookup: Lookup, source: ReadFile | WriteHandle, target: Upload, r
         target.saves.poison(trouble)
         raise
     if request.length and wanted_end > size:
-        raise Answer(status.EOF)
+        raise FileError(Reason.END_OF_FILE)
 
 
 async def _copy_range(source: ReadFile | WriteHandle, start: int, end: int, target: Upload, at: int) -> None:

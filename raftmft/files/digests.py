@@ -16,18 +16,16 @@ import hashlib
 from collections.abc import AsyncGenerator, Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import aclosing
-from typing import Any
+from typing import Any, NamedTuple
 
 from blake3 import blake3
 
 from raftmft.core.manifest import CHUNK_SIZE
+from raftmft.files.errors import FileError, Reason
 from raftmft.files.handles import ReadFile, WriteHandle
 from raftmft.files.limits import MAX_DATA
 from raftmft.files.node_link import NodeLink
 from raftmft.files.read.content import ChunkReader, Content
-from raftmft.protocols.ssh.sftp import status
-from raftmft.protocols.ssh.sftp.extended import CheckFile
-from raftmft.protocols.ssh.sftp.status import Answer
 
 ALGORITHMS: dict[str, Callable[[], Any]] = {
     "md5": lambda: hashlib.md5(usedforsecurity=False), "sha1": lambda: hashlib.sha1(usedforsecurity=False),
@@ -41,6 +39,18 @@ MAX_REPLY = MAX_DATA
 Source = ReadFile | WriteHandle
 
 
+class DigestRequest(NamedTuple):
+    """Asks for a digest of each `block` bytes of a range, or for a single one if `block` is 0.
+
+    `algorithms` is in the client's order of preference. A `length` of 0 means to the end of the file.
+    """
+
+    algorithms: list[str]
+    offset: int = 0
+    length: int = 0
+    block: int = 0
+
+
 class DigestService:
     """Computes digests for all sessions of one worker, one chunk at a time."""
 
@@ -48,21 +58,22 @@ class DigestService:
         self._link, self._reader = link, reader
         self._threads = ThreadPoolExecutor(1, "digest")
 
-    async def check(self, session: int, source: Source, request: CheckFile) -> tuple[str, bytes]:
-        """The algorithm's name and the digests, one for each block. Answer for what cannot be asked; RaftmftError if
+    async def compute(self, session: int, source: Source, request: DigestRequest) -> tuple[str, bytes]:
+        """The algorithm's name and the digests, one for each block. FileError for what cannot be asked; RaftmftError if
         the content cannot be had. Cancelled: nothing is left.
         """
         name = _chosen(request.algorithms)
         size = source.size if isinstance(source, ReadFile) else source.upload.size
         if request.offset > size:
-            raise Answer(status.FAILURE, f"offset {request.offset} is beyond the end of the file ({size} bytes)")
+            raise FileError(Reason.FAILED, f"offset {request.offset} is beyond the end of the file ({size} bytes)")
         end = min(size, request.offset + request.length) if request.length else size
         block = request.block
         if 0 < block < LEAST_BLOCK:
-            raise Answer(status.FAILURE, f"blocks must have at least {LEAST_BLOCK} bytes, or 0 for a single one")
+            raise FileError(Reason.FAILED, f"blocks must have at least {LEAST_BLOCK} bytes, or 0 for a single one")
         each = ALGORITHMS[name]().digest_size
         if block and -(-(end - request.offset) // block) * each > MAX_REPLY:
-            raise Answer(status.FAILURE, f"more than {MAX_REPLY // each} digests in a reply: ask for larger blocks or "
+            raise FileError(Reason.FAILED,
+                            f"more than {MAX_REPLY // each} digests in a reply: ask for larger blocks or "
                                          "for a part of the file")
         is_whole = isinstance(source, ReadFile) and not request.offset and end == size and not 0 < block < size
         if isinstance(source, ReadFile) and is_whole and size and name in source.digests:
@@ -89,7 +100,7 @@ class DigestService:
                     assert isinstance(source, WriteHandle)
                     piece = memoryview(await source.upload.read(start, count))
                     if len(piece) < count:
-                        raise Answer(status.FAILURE, "the file was cut while it was checked")
+                        raise FileError(Reason.FAILED, "the file was cut while it was checked")
                 else:
                     if start + count < end:
                         content.ahead(slot + 1)
@@ -126,9 +137,9 @@ class _Blocks:
         return bytes(self._done)
 
 
-def _chosen(algorithms: bytes) -> str:
+def _chosen(algorithms: list[str]) -> str:
     """The first in the client's list that is known here."""
-    for name in algorithms.decode("ascii", "replace").split(","):
+    for name in algorithms:
         if name in ALGORITHMS:
             return name
-    raise Answer(status.FAILURE, f"none of these digests is known here; ask for one of {', '.join(ALGORITHMS)}")
+    raise FileError(Reason.FAILED, f"none of these digests is known here; ask for one of {', '.join(ALGORITHMS)}")

@@ -1,84 +1,41 @@
-"""What a session has open: files to read, uploads, directories, and their handles.
-
-A `UserSession` belongs to one login, and may have several SFTP channels; each channel has a `Handles` of its own, while
-uploads are known to all channels of the session, since the writing session sees its own unpublished bytes
-(docs/contract.md, "What each session sees of a name"). Which name leads to which upload the node says: others may
-rename it.
-"""
+"""What a FileSession has open: published versions, uploads and directories. Protocols treat these as opaque."""
 
 from __future__ import annotations
 
-import asyncio
-import re
-import secrets
 import time
-from collections.abc import Iterator
-from typing import Any
+from typing import Any, NamedTuple, TypeVar
 
 from raftmft.core.fs import downloads
 from raftmft.core.fs.ranges import Ranges
 from raftmft.core.manifest import CHUNK_SIZE, Manifest
+from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
 from raftmft.files.attrs import FileAttrs, attrs_of
+from raftmft.files.errors import FileError, Reason, Refused
 from raftmft.files.node_link import NodeLink
 from raftmft.files.paths import Path
 from raftmft.files.read.content import ChunkReader, Content, places_of
+from raftmft.files.user_session import UserSession
 from raftmft.files.write.buffers import Budget
 from raftmft.files.write.upload import Upload
-from raftmft.protocols.ssh.sftp import status
-from raftmft.protocols.ssh.sftp.status import Answer
 
 MAX_HANDLES = 4096
 """Open handles of one session, over all its channels: more than the state machine lets it have open files."""
 
 
-class UserSession:
-    """One authenticated session, as its node knows it by `id`."""
+class WriteMode(NamedTuple):
+    """How a file is opened for writing. The fields correspond to the flags of open(2)."""
 
-    def __init__(self, number: int, user: str, uid: int, address: str, budget: Budget) -> None:
-        self.id, self.user, self.uid, self.address = number, user, uid, address
-        self.user_bytes = user.encode("utf-8", "replace")
-        self.owner_bytes = re.sub(r"\s", "_", user).encode("utf-8", "replace")
-        """The user in listings, whose columns are told apart by blanks."""
-        self.budget = budget
-        self._uploads: dict[int, Upload] = {}
-        self.ended = asyncio.Event()
-        self.sends_link_first = False
-        """Whether the client's SYMLINK names the link before its target, as in the draft; OpenSSH's does not."""
+    read: bool = False
+    write: bool = True
+    append: bool = False
+    create: bool = False
+    truncate: bool = False
+    exclusive: bool = False
 
-    @property
-    def about(self) -> dict[str, Any]:
-        """This session in the fields of a log line."""
-        return {"session": self.id, "user": self.user, "address": self.address}
 
-    @property
-    def handle_count(self) -> int:
-        """Open handles, over all channels."""
-        return self.budget.handles
-
-    def upload(self, number: int) -> Upload | None:
-        """The session's own open upload of this id."""
-        return self._uploads.get(number)
-
-    def uploads(self) -> list[Upload]:
-        """All of them."""
-        return list(self._uploads.values())
-
-    def opened(self, upload: Upload) -> None:
-        """An upload was begun."""
-        self._uploads[upload.id] = upload
-
-    def closed(self, upload: Upload) -> None:
-        """An upload ended; its name shows what is published again."""
-        self._uploads.pop(upload.id, None)
-
-    def removed(self, ids: list[Any]) -> None:
-        """The name of these uploads was removed: they go on as files without a name."""
-        for number in ids:
-            upload = self._uploads.pop(number, None)
-            if upload is not None:
-                upload.is_removed = True
-                upload.saves.changed.ring()
+REPLACE = WriteMode(create=True, truncate=True)
+"""Uploads a whole file, whether or not one exists."""
 
 
 class ReadFile:
@@ -107,7 +64,7 @@ class ReadFile:
     def try_read(self, offset: int, length: int) -> list[memoryview] | None:
         """The bytes as views, fewer only at the end of the file; None if a chunk is not at hand. [] at the end."""
         if self.is_checksum_only:
-            raise Answer(status.NO_SUCH_FILE)
+            raise FileError(Reason.NOT_FOUND)
         end = min(self.size, offset + length)
         pieces: list[memoryview] = []
         at = offset
@@ -144,12 +101,12 @@ class ReadFile:
                 raise
         return pieces
 
-    def hold(self) -> None:
-        """Until `release` the version stays open, although the handle may be closed."""
+    def pin(self) -> None:
+        """Until `unpin` the version stays open, although the handle may be closed."""
         self._users += 1
 
-    def release(self) -> None:
-        """Undoes one `hold`."""
+    def unpin(self) -> None:
+        """Undoes one `pin`."""
         self._users -= 1
         if self._ending and not self._users:
             self._tell_end()
@@ -230,80 +187,65 @@ class Directory:
 
 
 Handle = ReadFile | WriteHandle | Directory
+_H = TypeVar("_H", bound=Handle)
 
 
 def readable(handle: Handle) -> ReadFile | WriteHandle:
-    """The handle, if it can be read from; Answer as `Handles.known`."""
+    """Returns the handle if it can be read from. Otherwise raises FileError, with the reason that OpenSSH gives."""
     if isinstance(handle, Directory):
-        raise Answer(status.FAILURE)
+        raise FileError(Reason.FAILED)
     if isinstance(handle, WriteHandle) and not handle.readable:
-        raise Answer(status.NO_SUCH_FILE)
+        raise FileError(Reason.NOT_FOUND)
     return handle
 
 
-class Handles:
-    """One channel's handles by their opaque names, which mean nothing in any other channel."""
+def writable(handle: Handle) -> Upload:
+    """Returns the upload that a handle writes to, and marks the handle as having written. Raises like `readable`."""
+    if isinstance(handle, Directory):
+        raise FileError(Reason.FAILED)
+    if isinstance(handle, ReadFile) or not handle.writable:
+        raise FileError(Reason.NOT_FOUND)
+    handle.written = handle.upload.joins
+    return handle.upload
 
-    def __init__(self, session: UserSession) -> None:
-        self._session = session
-        self._by_name: dict[bytes, Handle] = {}
-        self._count = 0
 
-    def has_room(self) -> bool:
-        """Whether one more may be opened."""
-        return self._session.handle_count < MAX_HANDLES and self._session.budget.has_handle()
+class OpenHandles:
+    """The open handles of one FileSession. They count against the limits of the login and of the worker."""
 
-    def add(self, handle: Handle) -> bytes:
-        """The handle's new name."""
-        self._count += 1
-        self._session.budget.handles += 1
-        name = self._count.to_bytes(4, "big") + secrets.token_bytes(4)
-        self._by_name[name] = handle
-        return name
+    def __init__(self, user: UserSession) -> None:
+        self._budget = user.budget
+        self._open: dict[Handle, None] = {}
 
-    def get(self, name: bytes) -> Handle | None:
-        """The handle of this name."""
-        return self._by_name.get(name)
+    def check_limit(self) -> None:
+        """Raises Refused unless another handle may be opened."""
+        if self._budget.handles >= MAX_HANDLES or not self._budget.has_handle():
+            raise Refused(Code.LIMIT, "too many handles are open: close some first")
 
-    def known(self, name: bytes) -> Handle:
-        """The handle of this name. What is not open, or not for that, is refused as by OpenSSH's server: Answer."""
-        handle = self._by_name.get(name)
-        if handle is None:
-            raise Answer(status.FAILURE)
+    def add(self, handle: _H) -> _H:
+        """Records a new handle and returns it."""
+        self._open[handle] = None
+        self._budget.handles += 1
         return handle
 
-    def writable(self, name: bytes) -> Upload:
-        """The upload that a handle writes to; Answer as `known`."""
-        handle = self.known(name)
-        if isinstance(handle, Directory):
-            raise Answer(status.FAILURE)
-        if isinstance(handle, ReadFile) or not handle.writable:
-            raise Answer(status.NO_SUCH_FILE)
-        handle.written = handle.upload.joins
-        return handle.upload
+    def remove(self, handle: Handle) -> None:
+        """Forgets a handle, which must be open."""
+        del self._open[handle]
+        self._budget.handles -= 1
 
-    def take(self, name: bytes) -> Handle | None:
-        """The handle of this name, which is no longer open."""
-        handle = self._by_name.pop(name, None)
-        if handle is not None:
-            self._session.budget.handles -= 1
-        return handle
+    def remove_all(self) -> list[Handle]:
+        """Forgets all handles and returns them."""
+        handles = list(self._open)
+        for handle in handles:
+            self.remove(handle)
+        return handles
 
     def uploads(self) -> list[Upload]:
-        """The uploads that this channel writes."""
-        return list({handle.upload for handle in self.writers()})
-
-    def writers(self) -> list[WriteHandle]:
-        """The open handles that write, several perhaps to one upload."""
-        return [handle for handle in self._by_name.values() if isinstance(handle, WriteHandle) and handle.is_owner]
+        """Returns the uploads that these handles write to."""
+        return list({handle.upload for handle in self._writers()})
 
     def writers_of(self, upload: Upload) -> list[WriteHandle]:
-        """Those of them that write to this upload."""
-        return [handle for handle in self.writers() if handle.upload is upload]
+        """Returns the handles that write to this upload."""
+        return [handle for handle in self._writers() if handle.upload is upload]
 
-    def take_all(self) -> Iterator[Handle]:
-        """Every handle, none of which is open afterwards."""
-        for name in list(self._by_name):
-            handle = self.take(name)
-            if handle is not None:
-                yield handle
+    def _writers(self) -> list[WriteHandle]:
+        return [handle for handle in self._open if isinstance(handle, WriteHandle) and handle.is_owner]

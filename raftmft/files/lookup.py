@@ -7,39 +7,22 @@ it is asked whether one of them stands there.
 
 from __future__ import annotations
 
-import time
+from collections.abc import Callable
 from enum import Enum, auto
 from typing import Any
 
 from raftmft.files import operation_ids
-from raftmft.files.attrs import FileAttrs, attrs_of, longname
-from raftmft.files.errors import Refused
-from raftmft.files.handles import Directory, UserSession
+from raftmft.files.attrs import DiskSpace, FileAttrs, attrs_of
+from raftmft.files.errors import FileError, Reason, Refused
+from raftmft.files.handles import Directory
 from raftmft.files.node_link import NodeLink
 from raftmft.files.paths import BadPath, Path, parse_path
+from raftmft.files.user_session import UserSession
 from raftmft.files.write.upload import Upload
-from raftmft.protocols.ssh.sftp import extended as x
-from raftmft.protocols.ssh.sftp import status
-from raftmft.protocols.ssh.sftp.status import Answer
 
 PAGE_NAMES = 500
-MAX_NAMES_A_REPLY = 100
-"""As OpenSSH's server."""
-MAX_LISTING_BYTES = 34_000
-"""Of a packet with names: ssh2 1.2 and 1.3 of node.js take no longer one from a server that is not OpenSSH's."""
-MAX_IDS_A_REQUEST = 1024
 MAX_TURNS = 40
 """How often one path may go down and up again: each turn is a question to the node."""
-BLOCK_BYTES = 1024
-"""What statvfs counts in: small, so that a quota is told nearly exactly."""
-FREE_NAMES = 1 << 30
-"""Names have no limit of their own; statvfs must tell of one."""
-VFS_READ_ONLY, VFS_NO_SETUID = 1, 2
-Row = tuple[bytes, bytes, FileAttrs]
-_LISTING_HEAD_BYTES = 9
-"""Type, request and count."""
-_ROW_BYTES = 8 + 32
-"""Of each name: two lengths, and the attributes."""
 
 
 class Slash(Enum):
@@ -55,23 +38,6 @@ class Slash(Enum):
     """Nothing: it may be made yet."""
 
 
-class Listing:
-    """The names of one reply."""
-
-    def __init__(self, owner: bytes) -> None:
-        self._owner, self._bytes, self._now_s = owner, _LISTING_HEAD_BYTES, time.time()
-        self.rows: list[Row] = []
-
-    def takes(self, name: bytes, attrs: FileAttrs) -> bool:
-        """Adds a name; False, with nothing added, if it belongs into the next reply."""
-        line = longname(name, attrs, self._owner, self._now_s)
-        self._bytes += len(name) + len(line) + _ROW_BYTES
-        if len(self.rows) == MAX_NAMES_A_REPLY or self._bytes > MAX_LISTING_BYTES:
-            return False
-        self.rows.append((name, line, attrs))
-        return True
-
-
 class Lookup:
     """Questions of one session about names."""
 
@@ -82,7 +48,7 @@ class Lookup:
         """The node's answer to a request of this session, asked for the operation that is being served."""
         return await self._link.request(operation, {"session": self._session.id, "op": operation_ids.present(), **args})
 
-    async def lead(self, raw: bytes, slash: Slash = Slash.FOLLOWED) -> Path:
+    async def resolve(self, raw: bytes, slash: Slash = Slash.FOLLOWED) -> Path:
         """The names of a client's path, without "..". As in a file system ".." leads to where the directory before it
         stands, links followed, and is refused after what is no directory; so is a slash at the end. An empty path is
         the home, as the draft has it.
@@ -105,7 +71,7 @@ class Lookup:
     async def _there(self, path: Path, slash: Slash) -> Path:
         answer = await self.look(path, follow=slash != Slash.ITSELF)
         if answer["entry"] is None or (answer["entry"]["kind"] != "dir" and slash != Slash.THERE):
-            raise Answer(status.NO_SUCH_FILE)
+            raise FileError(Reason.NOT_FOUND)
         return tuple(answer["path"])
 
     async def look(self, path: Path, *, follow: bool = True) -> dict[str, Any]:
@@ -130,21 +96,21 @@ class Lookup:
         if own is not None:
             return own.present_attrs(self._session.uid)
         if answer["entry"] is None:
-            raise Answer(status.NO_SUCH_FILE)
+            raise FileError(Reason.NOT_FOUND)
         return attrs_of(answer["entry"])
 
     async def read_link(self, path: Path) -> bytes:
         """READLINK: the target as it was given."""
         entry = (await self.look(path, follow=False))["entry"]
         if entry is None:
-            raise Answer(status.NO_SUCH_FILE)
+            raise FileError(Reason.NOT_FOUND)
         if entry["kind"] != "link":
-            raise Answer(status.BAD_MESSAGE)
+            raise FileError(Reason.INVALID)
         return bytes(entry["target"])
 
     async def real_path(self, raw: bytes) -> Path:
         """REALPATH: without links. The last name may be missing yet."""
-        path = await self.lead(raw, Slash.THERE)
+        path = await self.resolve(raw, Slash.THERE)
         return tuple((await self.look(path))["path"]) if path else path
 
     # --- directories -----------------------------------------------------------------------------
@@ -156,16 +122,16 @@ class Lookup:
         directory.weigh(self._session.budget)
         return directory
 
-    async def read_directory(self, directory: Directory) -> list[Row]:
-        """READDIR: the dots, published names, then own unpublished ones; Answer(EOF) after that."""
+    async def read_directory(self, directory: Directory, accept: Callable[[bytes, FileAttrs], bool]) -> None:
+        """Offers the next names to `accept`: the dots, the published names, then the session's own uploads."""
         if not directory.entries and directory.has_more:
             directory.add_page(await self.ask(
                 "fs.list", path=list(directory.path), after=directory.last, limit=PAGE_NAMES))
-        own, reply = directory.own, Listing(self._session.owner_bytes)
+        own = directory.own
         taken = 0
         for name, *attrs in directory.entries:
             upload = self._session.upload(own[name]) if name in own else None
-            if not reply.takes(name, FileAttrs(*attrs) if upload is None else upload.present_attrs(self._session.uid)):
+            if not accept(name, FileAttrs(*attrs) if upload is None else upload.present_attrs(self._session.uid)):
                 break
             own.pop(name, None)
             taken += 1
@@ -174,36 +140,12 @@ class Lookup:
         if not directory.entries and not directory.has_more:
             for name, number in list(own.items()):
                 upload = self._session.upload(number)
-                if upload is not None and not reply.takes(name, upload.present_attrs(self._session.uid)):
+                if upload is not None and not accept(name, upload.present_attrs(self._session.uid)):
                     break
                 del own[name]
-        if not reply.rows:
-            raise Answer(status.EOF)
-        return reply.rows
 
-    # --- extensions ------------------------------------------------------------------------------
-    async def expand(self, raw: bytes) -> Path:
-        """expand-path@openssh.com: "~" and "~user" are the home, of this user only."""
-        if raw.startswith(b"~"):
-            user, _, raw = raw[1:].partition(b"/")
-            if user not in (b"", self._session.user_bytes):
-                raise Answer(status.NO_SUCH_FILE)
-        return await self.real_path(raw)
-
-    def home_of(self, user: bytes) -> Path:
-        """home-directory: of other users nothing is told."""
-        if user not in (b"", self._session.user_bytes):
-            raise Answer(status.FAILURE)
-        return ()
-
-    def names_of(self, ids: tuple[int, ...]) -> list[bytes]:
-        """users-groups-by-id@openssh.com: the session's own name; "" for every other id."""
-        if len(ids) > MAX_IDS_A_REQUEST:
-            raise Answer(status.FAILURE, f"at most {MAX_IDS_A_REQUEST} ids in a request")
-        return [self._session.owner_bytes if number == self._session.uid else b"" for number in ids]
-
-    async def vfs(self, path: Path) -> x.VfsStat:
-        """statvfs: the user's quota is the file system if there is one, else what the whole cluster can take."""
+    async def disk_space(self, path: Path) -> DiskSpace:
+        """Returns the space of the home or folder that contains the path."""
         try:
             answer = await self.ask("fs.statvfs", path=list(path))
         except Refused as refusal:
@@ -211,11 +153,4 @@ class Lookup:
             if await self.own_at(path) is None:
                 raise refusal
             answer = await self.ask("fs.statvfs", path=[])
-        blocks, free = -(-int(answer["total"]) // BLOCK_BYTES), int(answer["free"]) // BLOCK_BYTES
-        files = int(answer["files"])
-        flags = VFS_NO_SETUID | (VFS_READ_ONLY if answer["read_only"] else 0)
-        return x.VfsStat(bsize=32 << 10, frsize=BLOCK_BYTES, blocks=max(1, blocks), bfree=free, bavail=free,
-                         files=files + FREE_NAMES, ffree=FREE_NAMES, favail=FREE_NAMES, fsid=0, flag=flags,
-                         namemax=255)
-
-
+        return DiskSpace(int(answer["total"]), int(answer["free"]), int(answer["files"]), bool(answer["read_only"]))

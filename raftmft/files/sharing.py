@@ -23,28 +23,25 @@ from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
 from raftmft.files import closing
 from raftmft.files.errors import Refused
-from raftmft.files.handles import WriteHandle
+from raftmft.files.handles import WriteHandle, WriteMode
 from raftmft.files.lookup import Lookup
 from raftmft.files.paths import Path
 from raftmft.files.write.upload import Upload
-from raftmft.protocols.ssh.sftp import packets as p
 
 
-async def join(lookup: Lookup, uploads: list[Upload], own: Upload, path: Path, flags: int) -> WriteHandle | None:
+async def join(lookup: Lookup, uploads: list[Upload], own: Upload, path: Path, how: WriteMode) -> WriteHandle | None:
     """One more handle on `own`, the session's upload that `path` leads to; None if this OPEN is to begin another one.
     `uploads` are the channel's: what another channel writes is not written to from here.
     """
-    is_appended = own.appends or (flags & p.FXF_APPEND and own.file)
-    if (own not in uploads or own.saves.failure is not None or is_appended
-            or flags & (p.FXF_TRUNC | p.FXF_EXCL)):
+    is_appended = own.appends or (how.append and own.file)
+    if own not in uploads or own.saves.failure is not None or is_appended or how.truncate or how.exclusive:
         return None
     there = (await lookup.look(path))["entry"]
     file, version = (there["id"], there["version"]) if there is not None else (0, 0)
     if own.file != file or not (own.is_changed or own.version == version):
         return None
     own.joins += 1
-    return WriteHandle(own, readable=bool(flags & p.FXF_READ), writable=bool(flags & (p.FXF_WRITE | p.FXF_APPEND)),
-                       is_owner=True)
+    return WriteHandle(own, readable=how.read, writable=how.write or how.append, is_owner=True)
 
 
 async def publish(handle: WriteHandle, others: list[WriteHandle]) -> None:

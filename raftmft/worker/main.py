@@ -29,15 +29,17 @@ from raftmft.errors import RaftmftError
 from raftmft.files.read.content import ChunkReader
 from raftmft.files.write.chunk_writer import ChunkWriter
 from raftmft.logs.lines import LineFormatter, fields, log_what_nobody_catches
+from raftmft.protocols.host import Client
 from raftmft.protocols.ssh.options import server_options
 from raftmft.protocols.ssh.passwords import take_passwords_as_sent
-from raftmft.protocols.ssh.server import Client, Connection, Server, assert_patched_names
+from raftmft.protocols.ssh.server import Connection, Server, assert_patched_names
 from raftmft.store import descriptors
 from raftmft.store.contentkeys import ContentKeys
 from raftmft.wire.frames import FrameError, unpack
 from raftmft.wire.refusal import refusal
 from raftmft.worker.connections import Connections
 from raftmft.worker.link import Link
+from raftmft.worker.login import NodeAuthenticator
 
 log = logging.getLogger("raftmft.worker.main")
 
@@ -95,7 +97,8 @@ class Worker:
         connections = self._connections
         assert connections is not None
         self._keys.go_by(settings["content_keys"], encrypts=settings["encrypts"] is True)
-        self._options = server_options(settings, self._banner, lambda: Server(connections))
+        authenticator = NodeAuthenticator(self._link, connections)
+        self._options = server_options(settings, self._banner, lambda: Server(connections, authenticator))
 
     def _arrivals(self) -> None:
         for _ in range(MAX_ARRIVALS_A_TURN):
@@ -122,7 +125,7 @@ class Worker:
             message = None  # said below
         if not fds:  # the system gives none where no more files may be open
             if isinstance(message, dict) and "connection" in message:
-                self._connections.ended(Client("", int(message["connection"]), 0))
+                self._connections.ended_without_login(Client("", int(message["connection"]), 0))
             return
         if message == {"log": True}:
             os.dup2(fds[0], 2)
@@ -138,12 +141,12 @@ class Worker:
             connection.close()
             return
         if self._is_full(connection, client):
-            self._connections.ended(client)
+            self._connections.ended_without_login(client)
         elif self._connections.has_room():
             self._connections.spawn(self._serve(connection, client))
         else:
             connection.close()
-            self._connections.ended(client)
+            self._connections.ended_without_login(client)
 
     def _is_full(self, connection: socket.socket, client: Client) -> bool:
         """Whether the last open files are to be kept for the store. Then the client is told, and it ends."""
@@ -186,7 +189,7 @@ class Worker:
             log.debug("a connection from %s was gone before it began: %s", client.address, error,
                       extra=fields(address=client.address))
             connection.close()
-            self._connections.ended(client)
+            self._connections.ended_without_login(client)
 
     async def _asked(self, op: str, args: dict[str, Any]) -> Any:
         if self._connections is None or self._writer is None:

@@ -10,8 +10,9 @@ import struct
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from raftmft.files.attrs import FileAttrs, decode_attrs, encode_attrs
+from raftmft.files.attrs import FileAttrs
 from raftmft.protocols.ssh.sftp import packets as p
+from raftmft.protocols.ssh.sftp.attrs import decode_attrs, encode_attrs
 from tests.sftp.raw_client import RawSftp, s
 
 READ, WRITE, APPEND, CREAT, TRUNC, EXCL = 1, 2, 4, 8, 16, 32

@@ -11,8 +11,9 @@ from pathlib import Path
 import pytest
 
 from raftmft.files import closing
-from raftmft.files.attrs import FileAttrs, encode_attrs
+from raftmft.files.attrs import FileAttrs
 from raftmft.protocols.ssh.sftp import packets as p
+from raftmft.protocols.ssh.sftp.attrs import encode_attrs
 from tests.sftp.raw_client import PUT, RESUME, Status, s
 from tests.table.world import Client, TwoNodes
 

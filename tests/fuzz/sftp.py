@@ -15,19 +15,18 @@ from typing import Any
 from unittest import mock
 
 from raftmft.errors import NoQuorum
-from raftmft.files import copying, handles
-from raftmft.files import session as operations
-from raftmft.files.handles import UserSession
-from raftmft.files.pacing import Pacer
+from raftmft.files import changing_attrs, copying
+from raftmft.files.errors import FileError, Reason
 from raftmft.files.paths import BadPath
-from raftmft.files.session import Buffers
-from raftmft.files.traffic import Traffic
+from raftmft.files.user_session import UserSession
 from raftmft.files.write import slots, upload
 from raftmft.protocols.ssh.scp.command_line import Command, parse_command
+from raftmft.protocols.ssh.scp.transfer import Scp
 from raftmft.protocols.ssh.sftp import extended as x
+from raftmft.protocols.ssh.sftp import handle_names
 from raftmft.protocols.ssh.sftp import packets as p
-from raftmft.protocols.ssh.sftp import status
 from raftmft.protocols.ssh.sftp.engine import Engine
+from raftmft.protocols.ssh.sftp.operations import Buffers, Operations
 from tests.fuzz.streams import ANSWER_LIMIT_S, SEPARATOR, Channel, Played, asked, check, examples, play, stream_of
 from tests.fuzz.target import Target, chosen, cut, for_choice
 from tests.table.world import TwoNodes
@@ -65,7 +64,7 @@ class Echo:
             case 6:
                 raise NoQuorum("no quorum")
             case 7:
-                raise status.Answer(status.EOF)
+                raise FileError(Reason.END_OF_FILE)
         told = repr([bytes(field) if isinstance(field, memoryview) else field for field in request]).encode()
         return p.data_reply(request.id, [told])
 
@@ -93,8 +92,7 @@ def run_engine(data: bytes) -> None:
         want = asked(stream)
 
         def engine(channel: Channel) -> Engine:
-            paces = Pacer(lambda op, args: None).paces(1)
-            return Engine(channel, Echo(), Traffic(), is_clear, paces)  # type: ignore[arg-type]
+            return Engine(channel, Echo(), is_clear)  # type: ignore[arg-type]
 
         whole = await play(engine, [stream], len(want.ids))
         pieces = await play(engine, _pieces(stream, data), len(want.ids))
@@ -137,9 +135,9 @@ def seeds() -> Sequence[bytes]:
 
 
 SETTLED = [
-    mock.patch.object(handles, "secrets", SimpleNamespace(token_bytes=bytes)),
+    mock.patch.object(handle_names, "secrets", SimpleNamespace(token_bytes=bytes)),
     mock.patch.object(upload, "time", SimpleNamespace(time=lambda: 1_700_000_000.0)),
-    *(mock.patch.object(module, "MAX_FILE_SIZE", MAX_FILE_BYTES) for module in (slots, copying, operations))]
+    *(mock.patch.object(module, "MAX_FILE_SIZE", MAX_FILE_BYTES) for module in (slots, copying, changing_attrs))]
 """Handles and times are the same in every session; and no file is so large that to check it takes minutes."""
 
 
@@ -177,7 +175,7 @@ class House:
                     ) -> tuple[bytes, int | None]:
         channel = PlainChannel()
         async with self._session(nodes, user) as (session, is_clear), asyncio.timeout(ANSWER_LIMIT_S):
-            copier = nodes.nodes[0].connections.copier(session, channel, is_clear, command)
+            copier = Scp(channel, is_clear, command, nodes.nodes[0].connections.file_session(session))
             for piece in pieces:
                 await channel.may_feed.wait()
                 copier.feed(piece)
@@ -188,8 +186,8 @@ class House:
 
     async def _play(self, nodes: TwoNodes, user: str, pieces: Sequence[bytes], count: int) -> Played:
         async with self._session(nodes, user) as (session, is_clear):
-            played = await play(lambda channel: nodes.nodes[0].connections.engine(session, channel, is_clear), pieces,
-                                count)
+            operations = Operations(nodes.nodes[0].connections.file_session(session))
+            played = await play(lambda channel: Engine(channel, operations, is_clear), pieces, count)
         own = struct.pack(">II", session.uid, session.uid)
         return Played([(n, body.replace(own, b"uid, gid") if body[0] in (p.NAME, p.ATTRS) else body)
                        for n, body in played.replies], played.exit_status)

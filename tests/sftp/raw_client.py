@@ -5,8 +5,9 @@ from __future__ import annotations
 import struct
 from typing import Any
 
-from raftmft.files.attrs import FileAttrs, decode_attrs, encode_attrs
+from raftmft.files.attrs import FileAttrs
 from raftmft.protocols.ssh.sftp import packets as p
+from raftmft.protocols.ssh.sftp.attrs import decode_attrs, encode_attrs
 
 RW_CREAT = p.FXF_READ | p.FXF_WRITE | p.FXF_CREAT
 PUT = p.FXF_WRITE | p.FXF_CREAT | p.FXF_TRUNC

@@ -86,7 +86,7 @@ def test_guesses_on_one_connection_end(own_node: FakeNode, answers: tuple[str, .
 
 def test_who_leaves_the_question_open_has_guessed_too() -> None:
     """A client may ask to begin again instead of answering, and so never hear of a failure."""
-    server = Server(SimpleNamespace())  # type: ignore[arg-type]
+    server = Server(SimpleNamespace(), SimpleNamespace())  # type: ignore[arg-type]
     begun = [bool(server.get_kbdint_challenge("anna", "", "")) for _ in range(MAX_PASSWORDS + 2)]
     assert begun == [True] * MAX_PASSWORDS + [False] * 2
 

@@ -14,9 +14,10 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from raftmft.core.manifest import EMPTY
-from raftmft.files.attrs import FileAttrs, encode_attrs
+from raftmft.files.attrs import FileAttrs
 from raftmft.files.handles import MAX_HANDLES
 from raftmft.protocols.ssh.sftp import packets as p
+from raftmft.protocols.ssh.sftp.attrs import encode_attrs
 from raftmft.protocols.ssh.sftp.extended import OFFERED
 from tests.sftp.fake_node import FakeNode, File, wait_for
 from tests.sftp.raw_client import PUT, RW_CREAT, RawSftp, Status, _names, s

@@ -9,9 +9,10 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from raftmft.files.attrs import FileAttrs, encode_attrs
+from raftmft.files.attrs import FileAttrs
 from raftmft.protocols.ssh.sftp import packets as p
 from raftmft.protocols.ssh.sftp import status
+from raftmft.protocols.ssh.sftp.attrs import encode_attrs
 from raftmft.protocols.ssh.sftp.engine import MAX_QUEUED
 from raftmft.protocols.ssh.sftp.extended import OFFERED
 from tests import tiers

@@ -14,9 +14,10 @@ import pytest
 from raftmft.core.manifest import CHUNK_SIZE as C
 from raftmft.core.manifest import INLINE_IDS
 from raftmft.errors import RaftmftError
-from raftmft.files.attrs import FileAttrs, encode_attrs
+from raftmft.files.attrs import FileAttrs
 from raftmft.files.write.upload import Upload
 from raftmft.protocols.ssh.sftp import packets as p
+from raftmft.protocols.ssh.sftp.attrs import encode_attrs
 from tests.sftp.raw_client import PUT, Status, s
 from tests.table.world import Client, TwoNodes
 

@@ -18,13 +18,14 @@ from raftmft.core import commands as c
 from raftmft.core.manifest import CHUNK_SIZE, ENCRYPTION_BYTES, Manifest, split_ids
 from raftmft.errors import RaftmftError
 from raftmft.files.errors import Refused
-from raftmft.files.handles import UserSession
 from raftmft.files.read.content import ChunkReader
+from raftmft.files.user_session import UserSession
 from raftmft.files.write.chunk_writer import ChunkWriter
 from raftmft.node.chunks.inuse import InUse
 from raftmft.node.errors import Rejected, value_of
 from raftmft.node.services.files import Files
 from raftmft.protocols.ssh.sftp.engine import Engine
+from raftmft.protocols.ssh.sftp.operations import Operations
 from raftmft.protocols.ssh.sftp.status import status_of
 from raftmft.store.contentkeys import ContentKeys
 from raftmft.store.segments import Location, SegmentReader
@@ -102,13 +103,13 @@ class Node:
         session = UserSession(number, user, 1000, "192.0.2.1:5000", self.connections.memory.budget())
         self.worker.sessions[number] = user
         server: Any = _Server(session)
-        self.connections.came(server)
-        self.connections.entered(server)
+        self.connections.connected(server)
+        self.connections.logged_in(server)
         self.servers.add(server)
         channel = _Channel()
         is_clear = asyncio.Event()
         is_clear.set()
-        channel.engine = self.connections.engine(session, channel, is_clear)
+        channel.engine = Engine(channel, Operations(self.connections.file_session(session)), is_clear)
         server.engines.append(channel.engine)
         client = Client(None, _Stdin(channel), channel.reader, channel)
         client.node, client.server = self, server
@@ -119,7 +120,7 @@ class Node:
         self.servers.discard(server)
         for engine in server.engines:
             engine.lost()
-        self.connections.left(server, [engine.task for engine in server.engines])
+        self.connections.disconnected(server, [engine.task for engine in server.engines])
         await server.session.ended.wait()
 
     async def serve(self, op: str, args: dict[str, Any]) -> Any:

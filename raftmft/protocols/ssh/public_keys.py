@@ -17,7 +17,7 @@ import asyncssh
 from raftmft.core.identity.credentials.key_authorization import MAX_KEY_BYTES
 from raftmft.core.identity.credentials.user_certificates import is_certificate, parse_certificate
 from raftmft.errors import RaftmftError
-from raftmft.files.node_link import NodeLink
+from raftmft.protocols.host import Authenticator, Client
 
 UNKNOWN = "no key of this user"
 
@@ -36,20 +36,20 @@ class Proven(NamedTuple):
 class KeyVerifier:
     """Of one connection. `refused` is the user and reason that tell most of what was refused, for the audit log."""
 
-    def __init__(self, link: NodeLink, signatures: frozenset[bytes]) -> None:
-        self._link, self._signatures = link, signatures
+    def __init__(self, authenticator: Authenticator, client: Client, signatures: frozenset[bytes]) -> None:
+        self._authenticator, self._client, self._signatures = authenticator, client, signatures
         self._offered: tuple[Proven, asyncssh.SSHKey] | None = None
         self._proven: Proven | None = None
         self.refused: tuple[str, str] | None = None
 
-    async def check(self, user: str, key: bytes, address: str, signed: bytes, signature: bytes) -> bool:
+    async def check(self, user: str, key: bytes, signed: bytes, signature: bytes) -> bool:
         """Whether this key lets the user in; and, if something is `signed`, that the client holds it: then it is there
         to be taken. Whatever is wrong with it is the same refusal to the client. RaftmftError: the node cannot tell.
         """
         self._proven = None
         if self._offered is None or self._offered[0][:2] != (user, key):
             self._offered = None
-            problem = await self._offer(user, key, address)
+            problem = await self._offer(user, key)
             if problem:
                 self._refuse(user, problem)
         if self._offered is None:
@@ -67,12 +67,12 @@ class KeyVerifier:
         proven, self._proven, self._offered = self._proven, None, None
         return proven
 
-    async def _offer(self, user: str, key: bytes, address: str) -> str:
+    async def _offer(self, user: str, key: bytes) -> str:
         """Why it does not count; else "", and it is remembered: a client offers a key, then signs with it."""
         if len(key) > MAX_KEY_BYTES:
             return "a key that is too long"
         try:
-            answer = await self._link.request("auth.key", {"user": user, "key": key, "address": address})
+            answer = await self._authenticator.check_key(self._client, user, key)
         except RaftmftError:
             self._refuse(user, "no answer")
             raise

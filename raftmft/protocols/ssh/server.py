@@ -21,8 +21,9 @@ from raftmft.core.identity.credentials.password_policy import MUST_CHANGE
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
 from raftmft.files.errors import Refused
-from raftmft.files.handles import UserSession
+from raftmft.files.user_session import UserSession
 from raftmft.logs.lines import fields
+from raftmft.protocols.host import Authenticator, Client, Host
 from raftmft.protocols.ssh import channel, encryption, hardening, negotiation, quirks
 from raftmft.protocols.ssh.channel import WINDOW_BYTES, WindowedChannel
 from raftmft.protocols.ssh.keyboard_interactive import Challenge, KeyboardInteractive
@@ -30,8 +31,10 @@ from raftmft.protocols.ssh.negotiation import NegotiatingConnection
 from raftmft.protocols.ssh.options import MAX_PKTSIZE
 from raftmft.protocols.ssh.public_keys import KeyVerifier
 from raftmft.protocols.ssh.scp.command_line import Command
+from raftmft.protocols.ssh.scp.transfer import Scp
+from raftmft.protocols.ssh.sftp.engine import Engine
+from raftmft.protocols.ssh.sftp.operations import Operations
 from raftmft.protocols.ssh.subsystem import Serving, SftpChannel
-from raftmft.worker.connections import Client, Connections
 
 log = logging.getLogger(__name__)
 
@@ -141,8 +144,8 @@ class Connection(NegotiatingConnection):
 class Server(asyncssh.SSHServer):
     """Who is at the other end of one connection, and what they may."""
 
-    def __init__(self, connections: Connections) -> None:
-        self._connections = connections
+    def __init__(self, host: Host, authenticator: Authenticator) -> None:
+        self._host, self._authenticator = host, authenticator
         self._connection: Connection | None = None
         self.proofs: KeyVerifier  # from connection_made on
         self._passwords = self._attempts = self._channels = 0
@@ -156,26 +159,24 @@ class Server(asyncssh.SSHServer):
         """The connection begins."""
         assert isinstance(conn, Connection)
         self._connection = conn
-        self.proofs = KeyVerifier(self._connections.link, conn.signature_algorithms)
-        conn.budget = self._connections.memory
-        self._connections.came(self)
+        self.proofs = KeyVerifier(self._authenticator, conn.client, conn.signature_algorithms)
+        conn.budget = self._host.memory
+        self._host.connected(self)
 
     def connection_lost(self, exc: Exception | None) -> None:
         """The connection is over: refusals are told, the session ends."""
         if self._connection is not None:
             self._connection.is_clear.set()
             if self.session is None:
-                self._connections.ended(self.client)
+                self._host.ended_without_login(self.client)
                 if self.proofs.refused is not None:
-                    user, reason = self.proofs.refused
-                    self._connections.link.notify("auth.refused", {
-                        "user": user, "address": self.client.address, "reason": reason})
-        self._connections.left(self, [engine.task for engine in self._engines])
+                    self._authenticator.report_refusal(self.client, *self.proofs.refused)
+        self._host.disconnected(self, [engine.task for engine in self._engines])
 
     def begin_auth(self, username: str) -> bool:
         """Everyone must prove who they are, and begins anew under another name."""
         self.dialogue = KeyboardInteractive(functools.partial(self._check_password, username),
-                                 functools.partial(self._log_in, "auth.login", username))
+                                            functools.partial(self._log_in, "auth.login", username))
         return True
 
     def password_auth_supported(self) -> bool:
@@ -229,7 +230,7 @@ class Server(asyncssh.SSHServer):
     async def check_key(self, user: str, key: bytes, signed: bytes, signature: bytes) -> bool:
         """See Proofs.check."""
         try:
-            return await self.proofs.check(user, key, self.client.address, signed, signature)
+            return await self.proofs.check(user, key, signed, signature)
         except RaftmftError as trouble:
             self._not_judged(user, trouble)
             return False
@@ -249,12 +250,12 @@ class Server(asyncssh.SSHServer):
     def channel_opened(self, channel: asyncssh.SSHServerChannel, command: Command | None) -> Serving:
         """A channel begins: for SFTP, or for an scp command."""
         assert self.session is not None and self._connection is not None
-        self.session.sends_link_first = self._connection.sends_link_first
+        files, is_clear = self._host.file_session(self.session), self._connection.is_clear
         engine: Serving
         if command is None:
-            engine = self._connections.engine(self.session, channel, self._connection.is_clear)
+            engine = Engine(channel, Operations(files, sends_link_first=self._connection.sends_link_first), is_clear)
         else:
-            engine = self._connections.copier(self.session, channel, self._connection.is_clear, command)
+            engine = Scp(channel, is_clear, command, files)
         self._engines.add(engine)
         engine.task.add_done_callback(lambda _: self._engines.discard(engine))
         return engine
@@ -289,30 +290,20 @@ class Server(asyncssh.SSHServer):
 
     async def _check_password(self, user: str, password: str) -> dict[str, Any] | None:
         try:
-            answer: dict[str, Any] = await self._connections.link.request("auth.check", {
-                "user": user, "password": password, "address": self.client.address})
-            return answer
+            return await self._authenticator.check_password(self.client, user, password)
         except RaftmftError as trouble:
             self._not_judged(user, trouble)
             return None
 
     async def _log_in(self, operation: str, user: str, proof: dict[str, Any]) -> bool:
         """Has the node commit a login. Cancelled (the connection is gone): the session ends as soon as it begins."""
-        client = self.client
-        asking = self._connections.spawn(self._connections.link.request(operation, {
-            "user": user, "address": client.address, "connection": client.number, **proof}))
         try:
-            answer = await asyncio.shield(asking)
-        except asyncio.CancelledError:
-            asking.add_done_callback(self._connections.end_orphan)
-            raise
+            self.session = await self._authenticator.log_in(self.client, user, operation, proof)
         except RaftmftError as trouble:
             if isinstance(trouble, Refused) and trouble.code == MUST_CHANGE:
                 raise asyncssh.PasswordChangeRequired(str(trouble)) from None
             self._not_judged(user, trouble)
             return False
-        self.session = UserSession(int(answer["session"]), user, int(answer["uid"]), client.address,
-                               self._connections.memory.budget())
         self._came_s = time.monotonic()
-        self._connections.entered(self)
+        self._host.logged_in(self)
         return True

@@ -10,16 +10,12 @@ as `glob.escape` writes them.
 from __future__ import annotations
 
 import re
-from collections.abc import AsyncIterator
 from fnmatch import translate
 from typing import NamedTuple
 
-from raftmft.files.errors import Refused
-from raftmft.files.handles import DOTS, Directory
-from raftmft.files.lookup import Lookup
+from raftmft.files.errors import FileError, Refused
 from raftmft.files.paths import BadPath
-from raftmft.protocols.ssh.sftp import status
-from raftmft.protocols.ssh.sftp.status import Answer
+from raftmft.files.session import FileSession
 
 MAX_EXPANDED_BYTES = 2 << 20
 """What the paths of a command may take after patterns were expanded: as much as Linux lets a command have."""
@@ -68,35 +64,21 @@ def parse_command(line: str) -> Command | None:
     return Command("f" in flags, "r" in flags, "p" in flags, "d" in flags, tuple(words))
 
 
-async def expand(lookup: Lookup, word: str) -> list[bytes]:
+async def expand(files: FileSession, word: str) -> list[bytes]:
     """The paths that a word stands for, in order; the word itself if there are none, as in a shell. TooMany."""
     found = [b""]
     parts = _at_home(word).split("/")
     for number, part in enumerate(parts):
         slash = b"/" if number < len(parts) - 1 else b""
         if _is_pattern(part):
-            found = await _matching(lookup, found, part, slash)
+            found = await _matching(files, found, part, slash)
         else:
             found = [path + _bytes(_plain(part)) + slash for path in found]
         if sum(map(len, found)) > MAX_EXPANDED_BYTES:
             raise TooMany
     if _is_pattern(word) and not _is_pattern(parts[-1]):
-        found = [path for path in found if await _is_there(lookup, path)]
+        found = [path for path in found if await _is_there(files, path)]
     return found or [_bytes(_plain(_at_home(word)))]
-
-
-async def names_in(lookup: Lookup, directory: Directory) -> AsyncIterator[bytes]:
-    """The names in a directory, without the dots."""
-    while True:
-        try:
-            rows = await lookup.read_directory(directory)
-        except Answer as answer:
-            if answer.code != status.EOF:
-                raise
-            return
-        for name, _, _ in rows:
-            if name not in DOTS:
-                yield name
 
 
 def _words(line: str) -> list[str]:
@@ -139,31 +121,30 @@ def _at_home(word: str) -> str:
     return "/" + word[2:] if word == "~" or word.startswith("~/") else word
 
 
-async def _matching(lookup: Lookup, folders: list[bytes], pattern: str, slash: bytes) -> list[bytes]:
+async def _matching(files: FileSession, folders: list[bytes], pattern: str, slash: bytes) -> list[bytes]:
     fits = re.compile(translate(pattern)).match
     found: list[bytes] = []
     size = 0
     for folder in folders:
         try:
-            directory = await lookup.open_directory(await lookup.lead(folder))
             names = []
-            async for name in names_in(lookup, directory):
+            async for name, _ in files.entries(folder):
                 text = name.decode("utf-8", "surrogateescape")
                 if fits(text) and (pattern.startswith(".") or not text.startswith(".")):
                     names.append(name)
                     size += len(folder) + len(name) + 1
                     if size > MAX_EXPANDED_BYTES:
                         raise TooMany
-        except (Refused, Answer, BadPath):
+        except (Refused, FileError, BadPath):
             continue  # no directory, and so nothing that matches
         found += [folder + name + slash for name in sorted(names)]
     return found
 
 
-async def _is_there(lookup: Lookup, path: bytes) -> bool:
+async def _is_there(files: FileSession, path: bytes) -> bool:
     try:
-        await lookup.stat(await lookup.lead(path))
-    except (Refused, Answer, BadPath):
+        await files.stat(path)
+    except (Refused, FileError, BadPath):
         return False
     return True
 

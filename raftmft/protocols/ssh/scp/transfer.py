@@ -1,4 +1,4 @@
-"""The protocol of scp before OpenSSH 9, and of `scp -O`: one command a channel, over the operations of SFTP.
+"""The protocol of scp before OpenSSH 9, and of `scp -O`: one command a channel, on a FileSession.
 
 Theory. Whoever sends writes a line for each thing, and the other side answers it: a zero byte, or \\x01 and a line of
 text for trouble that concerns this one thing, after which both go on. `C0644 5 name` is a file of five bytes, which
@@ -23,21 +23,15 @@ from typing import NamedTuple
 
 from raftmft.core.manifest import MAX_FILE_SIZE
 from raftmft.core.outcome import Code
-from raftmft.errors import RaftmftError
 from raftmft.files.attrs import MODE_BITS, FileAttrs
-from raftmft.files.errors import Refused
-from raftmft.files.handles import Directory, WriteHandle
-from raftmft.files.lookup import Lookup
-from raftmft.files.pacing import Pace
+from raftmft.files.errors import FILE_ERRORS, FileError, Reason, Refused, describe
+from raftmft.files.handles import Directory, Handle
 from raftmft.files.paths import BadPath
-from raftmft.files.session import Operations
-from raftmft.files.traffic import Traffic
+from raftmft.files.session import FileSession
 from raftmft.logs.lines import fields
+from raftmft.protocols.ssh.channel_io import Channel
 from raftmft.protocols.ssh.scp.byte_stream import ByteStream, Gone
-from raftmft.protocols.ssh.scp.command_line import Command, TooMany, expand, names_in
-from raftmft.protocols.ssh.sftp import packets as p
-from raftmft.protocols.ssh.sftp import status
-from raftmft.protocols.ssh.sftp.engine import Channel
+from raftmft.protocols.ssh.scp.command_line import Command, TooMany, expand
 
 log = logging.getLogger(__name__)
 
@@ -46,13 +40,12 @@ BLOCK_BYTES = 256 << 10
 TURNS = 32
 """After so many blocks without waiting the loop serves others."""
 LATEST_S = (1 << 32) - 1
-TROUBLE = (RaftmftError, BadPath, status.Answer)
 
 _ENTRY = re.compile(rb"([CD])([0-7]{3,6}) ([0-9]{1,19}) (.*)", re.DOTALL)
 _TIMES = re.compile(rb"T([0-9]{1,19}) [0-9]{1,6} ([0-9]{1,19}) [0-9]{1,6}")
 _REASONS = {Code.NOT_FOUND: ENOENT, Code.NOT_A_DIRECTORY: ENOTDIR, Code.IS_A_DIRECTORY: EISDIR, Code.EXISTS: EEXIST,
             Code.LOOP: ELOOP, Code.PERMISSION: EACCES, Code.DISABLED: EACCES, Code.READ_ONLY: EACCES}
-_BY_STATUS = {status.NO_SUCH_FILE: ENOENT, status.PERMISSION_DENIED: EACCES}
+_BY_REASON = {Reason.NOT_FOUND: ENOENT, Reason.PERMISSION_DENIED: EACCES}
 
 
 class Ended(Exception):
@@ -70,12 +63,9 @@ class Level(NamedTuple):
 class Scp:
     """Serves one command, in a task of its own. The channel tells `stream` what happens."""
 
-    def __init__(self, channel: Channel, is_clear: asyncio.Event, command: Command, operations: Operations,
-                 lookup: Lookup, user: bytes, traffic: Traffic, paces: tuple[Pace, Pace]) -> None:
+    def __init__(self, channel: Channel, is_clear: asyncio.Event, command: Command, files: FileSession) -> None:
         self.stream = ByteStream(channel, is_clear)
-        self._channel, self._command, self._operations = channel, command, operations
-        self._lookup, self._user, self._traffic = lookup, user, traffic
-        self._up, self._down = paces
+        self._channel, self._command, self._files = channel, command, files
         self._errors = 0
         self.task = asyncio.get_running_loop().create_task(self._run())
 
@@ -95,9 +85,7 @@ class Scp:
     def lost(self) -> None:
         """The channel is gone."""
         self.stream.lost()
-        self._operations.over()
-        self._up.close()
-        self._down.close()
+        self._files.connection_lost()
 
     def pause_writing(self) -> None:
         """The client does not take what is sent."""
@@ -115,10 +103,10 @@ class Scp:
         except (Gone, Ended):
             pass
         except Exception:
-            log.exception("an scp command failed", extra=fields(**self._operations.about))
+            log.exception("an scp command failed", extra=fields(**self._files.user.about))
             self._say_beside("internal error; see the server's log")
         finally:
-            await self._operations.end()
+            await self._files.close()
             if not self.stream.is_lost:
                 self._channel.exit(0 if is_done else 1)
 
@@ -132,7 +120,7 @@ class Scp:
                 folder, names = folders[-1]
                 try:
                     name = await anext(names, None)
-                except TROUBLE as trouble:
+                except FILE_ERRORS as trouble:
                     await self._complain(folder, trouble)
                     name = None
                 if name is not None:
@@ -146,14 +134,14 @@ class Scp:
         """Sends a file, or the beginning of a directory, which is then the last of `folders`."""
         path = path.rstrip(b"/") or path[:1]
         try:
-            handle, opened = await self._operations.open(p.Open(0, path, p.FXF_READ, FileAttrs()))
-        except TROUBLE as trouble:
+            handle = await self._files.open_read(path)
+        except FILE_ERRORS as trouble:
             await self._complain(path, trouble)
             return
         is_received = is_gone = False
         try:
-            attrs = opened.upload.present_attrs(0) if isinstance(opened, WriteHandle) else opened.attrs
-            is_directory = isinstance(opened, Directory)
+            attrs = self._files.attrs_of(handle)
+            is_directory = isinstance(handle, Directory)
             if is_directory and not self._command.recursive:
                 await self._complain(path, "not a regular file")
                 return
@@ -166,8 +154,8 @@ class Scp:
                 b"D" if is_directory else b"C", (attrs.mode or 0) & MODE_BITS, size, await self._name_of(path)))
             if not await self._answer():
                 return
-            if isinstance(opened, Directory):
-                folders.append((path, names_in(self._lookup, opened)))
+            if isinstance(handle, Directory):
+                folders.append((path, (name async for name, _ in self._files.entries(handle))))
                 return
             await self._send_bytes(path, handle, size)
             await self.stream.write(b"\0")
@@ -178,26 +166,31 @@ class Scp:
         finally:
             # Only the client's last answer says that it has the file, as a CLOSE does in SFTP.
             if is_received:
-                await self._operations.serve(p.ByHandle(0, p.CLOSE, handle))
+                await self._files.commit(handle)
             elif not is_gone:
-                await self._operations.drop(handle)
+                await self._files.abort(handle)
 
-    async def _send_bytes(self, path: bytes, handle: bytes, size: int) -> None:
+    async def _send_bytes(self, path: bytes, handle: Handle, size: int) -> None:
         offset = turns = 0
         while offset < size:
-            request = p.Read(0, handle, offset, min(BLOCK_BYTES, size - offset))
+            length = min(BLOCK_BYTES, size - offset)
             try:
-                reply = self._operations.at_once(request) or await self._operations.serve(request)
-            except TROUBLE as trouble:
+                parts = self._files.try_read(handle, offset, length)
+                content = await self._files.read(handle, offset, length) if parts is None else None
+                count = sum(map(len, parts or ())) if content is None else content.size
+                if not count:  # the session's own upload was truncated meanwhile
+                    raise FileError(Reason.END_OF_FILE)
+            except FILE_ERRORS as trouble:
                 self._say_beside(f"{path.decode(errors='replace')}: {reason(trouble)}")
                 raise Ended from trouble
-            data = b"".join(reply[1:])  # behind the packet's head
-            async for piece in self._down.pieces(data):
-                await self.stream.write(data if len(piece) == len(data) else bytes(piece))
-                self._traffic.bytes_out += len(piece)
+            if content is None:
+                await self.stream.write(b"".join(parts or ()))
+            else:
+                async for piece in content:
+                    await self.stream.write(bytes(piece))
             if self.stream.is_lost:
                 raise Gone
-            offset += len(data)
+            offset += count
             turns += 1
             if turns % TURNS == 0:
                 await asyncio.sleep(0)
@@ -206,7 +199,7 @@ class Scp:
         """What the client is to call it; of the home, which has no name here, the user's."""
         name = path.rpartition(b"/")[2]
         if name in (b"", b".", b".."):
-            name = ((await self._lookup.lead(path)) or (self._user,))[-1]
+            name = ((await self._files.resolve(path)) or (self._files.user.user_bytes,))[-1]
         return on_a_line(name)
 
     # --- receiving -------------------------------------------------------------------------------
@@ -261,8 +254,8 @@ class Scp:
         is_directory, why = await self._look_at(path)
         try:
             if not is_directory:
-                await self._operations.serve(p.SetAttrs(0, p.MKDIR, path, FileAttrs(mode=mode)))
-        except TROUBLE as trouble:
+                await self._files.mkdir(path, mode)
+        except FILE_ERRORS as trouble:
             is_file = isinstance(trouble, Refused) and trouble.code == Code.EXISTS
             await self._complain(path, why if is_file else trouble)
             return
@@ -272,8 +265,8 @@ class Scp:
     async def _leave(self, level: Level) -> None:
         if level.attrs is not None and level.attrs.settable():
             try:
-                await self._operations.serve(p.SetAttrs(0, p.SETSTAT, level.path, level.attrs))
-            except TROUBLE as trouble:
+                await self._files.set_attrs(level.path, level.attrs)
+            except FILE_ERRORS as trouble:
                 await self._complain(level.path, trouble)
                 return
         await self.stream.write(b"\0")
@@ -282,57 +275,53 @@ class Scp:
         if size > MAX_FILE_SIZE:
             await self._complain(path, os.strerror(EFBIG))
             return
-        flags = p.FXF_WRITE | p.FXF_CREAT | p.FXF_TRUNC
         try:
-            handle, _ = await self._operations.open(p.Open(0, path, flags, FileAttrs(mode=mode)))
-        except TROUBLE as trouble:
+            handle = await self._files.open_write(path, mode=mode)
+        except FILE_ERRORS as trouble:
             await self._complain(path, trouble)
             return
-        await self.stream.write(b"\0")
-        failure = await self._receive_bytes(handle, size)
-        is_good = False
         try:
+            await self.stream.write(b"\0")
+            failure = await self._receive_bytes(handle, size)
             is_good = await self._answer()
         except Gone:
-            is_good = True  # as far as it knows: what came is kept as a partial
+            await self._files.suspend(handle)
             raise
-        finally:
-            if not is_good:
-                await self._operations.drop(handle)
+        except Ended:
+            await self._files.abort(handle)
+            raise
         if not is_good:
+            await self._files.abort(handle)
             await self._complain(path, "not kept, since it was not sent whole")
             return
         try:
             if failure is None and attrs.settable():
-                await self._operations.serve(p.SetAttrs(0, p.FSETSTAT, handle, attrs))
-        except TROUBLE as trouble:
+                await self._files.set_attrs_of(handle, attrs)
+        except FILE_ERRORS as trouble:
             failure = trouble
         try:
-            await self._operations.serve(p.ByHandle(0, p.CLOSE, handle))
-        except TROUBLE as trouble:
+            await self._files.commit(handle)
+        except FILE_ERRORS as trouble:
             failure = failure or trouble
         if failure is not None:
             await self._complain(path, failure)
         else:
             await self.stream.write(b"\0")
 
-    async def _receive_bytes(self, handle: bytes, size: int) -> Exception | None:
-        """Takes a file's bytes; why some of them, and all after these, were not kept."""
+    async def _receive_bytes(self, handle: Handle, size: int) -> Exception | None:
+        """Receives the content of a file. Returns the error after which the rest was discarded, if there was one."""
         failure: Exception | None = None
         offset = 0
         while offset < size:
-            data = await self.stream.some(min(BLOCK_BYTES, size - offset))
-            if not await self._up.pay(len(data)):
-                raise Gone
-            if failure is None:
-                request = p.Write(0, handle, offset, memoryview(data))
-                try:
-                    if self._operations.at_once(request) is None:
-                        await self._operations.serve(request)
-                except TROUBLE as trouble:
-                    failure = trouble
+            data = memoryview(await self.stream.some(min(BLOCK_BYTES, size - offset)))
+            try:
+                if failure is not None:
+                    await self._files.discard(len(data))
+                elif not self._files.try_write(handle, offset, data):
+                    await self._files.write(handle, offset, data)
+            except FILE_ERRORS as trouble:
+                failure = failure or trouble
             offset += len(data)
-            self._traffic.bytes_in += len(data)
         return failure
 
     # --- both ------------------------------------------------------------------------------------
@@ -340,11 +329,11 @@ class Scp:
         paths: list[bytes] = []
         try:
             for word in self._command.words:
-                paths += await expand(self._lookup, word)
+                paths += await expand(self._files, word)
         except TooMany as error:
             await self._complain(b"", os.strerror(E2BIG))
             raise Ended from error
-        except TROUBLE as trouble:
+        except FILE_ERRORS as trouble:
             await self._complain(b"", trouble)
             raise Ended from trouble
         return paths
@@ -352,8 +341,8 @@ class Scp:
     async def _look_at(self, path: bytes) -> tuple[bool, str]:
         """Whether a directory is there, and if not, why."""
         try:
-            attrs = await self._lookup.stat(await self._lookup.lead(path))
-        except TROUBLE as trouble:
+            attrs = await self._files.stat(path)
+        except FILE_ERRORS as trouble:
             return False, reason(trouble)
         return (attrs.mode or 0) & 0o170000 == 0o040000, os.strerror(ENOTDIR)
 
@@ -387,8 +376,8 @@ def reason(trouble: Exception) -> str:
         return os.strerror(_REASONS[Code(trouble.code)])
     if isinstance(trouble, BadPath):
         return str(trouble)
-    code, text = status.status_of(trouble)
-    return os.strerror(_BY_STATUS[code]) if code in _BY_STATUS else text
+    kind, text = describe(trouble)
+    return os.strerror(_BY_REASON[kind]) if kind in _BY_REASON else text
 
 
 def on_a_line(text: bytes) -> bytes:

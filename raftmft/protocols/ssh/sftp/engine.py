@@ -21,19 +21,17 @@ import logging
 import time
 from collections import deque
 from collections.abc import Coroutine
-from typing import Any, Protocol
+from typing import Any, TypeVar
 
 from raftmft import traces
-from raftmft.errors import RaftmftError
 from raftmft.files import operation_ids
-from raftmft.files.pacing import Pace
-from raftmft.files.paths import BadPath
-from raftmft.files.session import Buffers, Operations
-from raftmft.files.traffic import Traffic
+from raftmft.files.errors import FILE_ERRORS, FileError
 from raftmft.logs.lines import fields
+from raftmft.protocols.ssh.channel_io import Channel
 from raftmft.protocols.ssh.sftp import packets as p
 from raftmft.protocols.ssh.sftp import status
 from raftmft.protocols.ssh.sftp.extended import OFFERED
+from raftmft.protocols.ssh.sftp.operations import Buffers, DataReply, Operations
 
 log = logging.getLogger(__name__)
 
@@ -46,38 +44,14 @@ TURNS = 32
 _NAMES = {getattr(p, name): name for name in (
     "CLOSE LSTAT FSTAT SETSTAT FSETSTAT LSETSTAT OPENDIR READDIR REMOVE MKDIR RMDIR REALPATH STAT READLINK").split()}
 """Of requests that share a class."""
-
-
-class Channel(Protocol):
-    """What the engine needs of an SSH channel."""
-
-    def write(self, data: bytes) -> None:
-        """Sends, or keeps until the window allows."""
-
-    def write_stderr(self, data: bytes) -> None:
-        """Sends beside the stream, for people to read."""
-
-    def pause_reading(self) -> None:
-        """No more `feed`."""
-
-    def resume_reading(self) -> None:
-        """Feeds again."""
-
-    def exit(self, exit_status: int) -> None:
-        """Ends the channel."""
-
-    def is_closing(self) -> bool:
-        """Whether it can be written to no more."""
+_Reply = TypeVar("_Reply", bound=Buffers | DataReply)
 
 
 class Engine:
     """Serves one channel, in a task of its own. `is_clear` is set while the connection as a whole can send."""
 
-    def __init__(self, channel: Channel, operations: Operations, traffic: Traffic, is_clear: asyncio.Event,
-                 paces: tuple[Pace, Pace]) -> None:
-        self._channel, self._operations, self._traffic = channel, operations, traffic
-        self._clear = is_clear
-        self._up, self._down = paces
+    def __init__(self, channel: Channel, operations: Operations, is_clear: asyncio.Event) -> None:
+        self._channel, self._operations, self._clear = channel, operations, is_clear
         self._amid_reply = asyncio.Lock()
         self._packets = p.PacketReader()
         self._queue: deque[tuple[p.Request, int]] = deque()
@@ -124,8 +98,6 @@ class Engine:
         self._queue.clear()
         self._drop_asides()
         self._operations.over()
-        self._up.close()
-        self._down.close()
         self._may_send.set()
         self._wake.set()
 
@@ -147,7 +119,7 @@ class Engine:
 
     def _accept(self, request: p.Request, size: int) -> None:
         is_next = not self._is_busy and not self._queue and self._can_send()
-        if is_next and not self._is_paced(request) and self._try(request):
+        if is_next and self._try(request):
             return
         self._queue.append((request, size))
         self._queued_bytes += size
@@ -161,13 +133,13 @@ class Engine:
                 self._send([p.version_reply(OFFERED)])
                 return True
             reply = self._operations.at_once(request)
-        except (RaftmftError, BadPath, status.Answer) as trouble:
+        except FILE_ERRORS as trouble:
             reply = [p.status_reply(request.id, *status.status_of(trouble))]
         if reply is None:
             return False
         if began_ns:
             traces.passed(_span_name(request), began_ns, **self._operations.about)
-        self._reply(request, reply)
+        self._send(reply)
         return True
 
     async def _run(self) -> None:
@@ -185,10 +157,12 @@ class Engine:
             request, size = self._queue.popleft()
             self._queued_bytes -= size
             self._is_busy = True
-            if self._is_paced(request):
-                await self._serve_paced(request)
-            elif not self._try(request) and not await self._put_aside(request):
-                self._reply(request, await self._outcome(request, self._operations.serve(request)))
+            if not self._try(request) and not await self._put_aside(request):
+                reply = await self._outcome(request, self._operations.serve(request))
+                if isinstance(reply, DataReply):
+                    await self._send_data(reply)
+                else:
+                    self._send(reply)
             self._is_busy = False
             turns += 1
             if turns % TURNS == 0:
@@ -196,23 +170,11 @@ class Engine:
             self._resume()
         await self._end()
 
-    def _is_paced(self, request: p.Request) -> bool:
-        if isinstance(request, p.Write):
-            return self._up.is_limited
-        return isinstance(request, p.Read) and self._down.is_limited
-
-    async def _serve_paced(self, request: p.Request) -> None:
-        if isinstance(request, p.Write):
-            if await self._up.pay(len(request.data)) and not self._try(request):
-                self._reply(request, await self._outcome(request, self._operations.serve(request)))
-            return
-        head, *parts = await self._outcome(request, self._operations.serve(request))
+    async def _send_data(self, reply: DataReply) -> None:
         async with self._amid_reply:
-            self._send([head])
-            for part in parts:
-                async for piece in self._down.pieces(part):
-                    self._traffic.bytes_out += len(piece)
-                    self._send([piece])
+            self._send([reply.header])
+            async for piece in reply.content:
+                self._send([piece])
 
     async def _put_aside(self, request: p.Request) -> bool:
         """Begins a request beside others, when few enough are; False if it is not of that kind."""
@@ -224,7 +186,7 @@ class Engine:
         async def answer() -> None:
             reply = await self._outcome(request, work)
             async with self._amid_reply:
-                self._reply(request, reply)
+                self._send(reply)
 
         while len(self._asides) >= MAX_ASIDE:
             await asyncio.wait(self._asides, return_when=asyncio.FIRST_COMPLETED)
@@ -240,10 +202,10 @@ class Engine:
         for task in self._asides:
             task.cancel()
 
-    async def _outcome(self, request: p.Request, work: Coroutine[Any, Any, Buffers]) -> Buffers:
+    async def _outcome(self, request: p.Request, work: Coroutine[Any, Any, _Reply]) -> _Reply | Buffers:
         try:
             return await (work if traces.tracer is None else self._traced(request, work))
-        except (RaftmftError, BadPath, status.Answer) as trouble:
+        except FILE_ERRORS as trouble:
             return [p.status_reply(request.id, *status.status_of(trouble))]
         except Exception:
             # Our bug: say so loudly, answer this request, and let the session's other files live.
@@ -251,12 +213,12 @@ class Engine:
                 request=type(request).__name__, op=operation_ids.present(), **self._operations.about))
             return [p.status_reply(request.id, status.FAILURE, "internal error; see the server's log")]
 
-    async def _traced(self, request: p.Request, work: Coroutine[Any, Any, Buffers]) -> Buffers:
+    async def _traced(self, request: p.Request, work: Coroutine[Any, Any, _Reply]) -> _Reply | Buffers:
         with traces.span(_span_name(request), **self._operations.about):
             try:
                 return await work
-            except status.Answer as answer:  # the end of a listing is no error
-                return [p.status_reply(request.id, *status.status_of(answer))]
+            except FileError as error:  # the end of a listing is no error
+                return [p.status_reply(request.id, *status.status_of(error))]
 
     async def _end(self) -> None:
         self._queue.clear()
@@ -283,13 +245,6 @@ class Engine:
             self._flush()
             await self._may_send.wait()
             await self._clear.wait()
-
-    def _reply(self, request: p.Request, reply: Buffers) -> None:
-        if isinstance(request, p.Write):
-            self._traffic.bytes_in += len(request.data)
-        elif isinstance(request, p.Read) and len(reply) > 1:
-            self._traffic.bytes_out += sum(map(len, reply)) - len(reply[0])
-        self._send(reply)
 
     def _send(self, buffers: Buffers) -> None:
         if not self._unsent:

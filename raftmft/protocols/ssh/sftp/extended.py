@@ -11,10 +11,16 @@ import struct
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from raftmft.files.attrs import DiskSpace
 from raftmft.files.limits import MAX_DATA
 from raftmft.protocols.ssh.sftp.fields import HEAD, Short, pack, packet, string
 
 EXTENDED_REPLY = 201
+BLOCK_BYTES = 1024
+"""The unit of statvfs. It is small so that a quota is reported almost exactly."""
+FREE_NAMES = 1 << 30
+"""statvfs has to report a number of free inodes."""
+VFS_READ_ONLY, VFS_NO_SETUID = 1, 2
 
 OFFERED = (
     (b"posix-rename@openssh.com", b"1"), (b"statvfs@openssh.com", b"2"), (b"fstatvfs@openssh.com", b"2"),
@@ -124,6 +130,14 @@ class VfsStat(NamedTuple):
     fsid: int
     flag: int
     namemax: int
+
+
+def vfs_of(space: DiskSpace) -> VfsStat:
+    """Returns the disk space in the form of statvfs(3)."""
+    blocks, free = -(-space.total_bytes // BLOCK_BYTES), space.free_bytes // BLOCK_BYTES
+    flags = VFS_NO_SETUID | (VFS_READ_ONLY if space.is_read_only else 0)
+    return VfsStat(bsize=32 << 10, frsize=BLOCK_BYTES, blocks=max(1, blocks), bfree=free, bavail=free,
+                   files=space.files + FREE_NAMES, ffree=FREE_NAMES, favail=FREE_NAMES, fsid=0, flag=flags, namemax=255)
 
 
 Request = Fsync | Limits | HardLink | CopyData | StatVfs | ExpandPath | HomeDirectory | UsersGroups | CheckFile

@@ -13,9 +13,10 @@ import struct
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
-from raftmft.files.attrs import FileAttrs, decode_attrs, encode_attrs
+from raftmft.files.attrs import FileAttrs
 from raftmft.files.limits import MAX_DATA
 from raftmft.protocols.ssh.sftp import extended
+from raftmft.protocols.ssh.sftp.attrs import decode_attrs, encode_attrs
 from raftmft.protocols.ssh.sftp.fields import HEAD, U32, Short, pack, packet, string
 
 VERSION = 3
@@ -34,7 +35,7 @@ LSETSTAT = 256
 FXF_READ, FXF_WRITE, FXF_APPEND, FXF_CREAT, FXF_TRUNC, FXF_EXCL = 0x1, 0x2, 0x4, 0x8, 0x10, 0x20
 
 _READ_TAIL = struct.Struct(">QI")
-_STATUS_HEAD = struct.Struct(">IBII")
+_STATUS_HEAD = _DATA_HEAD = struct.Struct(">IBII")
 
 
 class PacketError(Exception):
@@ -267,8 +268,12 @@ def handle_reply(number: int, handle: bytes) -> bytes:
 
 def data_reply(number: int, parts: Sequence[bytes | bytearray | memoryview]) -> list[bytes | bytearray | memoryview]:
     """DATA as a list of buffers: the header, then `parts` as they are."""
-    size = sum(map(len, parts))
-    return [struct.pack(">IBII", 9 + size, DATA, number, size), *parts]
+    return [data_header(number, sum(map(len, parts))), *parts]
+
+
+def data_header(number: int, size: int) -> bytes:
+    """The start of a DATA packet, which `size` bytes must follow."""
+    return _DATA_HEAD.pack(9 + size, DATA, number, size)
 
 
 def name_reply(number: int, names: Sequence[tuple[bytes, bytes, FileAttrs]]) -> bytes:

@@ -1,0 +1,75 @@
+"""What a protocol server needs from the worker that runs it. worker/connections.py and worker/login.py implement it."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any, NamedTuple, Protocol
+
+from raftmft.files.session import FileSession
+from raftmft.files.user_session import UserSession
+from raftmft.files.write.buffers import WorkerBudget
+
+
+class Client(NamedTuple):
+    """A connection that the node has handed over.
+
+    `number` identifies it to the node, and `limit_s` is the time that it has left to log in.
+    """
+
+    address: str
+    number: int
+    limit_s: float
+
+
+class ClientConnection(Protocol):
+    """What the worker needs from each connection of a protocol server."""
+
+    session: UserSession | None
+    """None until the client has logged in."""
+
+    @property
+    def client(self) -> Client:
+        """The client at the other end."""
+
+    def is_busy(self) -> bool:
+        """Returns whether the client has a file open or was active recently. A drain waits for such a connection."""
+
+    def disconnect(self, reason: str) -> None:
+        """Ends the connection."""
+
+
+class Host(Protocol):
+    """Keeps track of connections, and gives them access to files."""
+
+    memory: WorkerBudget
+
+    def connected(self, connection: ClientConnection) -> None:
+        """Registers a new connection."""
+
+    def logged_in(self, connection: ClientConnection) -> None:
+        """Registers the session of a connection."""
+
+    def disconnected(self, connection: ClientConnection, channels: list[asyncio.Task[None]]) -> None:
+        """Forgets a connection. Its session ends when the tasks that serve its channels have finished."""
+
+    def ended_without_login(self, client: Client) -> None:
+        """Reports to the node that a connection has ended before it had a session."""
+
+    def file_session(self, session: UserSession) -> FileSession:
+        """Returns the file operations for a new channel."""
+
+
+class Authenticator(Protocol):
+    """Asks the node about credentials. Methods raise Refused for wrong ones, and RaftmftError if it cannot decide."""
+
+    async def check_key(self, client: Client, user: str, key: bytes) -> dict[str, Any]:
+        """Returns whether the user may log in with this public key or certificate, without logging in."""
+
+    async def check_password(self, client: Client, user: str, password: str) -> dict[str, Any]:
+        """Checks a password without logging in."""
+
+    async def log_in(self, client: Client, user: str, operation: str, proof: dict[str, Any]) -> UserSession:
+        """Commits a login. If the call is cancelled, the session is ended as soon as it exists."""
+
+    def report_refusal(self, client: Client, user: str, reason: str) -> None:
+        """Reports a client that left after its keys were refused, for the audit log."""

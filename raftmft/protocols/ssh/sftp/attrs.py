@@ -1,0 +1,59 @@
+"""File attributes on the wire (draft-ietf-secsh-filexfer-02, section 5)."""
+
+from __future__ import annotations
+
+import struct
+
+from raftmft.files.attrs import FileAttrs
+
+SIZE, UIDGID, PERMISSIONS, ACMODTIME, EXTENDED = 0x1, 0x2, 0x4, 0x8, 0x80000000
+_U32, _U64, _PAIR = struct.Struct(">I"), struct.Struct(">Q"), struct.Struct(">II")
+_FULL = struct.Struct(">IQIIIII")
+_ALL = SIZE | UIDGID | PERMISSIONS | ACMODTIME
+
+
+def decode_attrs(data: memoryview, offset: int) -> FileAttrs:
+    """The attributes that start at `offset`; struct.error if they are cut short. Extended pairs are passed over."""
+    (flags,) = _U32.unpack_from(data, offset)
+    offset += 4
+    attrs = FileAttrs()
+    if flags & SIZE:
+        (attrs.size,) = _U64.unpack_from(data, offset)
+        offset += 8
+    if flags & UIDGID:
+        attrs.uid, attrs.gid = _PAIR.unpack_from(data, offset)
+        offset += 8
+    if flags & PERMISSIONS:
+        (attrs.mode,) = _U32.unpack_from(data, offset)
+        offset += 4
+    if flags & ACMODTIME:
+        attrs.atime, attrs.mtime = _PAIR.unpack_from(data, offset)
+    return attrs
+
+
+def encode_attrs(attrs: FileAttrs) -> bytes:
+    """The attributes' bytes; values beyond 32 bits are cut to the largest that fits."""
+    if None not in (attrs.size, attrs.uid, attrs.gid, attrs.mode, attrs.atime, attrs.mtime):
+        try:
+            return _FULL.pack(_ALL, attrs.size, attrs.uid, attrs.gid, attrs.mode, attrs.atime, attrs.mtime)
+        except struct.error:
+            return _FULL.pack(_ALL, attrs.size, _u32(attrs.uid), _u32(attrs.gid), _u32(attrs.mode), _u32(attrs.atime),
+                              _u32(attrs.mtime))
+    flags, parts = 0, []
+    if attrs.size is not None:
+        flags |= SIZE
+        parts.append(_U64.pack(attrs.size))
+    if attrs.uid is not None and attrs.gid is not None:
+        flags |= UIDGID
+        parts.append(_PAIR.pack(_u32(attrs.uid), _u32(attrs.gid)))
+    if attrs.mode is not None:
+        flags |= PERMISSIONS
+        parts.append(_U32.pack(_u32(attrs.mode)))
+    if attrs.atime is not None and attrs.mtime is not None:
+        flags |= ACMODTIME
+        parts.append(_PAIR.pack(_u32(attrs.atime), _u32(attrs.mtime)))
+    return _U32.pack(flags) + b"".join(parts)
+
+
+def _u32(value: int | None) -> int:
+    return min(max(value or 0, 0), 0xFFFFFFFF)

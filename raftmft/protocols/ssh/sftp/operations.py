@@ -1,0 +1,224 @@
+"""Translates each SFTP request into an operation of the channel's FileSession, and its result into a reply.
+
+READ and WRITE have a first attempt that never waits (`at_once`). The engine runs all other requests one after another.
+Methods raise one of FILE_ERRORS, which the engine turns into a status reply.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine
+from typing import Any, NamedTuple
+
+from raftmft.files.attrs import FileAttrs
+from raftmft.files.digests import DigestRequest
+from raftmft.files.errors import FileError, Reason
+from raftmft.files.handles import MAX_HANDLES, Handle, WriteMode, readable
+from raftmft.files.paths import path_bytes
+from raftmft.files.session import FileSession, PacedData
+from raftmft.protocols.ssh.sftp import extended as x
+from raftmft.protocols.ssh.sftp import packets as p
+from raftmft.protocols.ssh.sftp import status
+from raftmft.protocols.ssh.sftp.handle_names import HandleNames
+from raftmft.protocols.ssh.sftp.listing import Listing
+
+Buffers = list[bytes | bytearray | memoryview]
+
+MAX_IDS_PER_REQUEST = 1024
+_WRITING = p.FXF_WRITE | p.FXF_CREAT | p.FXF_TRUNC
+"""As with OpenSSH's server, APPEND alone opens for reading, and only WRITE makes a handle writable."""
+
+
+class DataReply(NamedTuple):
+    """The reply to a READ, whose content may have to be sent slowly. No other reply may interrupt it."""
+
+    header: bytes
+    content: PacedData
+
+
+class Operations:
+    """The requests of one SFTP channel.
+
+    `sends_link_first`: whether the client's SYMLINK names the link before its target, as in the draft. OpenSSH's client
+    uses the opposite order.
+    """
+
+    def __init__(self, files: FileSession, *, sends_link_first: bool = False) -> None:
+        self._files, self._user, self._sends_link_first = files, files.user, sends_link_first
+        self.about = files.user.about
+        self._handles = HandleNames()
+
+    def at_once(self, request: p.Request) -> Buffers | None:
+        """Returns the reply if it needs no waiting, and otherwise None."""
+        if isinstance(request, p.Write):
+            is_written = self._files.try_write(self._handles.known(request.handle), request.offset, request.data)
+            return [p.ok_reply(request.id)] if is_written else None
+        if isinstance(request, p.Read) and request.length:
+            parts = self._files.try_read(self._handles.known(request.handle), request.offset, request.length)
+            if parts:
+                return p.data_reply(request.id, parts)
+            if parts is not None:
+                raise FileError(Reason.END_OF_FILE)
+        return None
+
+    def aside(self, request: p.Request) -> tuple[Coroutine[Any, Any, Buffers], Callable[[], None]] | None:
+        """For a slow request that later ones need not wait for, returns its work and a function to call afterwards.
+
+        The function must also be called if the work is dropped. The request's handle is looked up immediately.
+        """
+        if not isinstance(request, x.CheckFile):
+            return None
+        handle = self._handles.get(request.where) if request.is_handle else None
+        return self._check_file(request, handle), self._files.pin(handle)
+
+    async def serve(self, request: p.Request) -> Buffers | DataReply:
+        """Performs a request and returns its reply."""
+        files = self._files
+        match request:
+            case p.Write():
+                await files.write(self._handles.known(request.handle), request.offset, request.data)
+            case p.Read():
+                content = await files.read(self._handles.known(request.handle), request.offset, request.length)
+                if request.length and not content.size:
+                    raise FileError(Reason.END_OF_FILE)
+                return DataReply(p.data_header(request.id, content.size), content)
+            case p.Open():
+                return [p.handle_reply(request.id, self._handles.add(await self._open(request)))]
+            case p.ByHandle(type=p.CLOSE):
+                await files.commit(self._found(self._handles.take(request.handle), Reason.NOT_FOUND))
+            case p.ByHandle(type=p.FSTAT):
+                attrs = files.attrs_of(self._known(request.handle))
+                files.count_request()
+                return [p.attrs_reply(request.id, attrs)]
+            case p.ByHandle(type=p.READDIR):
+                listing = Listing(self._user.owner_bytes)
+                await files.read_directory(self._known(request.handle), listing.add)
+                if not listing.rows:
+                    raise FileError(Reason.END_OF_FILE)
+                return [p.name_reply(request.id, listing.rows)]
+            case p.ByPath():
+                return [await self._by_path(request)]
+            case p.SetAttrs(type=p.MKDIR):
+                await files.mkdir(request.target, request.attrs.mode)
+            case p.SetAttrs(type=p.SETSTAT | p.LSETSTAT):
+                await files.set_attrs(request.target, request.attrs, follow=request.type == p.SETSTAT)
+            case p.SetAttrs():
+                await files.set_attrs_of(self._known(request.target), request.attrs)
+            case p.Rename():
+                await files.rename(request.source, request.target, replace=request.replace)
+            case p.Symlink() if self._sends_link_first:
+                await files.symlink(request.target, request.link)
+            case p.Symlink():
+                await files.symlink(request.link, request.target)
+            case _:
+                return [await self._extended(request)]
+        return [p.ok_reply(request.id)]
+
+    def over(self) -> None:
+        """Reports that the channel is lost, so that no request waits any longer."""
+        self._files.connection_lost()
+
+    async def end(self) -> None:
+        """Ends all open handles without publishing."""
+        await self._files.close()
+
+    async def _open(self, request: p.Open) -> Handle:
+        flags = request.flags
+        if not flags & _WRITING:
+            return await self._files.open_read(request.path)
+        how = WriteMode(read=bool(flags & p.FXF_READ), write=bool(flags & p.FXF_WRITE),
+                        append=bool(flags & p.FXF_APPEND), create=bool(flags & p.FXF_CREAT),
+                        truncate=bool(flags & p.FXF_TRUNC), exclusive=bool(flags & p.FXF_EXCL))
+        return await self._files.open_write(request.path, how, request.attrs.mode)
+
+    async def _by_path(self, request: p.ByPath) -> bytes:
+        files, path = self._files, request.path
+        match request.type:
+            case p.STAT | p.LSTAT:
+                return p.attrs_reply(request.id, await files.stat(path, follow=request.type == p.STAT))
+            case p.REALPATH:
+                return _name_reply(request.id, path_bytes(await files.real_path(path)))
+            case p.READLINK:
+                return _name_reply(request.id, await files.read_link(path))
+            case p.OPENDIR:
+                return p.handle_reply(request.id, self._handles.add(await files.open_directory(path)))
+            case p.REMOVE:
+                await files.remove(path)
+            case p.RMDIR:
+                await files.rmdir(path)
+            case _:
+                return self._without_files(request)
+        return p.ok_reply(request.id)
+
+    async def _extended(self, request: p.Request) -> bytes:
+        """Serves the extensions that do not have the form of a standard request."""
+        files = self._files
+        match request:
+            case x.Fsync():
+                await files.sync(self._found(self._handles.get(request.handle), Reason.NOT_FOUND))
+            case x.HardLink():
+                await files.hard_link(request.source, request.target)
+            case x.CopyData():
+                source = readable(self._known(request.source))
+                await files.copy(source, request.offset, request.length, self._known(request.target),
+                                 request.target_offset)
+            case x.StatVfs():
+                where = self._known(request.where) if request.is_handle else request.where
+                return x.vfs_reply(request.id, x.vfs_of(await files.disk_space(where)))
+            case x.ExpandPath():
+                path = request.path
+                if path.startswith(b"~"):
+                    user, _, path = path[1:].partition(b"/")
+                    if not self._is_own_name(user):
+                        files.count_request()
+                        raise FileError(Reason.NOT_FOUND)
+                return _name_reply(request.id, path_bytes(await files.real_path(path)))
+            case _:
+                return self._without_files(request)
+        return p.ok_reply(request.id)
+
+    def _without_files(self, request: p.Request) -> bytes:
+        """Serves the requests that need no file operation. Nothing is revealed about other users."""
+        self._files.count_request()
+        match request:
+            case x.Limits():
+                return x.limits_reply(request.id, MAX_HANDLES)
+            case x.HomeDirectory():
+                if not self._is_own_name(request.user):
+                    raise FileError(Reason.FAILED)
+                return _name_reply(request.id, b"/")
+            case x.UsersGroups():
+                return x.users_groups_reply(request.id, self._names_of(request.uids), self._names_of(request.gids))
+            case p.Malformed():
+                raise FileError(Reason.INVALID)
+        return p.status_reply(request.id, status.OP_UNSUPPORTED, status.TEXTS[status.OP_UNSUPPORTED])
+
+    async def _check_file(self, request: x.CheckFile, handle: Handle | None) -> Buffers:
+        wanted = DigestRequest(request.algorithms.decode("ascii", "replace").split(","), request.offset, request.length,
+                               request.block)
+        if not request.is_handle:
+            return [x.check_reply(request, *await self._files.digest_path(request.where, wanted))]
+        if handle is None:
+            raise FileError(Reason.FAILED)
+        return [x.check_reply(request, *await self._files.digest(handle, wanted))]
+
+    def _known(self, name: bytes) -> Handle:
+        return self._found(self._handles.get(name), Reason.FAILED)
+
+    def _found(self, handle: Handle | None, reason: Reason) -> Handle:
+        """Fails with `reason` for a handle that is not open. OpenSSH's server chooses it by the kind of request."""
+        if handle is None:
+            self._files.count_request()
+            raise FileError(reason)
+        return handle
+
+    def _is_own_name(self, user: bytes) -> bool:
+        return user in (b"", self._user.user_bytes)
+
+    def _names_of(self, ids: tuple[int, ...]) -> list[bytes]:
+        if len(ids) > MAX_IDS_PER_REQUEST:
+            raise FileError(Reason.FAILED, f"at most {MAX_IDS_PER_REQUEST} ids in a request")
+        return [self._user.owner_bytes if number == self._user.uid else b"" for number in ids]
+
+
+def _name_reply(number: int, path: bytes) -> bytes:
+    return p.name_reply(number, [(path, path, FileAttrs())])
