@@ -45,8 +45,8 @@ def test_a_running_cluster_is_measured_and_left_as_it_was(cluster: ForkedCluster
 def test_what_cannot_be_measured_gets_one_line(lone: Cluster, tmp_path: Path) -> None:
     (tmp_path / "a").write_text("{}")
     for words, said in {("--user", "demo"): b"--user and --key together",
-                        ("--compare", str(tmp_path / "a"), str(tmp_path / "a")): b"is no result of raftmft bench",
-                        ("--sizes", "4k:x"): b"is no weight",
+                        ("--compare", str(tmp_path / "a"), str(tmp_path / "a")): b"is not a result of raftmft bench",
+                        ("--sizes", "4k:x"): b"is not a valid weight",
                         ("--cipher", "rot13"): b"rot13"}.items():
         done = lone.run("bench", *words, check=False)
         assert done.returncode in (1, 2) and said in done.stderr and done.stderr.count(b"\n") == 1, done.stderr

@@ -59,7 +59,7 @@ def test_one_weak_password_keeps_the_whole_table_out(cluster: Cluster, tmp_path:
     cluster.run("config", "set", "password.min_length", "")
     assert cluster.run("user", "import", str(table)).stdout.endswith(b"2 users added\n")
     again = write(table, "user,password\nimp-1,another one\n")
-    assert cluster.run("user", "import", str(again)).stdout.endswith(b"0 users added; 1 there already\n")
+    assert cluster.run("user", "import", str(again)).stdout.endswith(b"0 users added; 1 already present\n")
     assert cluster.sftp_with_password(cluster.names[1], "pwd\n", PASSWORD, "imp-1").returncode == 0
 
 

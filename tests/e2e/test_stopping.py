@@ -129,7 +129,7 @@ def test_a_real_cluster_refuses_unasked_drills_and_a_mistyped_address(hosts):
     hosts.wait_ready(a)
     where = f"--data-dir={a.data_dir}"
     assert "add --yes" in refused(hosts.run("drill", "pause", where))
-    assert "dev alone" in refused(hosts.run("drill", "partition", "--yes", where))
+    assert "only runs on a raftmft dev cluster" in refused(hosts.run("drill", "partition", "--yes", where))
     for kind, why in {"partition": "dev alone", "kill": "no majority"}.items():
         with pytest.raises(Conflict, match=why):
             Client(str(a.data_dir), None).call("POST", "/api/v1/members/a/fault", {"kind": kind, "seconds": 1})

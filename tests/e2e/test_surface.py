@@ -93,7 +93,7 @@ def test_a_session_is_killed_wherever_it_is(cluster: ForkedCluster) -> None:
         (session,) = wait_for("one session", lambda: len(s := sessions()) == 1 and s)
         assert session["member"] == three and session["method"] == "publickey"
         said = cluster.run("sessions", "kill", str(session["id"]), node=two).stdout.decode()
-        assert said == f"session {session['id']} of demo on {session['member']} is ended\n"
+        assert said == f"session {session['id']} of demo on {session['member']} ended\n"
         assert sessions() == []
         client.wait(60)
         assert client.returncode == 255, "ssh's word for a connection that was closed"

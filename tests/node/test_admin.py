@@ -210,7 +210,7 @@ def test_only_what_stays_on_the_host_goes_in_the_clear(bound: str, wanted: bool)
 
 
 @pytest.mark.parametrize(("url", "says"), [
-    ("http://10.0.0.1:7480", "in the clear"), ("http://example.org", "in the clear"),
+    ("http://10.0.0.1:7480", "unencrypted"), ("http://example.org", "unencrypted"),
     ("ftp://127.0.0.1", "must be a URL"), ("127.0.0.1:7480", "must be a URL"), ("http://", "must be a URL"),
     ("http://127.0.0.1:x", "must be a URL"), ("http://127.0.0.1:99999", "must be a URL"), ("", "must be a URL"),
     ("http://[::1", "must be a URL"), ("http://127.0.0.1:0", "must be a URL")])
@@ -221,7 +221,7 @@ def test_urls_that_would_betray_the_token_or_lead_nowhere(url: str, says: str) -
 
 def test_a_wrong_authority_file_gets_one_line(tmp_path: Path) -> None:
     (tmp_path / "no.crt").write_text("nonsense")
-    for file, says in ((tmp_path / "no.crt", "no certificate"), (tmp_path / "missing", "cannot be read"),
+    for file, says in ((tmp_path / "no.crt", "not a PEM certificate"), (tmp_path / "missing", "cannot be read"),
                        (tmp_path, "cannot be read")):
         with pytest.raises(ConfigError, match=says):
             Client(None, "https://127.0.0.1:1", None, str(file)).get("/api/x")
@@ -230,7 +230,7 @@ def test_a_wrong_authority_file_gets_one_line(tmp_path: Path) -> None:
 def test_a_wrong_token_file_gets_one_line(tmp_path: Path) -> None:
     for content in (b"", b"\n", b"two\nlines", b"\xff\xfe", b"sp ace", b"\0"):
         (tmp_path / "token").write_bytes(content)
-        with pytest.raises(ConfigError, match="holds no token"):
+        with pytest.raises(ConfigError, match="exactly one token"):
             Client(None, "http://127.0.0.1:1", str(tmp_path / "token"))
     for path in (tmp_path / "missing", tmp_path):
         with pytest.raises(ConfigError, match="cannot be read"):
