@@ -99,7 +99,7 @@ def test_another_process_agrees(_):
     """And this very answer stands for ever: chunks lie where it says."""
     members = [StorageMember("n1", 100), StorageMember("n2", 100), StorageMember("n3", 250)]
     here = [ranking(i, members) for i in many(6)]
-    code = ("from raftmft.core.members.placement import Storing, ranking\n"
+    code = ("from raftmft.core.members.placement import StorageMember, ranking\n"
             f"print([ranking(n.to_bytes(32, 'little'), {members!r}) for n in range(6)])")
     said = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True,
                           env={"PYTHONHASHSEED": "7"}).stdout

@@ -6,7 +6,7 @@ from raftmft.core.command import FIFTH, SEVENTH, SIXTH
 from raftmft.core.layout import Layout, Table
 
 RESULT_POSITION = "max(file_version, 1)"
-"""SQL: a result that was never published has no version, and is visited at the start of a walk (contents.py)."""
+"""SQL: a result that was never published has no version, and is visited at the start of a walk (content_registry.py)."""
 
 _LEVEL_5 = (
     """CREATE TABLE rules (
@@ -55,7 +55,7 @@ _LEVEL_6 = (
 )
 
 _LEVEL_7 = (
-    # For the walks of contents.py.
+    # For the walks of fs/content_registry.py.
     "CREATE INDEX events_by_content ON events (file_version) WHERE size > 0",
     f"CREATE INDEX event_results_by_content ON event_results ({RESULT_POSITION})",
     "CREATE INDEX tombstones_by_content ON tombstones (version)",
