@@ -1,7 +1,8 @@
-"""Settings of one host: D/raftmft.toml, parsed once into a frozen value. All else is cluster-wide, in Raft.
+"""The settings of one host, parsed once from raftmft.toml into an immutable value.
 
-`Settings` is the one definition, from which pydantic's model is derived (node/resources/common/model.py).
-Unknown keys, wrong types and contradictions are a ConfigError of one line that names the file and the key.
+Everything that is not specific to a host is a cluster option in the replicated state. `Settings` is the only
+definition: the pydantic model (node/resources/common/model.py) and the reference page are derived from it. An unknown
+key, a wrong type or a contradiction raises a one-line ConfigError that names the file and the key.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from __future__ import annotations
 import os
 import tomllib
 from collections.abc import Callable
-from dataclasses import dataclass, field, fields
+from dataclasses import MISSING, dataclass, field, fields
 from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
@@ -29,69 +30,102 @@ COMMAND_USER = "raftmft-command"
 MAX_PORT = 65535
 
 
-def _whole(default: int, low: int, high: int) -> Any:
-    return field(default=default, metadata={"ge": low, "le": high})
+def _setting(description: str, default: Any = MISSING, **constraints: Any) -> Any:
+    return field(default=default, metadata={"description": description, **constraints})
 
 
-def _read_by(read: Callable[[str], Any], default: Any) -> Any:
-    return field(default=default, metadata={"read": lambda value: read(value) if isinstance(value, str) else value})
+def _integer(description: str, default: int, low: int, high: int) -> Any:
+    return _setting(description, default, ge=low, le=high)
 
 
-def _text(default: str, is_valid: Callable[[str], bool], asked: str) -> Any:
+def _parsed(description: str, read: Callable[[str], Any], default: Any) -> Any:
+    return _setting(description, default, read=lambda value: read(value) if isinstance(value, str) else value)
+
+
+def _text(description: str, default: str, is_valid: Callable[[str], bool], expected: str) -> Any:
     def read(text: str) -> str:
         if text != default and not is_valid(text):
-            raise ValueError(f"it must be {asked}")
+            raise ValueError(f"it must be {expected}")
         return text
 
-    return _read_by(read, default)
+    return _parsed(description, read, default)
 
 
 def _full_paths(value: Any) -> tuple[str, ...]:
     if type(value) is not list or not all(type(path) is str and path.startswith("/") for path in value):
-        raise ValueError('it must be a list of full paths, like ["/usr/local/bin/import"]')
+        raise ValueError('it must be a list of absolute paths, like ["/usr/local/bin/import"]')
     return tuple(value)
 
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """What stands in raftmft.toml. `listen` is the address the SFTP, peer and gossip ports are bound to; the admin
-    port is bound to `admin_listen`, loopback by default. workers = 0 means one for each core. log_file = ""
-    means standard error; a relative path is below the data directory. `zone` is where the host is as it joins: later
-    the member list has the say (raftmft member set-zone). heal: whether this member, found damaged, has itself admitted
-    anew. admin_url: where browsers find the admin port, if not at this host's own address. stop_notice_s: how long
-    the SFTP port stays open at a stop, for balancers to see /servingz fail. commands: the programs that rules may run
-    here, as command_user; a path that ends by a slash allows all in that directory.
-    """
+    """The contents of raftmft.toml. Each field's metadata has a `description`, in Markdown, for the manual."""
 
-    name: str = field(metadata={"min_length": 1})
-    advertise: str = field(metadata={"min_length": 1})
-    listen: str = "127.0.0.1"
-    sftp_port: int = _whole(2222, 1, MAX_PORT)
-    peer_port: int = _whole(7400, 1, MAX_PORT)
-    gossip_port: int = _whole(7400, 1, MAX_PORT)
-    admin_listen: str = "127.0.0.1"
-    admin_port: int = _whole(7480, 1, MAX_PORT)
-    workers: int = _whole(0, 0, 256)
-    segment_mib: int = _whole(256, 8, 4096)
-    drain_timeout_s: int = _whole(20, 0, 3600)
-    log_level: Literal["debug", "info", "warning", "error"] = _read_by(str.lower, "info")
-    log_format: Literal["text", "json"] = _read_by(str.lower, "text")
-    log_file: str = ""
-    zone: str = _text("", lambda text: not user_name_problem(text), NAME_RULE)
-    heal: bool = _read_by(flag_of, True)
-    admin_url: str = _text("", lambda text: is_web_address(text, has_path=False),
-                           'a URL like "https://files.example:7480", without a path')
-    admin_certificate: str = ""
-    admin_key: str = ""
-    traces_endpoint: str = _text("", is_web_address, 'a URL like "http://127.0.0.1:4318"')
-    stop_notice_s: int = _whole(0, 0, 600)
-    commands: tuple[str, ...] = field(default=(), metadata={"read": _full_paths})
-    command_user: str = _text(COMMAND_USER, lambda text: not user_name_problem(text),
-                              "the name or number of a system user")
+    name: str = _setting("The name of this member, as shown by `raftmft status`.", min_length=1)
+    advertise: str = _setting(
+        "The IP address or DNS name at which the other members reach this host.", min_length=1)
+    listen: str = _setting(
+        "The local address to which the SFTP, peer and gossip ports are bound. If the key is absent, it is "
+        "`127.0.0.1`. Unless `--listen` is given, `raftmft init` and `raftmft join` write `0.0.0.0`, or `::` if "
+        "`advertise` is an IPv6 address.", "127.0.0.1")
+    sftp_port: int = _integer("The TCP port for SFTP and scp clients.", 2222, 1, MAX_PORT)
+    peer_port: int = _integer(
+        "The TCP port for traffic between members: Raft, replication, relayed clients and joining.", 7400, 1, MAX_PORT)
+    gossip_port: int = _integer(
+        "The UDP port on which members exchange their liveness and load. It may have the same number as `peer_port`.",
+        7400, 1, MAX_PORT)
+    admin_listen: str = _setting(
+        "The local address to which the admin port is bound. The port uses TLS unless this is a loopback address and "
+        "`admin_certificate` is empty.", "127.0.0.1")
+    admin_port: int = _integer(
+        "The TCP port for the admin API, the panel, metrics and health checks.", 7480, 1, MAX_PORT)
+    workers: int = _integer(
+        "The number of worker processes that serve client sessions. With 0, the node starts one for each CPU core "
+        "that it may use.", 0, 0, 256)
+    segment_mib: int = _integer(
+        "The size of a segment, in MiB. Segments are the files in which a node stores chunks.", 256, 8, 4096)
+    drain_timeout_s: int = _integer(
+        "How many seconds open sessions get to finish when the node is stopped with SIGTERM or SIGINT.", 20, 0, 3600)
+    log_level: Literal["debug", "info", "warning", "error"] = _parsed(
+        "The lowest severity that is logged.", str.lower, "info")
+    log_format: Literal["text", "json"] = _parsed(
+        "Whether each log line is plain text or a JSON object.", str.lower, "text")
+    log_file: str = _setting(
+        "The file to which the node and its workers log. A relative path starts at the data directory. SIGHUP reopens "
+        "the file. If empty, they log to standard error.", "")
+    zone: str = _text(
+        "The rack or site that this host reports when it joins the cluster. To change the zone of an existing member, "
+        "use `raftmft member set-zone`.", "", lambda text: not user_name_problem(text), NAME_RULE)
+    heal: bool = _parsed(
+        "Whether the node automatically rejoins the cluster with a new identity if its Raft log is lost or damaged. "
+        "With `false`, it exits and reports the damage.", flag_of, True)
+    admin_url: str = _text(
+        "The URL at which browsers reach the admin port, without a path, for example `https://files.example:7480`. If "
+        "empty, it is derived from this host's own address.", "", lambda text: is_web_address(text, has_path=False),
+        'a URL like "https://files.example:7480", without a path')
+    admin_certificate: str = _setting(
+        "A PEM or DER file with your own TLS certificate for the admin port. A relative path starts at the data "
+        "directory. Changes to the file take effect within 5 seconds. If empty, the cluster's certificate authority "
+        "issues the certificate.", "")
+    admin_key: str = _setting(
+        "A PEM or DER file with the private key of `admin_certificate`. A relative path starts at the data directory. "
+        "If empty, the key is read from the certificate file.", "")
+    traces_endpoint: str = _text(
+        "The URL of an OpenTelemetry collector (OTLP over HTTP), for example `http://127.0.0.1:4318`. It requires the "
+        "`traces` extra. If empty, tracing is off.", "", is_web_address, 'a URL like "http://127.0.0.1:4318"')
+    stop_notice_s: int = _integer(
+        "How many seconds a stopping node keeps its SFTP port open while `/servingz` already fails, so that load "
+        "balancers can notice the stop. `drain_timeout_s` starts afterwards.", 0, 0, 600)
+    commands: tuple[str, ...] = _setting(
+        "The absolute paths of the programs that rules may run on this host. A path that ends with `/` allows every "
+        "program directly in that directory.", (), read=_full_paths)
+    command_user: str = _text(
+        "The name or numeric ID of the system user that runs the programs in `commands`.", COMMAND_USER,
+        lambda text: not user_name_problem(text), "the name or number of a system user")
 
     @property
     def worker_count(self) -> int:
-        """How many session workers this node runs."""
+        """The number of workers that this node runs."""
         return self.workers or max(1, len(os.sched_getaffinity(0)))
 
     @property
@@ -102,15 +136,16 @@ class Settings:
 
 _LATER = ("zone", "heal", "admin_url", "admin_certificate", "admin_key", "traces_endpoint", "stop_notice_s",
           "commands", "command_user")
-"""Not written where they have their defaults: the first release refuses keys that it does not know."""
+"""These keys are omitted from the file while they have their defaults, because the first release rejects unknown keys.
+"""
 
 
 def parse(text: str, where: str) -> Settings:
-    """Settings from TOML text; `where` names the file in errors. Raises ConfigError."""
+    """Parses TOML text. `where` names the file in error messages. Raises ConfigError."""
     try:
         table = tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
-        if "\u00a0" in text:  # a blank that looks like any other; in a value it may stand
+        if "\u00a0" in text:  # A no-break space looks like a space, but TOML allows it only inside a value.
             return parse(text.replace("\u00a0", " "), where)
         raise ConfigError(f"{where} is not valid TOML: {error}") from None
     try:
@@ -133,7 +168,7 @@ def _model() -> type[Resource]:
 
 def _check_together(settings: Settings) -> None:
     if settings.admin_key and not settings.admin_certificate:
-        raise ValueError('admin_key has no certificate; add admin_certificate = "..."')
+        raise ValueError('admin_key is set without a certificate; add admin_certificate = "..."')
     taken: dict[int, str] = {}
     for key in ("sftp_port", "peer_port", "admin_port"):  # the gossip port is UDP and may equal the peer port
         port = getattr(settings, key)
@@ -143,13 +178,13 @@ def _check_together(settings: Settings) -> None:
 
 
 def load(data_dir: Path) -> Settings:
-    """The settings of a data directory. Raises ConfigError."""
+    """Reads the settings of a data directory. Raises ConfigError."""
     path = data_dir / FILE_NAME
     try:
         return parse(text_of_bytes(path.read_bytes()), str(path))
     except FileNotFoundError:
         raise ConfigError(
-            f"{data_dir} holds no {FILE_NAME}; make a node there with raftmft init or raftmft dev"
+            f"{data_dir} contains no {FILE_NAME}; create a node there with raftmft init or raftmft dev"
         ) from None
     except OSError as error:
         raise ConfigError(f"{path} cannot be read: {error.strerror}") from None
@@ -158,8 +193,8 @@ def load(data_dir: Path) -> Settings:
 
 
 def render(settings: Settings) -> str:
-    """TOML text which `parse` reads back to an equal value."""
-    lines = ["# Settings of this host. All else is cluster-wide: raftmft config."]
+    """Returns TOML text that `parse` reads back as an equal value."""
+    lines = ["# Settings of this host, read when the node starts. For cluster-wide options, use raftmft config."]
     for f in fields(Settings):
         value = getattr(settings, f.name)
         if f.name in _LATER and value == f.default:
