@@ -36,8 +36,8 @@ def start(endpoint: str, service: str, member: str) -> None:
         from opentelemetry.sdk.trace.export import BatchSpanProcessor
         from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
     except ImportError:
-        raise ConfigError('traces_endpoint needs OpenTelemetry: run pip install ".[traces]" in the checkout, or take '
-                          "the setting out of raftmft.toml") from None
+        raise ConfigError('traces_endpoint needs OpenTelemetry; run pip install ".[traces]" in the checkout, or remove '
+                          "the setting from raftmft.toml") from None
     if not urlsplit(endpoint).path.strip("/"):
         endpoint = f"{endpoint.rstrip('/')}/v1/traces"
     about = {"service.name": service, "service.instance.id": member, "service.version": __version__}

@@ -100,7 +100,7 @@ class Epoch:
             self.begun.set()
             self._next_boot.set()
             self._next_boot = trio.Event()
-            log.info("member %s serves under epoch %d", self._member, self.number,
+            log.info("member %s is serving in epoch %d", self._member, self.number,
                      extra=fields(member=self._member, epoch=self.number, index=outcome.index))
             return self.number
 

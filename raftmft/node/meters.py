@@ -11,22 +11,22 @@ from raftmft.wire.link import RESULTS
 
 _TRANSFER_S = (0.01, 0.05, 0.25, 1, 5, 30, 120, 600, 3600)
 _ROUND_S = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5)
-_RESULTS = ("ok; refused at its opening (no such file, no right, quota); failed (the client got an error later); "
-            "interrupted (the client went away)")
+_RESULTS = ("ok; refused when opened (missing file, missing right, quota); failed (the client received an error "
+            "later); interrupted (the client disconnected)")
 
 disable_created_metrics()
 REGISTRY = CollectorRegistry()
 COMMITS = Histogram(
-    "raftmft_commit_duration_seconds", "How long a change waited for a majority of disks. Usually milliseconds; more "
-    "means a slow disk or network", buckets=_ROUND_S, registry=REGISTRY)
+    "raftmft_commit_duration_seconds", "Time until a change was on the disks of a quorum. Normally milliseconds; "
+    "higher values indicate a slow disk or network", buckets=_ROUND_S, registry=REGISTRY)
 READS = Histogram(
-    "raftmft_read_duration_seconds", "How long a look-up waited to be sure that this node is up to date. Usually one "
+    "raftmft_read_duration_seconds", "Time that a read waited to confirm that this node is up to date. Normally one "
     "round trip to the leader", buckets=_ROUND_S, registry=REGISTRY)
-_UPLOADS = Histogram("raftmft_upload_duration_seconds", f"Uploads from opening to end, by result: {_RESULTS}",
+_UPLOADS = Histogram("raftmft_upload_duration_seconds", f"Duration of uploads, by result: {_RESULTS}",
                      ["result"], buckets=_TRANSFER_S, registry=REGISTRY)
-_DOWNLOADS = Histogram("raftmft_download_duration_seconds", f"Downloads from opening to end, by result: {_RESULTS}",
+_DOWNLOADS = Histogram("raftmft_download_duration_seconds", f"Duration of downloads, by result: {_RESULTS}",
                        ["result"], buckets=_TRANSFER_S, registry=REGISTRY)
-_LOGINS = Counter("raftmft_logins", "SFTP logins on this node, by result; the audit log says who was refused and why",
+_LOGINS = Counter("raftmft_logins", "SFTP logins on this node, by result. The audit log has the reason for a refusal",
                   ["result"], registry=REGISTRY)
 # Every series is there from the start: Prometheus sees no increase in the first sample of one.
 LOGINS_OK, LOGINS_REFUSED = _LOGINS.labels("ok"), _LOGINS.labels("refused")

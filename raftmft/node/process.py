@@ -41,7 +41,8 @@ def run_auto(data_dir_path: str, drain_timeout_s: int | None) -> int:
     except MemberRemoved:
         data_dir.return_ticket.unlink(missing_ok=True)
         data_dir.seed.unlink(missing_ok=True)
-        raise MemberRemoved("this member was removed from its cluster; started again, it joins anew") from None
+        raise MemberRemoved("this member was removed from its cluster; after a restart, the node joins as a new "
+                            "member") from None
 
 
 def run_node(data_dir_path: str, drain_timeout_s: int | None, secret: Discovery | None = None) -> int:
@@ -71,8 +72,8 @@ def run_node(data_dir_path: str, drain_timeout_s: int | None, secret: Discovery 
             except PromisesLost as damage:  # nothing ran yet
                 if not settings.heal or write_ticket(data_dir, damage) is None:
                     raise
-                log.error("this member is damaged: %s. The others are asked to take it back as another member; its "
-                          "content stays", damage.what)
+                log.error("this member is damaged: %s. Asking the other members to readmit it with a new identity; "
+                          "its content is kept", damage.what)
     except BaseExceptionGroup as group:
         known, other = group.split((RaftmftError, OSError))
         if other is not None or known is None:
@@ -150,7 +151,7 @@ async def _watch_signals(node: Node, signals: AsyncIterator[int]) -> None:
     log.info("%s: draining", signal.Signals(await anext(signals)).name)
     node.starts_again = False
     node.stop.set()
-    log.warning("%s again: ending at once", signal.Signals(await anext(signals)).name)
+    log.warning("%s again: exiting immediately", signal.Signals(await anext(signals)).name)
     os._exit(1)
 
 
@@ -160,7 +161,7 @@ async def _watch_rotation(node: Node, log_file: LogFile | None) -> None:
         async for _ in signals:
             if log_file is not None and log_file.reopen():
                 await node.workers.log_reopened()
-                log.info("SIGHUP: the log file is opened again")
+                log.info("SIGHUP: reopened the log file")
 
 
 def _first(group: BaseExceptionGroup[BaseException]) -> BaseException:

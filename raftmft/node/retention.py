@@ -54,7 +54,7 @@ class RetentionDuty:
                 try:
                     pause_s = await self._round()
                 except RaftmftError as trouble:
-                    log.info("retention is put off: %s", trouble)
+                    log.info("retention is postponed: %s", trouble)
             with trio.move_on_after(pause_s):
                 await self._changed.wait()
 

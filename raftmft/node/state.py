@@ -81,7 +81,7 @@ def open_journal(data_dir: DataDir) -> Journal:
     """
     began = data_dir.started_mark.exists() or data_dir.state.exists()
     if began and not Journal.exists(str(data_dir.journal)):
-        raise PromisesLost(f"{data_dir.journal} is lost, and this member must not vote with forgotten state")
+        raise PromisesLost(f"{data_dir.journal} is lost, and a member must not vote without its Raft log")
     return Journal(str(data_dir.journal), was_closed=data_dir.was_clean())
 
 
@@ -97,12 +97,12 @@ def open_state(data_dir: DataDir, journal: Journal, snapshots: SnapshotFolder) -
         check_format(path)  # before the mark is used up: without it the file would be discarded at the next start
     if not data_dir.take_clean_mark() or not data_dir.state.exists() or not whole:
         if not whole:
-            log.error("%s is damaged; the state is made again from the journal. What was there is kept in %s, if it "
-                      "fits", path, set_aside(data_dir.damaged, data_dir.state), extra=fields(file=path))
+            log.error("%s is damaged; rebuilding the state from the journal. The damaged file is kept in %s unless it "
+                      "is too large", path, set_aside(data_dir.damaged, data_dir.state), extra=fields(file=path))
         elif data_dir.state.exists():
-            log.warning("the last stop was not clean; the state is made again from the journal")
+            log.warning("the last stop was not clean; rebuilding the state from the journal")
         elif snapshots.held:
-            log.warning("%s is missing; the state is made again from the journal", path)
+            log.warning("%s is missing; rebuilding the state from the journal", path)
         discard(path)
         restore_newest(path, journal, snapshots)
     state = ReplicatedState(Machine(path, encode_outcome=encode_outcome, decode_outcome=decode_outcome))
@@ -128,10 +128,10 @@ def restore_newest(path: str, journal: Journal, snapshots: SnapshotFolder) -> No
             os.unlink(path + ".new")
             raise
         except CorruptFile as damage:
-            log.error("a snapshot cannot be used, the one before it must do: %s", damage)
+            log.error("a snapshot cannot be used; trying the previous one: %s", damage)
             damaged.append(snapshot)
         else:
-            log.info("the state begins with the snapshot of entry %d", snapshot.index,
+            log.info("restored the state from the snapshot at index %d", snapshot.index,
                      extra=fields(index=snapshot.index))
             for other in damaged:
                 set_aside(Path(path).parents[1] / DAMAGED, Path(snapshots.name(other)))

@@ -124,5 +124,5 @@ async def test_without_privilege_it_asks_systemd(nursery: trio.Nursery, tmp_path
 def test_the_host_s_settings_name_them() -> None:
     assert parse(render(allowed().settings), "f") == allowed().settings and "command" not in render(job().settings)
     for wrong in ('"/bin/true"', '["true"]', "[1]"):
-        with pytest.raises(ConfigError, match="list of full paths"):
+        with pytest.raises(ConfigError, match="list of absolute paths"):
             parse(f"commands = {wrong}", "f")

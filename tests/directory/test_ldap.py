@@ -129,7 +129,7 @@ def test_referrals_are_not_followed(slapd: Slapd) -> None:
 def test_wrong_settings_are_no_verdict_on_a_user(slapd: Slapd) -> None:
     for name in ("anna", ""):
         for secret in ("wrong", ""):
-            with pytest.raises(NotApplied, match="refuses bind_dn"):
+            with pytest.raises(NotApplied, match="refused bind_dn"):
                 ask(slapd, name, secret=secret)
         with pytest.raises(NotApplied, match="noSuchObject"):
             ask(slapd, name, base=f"ou=typo,{PEOPLE}")
@@ -141,7 +141,7 @@ def test_an_answer_is_bounded_in_time_and_size(slapd: Slapd, monkeypatch: pytest
     with slowed(slapd.port, 0.02, 1) as port, pytest.raises(NotApplied, match="no answer within 1 s"):
         ask(slapd, "anna", servers=f"ldap://{HOST}:{port}", plain=True, timeout_seconds=1)
     monkeypatch.setattr(ldap, "MAX_ANSWER_BYTES", 200)
-    with pytest.raises(NotApplied, match="over 200 bytes"):
+    with pytest.raises(NotApplied, match="larger than 200 bytes"):
         ask(slapd, "anna")
 
 

@@ -122,7 +122,7 @@ def test_a_reset_or_expired_password_is_refused_with_its_reason_and_keys_still_w
     slapd.set(bert, pwdPolicySubentry=grace)
     assert ask(slapd, "bert", "right").is_proven
     slapd.set(READER, pwdReset="TRUE")
-    with pytest.raises(NotApplied, match="refuses bind_dn.*password must be changed"):
+    with pytest.raises(NotApplied, match="refused the bind as bind_dn.*password must be changed"):
         ask(slapd, "anna")
 
 

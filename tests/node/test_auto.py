@@ -20,10 +20,10 @@ ZERO, ONE, TWO = BLANK = [DiscoveryReply(f"files-{number}", True) for number in 
 
 
 @pytest.mark.parametrize(("me", "answers", "why"), [
-    (ZERO, BLANK, ""), (ONE, BLANK, "files-0 is to make"), (ZERO, [ONE, ONE, ONE], "not there yet: files-2"),
+    (ZERO, BLANK, ""), (ONE, BLANK, "files-0 will create"), (ZERO, [ONE, ONE, ONE], "not started yet: files-2"),
     (ZERO, [*BLANK, "a fourth does not answer"], "a fourth"),
-    (DiscoveryReply("files-0", False), [ONE, TWO], "there is a"),
-    (ZERO, [*BLANK, DiscoveryReply("files-3", False)], "there is a")])
+    (DiscoveryReply("files-0", False), [ONE, TWO], "a cluster exists"),
+    (ZERO, [*BLANK, DiscoveryReply("files-3", False)], "a cluster exists")])
 def test_only_pod_0_makes_a_cluster_and_only_if_all_say_that_there_is_none(me, answers, why):
     found = why_not_found(me, read(GIVEN).founders, answers)
     assert found.startswith(why) and bool(found) == bool(why)
@@ -53,9 +53,10 @@ async def test_only_the_same_secret_gets_an_answer_however_it_was_saved(nursery,
 
 @pytest.mark.parametrize(("name", "value", "said"), [
     ("PEERS", "", "needs RAFTMFT_PEERS"), ("JOIN_SECRET", "short", "openssl rand"), ("SET_NAME", "web", "numbered"),
-    ("JOIN_SECRET_FILE", "/nowhere", "No such file"), ("FOUNDERS", "0", "1 to 64"), ("SET_WROKERS", "2", "no setting"),
+    ("JOIN_SECRET_FILE", "/nowhere", "No such file"), ("FOUNDERS", "0", "1 to 64"),
+    ("SET_WROKERS", "2", "not a setting"),
     ("SET_WORKERS", "two", "whole number"), ("SET_HEAL", "maybe", "true or false"),
-    ("SET_COMMANDS", "import", "full paths"), ("SET_COMMANDS", "[/a /b]", "not a list"),
+    ("SET_COMMANDS", "import", "absolute paths"), ("SET_COMMANDS", "[/a /b]", "not a list"),
     ("SET_COMMANDS", "[1]", "not a list")])
 def test_a_wrong_variable_gets_one_line(name, value, said):
     with pytest.raises(ConfigError, match=said):

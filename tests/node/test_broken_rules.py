@@ -52,7 +52,7 @@ def records(w):
     ({"groups": ["a"]}, "group a", "applies to nobody"), ({"folders": ["in"]}, "folder in", "applies to no file"),
     ({"groups": ["a", "b"]}, "group a", "only to the other groups that it names"),
     ({"quarantine": "bad"}, "folder bad", "are discarded instead of being quarantined"),
-    ({"quarantine": "bad", "hold": True}, "folder bad", "stay held instead of being quarantined")])
+    ({"quarantine": "bad", "hold": True}, "folder bad", "remain pending instead of being quarantined")])
 async def test_an_inspection_is_broken_while_something_that_it_names_is_missing(w, fields, removed, effect):
     assert await add(w, **SCAN, **fields) == [] and broken(w) == []
     (forecast,) = rules_naming({"r": w.machine.rules.all["r"].spec}, *removed.split())

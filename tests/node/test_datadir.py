@@ -75,14 +75,14 @@ def test_what_fails_halfway_leaves_the_directory_as_it_was(tmp_path: Path, exist
 
 def test_two_at_once_do_not_fill_one_directory(tmp_path: Path) -> None:
     with DataDir(tmp_path / "d").made():
-        with pytest.raises(ConfigError, match="being filled|not empty"):
+        with pytest.raises(ConfigError, match="being set up|not empty"):
             make(tmp_path / "d")
         assert (tmp_path / "d" / "keys").is_dir(), "the loser removed what the winner made"
 
 
 def test_a_second_member_in_a_directory_is_told_how_to_run_the_first(tmp_path: Path) -> None:
     make(tmp_path / "d")
-    with pytest.raises(ConfigError, match="made there already; run it with raftmft node"):
+    with pytest.raises(ConfigError, match="already contains a member; start that with raftmft node"):
         make(tmp_path / "d")
 
 

@@ -55,10 +55,11 @@ async def rule(w, **fields):
 @pytest.mark.parametrize(("fields", "says"), [
     ({"on": []}, "is on some"), ({"actions": []}, "actions"), ({"actions": ["fly"]}, "known are"),
     ({"actions": ["move"]}, "needs to="), ({"actions": ["move to='a"]}, "quotes"), ({"folders": ["f"]}, "no folder"),
-    ({"actions": ["move to={{nmae}}"]}, "no placeholder"), ({"actions": ["move to=../a"]}, "without . and .."),
+    ({"actions": ["move to={{nmae}}"]}, "unknown placeholder"), ({"actions": ["move to=../a"]}, "without . or .."),
     ({"on": ["login"]}, "needs a file"), ({"on": ["login"], "names": "*"}, "can meet"),
     ({"on": ["schedule"], "schedule": "61 * * * *"}, "no schedule"), ({"actions": ["try secret=HIDDEN"]}, "again"),
-    ({"actions": ["move to=a exists=skip"]}, "exists is one of"), ({"actions": ["delete file=copy"]}, "file is source"),
+    ({"actions": ["move to=a exists=skip"]}, "exists must be one of"),
+    ({"actions": ["delete file=copy"]}, "file must be source"),
     ({"actions": ["move to=a exists=number overwrite=yes"]}, "contradicts"),
     ({"actions": ["copy to=a", "delete file=result"]}, "needs an earlier step")])
 async def test_a_rule_that_could_not_work_gets_one_line(w, fields, says):

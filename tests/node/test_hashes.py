@@ -54,7 +54,7 @@ def test_a_hash_without_its_result_is_damaged(scheme: str) -> None:
     ("sha256", "=1000", "=1000000", "=1000001"), ("pbkdf2-sha1", "$10$", "$1000000$", "$1000001$")])
 def test_each_cost_has_a_bound(scheme: str, cost: str, most: str, more: str) -> None:
     assert problem_of(HASHES[scheme].replace(cost, most)) is None
-    assert "costs too much" in str(problem_of(HASHES[scheme].replace(cost, more)))
+    assert "too expensive to verify" in str(problem_of(HASHES[scheme].replace(cost, more)))
 
 
 def test_a_hash_beyond_a_bound_is_not_computed(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -64,7 +64,7 @@ def test_a_hash_beyond_a_bound_is_not_computed(monkeypatch: pytest.MonkeyPatch) 
 
 @pytest.mark.parametrize("stored", ["", "*", "*0", "!" + HASHES["md5"], "abJnggxhB/yWI", "$apr1$a$b", PASSWORD])
 def test_nothing_fits_an_unknown_scheme(stored: str) -> None:
-    assert "is none of" in str(problem_of(stored))
+    assert "is not one of" in str(problem_of(stored))
     assert not fits(stored, PASSWORD) and not fits(stored, "")
 
 

@@ -42,7 +42,7 @@ def test_a_file_that_cannot_be_opened_again_loses_no_line(tmp_path):
     assert not file.reopen()
     logging.getLogger("x").info("goes on")
     text = (tmp_path / "e" / "node.log").read_text()
-    assert "cannot be opened again" in text and "goes on" in text
+    assert "cannot be reopened" in text and "goes on" in text
 
 
 def test_what_cannot_be_a_log_file_is_refused_in_one_line(tmp_path):

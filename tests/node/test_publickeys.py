@@ -93,7 +93,7 @@ def test_a_private_key_is_named_and_not_shown(keys: Path, private: str, tmp_path
         subprocess.run(["puttygen", file, "-O", "private", "-o", tmp_path / "ppk"], check=True)
         file = tmp_path / "ppk"
     for data in (file.read_bytes(), file.read_text().replace("\n", "\r\n").encode("utf-16")):
-        with pytest.raises(ValueError, match="this is a private key: give the public one") as refusal:
+        with pytest.raises(ValueError, match="this is a private key; give the public key") as refusal:
             fingerprints(data)
         line = str(refusal.value)
         assert "\n" not in line and not any(word in line for word in file.read_text().split() if len(word) > 20)
@@ -110,11 +110,11 @@ def test_authorized_keys_with_several(keys: Path) -> None:
 
 
 @pytest.mark.parametrize(("change", "said"), [
-    (lambda line: 'from="10.0.0.0/8"\n' + line, "line 1 is no public key"),
-    (lambda line: f"{line}ssh-dss {line.split()[1]}", "line 2 is no public key"),
-    (lambda line: f"{line}\n{line.split()[1]}", "line 3 is no public key"),
+    (lambda line: 'from="10.0.0.0/8"\n' + line, "line 1 is not a public key"),
+    (lambda line: f"{line}ssh-dss {line.split()[1]}", "line 2 is not a public key"),
+    (lambda line: f"{line}\n{line.split()[1]}", "line 3 is not a public key"),
     (lambda line: line.replace("ssh-ed25519 ", "ssh-ed25519-cert-v01@openssh.com ", 1), "certificate"),
-    (lambda line: "hello\n", "no public key in it"), (lambda line: "", "no public key in it"),
+    (lambda line: "hello\n", "no public key was found"), (lambda line: "", "no public key was found"),
     (lambda line: "---- BEGIN SSH2 PUBLIC KEY ----\nAAAA\n---- END SSH2 PUBLIC KEY ----", "damaged"),
     (lambda line: "-----BEGIN PUBLIC KEY-----\nAAAA\n-----END PUBLIC KEY-----", "damaged"),
 ])

@@ -41,4 +41,4 @@ async def test_a_socket_that_does_not_answer_is_one_line(
         with caplog.at_level(logging.WARNING), trio.fail_after(60):
             await notify_systemd("READY=1", 0.05)
     (line,) = caplog.messages
-    assert "systemd is not told READY=1" in line and str(path) in line
+    assert "could not notify systemd of READY=1" in line and str(path) in line

@@ -48,7 +48,7 @@ def server_of(text: str, port: int) -> tuple[str, int]:
         return host_of(text.strip()), port
     with suppress(ConfigError):
         return address_of(text.strip())
-    raise ValueError("server is HOST or HOST:PORT, without a scheme, user or placeholder")
+    raise ValueError("server must be HOST or HOST:PORT, without a scheme, user or placeholder")
 
 
 def objection(text: str, own: Collection[str] = ()) -> str:
@@ -97,13 +97,13 @@ def tls_context(ca: str = "") -> ssl.SSLContext:
     try:
         return tls.client_context(ca or None)
     except ValueError:
-        raise ValueError("ca holds no certificate; give ca=@FILE, in PEM") from None
+        raise ValueError("ca contains no certificate; give a PEM file as ca=@FILE") from None
 
 
 def check_ca(ca: str, has_tls: bool) -> None:
     """Of the option `ca`. ValueError."""
     if ca and not has_tls:
-        raise ValueError("ca is given, but the connection has no TLS; turn TLS on, or leave ca out")
+        raise ValueError("ca is set, but the connection does not use TLS; enable TLS, or omit ca")
     if ca:
         tls_context(ca)
 

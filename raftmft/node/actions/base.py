@@ -87,7 +87,7 @@ def check_template(template: str) -> None:
     """ValueError if it names a fact that no event has."""
     for name in _PLACEHOLDER.findall(template):
         if name not in PLACEHOLDERS:
-            raise ValueError(f"there is no placeholder '{clipped(name, 32)}'; known are {', '.join(PLACEHOLDERS)}")
+            raise ValueError(f"unknown placeholder '{clipped(name, 32)}'; use one of {', '.join(PLACEHOLDERS)}")
 
 
 def is_yes(options: Options, name: str) -> bool:
@@ -95,4 +95,4 @@ def is_yes(options: Options, name: str) -> bool:
     try:
         return flag_of(options[name])
     except ValueError:
-        raise ValueError(f"{name} is yes or no") from None
+        raise ValueError(f"{name} must be yes or no") from None

@@ -32,8 +32,8 @@ _QUOTES: dict[str, Callable[[str], str]] = {
 def _quote_for(media_type: str) -> Callable[[str], str]:
     match = re.fullmatch(r"[a-z]+/(?:[a-z0-9.-]+\+)?([a-z-]+)(?:; ?charset=utf-8)?", media_type.lower())
     if not match or match[1] not in _QUOTES:
-        raise ValueError("type is application/json, application/xml, application/x-www-form-urlencoded, text/csv or "
-                         "text/plain")
+        raise ValueError("type must be application/json, application/xml, application/x-www-form-urlencoded, text/csv "
+                         "or text/plain")
     return _QUOTES[match[1]]
 
 
@@ -44,7 +44,7 @@ def check(options: Options) -> None:
         try:
             json.loads(body(options, _SAMPLE))
         except (ValueError, RecursionError):
-            raise ValueError('template is not JSON; write text in quotes, like {"file": "{{name}}"}, or give another '
+            raise ValueError('template is not JSON; put text in quotes, like {"file": "{{name}}"}, or set another '
                              "type=") from None
     elif not options["template"]:
         raise ValueError("this type needs template=")

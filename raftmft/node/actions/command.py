@@ -20,7 +20,7 @@ def words_of(line: str) -> list[str]:
     try:
         words = shlex.split(fill(line, {name: f"{{{{{name}}}}}" for name in PLACEHOLDERS}, str))  # {{ name }} is one
     except ValueError:
-        raise ValueError("run has a quote that is not closed, or ends by a backslash") from None
+        raise ValueError("run has a quote that is not closed, or ends with a backslash") from None
     running.check_program(words[0] if words else "")
     for word in words:
         check_template(word)

@@ -29,7 +29,7 @@ def exists_of(options: Options) -> str:
     """What to do if the target's name is taken; overwrite=yes is the same as exists=overwrite. Raises ValueError."""
     overwrites, exists = is_yes(options, "overwrite"), options["exists"].lower()
     if exists and exists not in EXISTS:
-        raise ValueError(f"exists is one of {', '.join(EXISTS)}")
+        raise ValueError(f"exists must be one of {', '.join(EXISTS)}")
     if overwrites and exists not in ("", OVERWRITE):
         raise ValueError(f"overwrite=yes contradicts exists={exists}; give only one of them")
     return OVERWRITE if overwrites else exists or WAIT
@@ -40,7 +40,8 @@ def check_target(options: Options) -> None:
     exists_of(options)
     to = options["to"]
     if {".", ".."} & set(to.split("/")) or (to.startswith("/") and to.count("/") < 2 and "{{path}}" not in to):
-        raise ValueError("to is /:FOLDER/path, /USER/path, or a path beside the file, without . and ..")
+        raise ValueError("to must be /:FOLDER/path, /USER/path, or a path relative to the file's directory, without "
+                         ". or ..")
 
 
 def _describe(verb: str, options: Options, facts: Facts) -> str:

@@ -65,7 +65,7 @@ def check_url(url: str) -> SplitResult:
         if (parts.scheme in _PORTS and host_of(parts.hostname or "") and parts.port != 0 and "@" not in parts.netloc
                 and not re.search(r"[\x00-\x1f#\\]", url)):
             return parts
-    raise ValueError("url is like https://HOST[:PORT]/path, with no password or placeholder before the path")
+    raise ValueError("url must look like https://HOST[:PORT]/path, with no password or placeholder before the path")
 
 
 def header_text(text: str) -> str:

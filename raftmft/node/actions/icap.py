@@ -28,7 +28,7 @@ def check_url(url: str) -> SplitResult:
     with suppress(ValueError):
         if re.fullmatch(r"icaps?://[!-z]+", url):
             return http.check_url("http" + url.removeprefix("icap"))
-    raise ValueError("url is like icap://HOST[:PORT]/SERVICE, or icaps:// for TLS")
+    raise ValueError("url must look like icap://HOST[:PORT]/SERVICE, or icaps://... for TLS")
 
 
 async def scan(options: Options, job: Job) -> ScanResult:

@@ -41,7 +41,8 @@ def _check_http(options: Options) -> None:
     allowed_addresses.check_ca(options["ca"], http.check_url(options["url"]).scheme == "https")
     webhook.headers_of(options["headers"])
     if "{{" in options["url"] + options["headers"]:
-        raise ValueError("it takes no placeholders; the headers Raftmft-Name and Raftmft-User tell of the file")
+        raise ValueError("url and headers cannot contain placeholders; the headers Raftmft-Name and Raftmft-User "
+                         "identify the file")
 
 
 async def _http(options: Options, job: Job) -> None:
@@ -70,7 +71,7 @@ async def _icap(options: Options, job: Job) -> None:
 
 
 def _describe(options: Options, facts: Facts) -> str:
-    return f"show {facts['file']} to {options['url']}"
+    return f"send {facts['file']} to {options['url']} for inspection"
 
 
 def _first_line(text: bytes) -> str:

@@ -39,13 +39,13 @@ def _subject(options: Options, facts: Facts) -> str:
 
 def _check(options: Options) -> None:
     if options["tls"] not in _PORTS:
-        raise ValueError("tls is starttls (port 587), implicit (port 465) or no")
+        raise ValueError("tls must be starttls (port 587), implicit (port 465) or no")
     allowed_addresses.server_of(options["server"], _PORTS[options["tls"]])
     allowed_addresses.check_ca(options["ca"], options["tls"] != "no")
     to = _recipients(options)
     if not 1 <= len(to) <= MAX_RECIPIENTS or not all(map(_ADDRESS.fullmatch, [options["from"], *to])):
-        raise ValueError(f"from is a bare address like files@example.org, and to is 1 to {MAX_RECIPIENTS} of them with "
-                         "commas, without placeholders")
+        raise ValueError("from must be a bare address like files@example.org, and to must be 1 to "
+                         f"{MAX_RECIPIENTS} such addresses separated by commas, without placeholders")
     if bool(options["user"]) != bool(options["password"]) or (options["user"] and options["tls"] == "no"):
         raise ValueError("give user and password together, and only with TLS")
     check_template(options["subject"])
@@ -53,7 +53,7 @@ def _check(options: Options) -> None:
 
 
 def _describe(options: Options, facts: Facts) -> str:
-    return f"mail to {options['to']} by {options['server']}: {_subject(options, facts)}"
+    return f"mail to {options['to']} via {options['server']}: {_subject(options, facts)}"
 
 
 def _message(options: Options, job: Job) -> bytes:

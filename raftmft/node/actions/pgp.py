@@ -37,7 +37,7 @@ def _check(key_kind: str, signer_kind: str, switch: str, options: Options) -> No
     check_target(options)
     is_yes(options, switch)
     if not size_of(options["limit"]):
-        raise ValueError("limit is the maximum size of the result, like 10GiB")
+        raise ValueError("limit must be the maximum size of the result, like 10GiB")
     for option, kind in (("key", key_kind), ("signer", signer_kind)):
         if options[option] and f"-----BEGIN PGP {kind} KEY BLOCK-----" not in options[option]:
             raise ValueError(f"{option} must be a {kind.lower()} key: give {option}=@FILE, made by gpg --armor "

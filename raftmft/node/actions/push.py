@@ -45,13 +45,15 @@ def _check(options: Options) -> None:
         is_yes(options, name)
     check_template(to := options["to"])
     if not to or "\\" in to or {".", ".."} & set(to.split("/")):
-        raise ValueError("to is a path on the server like in/ or /in/{{date}}/{{name}}, without . or .. or backslashes")
+        raise ValueError("to must be a path on the server, like in/ or /in/{{date}}/{{name}}, without . or .. or "
+                         "backslashes")
     if not _PIN.search(options["host_key"]):
-        raise ValueError("host_key is the server's public key, as ssh-keyscan prints it, or its SHA256: fingerprint")
+        raise ValueError("host_key must be the server's public key, as ssh-keyscan prints it, or its SHA256: "
+                         "fingerprint")
     if not options["key"] and not options["password"]:
         raise ValueError("give key=@FILE or password=@FILE to log in with")
     if options["key"] and "PRIVATE KEY-----" not in options["key"]:
-        raise ValueError("key is no private key in OpenSSH's format or PEM; give key=@FILE, the one without .pub")
+        raise ValueError("key is not a private key in OpenSSH or PEM format; give the file without .pub as key=@FILE")
 
 
 def _describe(options: Options, facts: Facts) -> str:

@@ -52,7 +52,7 @@ def _check_amqp(options: Options) -> None:
     _amqp_server(options)
     check_template(options["routing_key"])
     if not re.fullmatch(r"[\w.:@#,/ -]{0,127}", options["exchange"], re.ASCII):
-        raise ValueError("exchange is a name like amq.topic, without placeholders")
+        raise ValueError("exchange must be a name like amq.topic, without placeholders")
     if not options["exchange"] and not options["routing_key"]:
         raise ValueError("give exchange=, or the name of a queue as routing_key=")
 
@@ -118,9 +118,9 @@ def _check_kafka(options: Options) -> None:
     _brokers(options)
     check_template(options["key"])
     if not re.fullmatch(r"[\w.-]{1,249}", options["topic"], re.ASCII):
-        raise ValueError("topic has letters, digits, dots, dashes and underscores, and no placeholders")
+        raise ValueError("topic may contain only letters, digits, dots, dashes and underscores, and no placeholders")
     if options["mechanism"].upper() not in _MECHANISMS:
-        raise ValueError(f"mechanism is one of {', '.join(_MECHANISMS)}")
+        raise ValueError(f"mechanism must be one of {', '.join(_MECHANISMS)}")
 
 
 def _describe_kafka(options: Options, facts: Facts) -> str:

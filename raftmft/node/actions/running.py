@@ -51,7 +51,7 @@ class Ran:
 def check_program(program: str) -> None:
     """ValueError unless some host could allow it."""
     if not program.startswith("/") or os.path.normpath(program) != program or "{{" in program or "\0" in program:
-        raise ValueError("the program is a full path like /usr/local/bin/import, without .. or placeholders")
+        raise ValueError("the program must be an absolute path like /usr/local/bin/import, without .. or placeholders")
 
 
 async def run_allowed(settings: Settings, argv: Sequence[str], stdin: AsyncIterable[bytes] | None = None, *,

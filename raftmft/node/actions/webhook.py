@@ -40,9 +40,9 @@ def headers_of(text: str) -> dict[str, str]:
     found = {}
     for line in filter(None, map(str.strip, text.splitlines())):
         if not (match := _HEADER.fullmatch(line)):
-            raise ValueError("headers has a line like 'Authorization: Bearer TOKEN' for each, in ASCII")
+            raise ValueError("headers must have one ASCII line per header, like 'Authorization: Bearer TOKEN'")
         if _OWN_HEADERS.fullmatch(match[1].lower()):
-            raise ValueError(f"the webhook sets {match[1]} itself; take it out of headers")
+            raise ValueError(f"the webhook sets {match[1]} itself; remove it from headers")
         found[match[1]] = match[2]
     return found
 

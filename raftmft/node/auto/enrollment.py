@@ -45,7 +45,8 @@ def enter(auto: Auto, data_dir: DataDir) -> None:
     data_dir.path.mkdir(mode=0o700, parents=True, exist_ok=True)
     if not settings.exists() and not data_dir.seed.exists():
         if any(path.name != LOST_FOUND and not path.name.startswith(".") for path in data_dir.path.iterdir()):
-            raise ConfigError(f"{data_dir.path} is neither empty nor a member's; give an empty or new directory")
+            raise ConfigError(f"{data_dir.path} is neither empty nor a member's data directory; give an empty or new "
+                              "directory")
         data_dir.path.chmod(0o700)
         settings.touch(0o600)
     with data_dir.made_anew() as clear:
@@ -60,12 +61,12 @@ def why_not_found(me: DiscoveryReply, founders: Sequence[str], answers: Sequence
     """Why this pod must not make a cluster; "" if it is to. Of an address that gave no answer there is a line."""
     told = [me, *(answer for answer in answers if isinstance(answer, DiscoveryReply))]
     if used := sorted({answer.name for answer in told if not answer.is_blank}):
-        return f"there is a cluster (of {', '.join(used)}), but no member with a quorum answers"
+        return f"a cluster exists (with {', '.join(used)}), but no member that has a quorum is answering"
     if silent := [answer for answer in answers if isinstance(answer, str)]:
         return "; ".join(silent)
     if missing := sorted(set(founders) - {answer.name for answer in told}):
-        return f"not there yet: {', '.join(missing)}"
-    return "" if me.name == founders[0] else f"{founders[0]} is to make the cluster"
+        return f"not started yet: {', '.join(missing)}"
+    return "" if me.name == founders[0] else f"{founders[0]} will create the cluster"
 
 
 def _become_member(auto: Auto, data_dir: DataDir, clear: Callable[[], None]) -> None:
@@ -83,7 +84,7 @@ def _become_member(auto: Auto, data_dir: DataDir, clear: Callable[[], None]) -> 
                 time.sleep(pause_s := min(2 * pause_s, MAX_PAUSE_S))
     clear()
     host_key, *_ = make_cluster(auto.cluster, [FirstMember(data_dir.path, settings)], is_cleared=True)
-    log.info("the cluster %s is made; its SSH host key is %s", auto.cluster, host_key)
+    log.info("created the cluster %s; its SSH host key is %s", auto.cluster, host_key)
 
 
 async def _wait(auto: Auto, me: DiscoveryReply, listening: socket.socket) -> str:

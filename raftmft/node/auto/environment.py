@@ -38,18 +38,18 @@ class Auto:
 def read(environment: Mapping[str, str]) -> Auto:
     """Raises ConfigError."""
     if not (peers := environment.get("RAFTMFT_PEERS", "").strip()):
-        raise ConfigError("--auto needs RAFTMFT_PEERS: the DNS name that gives the addresses of all members")
+        raise ConfigError("--auto needs RAFTMFT_PEERS: the DNS name that resolves to the addresses of all members")
     count = environment.get("RAFTMFT_FOUNDERS", "3").strip()
     if not count.isdecimal() or not 1 <= int(count) <= MAX_MEMBERS:
-        raise ConfigError(f"RAFTMFT_FOUNDERS must be 1 to {MAX_MEMBERS}: how many members the cluster begins with")
+        raise ConfigError(f"RAFTMFT_FOUNDERS must be 1 to {MAX_MEMBERS}: the initial number of members")
     cluster = environment.get("RAFTMFT_CLUSTER_NAME", "raftmft").strip()
     if user_name_problem(cluster):
-        raise ConfigError(f"RAFTMFT_CLUSTER_NAME is not possible: give {NAME_RULE}")
+        raise ConfigError(f"RAFTMFT_CLUSTER_NAME is not valid; use {NAME_RULE}")
     settings = _settings(environment, host_of(peers))
     stem, number = numbered(settings.name)
     if number is None or user_name_problem(settings.name):
-        raise ConfigError(f"--auto needs numbered names like files-0, files-1, files-2, not {settings.name!r}: set the "
-                          f"host's name, or {SET}NAME")
+        raise ConfigError(f"--auto needs numbered names like files-0, files-1, files-2, not {settings.name!r}; set the "
+                          f"host name or {SET}NAME")
     founders = tuple(f"{stem}-{each}" for each in range(int(count)))
     return Auto(settings, Discovery(_secret(environment)), peers, founders, cluster)
 
@@ -69,7 +69,7 @@ def _secret(environment: Mapping[str, str]) -> str:
             raise ConfigError(f"{SECRET}_FILE {file}: {getattr(error, 'strerror', error)}") from None
     if len(secret.strip()) < LEAST_SECRET_CHARS:
         raise ConfigError(f"--auto needs {SECRET}_FILE or {SECRET} with at least {LEAST_SECRET_CHARS} random "
-                          "characters; make them by openssl rand -hex 32")
+                          "characters; generate them with openssl rand -hex 32")
     return secret.strip()
 
 
@@ -78,7 +78,7 @@ def _settings(environment: Mapping[str, str], peers: str) -> Settings:
     given: dict[str, Any] = {}
     for variable in (name for name in environment if name.startswith(SET)):
         if variable not in settings:
-            raise ConfigError(f"{variable} is no setting; known are {', '.join(sorted(settings))}")
+            raise ConfigError(f"{variable} is not a setting; use one of {', '.join(sorted(settings))}")
         setting = settings[variable]
         given[setting.name] = _value(variable, environment[variable].strip(), setting.default)
     name = given.get("name", socket.gethostname().partition(".")[0])

@@ -97,7 +97,7 @@ class Directories:
                 if (vouched := await self._ask(name, user, password)).entry != NOBODY:
                     return vouched
             return Vouched(NOBODY)
-        raise NotApplied(f"no directory has answered within {LOGIN_LIMIT_S:.0f} s")
+        raise NotApplied(f"no LDAP directory answered within {LOGIN_LIMIT_S:.0f} s")
 
     async def follow(self, user: str, vouched: Vouched, *, may_add: bool) -> int:
         """Makes the account, or brings its groups and keys up to date; gives its credential number, 0 if there is none
@@ -122,7 +122,7 @@ class Directories:
         catalog = self._state.machine.catalog
         fields = catalog.show(DIRECTORY, name)
         if fields is None:
-            raise NotApplied(f"the directory {name} was removed meanwhile")
+            raise NotApplied(f"the LDAP directory {name} has just been removed")
         if name not in self._servers or self._servers[name][0] != fields:
             directory = Directory(**{key: value for key, value in fields.items() if key in DEFAULTS})
             secret = self._opened(name, fields.get(SEALED, "")) if directory.bind_dn else b""
@@ -138,7 +138,7 @@ class Directories:
         try:
             return self._vault.open(sealed_as(name), base64.b64decode(sealed))
         except (SealBroken, ValueError):
-            raise NotApplied(f"the bind password {'cannot be opened' if sealed else 'is missing'}; give it: "
+            raise NotApplied(f"the bind password {'cannot be decrypted' if sealed else 'is missing'}; set it with "
                              f"raftmft directory set {name} --bind-password-stdin") from None
 
     async def _ask(self, name: str, user: str, password: bytes | None) -> Vouched:
@@ -151,7 +151,7 @@ class Directories:
 
         entry = await servers.entry(account_name(user), password, agrees)
         if self.servers(name) is not servers:
-            raise NotApplied(f"the directory {name} was changed meanwhile")
+            raise NotApplied(f"the LDAP directory {name} was changed during the login; try again")
         return Vouched(entry, name, template)
 
     def _news(self, user: str, vouched: Vouched) -> Fields:
@@ -170,14 +170,15 @@ class Directories:
         try:
             await self._arrange([Change(verb, USER, user, fields)], f"directory:{vouched.directory}")
         except Rejected as refusal:
-            if refusal.code != Code.EXISTS:  # then another login was first
-                raise NotApplied(f"the account cannot follow the directory {vouched.directory}: {refusal}") from None
+            if refusal.code != Code.EXISTS:  # a concurrent login has created the account
+                raise NotApplied(f"the account cannot be updated from the LDAP directory {vouched.directory}: "
+                                 f"{refusal}") from None
 
     @contextmanager
     def _place(self, address: str) -> Iterator[None]:
         host, waiting = address.rpartition(":")[0], self._waiting.total()
         if waiting >= MAX_WAITING and (self._waiting[host] or waiting >= MAX_ADDRESSES_WAITING):
-            raise NotApplied("too many logins wait for a directory")
+            raise NotApplied("too many logins are waiting for an LDAP directory; try again later")
         self._waiting[host] += 1
         try:
             yield

@@ -121,7 +121,7 @@ def _keys(lines: list[str], now_s: float) -> tuple[tuple[str, ...], tuple[str, .
         if 0 < limits.expires_ms <= now_s * 1000:
             bad.append(f"{fingerprint} has expired")
         elif len(good) >= MAX_KEYS:
-            bad.append(f"{fingerprint} is beyond the {MAX_KEYS} keys that a user may have")
+            bad.append(f"{fingerprint} exceeds the limit of {MAX_KEYS} keys per user")
         else:
             good.setdefault(fingerprint, line.strip())
     return tuple(good.values()), tuple(bad)

@@ -81,7 +81,7 @@ class _Talk:
         self._ldap.open(read_server_info=False)
         self._wire.take(self._ldap)
         if url.scheme == "ldap" and not self._directory.plain and not self._ldap.start_tls(read_server_info=False):
-            raise NotApplied("it did not begin TLS")
+            raise NotApplied("the server did not accept StartTLS")
 
     def close(self) -> None:
         if self._ldap is not None and self._ldap.socket is not None:
@@ -89,7 +89,8 @@ class _Talk:
 
     def why(self, error: Exception) -> str:
         if self._wire.distrust:
-            return f"its certificate is not trusted ({self._wire.distrust}); check the host's name and ca_certificate"
+            return (f"the server's certificate is not trusted ({self._wire.distrust}); check the host name and "
+                    "ca_certificate")
         if time.monotonic() >= self._wire.deadline_s:
             return f"no answer within {self._directory.timeout_seconds} s"
         return clipped(str(self._ldap and self._ldap.last_error or error), 160)
@@ -97,8 +98,8 @@ class _Talk:
     def about(self, secret: bytes, name: str, password: bytes | None) -> Entry:
         it = self._directory
         if it.bind_dn and not (bind := self._bind(it.bind_dn, secret)).is_accepted:
-            raise NotApplied(f"it refuses bind_dn: {bind.reason}" if bind.reason else
-                             "it refuses bind_dn with its password; see raftmft directory set --help")
+            raise NotApplied(f"the server refused the bind as bind_dn: {bind.reason}" if bind.reason else
+                             "the server refused bind_dn or its password; see raftmft directory set --help")
         if not name:
             for base in filter(None, (it.base, it.group_base) if it.can_look_up else ()):
                 self._search(base, "(objectClass=*)", [ldap3.NO_ATTRIBUTES], ldap3.BASE)
@@ -182,7 +183,7 @@ class _Talk:
         self._ldap.bind(read_server_info=False, controls=[(POLICY_CONTROL, False, None)])
         result = self._ldap.result
         if result["result"] not in (results.RESULT_SUCCESS, *_REFUSALS):
-            raise NotApplied(f"it answers a bind with {result['description']}")
+            raise NotApplied(f"the server answered a bind with {result['description']}")
         reason = reason_for(result)
         return _Bind(result["result"] == results.RESULT_SUCCESS and not reason, reason)
 
@@ -195,7 +196,8 @@ class _Talk:
         code = self._ldap.result["result"]
         if not (code == results.RESULT_SUCCESS or 0 < most <= len(found)
                 or may_lack and code == results.RESULT_NO_SUCH_OBJECT):
-            raise NotApplied(f"it answers a search in {clipped(base, 80)} with {self._ldap.result['description']}")
+            raise NotApplied(f"the server answered a search in {clipped(base, 80)} with "
+                             f"{self._ldap.result['description']}")
         return [(one["dn"], {name.lower(): [value.decode(errors="replace") for value in values or ()]
                              for name, values in one["raw_attributes"].items()}) for one in found]
 
@@ -230,7 +232,7 @@ class _Wire(ldap3.Tls):
         data = self._timed().recv(size)
         self._left_bytes -= len(data)
         if self._left_bytes < 0:
-            raise OSError(f"over {MAX_ANSWER_BYTES} bytes")
+            raise OSError(f"the response is larger than {MAX_ANSWER_BYTES} bytes")
         return data
 
     def shutdown(self, how: int) -> None:

@@ -120,12 +120,12 @@ class Servers:
                 self._failed_s[url] = trio.current_time()
                 continue
             if self._failed_s.pop(url, None) is not None:
-                log.info("directory %s: %s answers again", self.name, url, extra=fields(address=url))
+                log.info("directory %s: %s is available again", self.name, url, extra=fields(address=url))
             return entry
         raise self._silence()
 
     def _silence(self) -> NotApplied:
-        return NotApplied(f"no server of a directory answers; see raftmft directory test {self.name}")
+        return NotApplied(f"no server of the LDAP directory is available; run raftmft directory test {self.name}")
 
     def _digest(self, name: str, password: bytes) -> bytes:
         """As dear as a local user's hash."""

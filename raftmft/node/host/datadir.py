@@ -197,8 +197,8 @@ class DataDir:
                 write_file(self.path / ".probe", bytes(PROBE_BYTES))
                 (self.path / ".probe").unlink()
             except OSError as error:
-                raise ConfigError(f"{self.path} cannot be made and written: {error.strerror}; give another directory, "
-                                  "or mend this") from None
+                raise ConfigError(f"{self.path} cannot be created or written: {error.strerror}; fix this, or give "
+                                  "another directory") from None
             yield
             whole = True
         finally:
@@ -224,8 +224,8 @@ class DataDir:
     def _made_anew(self) -> Iterator[Callable[[], None]]:
         self.check_owner()
         if not any((self.path / name).exists() for name in ("seed.json", "raftmft.toml")):
-            raise ConfigError(f"{self.path} is neither empty nor a member's: give a member's data directory, or an "
-                              "empty or new one")
+            raise ConfigError(f"{self.path} is neither empty nor a member's data directory; give a member's data "
+                              "directory, or an empty or new directory")
         self.lock()
         try:
             yield self._clear
@@ -266,7 +266,7 @@ class DataDir:
                 raise NotADirectoryError
             self._check_user(info.st_uid)
             if (self.path / "seed.json").exists():
-                raise ConfigError(f"{self.path} is not empty: a member was made there already; run it with raftmft "
+                raise ConfigError(f"{self.path} is not empty: it already contains a member; start that with raftmft "
                                   f"node --data-dir {self.path}, or give another directory")
             if any(path.name != LOST_FOUND for path in self.path.iterdir()):
                 raise ConfigError(f"{self.path} is not empty; give an empty or new directory")
@@ -282,13 +282,13 @@ class DataDir:
             info = self.path.stat()
         except OSError as error:
             raise ConfigError(
-                f"{self.path}: {error.strerror}; make a node there with raftmft init or raftmft dev"
+                f"{self.path}: {error.strerror}; create a node there with raftmft init or raftmft dev"
             ) from None
         if not stat.S_ISDIR(info.st_mode):
             raise ConfigError(f"{self.path} is not a directory")
         self._check_user(info.st_uid)
         if info.st_mode & 0o077:
-            raise ConfigError(f"{self.path} is open to other users; run chmod 700 {self.path}")
+            raise ConfigError(f"{self.path} is accessible to other users; run chmod 700 {self.path}")
 
     def _check_user(self, owner: int) -> None:
         if owner != os.geteuid():
@@ -323,9 +323,9 @@ class DataDir:
                 raise TypeError("founder")
             return seed
         except FileNotFoundError:
-            raise ConfigError(f"{path} is missing; make a node there with raftmft init or raftmft dev") from None
+            raise ConfigError(f"{path} is missing; create a node there with raftmft init or raftmft dev") from None
         except (ValueError, TypeError, KeyError, StopIteration, AttributeError, OSError) as error:
-            raise SeedDamaged(f"{path} is damaged ({type(error).__name__}); restore a copy, or join anew by "
+            raise SeedDamaged(f"{path} is damaged ({type(error).__name__}); restore a copy, or join again with "
                               "raftmft join --replace") from None
 
     def take_clean_mark(self) -> bool:
@@ -388,7 +388,7 @@ def _lock_folder(path: Path) -> int:
         fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except OSError:
         os.close(fd)
-        raise ConfigError(f"{path} is being filled by another raftmft at this moment; give another directory") from None
+        raise ConfigError(f"{path} is being set up by another raftmft process; give another directory") from None
     return fd
 
 

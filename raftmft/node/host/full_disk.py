@@ -42,11 +42,11 @@ class FullDiskWait:
         """
         if not is_refused and not is_full(self._folder):
             return True
-        log.error("%s: the disk is full to the last, and this node waits; free space there", self._folder,
+        log.error("%s: the disk is completely full, so this node is paused; free some space", self._folder,
                   extra=fields(file=self._folder))
         while not self._over.wait(LOOK_EVERY_S) and not self._is_over():
             if not is_full(self._folder):
-                log.warning("%s: the disk has room again, and this node goes on", self._folder,
+                log.warning("%s: the disk has free space again; this node is resuming", self._folder,
                             extra=fields(file=self._folder))
                 return True
         return False
@@ -59,6 +59,5 @@ class FullDiskWait:
 def explained(error: BaseException, folder: Path) -> BaseException:
     """An error that ends the node, as people are told of it: of a full disk the system says not even which it is."""
     if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
-        return RaftmftError(f"{folder}: the disk is full; free space there, and the node goes on when it is started "
-                            "again")
+        return RaftmftError(f"{folder}: the disk is full; free some space, then start the node again")
     return error

@@ -22,7 +22,7 @@ def read(path: Path, kind: str, format: int) -> dict[str, Any]:
     """The table, without the two entries. ConfigError if another version wrote it, ValueError if it is no such file."""
     table = json.loads(path.read_bytes())
     if type(table) is not dict or table.pop("raftmft", None) != kind:
-        raise ValueError(f"no {kind} file")
+        raise ValueError(f"not a {kind} file")
     if (found := table.pop("format", None)) != format:
         raise ConfigError(f"{path} has format {clipped(str(found), 16)}, this program reads format {format}: run the "
                           "version that wrote it")

@@ -36,7 +36,7 @@ class LogFile:
         try:
             fd = _open(self._path)
         except OSError as error:
-            log.error("%s cannot be opened again (%s): lines go on into the file from before", self._path,
+            log.error("%s cannot be reopened (%s); logging continues in the previous file", self._path,
                       error.strerror, extra=fields(file=self._path))
             return False
         os.dup2(fd, self.fd, inheritable=False)
@@ -62,5 +62,5 @@ def _open(path: Path) -> int:
     fd = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC | os.O_NONBLOCK, 0o600)
     if not stat.S_ISREG(os.fstat(fd).st_mode):
         os.close(fd)
-        raise OSError(0, "it is no regular file")
+        raise OSError(0, "it is not a regular file")
     return fd

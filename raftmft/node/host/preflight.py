@@ -23,7 +23,7 @@ def check_host(settings: Settings, data_dir: DataDir) -> None:
     """A member with these settings could run here now. Nothing is changed. Raises ConfigError."""
     raise_file_limit()
     if len(bytes(data_dir.admin_socket)) > MAX_SOCKET_PATH_BYTES:
-        raise ConfigError(f"{data_dir.path} is too long a path for the socket in it; use a shorter data directory")
+        raise ConfigError(f"the path {data_dir.path} is too long for the admin socket; use a shorter data directory")
     with ExitStack() as opened:  # all at once, so that no port serves for two
         for what, host, port, kind in (("sftp-port", settings.listen, settings.sftp_port, socket.SOCK_STREAM),
                                        ("peer-port", settings.listen, settings.peer_port, socket.SOCK_STREAM),
@@ -34,7 +34,7 @@ def check_host(settings: Settings, data_dir: DataDir) -> None:
             except OSError as error:
                 protocol = " (UDP)" if kind == socket.SOCK_DGRAM else ""
                 raise ConfigError(f"{address_text(host, port)}{protocol} cannot be opened: {error.strerror}; give "
-                                  f"another --{what} or --listen, or stop what uses it") from None
+                                  f"another --{what} or --listen, or stop the program that uses the port") from None
 
 
 def raise_file_limit() -> None:

@@ -38,7 +38,8 @@ def open_listeners(settings: Settings, data_dir: DataDir) -> Listeners:
             return open_port(host, port)
         except OSError as error:
             raise ConfigError(f"{setting} {address_text(host, port)} cannot be opened: {error.strerror}; choose "
-                              f"another in {data_dir.path}/raftmft.toml or stop what uses it") from None
+                              f"another port in {data_dir.path}/raftmft.toml, or stop the program that uses it"
+                              ) from None
 
     return Listeners(tcp("sftp_port", settings.listen, settings.sftp_port),
                      tcp("peer_port", settings.listen, settings.peer_port),
@@ -58,7 +59,7 @@ def listen_unix(path: Path) -> socket.socket:
         listener.bind(str(path))
     except OSError as error:
         listener.close()
-        raise ConfigError(f"{path} cannot be made: {error.strerror}") from None
+        raise ConfigError(f"{path} cannot be created: {error.strerror}") from None
     finally:
         os.umask(before)
     listener.listen(64)

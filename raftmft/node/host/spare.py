@@ -77,7 +77,8 @@ def read_spare(data_dir: DataDir) -> Spare | None:
             return Spare(seed, authority, certificate, key, tuple(Other(*other) for other in others))
     except (struct.error, FrameError, ValueError, TypeError):
         pass
-    log.warning("%s is no copy of this version; it is made anew", data_dir.spare, extra=fields(file=data_dir.spare))
+    log.warning("%s is damaged or from another version; it will be rewritten", data_dir.spare,
+                extra=fields(file=data_dir.spare))
     return None
 
 
@@ -123,13 +124,13 @@ def _mend_ring(data_dir: DataDir) -> None:
         KeyRing.load(path)
     except (KeysLost, FileNotFoundError):
         KeyRing.make_empty(path)
-        log.error("%s is damaged; the other members are asked for the cluster key", path, extra=fields(file=path))
+        log.error("%s is damaged; requesting the cluster key from the other members", path, extra=fields(file=path))
     except RaftmftError:
         return  # another version's, or open to others: the node says so
 
 
 def _replace(data_dir: DataDir, path: Path, copy: bytes) -> None:
-    log.error("%s is damaged; its copy takes its place", path, extra=fields(file=path))
+    log.error("%s is damaged; restoring it from the spare copy", path, extra=fields(file=path))
     if path != data_dir.certificates.key:
         set_aside(data_dir.damaged, path)
     write_file(path, copy, mode=0o644 if path.suffix == ".crt" else 0o600)
@@ -187,6 +188,7 @@ class SpareUpdater:
                 if present != self._copied and await trio.to_thread.run_sync(write_spare, self._data_dir, others):
                     self._copied = present
             except OSError as error:
-                log.info("the copy of this member's small files is put off: %s", error.strerror or error)
+                log.info("the spare copy of this member's identity files could not be updated (%s); retrying",
+                         error.strerror or error)
             with trio.move_on_after(LOOK_EVERY_S):
                 await self._kicked.wait()

@@ -50,5 +50,5 @@ async def notify_systemd(state: str, within_s: float) -> None:
             await notify.connect("\0" + path[1:] if path.startswith("@") else path)
             await notify.send(state.encode())
     except (OSError, trio.TooSlowError) as error:
-        reason = error.strerror or str(error) if isinstance(error, OSError) else "it takes nothing"
-        log.warning("systemd is not told %s: NOTIFY_SOCKET %s: %s", state.replace("\n", ", "), path, reason)
+        reason = error.strerror or str(error) if isinstance(error, OSError) else "timed out"
+        log.warning("could not notify systemd of %s: NOTIFY_SOCKET %s: %s", state.replace("\n", ", "), path, reason)

@@ -93,7 +93,7 @@ class ClusterKeys:
                 elif self.needs_vault():
                     await self._execute(first(self._state.machine.settings, self.present()))
             except RaftmftError as trouble:
-                log.info("the cluster key's rotation is put off: %s", trouble)
+                log.info("the rotation of the cluster key is postponed: %s", trouble)
             await beat(LOOK_EVERY_S)
 
     # --- the key in force ---------------------------------------------------------------------------------------------
@@ -137,7 +137,7 @@ class ClusterKeys:
             return
         if trio.current_time() - self._complained_at > COMPLAIN_EVERY_S:
             self._complained_at = trio.current_time()
-            log.warning("the cluster key %s is not here and no member that is linked gives it; asking on",
+            log.warning("this node lacks the cluster key %s, and no connected member has provided it; retrying",
                         name or "(the first)")
 
     # --- rotation -----------------------------------------------------------------------------------------------------
@@ -158,7 +158,7 @@ class ClusterKeys:
         old = self.present()
         host_keys, host_keys_at = unseal(old, HOST_KEY, settings.sealed_host_key), settings.host_keys_at
         authority_key = unseal(old, AUTHORITY_KEY, settings.sealed_ca_key)
-        log.warning("the cluster key is changed to %s", rotation.name)
+        log.warning("rotating the cluster key to %s", rotation.name)
         await self._execute(KeyRotate(
             rotation.base, rotation.name, seal(rotation.key, HOST_KEY, host_keys),
             seal(rotation.key, AUTHORITY_KEY, authority_key), rotation.owed, host_keys_at,
@@ -170,26 +170,26 @@ class ClusterKeys:
                                                       "key": rotation.key}, timeout_s=ASK_TIMEOUT_S)
             rotation.holders.add(member)
         except (PeerUnreachable, RequestFailed, RequestLost) as trouble:
-            log.info("%s did not take the new cluster key yet: %s", member, trouble, extra=fields(member=member))
+            log.info("%s has not accepted the new cluster key yet: %s", member, trouble, extra=fields(member=member))
 
     # --- what peers ask -----------------------------------------------------------------------------------------------
     async def _offered(self, member: str, args: dict[str, Any]) -> dict[str, Any]:
         base, name, key = args["base"], args["name"], args["key"]
         if not (isinstance(base, str) and isinstance(name, str) and isinstance(key, bytes)):
-            raise ValueError("a key is offered by names and bytes")
+            raise ValueError("a key offer must consist of two names and the key's bytes")
         if base != self._state.machine.settings.key:
-            raise ValueError("the key that this one replaces is not in force here")
+            raise ValueError("the offered key does not replace this node's current key")
         try:
             self._ring.offer(name, base, key)
         except OSError as error:  # as it was: the leader asks again, and goes by those who have the key on disk
-            raise RaftmftError(f"the key cannot be stored here: {error.strerror or error}") from None
+            raise RaftmftError(f"the key cannot be stored on this node: {error.strerror or error}") from None
         return {}
 
     async def _asked(self, member: str, args: dict[str, Any]) -> dict[str, Any]:
         machine = self._state.machine
         # The link may be older than a removal that was applied in this very moment.
         if machine.members.get(member) is None or member not in machine.certificates.listed().values():
-            raise ValueError("only members are given the cluster key")
+            raise ValueError("only members can request the cluster key")
         if args["name"] != machine.settings.key:
-            raise ValueError("this is not the key in force here")
+            raise ValueError("the requested key is not this node's current key")
         return {"key": self.present()}

@@ -72,15 +72,15 @@ def _check_of(stored: str) -> Check:
         if re.match(start, stored):
             match = re.fullmatch(start + rest, stored) if len(stored) <= MAX_HASH_CHARS else None
             if match is None:
-                raise _Unusable(f"the password's {name} hash is damaged or of an unusual form; copy all of it, or "
-                                f"{_ANEW}")
+                raise _Unusable(f"the {name} password hash is damaged or in an unsupported form; copy the complete "
+                                f"hash, or {_ANEW}")
             return read(match)
-    raise _Unusable(f"the password's hash is none of {', '.join(scheme[0] for scheme in _SCHEMES)}; {_ANEW}")
+    raise _Unusable(f"the password hash is not one of {', '.join(scheme[0] for scheme in _SCHEMES)}; {_ANEW}")
 
 
 def _bound(what: str, value: int, most: int) -> None:
     if value > most:
-        raise _Unusable(f"the password's hash costs too much at each login ({what}: {value}, at most {most}); {_ANEW}")
+        raise _Unusable(f"the password hash is too expensive to verify ({what}: {value}, at most {most}); {_ANEW}")
 
 
 def _argon2(match: re.Match[str]) -> Check:
@@ -104,7 +104,7 @@ def _pbkdf2(match: re.Match[str]) -> Check:
         salt = base64.b64decode(salt_text, validate=True) if is_encoded else salt_text.encode()
         wanted = base64.b64decode(wanted_text, validate=True)
     except ValueError:
-        raise _Unusable(f"the password's pbkdf2 hash is damaged or not in SFTPGo's form; {_ANEW}") from None
+        raise _Unusable(f"the pbkdf2 password hash is damaged or not in SFTPGo's format; {_ANEW}") from None
     blocks = -(-len(wanted) // hashlib.new(digest).digest_size)
     _bound("rounds", int(rounds) * blocks, MAX_PBKDF2_ROUNDS)
     return lambda password: hmac.compare_digest(

@@ -108,9 +108,9 @@ class HostKeys:
                         await self.change(ADD, lines=unlisted)
                     if any(0 < key.due_ms <= self._clock_ms() for key in self.list()):
                         await self.change(LEAD)
-                        log.warning("the overlap is over: clients see the new SSH host keys only")
+                        log.warning("the overlap period has ended; clients now see only the new SSH host keys")
                 except RaftmftError as trouble:
-                    log.info("the host keys are not changed yet: %s", trouble)
+                    log.info("the change of the host keys is postponed: %s", trouble)
             await beat(LOOK_EVERY_S)
 
 

@@ -34,12 +34,12 @@ def read_public_keys(text: str) -> list[str]:
     nothing of the text, if there is none, or one that cannot be read.
     """
     if _PRIVATE.search(text):
-        raise ValueError("this is a private key: give the public one, the .pub file beside it, never the private key; "
-                         "ssh-keygen -y -f FILE prints it, and PuTTYgen shows it for a .ppk")
+        raise ValueError("this is a private key; give the public key (the .pub file) instead, which ssh-keygen -y -f "
+                         "FILE prints and PuTTYgen shows for a .ppk file")
     if len(text) > MAX_CHARS:
-        raise ValueError(f"this is too long for public keys: at most {MAX_CHARS} characters")
+        raise ValueError(f"the text is too long for public keys; the limit is {MAX_CHARS} characters")
     if "\0" in text:
-        raise ValueError("the text is damaged, since there are zero bytes in it; copy the key again")
+        raise ValueError("the text is damaged: it contains zero bytes; copy the key again")
     text = unquoted(text.replace("\u00a0", " ").replace("\r\n", "\n"))
     found: list[str] = []
     end = 0
@@ -49,7 +49,7 @@ def read_public_keys(text: str) -> list[str]:
         end = block.end()
     found += _lines(text, end, len(text))
     if not found:
-        raise ValueError("there is no public key in it; give the .pub file, a line like 'ssh-ed25519 AAAA... name'")
+        raise ValueError("no public key was found; give the .pub file, with a line like 'ssh-ed25519 AAAA... name'")
     return found
 
 
@@ -57,7 +57,7 @@ def read_public_key(text: str) -> str:
     """The only one. ValueError of one line."""
     keys = read_public_keys(text)
     if len(keys) > 1:
-        raise ValueError(f"there are {len(keys)} public keys in it; give one")
+        raise ValueError(f"the text contains {len(keys)} public keys; give only one")
     return keys[0]
 
 
@@ -77,10 +77,10 @@ def _lines(text: str, start: int, end: int) -> list[str]:
             if _PROSE.match(line):
                 continue
             if _CERTIFICATE in (options[-len(_CERTIFICATE):], kind[-len(_CERTIFICATE):]):
-                raise ValueError("this is a certificate, not a key: give the key's own .pub file, or its authority's "
-                                 "to raftmft user-ca add")
-            raise ValueError(f"line {first + at - 1} is no public key; one is 'type base64 comment' with a type of "
-                             f"{', '.join(KEY_TYPES)}")
+                raise ValueError("this is a certificate, not a key; give the key's own .pub file, or register the "
+                                 "certificate authority with raftmft user-ca add")
+            raise ValueError(f"line {first + at - 1} is not a public key; expected 'type base64 comment', where type "
+                             f"is one of {', '.join(KEY_TYPES)}")
         while not comment and "".join(lines[at : at + 1]) and len(blob) < MAX_LINE_CHARS and not _is_whole(kind, blob):
             more, comment = (*lines[at].split(None, 1), "")[:2]
             blob, at = blob.rstrip("=") + more.strip(_QUOTES), at + 1
@@ -111,7 +111,7 @@ def _of_ssh2(body: str) -> str:
         (size,) = struct.unpack_from(">I", blob)
         kind = blob[4 : 4 + size].decode("ascii")
     except (binascii.Error, ValueError, struct.error):
-        raise ValueError("the public key (RFC 4716) is damaged; copy the whole of it") from None
+        raise ValueError("the public key (RFC 4716) is damaged; copy the complete key") from None
     return f"{kind} {base64.b64encode(blob).decode()} {comment}".strip()
 
 
@@ -121,5 +121,5 @@ def _of_pem(block: str) -> str:
         key = serialization.load_pem_public_key(text.encode("ascii", "replace"))
         return key.public_bytes(serialization.Encoding.OpenSSH, serialization.PublicFormat.OpenSSH).decode()
     except (ValueError, UnsupportedAlgorithm):
-        raise ValueError("the public key (PEM) is damaged or of a type that is not taken; take an Ed25519, ECDSA or "
-                         "RSA key") from None
+        raise ValueError("the public key (PEM) is damaged or of an unsupported type; use an Ed25519, ECDSA or RSA "
+                         "key") from None

@@ -30,7 +30,7 @@ _Private = Ed25519PrivateKey | ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
 _CURVES: dict[str, type[ec.SECP256R1 | ec.SECP384R1 | ec.SECP521R1]] = {
     "ecdsa-sha2-nistp256": ec.SECP256R1, "ecdsa-sha2-nistp384": ec.SECP384R1, "ecdsa-sha2-nistp521": ec.SECP521R1}
 _BLOCK = re.compile(rb"-----BEGIN OPENSSH PRIVATE KEY-----\n(.*?)-----END OPENSSH PRIVATE KEY-----\n", re.DOTALL)
-_NEEDS_PASSPHRASE = "the key is under a passphrase: give a file with it by --passphrase-file"
+_NEEDS_PASSPHRASE = "the key is protected by a passphrase; provide it with --passphrase-file"
 _MAGIC = b"openssh-key-v1\0"
 
 
@@ -53,23 +53,22 @@ def read_ssh_key(data: bytes, passphrase: bytes | None = None) -> SSHKey:
     if it is none, of a type or size that no client should trust, or does not open with the passphrase.
     """
     if data.startswith(b"PuTTY-User-Key-File"):
-        raise ConfigError("this is a key in PuTTY's format: puttygen FILE -O private-openssh -o NEW makes one that is "
-                          "taken")
+        raise ConfigError("this key is in PuTTY's format; convert it with puttygen FILE -O private-openssh -o NEW")
     if len(data) > MAX_BYTES or b"PRIVATE KEY-----" not in data:
-        raise ConfigError("this is no private key file: give the one without .pub, like /etc/ssh/ssh_host_rsa_key")
+        raise ConfigError("this is not a private key file; give the file without .pub, like /etc/ssh/ssh_host_rsa_key")
     is_openssh = b"BEGIN OPENSSH PRIVATE KEY" in data
     load = serialization.load_ssh_private_key if is_openssh else serialization.load_pem_private_key
     try:
         key = load(data, passphrase)
     except TypeError:  # says cryptography of a passphrase too few or too many
         raise ConfigError(_NEEDS_PASSPHRASE if passphrase is None
-                          else "the key is under no passphrase: leave --passphrase-file out") from None
+                          else "the key has no passphrase; omit --passphrase-file") from None
     except (ValueError, UnsupportedAlgorithm) as error:
         if passphrase is not None:
-            raise ConfigError("the key does not open: the passphrase is wrong, or the file damaged") from None
+            raise ConfigError("the key cannot be decrypted: the passphrase is wrong, or the file is damaged") from None
         if "assword" in str(error):
             raise ConfigError(_NEEDS_PASSPHRASE) from None
-        raise ConfigError("the private key is damaged or of a type that is not taken; take an Ed25519, ECDSA or RSA key"
+        raise ConfigError("the private key is damaged or of an unsupported type; use an Ed25519, ECDSA or RSA key"
                           ) from None
     if not isinstance(key, _Private):
         raise ConfigError("a host key must be an Ed25519, ECDSA or RSA key")
@@ -90,7 +89,7 @@ def split_keys(joined: bytes) -> Mapping[str, bytes]:
     """Public line -> private key, of what `join_keys` made. ValueError if it is something else."""
     found = {_line_of(block[1]): block[0] for block in _BLOCK.finditer(joined)}
     if not found or sum(map(len, found.values())) != len(joined):
-        raise ValueError("these are no SSH private keys")
+        raise ValueError("the data is not a list of SSH private keys")
     return found
 
 
@@ -99,7 +98,7 @@ def _line_of(body: bytes) -> str:
     try:
         data = base64.b64decode(body)
         if not data.startswith(_MAGIC):
-            raise ValueError("these are no SSH private keys")
+            raise ValueError("the data is not a list of SSH private keys")
         at = len(_MAGIC)
         for _ in range(3):  # cipher, key derivation, its options
             at += 4 + struct.unpack_from(">I", data, at)[0]
@@ -108,7 +107,7 @@ def _line_of(body: bytes) -> str:
         length, = struct.unpack_from(">I", blob)
         return f"{blob[4 : 4 + length].decode('ascii')} {base64.b64encode(blob).decode()}"
     except (struct.error, binascii.Error) as error:
-        raise ValueError(f"a damaged SSH private key ({type(error).__name__})") from None
+        raise ValueError(f"an SSH private key is damaged ({type(error).__name__})") from None
 
 
 def _written(key: _Private) -> SSHKey:

@@ -55,12 +55,12 @@ LASTING_S = 5.0
 MAX_LINGERING = 16
 """Connections over the limit of open files that wait until the client has read why; others may lose it in a reset."""
 TOO_MANY = "too many clients are logging in: try again in a moment"
-_WHY = {"banned": "connections of banned addresses are closed, the last from %s",
-        "proxy": "a trusted balancer at %s sent no good PROXY header: %s",
-        "rate": "connections of addresses that make too many are refused, the last from %s",
-        "dropped": "too many clients have not logged in yet (login.max_startups): a connection of %s is dropped",
-        "files": "this process has hardly any open files left (raise ulimit -n, LimitNOFILE=): %s is refused",
-        "slow": "the connection of %s took too long at the front door"}
+_WHY = {"banned": "closing connections from banned addresses, most recently from %s",
+        "proxy": "the trusted load balancer at %s sent no valid PROXY header: %s",
+        "rate": "refusing connections that exceed login.rate_per_address, most recently from %s",
+        "dropped": "too many clients have not logged in yet (login.max_startups); dropped a connection from %s",
+        "files": "this process has hardly any open files left (raise ulimit -n or LimitNOFILE=); refused %s",
+        "slow": "the connection from %s timed out before a worker accepted it"}
 
 
 class ClientListener:
@@ -206,7 +206,7 @@ class ClientListener:
             except OSError as error:
                 self.relayed -= 1
                 scope.deadline = deadline
-                self._untaken.say("member %s did not take a connection (%s); trying another", target, error,
+                self._untaken.say("member %s did not accept a connection (%s); trying another", target, error,
                                   extra=fields(member=target, address=client))
             finally:
                 del self._relayed_at[scope]
@@ -226,7 +226,7 @@ class ClientListener:
             with trio.fail_after(PROXY_LIMIT_S):
                 return await _read_proxy_header(connection) or peer
         except trio.TooSlowError:
-            self._closes("proxy", format_address(peer), f"not within {PROXY_LIMIT_S:g} s")
+            self._closes("proxy", format_address(peer), f"timed out after {PROXY_LIMIT_S:g} s")
         except (FrameError, OSError) as error:
             self._closes("proxy", format_address(peer), error)
         return None
@@ -320,7 +320,7 @@ class ClientListener:
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             await worker.hand_over(connection, client, deadline)
         except OSError as error:
-            log.warning("worker %d did not take a connection: %s", worker.number, error,
+            log.warning("worker %d did not accept a connection: %s", worker.number, error,
                         extra=fields(worker=worker.number, address=client))
             connection.close()
 

@@ -130,30 +130,31 @@ def examine(source: BinaryIO, scratch: Path) -> Backup:
         finally:
             reader.close()
     except sqlite3.DatabaseError as error:
-        raise CorruptFile(f"{path} holds a state whose database is damaged ({error}); use another backup") from None
+        raise CorruptFile(f"the database in {path} is damaged ({error}); use another backup") from None
 
 
 def _header(source: BinaryIO) -> Snapshot:
     try:
         return read_open(source, source.name, MAX_BACKUP_BLOCKS)
     except FrameError as error:
-        raise CorruptFile(f"{source.name} is no sound backup: {error}; use another one") from None
+        raise CorruptFile(f"{source.name} is not a valid backup: {error}; use another backup") from None
 
 
 def _facts(path: str, snapshot: Snapshot, reader: sqlite3.Connection, blocks: _Blocks) -> Backup:
     (sound,) = reader.execute("PRAGMA integrity_check(1)").fetchone()
     if sound != "ok":
-        raise CorruptFile(f"{path} holds a state whose database is damaged ({sound}); use another backup")
+        raise CorruptFile(f"the database in {path} is damaged ({sound}); use another backup")
     state, audit = State(reader), AuditLog(reader, blocks.pack)
     settings = StateSettings(state)
     if state.applied > snapshot.index or not settings.is_bootstrapped:
-        raise CorruptFile(f"{path} is of entry {snapshot.index} and its state of entry {state.applied}: it holds no "
-                          "cluster; use another backup")
+        raise CorruptFile(f"{path} does not contain a valid cluster (snapshot index {snapshot.index}, state index "
+                          f"{state.applied}); use another backup")
     if settings.level > features.CURRENT.newest:
         raise ProgramTooOld(features.too_old(settings.level, features.CURRENT.newest))
     absent = {pack for pack in audit.packs() if pack.chunk_id not in blocks.packs}
     if (bad := audit.verify(absent=absent)) is not None:
-        raise CorruptFile(f"{path}: the audit record at index {bad} does not fit those before it; use another backup")
+        raise CorruptFile(f"{path}: the audit record at index {bad} does not match the preceding records; use another "
+                          "backup")
     (users,), (files, size) = reader.execute("SELECT count(*) FROM users").fetchone(), Catalog(state, settings).totals()
     (totp_users,) = reader.execute("SELECT count(*) FROM totp WHERE sealed <> x''").fetchone()
     members = tuple(row[0] for row in reader.execute("SELECT name FROM members ORDER BY name"))
@@ -178,8 +179,8 @@ def restore(source: BinaryIO, made: DataDir, settings: Settings, keys: Sequence[
     backup = examine(source, scratch)
     discard(str(scratch))
     if backup.audit_missing and not incomplete_audit:
-        raise ConfigError(f"{source.name} lacks {backup.audit_missing} old audit records: give a whole backup of "
-                          "raftmft backup create, or go without them by --incomplete-audit")
+        raise ConfigError(f"{source.name} lacks {backup.audit_missing} old audit records; use a complete backup from "
+                          "raftmft backup create, or restore without them with --incomplete-audit")
     blocks = _Blocks(source, _header(source))
     authority, cluster_key = make_authority(backup.cluster), secrets.token_bytes(CLUSTER_KEY_SIZE)
     if keys is None:
@@ -211,9 +212,9 @@ def _opened(path: str, backup: Backup, keys: Sequence[RingKey]) -> tuple[bytes, 
             return key, unseal(key, HOST_KEY, backup.sealed_host_key)
     except SealBroken:
         pass
-    raise ConfigError(f"the key export does not hold the cluster key {backup.key or '(the first)'}, with which the "
-                      f"secrets in {path} are sealed: give one that was made when the backup was, or --new-host-key "
-                      "(clients will be warned of another host key)")
+    raise ConfigError(f"the key export does not contain the cluster key {backup.key or '(the first)'}, which encrypts "
+                      f"the secrets in {path}; use an export from the time of the backup, or use --new-host-key "
+                      "(clients will warn about the changed host key)")
 
 
 def _store_packs(blocks: _Blocks, made: DataDir, settings: Settings) -> None:

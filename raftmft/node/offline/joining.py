@@ -55,8 +55,8 @@ def join_cluster(token: JoinToken, settings: Settings, data_dir: DataDir, clear:
         write_member(data_dir, settings, authority, Issued(admitted.certificate, key), admitted.cluster_key,
                      seed_of(admitted), key_name=admitted.key_name)
     except (OSError, TypeError, ValueError, KeyError) as error:
-        raise RaftmftError(f"this host was admitted as {settings.name}, but {data_dir.path} could not be filled "
-                           f"({getattr(error, 'strerror', None) or error}); mend that, make another token, and "
+        raise RaftmftError(f"this host was admitted as {settings.name}, but {data_dir.path} could not be written "
+                           f"({getattr(error, 'strerror', None) or error}); fix that, create another token, and "
                            "join again with --replace") from None
     return admitted
 

@@ -81,8 +81,8 @@ class Stopped:
                 rows = machine.members.list()
                 me = next((row for row in rows if row.id == self.seed.me), None)
                 if me is None:
-                    raise ConfigError(f"{self.data_dir.path} knows of no cluster that this member belongs to: it was "
-                                      "removed, or had not caught up yet; recover another survivor")
+                    raise ConfigError(f"the state in {self.data_dir.path} does not list this member: it was removed, "
+                                      "or had not caught up yet; recover another survivor")
                 settings = machine.settings
                 files, size = machine.namespace.all_chunk_totals()
                 return Survivor(
@@ -110,15 +110,15 @@ class Stopped:
         key = {**{entry.name: entry.key for entry in exported}, **{entry.name: entry.key for entry in ring.keys()}}.get(
             survivor.key)
         if key is None:
-            raise ConfigError(f"this member lacks the cluster key {survivor.key or '(the first)'}, which was changed "
-                              "while it was away: give a key export that holds it by --key-export, or recover another "
-                              "survivor")
+            raise ConfigError(f"this member lacks the cluster key {survivor.key or '(the first)'}, because the key was "
+                              "rotated while it was down; provide an export of that key with --key-export, or recover "
+                              "another survivor")
         try:
             unseal(key, HOST_KEY, survivor.sealed_host_key)
             unseal(key, AUTHORITY_KEY, survivor.sealed_ca_key)
         except SealBroken:
-            raise ConfigError(f"the cluster key {survivor.key or '(the first)'} of this member does not open the "
-                              "cluster's secrets: give a key export by --key-export, or recover another survivor"
+            raise ConfigError(f"this member's cluster key {survivor.key or '(the first)'} does not decrypt the "
+                              "cluster's secrets; provide a key export with --key-export, or recover another survivor"
                               ) from None
         ring.fetched(survivor.key, key)
 
@@ -169,7 +169,7 @@ def _stopped(data_dir: DataDir) -> Iterator[Stopped]:
     seed = data_dir.read_seed()
     data_dir.lock()
     if not Journal.exists(str(data_dir.journal)):
-        raise ConfigError(f"{data_dir.journal} is lost, and with it what this member knew: recover another survivor, "
+        raise ConfigError(f"{data_dir.journal} is lost, so this member cannot be recovered; recover another survivor, "
                           "or restore a backup (raftmft restore)")
     journal = Journal(str(data_dir.journal))
     try:

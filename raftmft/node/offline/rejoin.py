@@ -121,7 +121,8 @@ def read_ticket(data_dir: DataDir) -> Ticket | None:
         return None
     except (struct.error, FrameError, ValueError, TypeError):
         pass
-    log.warning("%s is damaged; it is made anew", data_dir.return_ticket, extra=fields(file=data_dir.return_ticket))
+    log.warning("%s is damaged; it will be rewritten", data_dir.return_ticket,
+                extra=fields(file=data_dir.return_ticket))
     return None
 
 
@@ -132,8 +133,8 @@ async def come_back(data_dir: DataDir, settings: Settings, ticket: Ticket) -> No
     """
     answer, authority = await _ask_all(data_dir, settings, ticket)
     await trio.to_thread.run_sync(_become, data_dir, ticket, answer, authority)
-    log.info("this member is %s from now on, with the same name and content; what was damaged is kept in %s, as far as "
-             "it fits", answer.member, data_dir.damaged, extra=fields(member=answer.member))
+    log.info("this node has rejoined as member %s, with the same name and content; the damaged files are kept in %s, "
+             "up to its size limit", answer.member, data_dir.damaged, extra=fields(member=answer.member))
 
 
 async def _ask_all(data_dir: DataDir, settings: Settings, ticket: Ticket) -> tuple[Admitted, bytes]:
@@ -147,7 +148,7 @@ async def _ask_all(data_dir: DataDir, settings: Settings, ticket: Ticket) -> tup
             try:
                 status, value, authority = await ask(token, address, request, _now_ms)
             except Lost:
-                troubles.append(f"{address} was asked and did not answer")
+                troubles.append(f"{address} did not answer the request")
             except (RaftmftError, OSError, trio.BrokenResourceError, trio.TooSlowError) as error:
                 troubles.append(f"{address}: {getattr(error, 'strerror', None) or error or 'no answer in time'}")
             else:
@@ -156,15 +157,15 @@ async def _ask_all(data_dir: DataDir, settings: Settings, ticket: Ticket) -> tup
                 (refusals if status == joining.REFUSED else troubles).append(value)
         for refusal in refusals:
             if NOT_LISTED in refusal:
-                raise MemberRemoved(f"{ticket.what}, and {NOT_LISTED}: let this host in again by raftmft join "
+                raise MemberRemoved(f"{ticket.what}, and {NOT_LISTED}; add this host again with raftmft join "
                                     "--replace")
         if refusals and not troubles:
-            raise RaftmftError(f"{ticket.what}. The other members do not take this one back ({refusals[0]}): have it "
-                               "made anew by raftmft join --replace")
+            raise RaftmftError(f"{ticket.what}. The other members refused to readmit this node ({refusals[0]}); add "
+                               "it again with raftmft join --replace")
         if trio.current_time() - said_at >= SAY_EVERY_S:
             said_at = trio.current_time()
-            log.warning("the other members cannot take this one back yet (%s); asking on. If they never will, stop "
-                        "this node and run raftmft join --replace", (troubles + refusals)[0])
+            log.warning("the other members cannot readmit this node yet (%s); retrying. If this persists, stop this "
+                        "node and run raftmft join --replace", (troubles + refusals)[0])
         await trio.sleep(PAUSE_S)
 
 
@@ -179,7 +180,7 @@ def _request(ticket: Ticket, settings: Settings, proof_keys: list[bytes], listed
              proved: Callable[[bytes], bool]) -> ReturnRequest:
     asked = fingerprint(leaf)
     if asked not in listed and not any(map(proved, proof_keys)):
-        raise RaftmftError("it cannot prove that it is a member now")
+        raise RaftmftError("that host cannot prove that it is a current member")
     bare = ReturnRequest(ticket.member, ticket.certificate, public_key_of(ticket.new_key), asked, settings.advertise,
                          settings.peer_port, settings.gossip_port, settings.sftp_port, _now_ms(), __version__,
                          features.CURRENT.newest)

@@ -97,11 +97,11 @@ class Delivery:
             is_final = getattr(trouble, "final", isinstance(trouble, Rejected) and trouble.code == Code.INVALID)
             least_ms = int(min(1000 * getattr(trouble, "retry_after_s", 0), MAX_REQUESTED_DELAY_MS))
         except Exception:  # it would stop each member that takes the event over, one after another
-            log.exception("event %d of rule %s met a bug", event.id, event.rule,
+            log.exception("event %d of rule %s failed with an internal error", event.id, event.rule,
                           extra=fields(index=event.facts["index"]))
             text, is_final = "internal error; see the log of the event's member", False
         if is_final or event.attempts + 1 >= spec["attempts"]:
-            log.warning("event %d of rule %s is given up: %s", event.id, event.rule, text,
+            log.warning("giving up on event %d of rule %s: %s", event.id, event.rule, text,
                         extra=fields(index=event.facts["index"]))
             return EventStep(event.id, event.turn, text[:500])
         return EventStep(event.id, event.turn, text[:500], max(delay_ms(event.attempts + 1), least_ms))

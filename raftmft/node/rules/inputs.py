@@ -22,7 +22,7 @@ def input_steps(steps: Sequence[Step]) -> list[int]:
     for at, (name, options) in enumerate(steps):
         choice = options["file"]
         if choice not in ("", SOURCE, RESULT):
-            raise ValueError(f"{name}: file is {SOURCE} or {RESULT}")
+            raise ValueError(f"{name}: file must be {SOURCE} or {RESULT}")
         producers = {SOURCE: (), RESULT: CONVERSIONS}.get(choice, _TAKES_RESULT_OF.get(name, ()))
         found.append(max((number for number, (earlier, _) in enumerate(steps[:at], 1) if earlier in producers),
                          default=0))

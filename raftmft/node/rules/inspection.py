@@ -67,7 +67,7 @@ class InspectionRunner:
     async def verdict(self, case: Case) -> Verdict:
         """Within the sum of the inspectors' time limits. RaftmftError if too many wait."""
         if case.rules and self._waiting >= MAX_WAITING:
-            raise RaftmftError("too many files wait for their inspection; try again later")
+            raise RaftmftError("too many files are waiting for inspection; try again later")
         self._waiting += 1
         try:
             return await self.judge(case, is_awaited=True)
@@ -141,7 +141,7 @@ class InspectionRunner:
                 reason = clipped(str(trouble).encode(errors="replace").decode())
                 return Verdict((), rule.name, reason, not isinstance(trouble, Objection))
             except Exception:  # it would stop each member that takes the file over
-                log.exception("an inspector of rule %s met a bug", rule.name)
+                log.exception("an inspector of rule %s failed with an internal error", rule.name)
                 return Verdict((), rule.name, "internal error; see the member's log", True)
         return Verdict(tuple(rule.version for rule in case.rules))
 

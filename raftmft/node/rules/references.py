@@ -98,7 +98,7 @@ def problem_text(spec: Spec, missing: Reference, exists: Exists) -> str:
 def consequence(spec: Spec, missing: Reference, exists: Exists) -> str:
     """Says what the rule does while this reference is missing."""
     if missing.use == QUARANTINE:
-        return ("refused files stay held instead of being quarantined" if spec.get("hold") else
+        return ("refused files remain pending instead of being quarantined" if spec.get("hold") else
                 "refused uploads are discarded instead of being quarantined")
     if missing.use == TARGET:
         return f"action {missing.step} ({missing.action}) fails"

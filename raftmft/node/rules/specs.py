@@ -69,7 +69,7 @@ async def assembled(before: Spec, fields: Spec, wanted: Sequence[Wanted] | None,
     if fields.get("schedule") and not spec["on"]:
         spec["on"] = [SCHEDULE]
     if not 0 < len(spec["actions"]) <= MAX_ACTIONS:
-        raise ValueError(f"a rule has 1 to {MAX_ACTIONS} actions, like --do 'webhook url=https://example.com/in'")
+        raise ValueError(f"a rule must have 1 to {MAX_ACTIONS} actions, like --do 'webhook url=https://example.com/in'")
     if wanted is not None:
         unused = list(before.get("actions", ()))
         spec["actions"] = [await _stored(one, _take_same(one.action, unused, before.get("actions", ())), vault,
@@ -81,7 +81,7 @@ async def assembled(before: Spec, fields: Spec, wanted: Sequence[Wanted] | None,
     check_rule(spec, actions)
     inputs_of(spec)
     if len(json.dumps(spec)) > MAX_RULE_BYTES:
-        raise ValueError(f"a rule has at most {MAX_RULE_BYTES} bytes; make two")
+        raise ValueError(f"a rule can have at most {MAX_RULE_BYTES} bytes; split it into two rules")
     return spec
 
 

@@ -81,7 +81,7 @@ async def run_plan(epoch: Epoch, state: ReplicatedState, steps: Sequence[plans.S
                 raise
         else:
             return await _finish(epoch, plan)
-    raise NotApplied("another large change is in progress, and none of these was made; try again")
+    raise NotApplied("another large change is in progress, so nothing was changed; try again")
 
 
 def _rehearse(path: str, staging: Sequence[Stage], start: PlanStart) -> None:
@@ -109,7 +109,7 @@ async def _start(epoch: Epoch, staging: Sequence[Stage], start: PlanStart) -> No
             for command in staging:
                 await epoch.value(command)
         except OutcomeUnknown:
-            raise NotApplied("the cluster did not take the changes in time, and none was made; try again") from None
+            raise NotApplied("the cluster did not accept the changes in time; nothing was changed, try again") from None
         await epoch.value(start)
     except (Rejected, NotApplied):
         with suppress(RaftmftError):
@@ -158,7 +158,7 @@ class PlanFinisher:
                 try:
                     await _finish(self._epoch, plan)
                 except (Rejected, OutcomeUnknown) as error:
-                    log.warning("a large change is not finished: %s", error)
+                    log.warning("a large change could not be finished: %s", error)
 
     def _applied(self, entries: Sequence[Entry], _: Sequence[Outcome]) -> None:
         if any(type(entry.envelope.command) in (PlanStart, PlanStep) for entry in entries):

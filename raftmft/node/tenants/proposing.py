@@ -33,7 +33,7 @@ async def arrange(epoch: Epoch, changes: Sequence[Change], actor: str) -> dict[s
             for number, part in enumerate(parts):
                 await epoch.value(Stage(plan, number, part))
         except OutcomeUnknown:
-            raise NotApplied("the cluster did not take the changes in time, and none was made; try again") from None
+            raise NotApplied("the cluster did not accept the changes in time; nothing was changed, try again") from None
         return await epoch.value(Arrange(rest, actor, plan, len(parts)), timeout_s=LONG_LIMIT_S)
     except (Rejected, NotApplied):
         with suppress(RaftmftError):

@@ -36,7 +36,7 @@ async def keep_curfew(machine: Machine, workers: Workers) -> None:
                for worker in workers.live.values() for session, user in worker.sessions.items()
                if (why := shut_out(machine, user, worker.addresses[session]))]
         for session, why, about in due:
-            log.info("session %d ends: %s", session, why, extra=fields(reason=why, **about))
+            log.info("ending session %d: %s", session, why, extra=fields(reason=why, **about))
             await workers.kill_session(session, why)
 
 
@@ -46,5 +46,6 @@ def _hold(text: str, minute: int) -> bool:
     try:
         return hours.hold(datetime.fromtimestamp(60 * minute, ZoneInfo(hours.zone)))
     except (KeyError, ValueError, OSError):
-        log.error("this host does not know the time zone %s, and lets none of its users in: update tzdata", hours.zone)
+        log.error("this host does not know the time zone %s, so users with login hours in that zone are refused; "
+                  "update tzdata", hours.zone)
         return False
