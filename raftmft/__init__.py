@@ -1,3 +1,3 @@
-"""raftmft: one program, run once per host, that makes an active-active SFTP cluster. The map is in DESIGN.md."""
+"""raftmft: an active-active SFTP cluster that runs as one program per host. DESIGN.md gives an overview."""
 
 __version__ = "0.3.0"

@@ -1,4 +1,4 @@
-"""python -m raftmft"""
+"""The entry point of `python -m raftmft`."""
 
 from raftmft.interpreter import restrict_search_path
 

@@ -1,7 +1,7 @@
-"""OpenTelemetry, for the node and its workers. Until `start` nothing of it is imported, and `span` does nothing.
+"""OpenTelemetry tracing for the node and its workers. Until `start` is called, `span` does nothing.
 
-The library's own variables count: OTEL_TRACES_SAMPLER, OTEL_EXPORTER_OTLP_HEADERS and the others. Spans wait in its
-bounded queue, and are dropped when the collector does not take them.
+The library is imported only by `start`. Its environment variables apply, such as OTEL_TRACES_SAMPLER and
+OTEL_EXPORTER_OTLP_HEADERS. Spans wait in its bounded queue, and are dropped if the collector does not accept them.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from raftmft.errors import ConfigError
 
 SEND_EVERY_MS = 1000
 PARENT = "traceparent"
-"""The key, in a worker's request, of the span that it belongs to (W3C Trace Context)."""
+"""The key under which a worker's request names its parent span (W3C Trace Context)."""
 _SESSION_PLUGINS = ("OTEL_PYTHON_EXPORTER_OTLP_HTTP_CREDENTIAL_PROVIDER",
                     "OTEL_PYTHON_EXPORTER_OTLP_HTTP_TRACES_CREDENTIAL_PROVIDER")
 _NOTHING = nullcontext()
@@ -27,7 +27,7 @@ tracer: Any = None
 
 
 def start(endpoint: str, service: str, member: str) -> None:
-    """This process sends its spans to a collector (OTLP over HTTP) from now on. ConfigError without the library."""
+    """Starts sending spans to a collector (OTLP over HTTP). Raises ConfigError if the library is not installed."""
     global tracer, _carrier
     try:
         from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
@@ -41,7 +41,8 @@ def start(endpoint: str, service: str, member: str) -> None:
     if not urlsplit(endpoint).path.strip("/"):
         endpoint = f"{endpoint.rstrip('/')}/v1/traces"
     about = {"service.name": service, "service.instance.id": member, "service.version": __version__}
-    provider = TracerProvider(resource=Resource.create(about), shutdown_on_exit=False)  # a stop waits for no collector
+    # A stop must not wait for the collector.
+    provider = TracerProvider(resource=Resource.create(about), shutdown_on_exit=False)
     exporter = OTLPSpanExporter(endpoint, session=_session(endpoint))
     provider.add_span_processor(BatchSpanProcessor(exporter, schedule_delay_millis=SEND_EVERY_MS))
     tracer, _carrier = provider.get_tracer("raftmft"), TraceContextTextMapPropagator()
@@ -57,26 +58,26 @@ def _session(endpoint: str) -> Any:
 
 
 def span(name: str, **attributes: str | int) -> AbstractContextManager[object]:
-    """A span below the present one of this task."""
+    """Returns a context manager for a child of this task's current span."""
     if tracer is None:
         return _NOTHING
     return tracer.start_as_current_span(name, attributes=attributes, record_exception=False)
 
 
 def passed(name: str, began_ns: int, **attributes: str | int) -> None:
-    """A span that ends now. Only while traces are on."""
+    """Records a span that started at `began_ns` and ends now. Call this only while tracing is on."""
     tracer.start_span(name, attributes=attributes, start_time=began_ns).end()
 
 
 def carried(args: dict[str, Any]) -> dict[str, Any]:
-    """A request to another process, which names the present span."""
+    """Returns the arguments of a request to another process, with the current span added if tracing is on."""
     if tracer is not None:
         _carrier.inject(args := dict(args))
     return args
 
 
 def continued(name: str, args: Mapping[str, Any]) -> AbstractContextManager[object]:
-    """A span below the one that a request names, if it names any."""
+    """Returns a context manager for a child of the span that a request names. It does nothing if there is none."""
     if tracer is None or not isinstance(args.get(PARENT), str):
         return _NOTHING
     return tracer.start_as_current_span(name, _carrier.extract({PARENT: args[PARENT]}), record_exception=False)

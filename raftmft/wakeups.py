@@ -1,6 +1,7 @@
-"""One beat for the parts of a node that look at something again and again.
+"""Aligns the wake-ups of a node's periodic tasks.
 
-Waking an idle process costs more than most of them do. Periods that are multiples of each other share their wake-ups.
+Waking an idle process costs more than the work of most of these tasks. Tasks whose periods are multiples of each other
+therefore wake up together.
 """
 
 from __future__ import annotations
@@ -9,10 +10,10 @@ import trio
 
 
 def next_beat(period_s: float) -> float:
-    """The multiple of the period, on trio's clock, that is nearest to one period from now."""
+    """Returns the multiple of the period, on trio's clock, that is nearest to one period from now."""
     return round(trio.current_time() / period_s + 1) * period_s
 
 
 async def beat(period_s: float) -> None:
-    """Sleeps until then."""
+    """Sleeps for about one period, until `next_beat`."""
     await trio.sleep_until(next_beat(period_s))

@@ -1,1 +1,1 @@
-"""trio: the node process. app wires it; front door, worker supervision, link server and admin API stand beside it."""
+"""The node process (trio). app.py connects its components, and DESIGN.md explains them."""

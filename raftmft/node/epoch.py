@@ -44,7 +44,7 @@ NOT_JOINED = "this node has not joined its cluster yet; try again in a moment"
 
 
 class Epoch:
-    """Proposes this member's commands under its present epoch."""
+    """Proposes this member's commands under its current epoch."""
 
     def __init__(self, driver: RaftDriver, member: str, level: Callable[[], int] = lambda: FIRST,
                  recorded: Callable[[], int] = lambda: 0) -> None:
@@ -73,12 +73,13 @@ class Epoch:
 
     @property
     def level(self) -> int:
-        """The feature level in force, as far as this member has applied the log."""
+        """The cluster's feature level in the locally applied state."""
         return self._level()
 
     async def begin(self) -> int:
-        """Boots under a new epoch; waits as long as it takes to find a quorum. Rejected if this member is not listed,
-        or its program too old for the cluster's feature level.
+        """Requests a new epoch and returns its number, waiting for a quorum without a timeout.
+
+        Raises Rejected if this member is not listed, or if this program is too old for the cluster's feature level.
         """
         self._proposer = None
         nonce = secrets.token_bytes(16)
@@ -105,9 +106,11 @@ class Epoch:
             return self.number
 
     async def execute(self, command: Command, *, timeout_s: float = OPERATION_LIMIT_S) -> Outcome:
-        """Applies a command once. NoQuorum: it certainly did not happen; OutcomeUnknown: it may have. A command of a
-        feature level that is not in force is rejected without being proposed. While this node starts, the command waits
-        within its time: it answers questions, and the others call it alive, a moment before it has its first epoch.
+        """Applies a command exactly once, and returns its outcome.
+
+        Raises NoQuorum if the command was certainly not applied, and OutcomeUnknown if it may have been. A command that
+        needs a higher feature level is rejected without being proposed. While the node starts, a command waits for the
+        first epoch within its timeout, because the node answers requests and appears alive shortly before it has one.
 
         A Login or TotpTry also waits between two epochs, and is given the number of the epoch that it is proposed in.
         """
@@ -163,12 +166,13 @@ class Epoch:
         return outcome
 
     async def value(self, command: Command, *, timeout_s: float = OPERATION_LIMIT_S) -> dict[str, Any]:
-        """As `execute`, and the outcome's value; raises Rejected."""
+        """Like `execute`, but returns the outcome's value. Raises Rejected."""
         return value_of(await self.execute(command, timeout_s=timeout_s))
 
     async def barrier(self, *, timed: bool = False) -> None:
-        """Returns when the local state holds all that was acknowledged anywhere before the call; and the cluster's
-        present time, if `timed`.
+        """Waits until the local state includes everything that any node acknowledged before this call.
+
+        If `timed`, the state's time is also brought up to date.
         """
         began_s = time.monotonic()
         try:

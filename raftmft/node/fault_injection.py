@@ -1,4 +1,4 @@
-"""The faults of drills, done to the parts of a node. Whether one may be done is for members/faults.py to say."""
+"""Injects the faults of drills into a node's components. members/faults.py decides whether a fault is allowed."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from raftmft.node.members.roster import Roster
 
 
 class FaultTarget(NodeContext, Protocol):
-    """What is needed of a node (app.py)."""
+    """The parts of a node (app.py) that faults act on."""
 
     stop: trio.Event
     starts_again: bool
@@ -31,7 +31,7 @@ class FaultTarget(NodeContext, Protocol):
 
 
 def harms(node: FaultTarget) -> dict[str, faults.Harm]:
-    """By kind."""
+    """Returns a function for each kind of fault that this node supports. Only a dev cluster supports partitions."""
     found = {faults.KILL: _kill, faults.RESTART: _restart, faults.PAUSE: _pause, faults.DISK_FULL: _fill}
     if node.seed.cluster == "dev" and (node.data_dir.path.parent / "dev.json").exists():
         found[faults.PARTITION] = _cut_off
@@ -39,7 +39,7 @@ def harms(node: FaultTarget) -> dict[str, faults.Harm]:
 
 
 async def _kill(node: FaultTarget, seconds: float) -> None:
-    if not node.stop.is_set():  # who was told to stop must not come back
+    if not node.stop.is_set():  # A node that was asked to stop must not restart.
         node.workers.signal_all(signal.SIGKILL)
         start_again(seconds)
 
@@ -52,19 +52,19 @@ async def _restart(node: FaultTarget, seconds: float) -> None:
 
 async def _pause(node: FaultTarget, seconds: float) -> None:
     node.workers.signal_all(signal.SIGSTOP)
-    time.sleep(seconds)  # the whole loop stands still; after a SIGSTOP somebody else would have to wake it
+    time.sleep(seconds)  # Blocks the whole event loop. Unlike SIGSTOP, it needs no other process to end it.
     node.workers.signal_all(signal.SIGCONT)
 
 
 async def _fill(node: FaultTarget, seconds: float) -> None:
-    """The disk only counts as full: other programs may need it."""
+    """Treats the disk as full without filling it, because other programs may need the space."""
     node.space.counts_as_full = True
     await trio.sleep(seconds)
     node.space.counts_as_full = False
 
 
 async def _cut_off(node: FaultTarget, seconds: float) -> None:
-    """Clients still get here, and members do not."""
+    """Cuts this node off from the other members. Clients can still connect."""
     filters.drop(node.listeners.peer, filters.EVERYTHING)
     node.gossip.is_cut_off = node.roster.is_cut_off = True
     for member in node.view.members():

@@ -1,4 +1,4 @@
-"""What this process counts and times as it happens. Whatever can be read off at any moment is in admin/metrics.py."""
+"""Counters and histograms that are updated as things happen. Values read on demand are in admin/metrics.py."""
 
 from __future__ import annotations
 
@@ -28,13 +28,13 @@ _DOWNLOADS = Histogram("raftmft_download_duration_seconds", f"Duration of downlo
                        ["result"], buckets=_TRANSFER_S, registry=REGISTRY)
 _LOGINS = Counter("raftmft_logins", "SFTP logins on this node, by result. The audit log has the reason for a refusal",
                   ["result"], registry=REGISTRY)
-# Every series is there from the start: Prometheus sees no increase in the first sample of one.
+# All series are created at the start, because Prometheus sees no increase in the first sample of a series.
 LOGINS_OK, LOGINS_REFUSED = _LOGINS.labels("ok"), _LOGINS.labels("refused")
 _TRANSFERS = {(histogram is _UPLOADS, result): histogram.labels(result)
               for histogram in (_UPLOADS, _DOWNLOADS) for result in RESULTS}
 
 
 def transferred(told: Iterable[Any]) -> None:
-    """Takes what a worker reported (files/traffic.py). KeyError, TypeError, ValueError if it is nonsense."""
+    """Records a worker's transfers (files/traffic.py). Raises KeyError, TypeError or ValueError for invalid data."""
     for is_upload, result, seconds in told:
         _TRANSFERS[is_upload, result].observe(min(max(0.0, seconds), 1e9))

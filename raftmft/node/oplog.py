@@ -1,8 +1,8 @@
-"""One line in the log for each operation on names once its outcome is known: from SFTP operation to Raft index.
+"""Logs one line for each namespace operation when its outcome is known, linking the client's request to a Raft index.
 
-The worker made the operation's id (files/operation_ids.py) and sends it with its request; the entry's index comes from
-where the command is proposed (`committed`), in the same task. Nothing here decides anything, and nothing is formatted
-when the level is off. READ and WRITE are no operations on names: they never come here.
+The worker creates the operation's id (files/operation_ids.py) and sends it with its request. The code that proposes the
+command reports the index by calling `committed` in the same task. This module affects no outcome, and formats nothing
+if the log level is disabled. READ and WRITE are not namespace operations, and are not logged.
 """
 
 from __future__ import annotations
@@ -30,14 +30,14 @@ LEVELS = {
     "auth.password": logging.INFO, "auth.login": logging.INFO, "session.end": logging.INFO,
     "fs.checkpoint": logging.DEBUG,
 }
-"""Which requests of a worker are told of, and at which level. Checkpoints come by the megabyte."""
+"""The requests that are logged, with their levels. Checkpoints are too frequent for the info level."""
 NAMES = {"fs.open": "open", "fs.begin": "open to write", "fs.end": "end upload", "auth.password": "login",
          "auth.login": "login", "session.end": "logout"}
 MAX_ID_CHARS = 32
 
 
 class _Note:
-    """What is learned while an operation is in work."""
+    """Collects the Raft index while an operation is in progress."""
 
     __slots__ = ("index",)
 
@@ -49,22 +49,22 @@ _NOTE: ContextVar[_Note | None] = ContextVar("raftmft_operation_note", default=N
 
 
 def committed(index: int) -> None:
-    """The operation in work in this task has its outcome at this Raft index (the last one counts)."""
+    """Records the Raft index for the current task's operation. A later call replaces an earlier one."""
     note = _NOTE.get()
     if note is not None:
         note.index = index
 
 
 def is_told(operation: str) -> bool:
-    """Whether this operation gets a line at the level that is on."""
+    """Whether this operation is logged at the current log level."""
     level = LEVELS.get(operation)
     return level is not None and log.isEnabledFor(level)
 
 
 async def told(operation: str, args: dict[str, Any], who: tuple[str, str], work: Awaitable[Any]) -> Any:
-    """What `work` gives or raises, and one line of it. `who`: the session's user and address, as far as known.
+    """Awaits `work`, logs its outcome, and returns its result or raises its exception.
 
-    Cancelled: the line says that the outcome is unknown.
+    `who` is the session's user and address, if known. If this is cancelled, the outcome is logged as unknown.
     """
     note, begun = _Note(), trio.current_time()
     token = _NOTE.set(note)
@@ -109,7 +109,7 @@ def _fields(args: dict[str, Any], who: tuple[str, str], value: Any, index: int, 
 
 
 def _text(path: Any) -> str:
-    """A path below the home, or the target of a link; what has no such shape was refused and is not shown."""
+    """Formats a path in the home or the target of a link. Returns "" for a malformed value, which was refused."""
     if isinstance(path, bytes):
         return path_text((path,))[1:]
     if isinstance(path, list) and all(isinstance(name, bytes) for name in path):

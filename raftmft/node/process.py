@@ -1,4 +1,4 @@
-"""The life of the node process around the node: lock, pid file, signals, exit code."""
+"""The process around a node: the lock, the pid file, signals, rejoining after damage, and the exit code."""
 
 from __future__ import annotations
 
@@ -31,9 +31,10 @@ log = logging.getLogger(__name__)
 
 
 def run_auto(data_dir_path: str, drain_timeout_s: int | None) -> int:
-    """As `run_node`, once the directory was made a member's as the environment says."""
+    """Joins or creates the cluster that the environment describes, and then continues like `run_node`."""
     auto, data_dir = environment.read(os.environ), DataDir(data_dir_path)
-    os.environ.pop(environment.SECRET, None)  # workers talk to strangers
+    # Workers handle unauthenticated clients, so they must not inherit the secret.
+    os.environ.pop(environment.SECRET, None)
     set_up(auto.settings.log_level, auto.settings.log_format, None)
     enter(auto, data_dir)
     try:
@@ -46,8 +47,9 @@ def run_auto(data_dir_path: str, drain_timeout_s: int | None) -> int:
 
 
 def run_node(data_dir_path: str, drain_timeout_s: int | None, secret: Discovery | None = None) -> int:
-    """Runs the member of a data directory until it is told to stop; gives the exit code. Raises RaftmftError for what a
-    person must mend, with nothing changed.
+    """Runs the node of a data directory until it is asked to stop, and returns the exit code.
+
+    Raises RaftmftError for a problem that an administrator must fix.
     """
     data_dir = DataDir(data_dir_path)
     data_dir.check_owner()
@@ -58,7 +60,7 @@ def run_node(data_dir_path: str, drain_timeout_s: int | None, secret: Discovery 
     data_dir.lock()
     log_file = LogFile(data_dir.path / settings.log_file) if settings.log_file else None
     set_up(settings.log_level, settings.log_format, log_file)
-    signal.signal(signal.SIGHUP, signal.SIG_IGN)  # a rotation of logs while this node starts must not end it
+    signal.signal(signal.SIGHUP, signal.SIG_IGN)  # A log rotation during the start must not kill the node.
     FullDiskWait(data_dir.path).wait()
     data_dir.pid_file.write_text(f"{os.getpid()}\n")
     try:
@@ -69,7 +71,7 @@ def run_node(data_dir_path: str, drain_timeout_s: int | None, secret: Discovery 
             try:
                 _run_once(data_dir, settings, drain_timeout_s, log_file, secret)
                 return 0
-            except PromisesLost as damage:  # nothing ran yet
+            except PromisesLost as damage:  # Raised before any component has started.
                 if not settings.heal or write_ticket(data_dir, damage) is None:
                     raise
                 log.error("this member is damaged: %s. Asking the other members to readmit it with a new identity; "
@@ -88,23 +90,23 @@ def run_node(data_dir_path: str, drain_timeout_s: int | None, secret: Discovery 
 
 def _run_once(data_dir: DataDir, settings: Settings, drain_timeout_s: int | None, log_file: LogFile | None,
               secret: Discovery | None) -> None:
-    """Runs the member until it is told to stop. PromisesLost: its log is damaged, and nothing was begun."""
+    """Runs the node until it is asked to stop. Raises PromisesLost, before anything starts, if its log is damaged."""
     mend(data_dir)
     listeners = open_listeners(settings, data_dir)
     try:
         keep_capabilities()
-        # What stands now stands until the end. Else each full collection walks through it all, 20-30 ms in which nobody
-        # is served.
+        # The objects that exist now live until the process exits. Without freezing, every full garbage collection would
+        # traverse them and block the node for 20-30 ms.
         gc.collect()
         gc.freeze()
         trio.run(_serve, data_dir, settings, listeners, drain_timeout_s, log_file, secret)
     except PromisesLost:
-        listeners.close()  # they are opened again when this member is another one
+        listeners.close()  # They are reopened after the node has rejoined.
         raise
 
 
 def _ticket(data_dir: DataDir, settings: Settings) -> Ticket | None:
-    """What stands of a return that is under way. PromisesLost if it is not to go on."""
+    """Returns the ticket of an unfinished rejoin, if any. Raises PromisesLost if there is one and `heal` is off."""
     ticket = read_ticket(data_dir)
     if ticket is not None and not settings.heal:
         raise PromisesLost(ticket.what)
@@ -112,7 +114,7 @@ def _ticket(data_dir: DataDir, settings: Settings) -> Ticket | None:
 
 
 async def _come_back(data_dir: DataDir, settings: Settings, ticket: Ticket) -> bool:
-    """Whether this directory is a new member's now; False if the process was told to stop before."""
+    """Rejoins the cluster. Returns False if the process was asked to stop before that was complete."""
     done = trio.Event()
     async with trio.open_nursery() as nursery:
 
@@ -132,7 +134,7 @@ async def _come_back(data_dir: DataDir, settings: Settings, ticket: Ticket) -> b
 
 async def _serve(data_dir: DataDir, settings: Settings, listeners: Listeners, drain_timeout_s: int | None,
                  log_file: LogFile | None, secret: Discovery | None) -> None:
-    # From before the state is opened: a stop while the node starts is a clean one, too.
+    # Signals are caught before the state is opened, so that a stop during the start is also clean.
     with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
         node = Node(data_dir, settings, listeners, None if log_file is None else log_file.fd, secret)
         if drain_timeout_s is not None:
@@ -147,7 +149,7 @@ async def _serve(data_dir: DataDir, settings: Settings, listeners: Listeners, dr
 
 
 async def _watch_signals(node: Node, signals: AsyncIterator[int]) -> None:
-    """The first SIGTERM or SIGINT drains; a second one ends the process at once."""
+    """The first SIGTERM or SIGINT drains the node, and a second one exits immediately."""
     log.info("%s: draining", signal.Signals(await anext(signals)).name)
     node.starts_again = False
     node.stop.set()
@@ -156,7 +158,7 @@ async def _watch_signals(node: Node, signals: AsyncIterator[int]) -> None:
 
 
 async def _watch_rotation(node: Node, log_file: LogFile | None) -> None:
-    """SIGHUP opens the log file again, here and in the workers. Without a log file it changes nothing."""
+    """Reopens the log file on SIGHUP, in the node and its workers. Without a log file, the signal is ignored."""
     with trio.open_signal_receiver(signal.SIGHUP) as signals:
         async for _ in signals:
             if log_file is not None and log_file.reopen():

@@ -1,6 +1,7 @@
-"""Has files expire, also where no client does anything: the leader lets time pass, and asks for the steps that are due.
+"""Expires files even if no client is active: the leader advances the retention clock and proposes the steps that are
+due.
 
-It goes by the monotonic clock, and proposes nothing while no tree has a policy.
+The task uses the monotonic clock, and proposes nothing while no home or folder has a retention policy.
 """
 
 from __future__ import annotations
@@ -25,17 +26,19 @@ from raftmft.node.state import ReplicatedState
 log = logging.getLogger(__name__)
 
 LOOK_EVERY_S = 5.0
-"""Whether this member leads by now, or trouble is over."""
+"""How often to check whether this member has become the leader, or to retry after an error."""
 LEAST_PAUSE_S = 1.0
 EVICT_EVERY_S = 30.0
-"""While much is due, rounds follow each other quickly; choosing what to evict reads all of a tree's trash."""
+"""Rounds are frequent during a backlog, but choosing what to evict reads a tree's whole trash, so it is done less
+often.
+"""
 REST_FACTOR = 3
-"""While much is due, the pause after a round is so many times as long as the round: clients come first."""
+"""During a backlog, the pause after a round is this many times as long as the round, so that clients have priority."""
 _CHANGES = (RetentionSet, HoldAdd, HoldRelease, PlanStep)
 
 
 class RetentionDuty:
-    """Runs on every member, and acts on the one that `leads`."""
+    """Runs on every member, but acts only on the leader."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, leads: Callable[[], bool]) -> None:
         self._retention, self._epoch, self._leads = state.machine.retention, epoch, leads
@@ -45,7 +48,7 @@ class RetentionDuty:
         state.on_installed(self._wake)
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Performs the retention work that is due, until cancelled."""
         while True:
             self._changed, pause_s = trio.Event(), LOOK_EVERY_S
             if not self._retention.is_in_use():

@@ -1,7 +1,7 @@
-"""The state machine as the node sees it: `apply` goes to the machine, and what was applied is told to those who asked.
+"""Opens and closes the state machine, and notifies the node's components of applied entries.
 
-Also: opening it. The SQLite file is written without fsync (core/machine/database.py), so after any stop that was not
-clean it is thrown away and made again from the journal.
+The SQLite file is written without fsync (core/machine/database.py). After an unclean stop, it is therefore discarded
+and rebuilt from the newest snapshot and the journal.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ Subscriber = Callable[[Sequence[Entry], Sequence[Outcome]], None]
 
 
 class ReplicatedState:
-    """A Machine with subscribers, who are called after the batch's commit and must neither block nor raise."""
+    """A Machine with subscribers, which are called after each batch is committed and must neither block nor raise."""
 
     def __init__(self, machine: Machine) -> None:
         self.machine = machine
@@ -57,13 +57,13 @@ class ReplicatedState:
         self.machine.check(path)
 
     def load(self, path: str) -> None:
-        """See Machine.load; then tells those who asked."""
+        """See Machine.load. Afterwards, calls the callbacks that were registered with `on_installed`."""
         self.machine.load(path)
         for installed in self._on_installed:
             installed()
 
     def on_installed(self, installed: Callable[[], None]) -> None:
-        """Has `installed` called when a snapshot took the state's place: what was applied meanwhile is never told."""
+        """Registers a callback for when a snapshot replaces the state. Subscribers never see the skipped entries."""
         self._on_installed.append(installed)
 
     def manifests_since(self, after: int, limit: int) -> list[tuple[int, Manifest]]:
@@ -71,13 +71,15 @@ class ReplicatedState:
         return self.machine.browser.contents.manifests_since(after, limit)
 
     def subscribe(self, subscriber: Subscriber) -> None:
-        """Has `subscriber` called with every batch that is applied from now on."""
+        """Registers a callback for every batch that is applied from now on."""
         self._subscribers.append(subscriber)
 
 
 def open_journal(data_dir: DataDir) -> Journal:
-    """This member's journal. PromisesLost if there was one and it is lost or damaged; CorruptFile, ConfigError if
-    another version wrote it, or the mark of the last stop.
+    """Opens this member's journal.
+
+    Raises PromisesLost if the member had a journal that is lost or damaged. Raises CorruptFile or ConfigError if
+    another version wrote the journal or the clean-stop marker.
     """
     began = data_dir.started_mark.exists() or data_dir.state.exists()
     if began and not Journal.exists(str(data_dir.journal)):
@@ -86,15 +88,17 @@ def open_journal(data_dir: DataDir) -> Journal:
 
 
 def open_state(data_dir: DataDir, journal: Journal, snapshots: SnapshotFolder) -> ReplicatedState:
-    """The state as of the last clean stop, or else that of the newest sound snapshot, which the journal will bring up
-    to date; an empty one if there is none. CorruptFile, ConfigError: the state, its mark or a snapshot is of another
-    version; ProgramTooOld: it is at a feature level that this program does not know. All are left as they were.
+    """Opens the state of the last clean stop, or otherwise the newest valid snapshot, or otherwise an empty state.
+
+    The caller brings the state up to date from the journal. Raises CorruptFile or ConfigError if the state, its marker
+    or a snapshot is from another version, and ProgramTooOld if the feature level is too high. These files are then left
+    unchanged.
     """
     path = str(data_dir.state)
     set_aside(data_dir.damaged, *map(Path, snapshots.unread))
     whole = not data_dir.state.exists() or not data_dir.was_clean() or data_dir.state_is_whole()
     if data_dir.clean_mark.exists() and data_dir.state.exists() and whole:
-        check_format(path)  # before the mark is used up: without it the file would be discarded at the next start
+        check_format(path)  # Before the marker is removed, or the next start would discard the file.
     if not data_dir.take_clean_mark() or not data_dir.state.exists() or not whole:
         if not whole:
             log.error("%s is damaged; rebuilding the state from the journal. The damaged file is kept in %s unless it "
@@ -107,14 +111,15 @@ def open_state(data_dir: DataDir, journal: Journal, snapshots: SnapshotFolder) -
         restore_newest(path, journal, snapshots)
     state = ReplicatedState(Machine(path, encode_outcome=encode_outcome, decode_outcome=decode_outcome))
     if not data_dir.started_mark.exists():
-        write_file(data_dir.started_mark, STARTED)  # the journal is there; from now on it must not be missing
+        write_file(data_dir.started_mark, STARTED)  # From now on, a missing journal means that it was lost.
     return state
 
 
 def restore_newest(path: str, journal: Journal, snapshots: SnapshotFolder) -> None:
-    """The state at `path` begins with the newest sound snapshot from which the journal goes on; without one there is no
-    file. Damaged ones before which a sound one was found are removed, so that they are offered to nobody; where none
-    is sound all are left as they were.
+    """Creates the state file `path` from the newest valid snapshot that the journal continues, if there is one.
+
+    Newer snapshots that are damaged are removed, so that they are not offered to other members. If no snapshot is
+    valid, all of them are kept.
     """
     damaged: list[Snapshot] = []
     for snapshot in reversed(snapshots.held):
@@ -140,8 +145,9 @@ def restore_newest(path: str, journal: Journal, snapshots: SnapshotFolder) -> No
 
 
 def close_state(state: ReplicatedState, data_dir: DataDir, *, journal_is_whole: bool = True) -> None:
-    """Closes the state cleanly, so that the next start need not replay. If the journal's last write failed the next
-    start must take this stop for a crash.
+    """Closes the state and marks the stop as clean, so that the next start need not replay the journal.
+
+    If the journal's last write failed, no marker is written, and the next start treats this stop as a crash.
     """
     state.machine.close()
     if journal_is_whole:

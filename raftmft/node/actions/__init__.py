@@ -1,1 +1,1 @@
-"""What rules can do: one file for each kind of action. `kinds.py` lists them."""
+"""The actions that rules can perform, one module per kind. `kinds.py` lists them."""

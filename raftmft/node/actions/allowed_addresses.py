@@ -1,7 +1,7 @@
-"""Where rules may connect to. Whoever sets a rule must not get at what trusts this host for being this host.
+"""Restricts the addresses that rules may connect to, so that a rule cannot reach services that trust this host.
 
-A name is resolved once, its addresses are judged, and those are dialled: a second answer of the DNS is never used.
-Nothing here has a time limit of its own; the caller cancels.
+A name is resolved once, its addresses are checked, and the connection goes to exactly those addresses. A second DNS
+answer is never used. The functions here have no overall timeout; the caller cancels them.
 """
 
 from __future__ import annotations
@@ -31,19 +31,19 @@ MAX_CONTEXTS = 32
 MAX_LOOKUPS = 16
 NEXT_ADDRESS_S = 3.0
 _LOOKUPS = trio.CapacityLimiter(MAX_LOOKUPS)
-"""Threads of their own: a silent DNS must not take those that uploads need."""
+"""Lookups have their own threads, so that an unresponsive DNS server cannot use up those that uploads need."""
 _CARRY_IPV4 = tuple(map(ipaddress.ip_network, ("::ffff:0:0/96", "64:ff9b::/96")))
 _NO_HOSTS = tuple(map(ipaddress.ip_network, ("0.0.0.0/8", "255.255.255.255", "::/96")))
 _METADATA = tuple(map(ipaddress.ip_address, ("fd00:ec2::254", "fd20:ce::254", "100.100.100.200", "168.63.129.16")))
-"""Where clouds serve credentials outside of the link-local networks."""
+"""Addresses outside the link-local networks at which cloud providers serve credentials."""
 
 
 class Refused(Failed):
-    """Not final: the address may be allowed before the next attempt."""
+    """Rules may not connect to the address. This is retried, because the address may be allowed in the meantime."""
 
 
 def server_of(text: str, port: int) -> tuple[str, int]:
-    """Host and port of the option `server`; `port` if it names none. ValueError."""
+    """Returns the host and port of the option `server`, with `port` as the default. Raises ValueError."""
     with suppress(ConfigError):
         return host_of(text.strip()), port
     with suppress(ConfigError):
@@ -52,7 +52,10 @@ def server_of(text: str, port: int) -> tuple[str, int]:
 
 
 def objection(text: str, own: Collection[str] = ()) -> str:
-    """Why this address is refused; "" if it is not. `own`: those at which the port in question is a member's."""
+    """Returns why an address is refused, or "" if it is allowed.
+
+    `own` lists the addresses at which the requested port belongs to a member.
+    """
     address = _plain(text)
     if address.is_loopback:
         return "a loopback address"
@@ -64,7 +67,7 @@ def objection(text: str, own: Collection[str] = ()) -> str:
 
 
 async def resolve(machine: Machine, settings: Settings, host: str, port: int) -> list[str]:
-    """The addresses to dial, at least one. Failed if there is none, or if any is refused."""
+    """Returns at least one address to connect to. Raises Failed if the host has none, or if any is refused."""
     addresses = (await _addresses(host))[:MAX_ADDRESSES]
     if not addresses:
         raise Failed(f"{clipped(host)} has no address; check the name")
@@ -79,7 +82,7 @@ async def resolve(machine: Machine, settings: Settings, host: str, port: int) ->
 
 
 async def connect(machine: Machine, settings: Settings, host: str, port: int) -> trio.SocketStream:
-    """A connection to the first of the host's addresses that takes it. Failed."""
+    """Connects to the first of the host's addresses that accepts the connection. Raises Failed."""
     addresses = await resolve(machine, settings, host, port)
     why = ""
     for address in addresses:
@@ -101,7 +104,7 @@ def tls_context(ca: str = "") -> ssl.SSLContext:
 
 
 def check_ca(ca: str, has_tls: bool) -> None:
-    """Of the option `ca`. ValueError."""
+    """Validates the option `ca`. Raises ValueError."""
     if ca and not has_tls:
         raise ValueError("ca is set, but the connection does not use TLS; enable TLS, or omit ca")
     if ca:
@@ -109,7 +112,7 @@ def check_ca(ca: str, has_tls: bool) -> None:
 
 
 def reason(error: BaseException) -> str:
-    """What went wrong on a connection, in a few words."""
+    """Returns a short description of the root cause of a connection error."""
     while cause := error.exceptions[0] if isinstance(error, BaseExceptionGroup) else error.__cause__:
         error = cause
     if isinstance(error, ssl.SSLCertVerificationError):
@@ -138,6 +141,6 @@ async def _own(machine: Machine, settings: Settings, port: int) -> list[str]:
     if port in (settings.sftp_port, settings.peer_port, settings.admin_port):
         own += [ip.ip if isinstance(ip.ip, str) else ip.ip[0] for card in ifaddr.get_adapters() for ip in card.ips]
     for member in machine.members.list():
-        if port in (member.sftp_port, member.peer_port, settings.admin_port):  # the list has no admin ports
+        if port in (member.sftp_port, member.peer_port, settings.admin_port):  # The member list has no admin ports.
             own += await _addresses(member.host)
     return own

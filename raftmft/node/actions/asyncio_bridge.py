@@ -1,7 +1,8 @@
-"""Lets a client library for asyncio do one errand, on a loop in a thread of its own.
+"""Runs one operation of an asyncio client library on a separate event loop, in its own thread.
 
-The loop makes the library's connections, so `reach` judges them all, also those to which a server sends it on, as
-Kafka's brokers do. It also bounds what they receive, and closes them at the end.
+The loop opens the library's connections, so allowed_addresses.py checks all of them, including those to which a server
+redirects the client, as Kafka's brokers do. The loop also limits the received bytes, and closes the connections at the
+end.
 """
 
 from __future__ import annotations
@@ -42,8 +43,10 @@ class _Socket(socket.socket):
 
 
 class _Loop(asyncio.SelectorEventLoop):
-    """`refusal` ends the errand, whatever the library makes of it. `trouble` is why the last connection was not made,
-    which libraries do not always pass on.
+    """An event loop that checks and tracks its connections.
+
+    Setting `refusal` ends the operation, however the library reacts. `last_error` is the reason why the last connection
+    attempt failed, which libraries do not always report.
     """
 
     def __init__(self, job: Job) -> None:
@@ -84,7 +87,7 @@ class _Loop(asyncio.SelectorEventLoop):
             self.refusal = self.refusal or self.trouble or "the server ends one connection after another; see its log"
             raise ConnectionError
         self.sockets.append(made := _Socket(socket.AF_INET6 if ":" in address else socket.AF_INET,
-                                            proto=socket.IPPROTO_TCP))  # by which asyncio knows to set TCP_NODELAY
+                                            proto=socket.IPPROTO_TCP))  # Makes asyncio set TCP_NODELAY.
         made.count = self._count
         made.setblocking(False)
         return made
@@ -109,9 +112,9 @@ class _Loop(asyncio.SelectorEventLoop):
 
 
 async def run(job: Job, library: str, where: str, errand: Errand) -> None:
-    """Returns if the errand does; all else is Failed. Cancelled, the thread ends by itself soon after."""
+    """Runs the operation. Raises Failed for every error. If this is cancelled, the thread ends shortly afterwards."""
     def work() -> None:
-        logging.getLogger(library).setLevel(logging.CRITICAL + 1)  # the event says what failed, and without secrets
+        logging.getLogger(library).setLevel(logging.CRITICAL + 1)  # The event reports the failure, without secrets.
         loop = _Loop(job)
         try:
             loop.run_until_complete(loop.attend(errand, is_over))
@@ -120,7 +123,7 @@ async def run(job: Job, library: str, where: str, errand: Errand) -> None:
         except ImportError:
             raise Failed(f"{job.settings.name} lacks {library}; install raftmft there with the extra [queues]"
                          ) from None
-        except (Exception, asyncio.CancelledError) as error:  # what a server sends may make a library raise anything
+        except (Exception, asyncio.CancelledError) as error:  # A server's response can make a library raise anything.
             raise Failed(loop.refusal or loop.trouble or f"{where}: {allowed_addresses.reason(error)}") from None
         finally:
             loop.close()

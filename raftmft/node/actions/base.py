@@ -1,4 +1,4 @@
-"""What an action is, and what it is given."""
+"""The interface of an action: its definition (`Kind`), its input (`Job`), and placeholders in its options."""
 
 from __future__ import annotations
 
@@ -16,13 +16,15 @@ Options = Mapping[str, str]
 Facts = Mapping[str, Any]
 PLACEHOLDERS = ("event", "key", "rule", "time", "date", "index", "user", "address", "member", "folder", "path", "file",
                 "name", "stem", "before", "size", "digest", "detail")
-"""The facts of an event. Each is text, "" where it says nothing, but for the numbers `index` and `size`."""
+"""The facts of an event. `index` and `size` are integers. The others are strings, empty if they do not apply."""
 _PLACEHOLDER = re.compile(r"\{\{\s*(\w+)\s*\}\}")
 
 
 class Failed(Exception):
-    """One line without secrets. The action is tried again later, unless that cannot help (`final`). The next attempt
-    comes no sooner than `retry_after_s` seconds from now, up to a day.
+    """An action has failed. The message is one line without secrets.
+
+    The action is retried unless the failure is `final`. The next attempt waits for at least `retry_after_s` seconds,
+    but this request is capped at one day.
     """
 
     def __init__(self, text: str, *, final: bool = False, retry_after_s: float = 0) -> None:
@@ -40,8 +42,10 @@ def _no_warnings(_options: Options) -> list[str]:
 
 @dataclass(frozen=True, slots=True)
 class Job:
-    """One attempt at one action. `key` is the same in all attempts. `content` reads the action's input file;
-    `write(path, content)` publishes a file at "/USER/path" or "/:FOLDER/path", once, as the action's end.
+    """The input of one attempt at one action.
+
+    `key` is the same in all attempts. `content` reads the action's input file. `write(path, content)` publishes a file
+    at "/USER/path" or "/:FOLDER/path"; an action may call it once, as its last step.
 
     `save_progress(text)` commits up to 16,000 characters to the replicated state, or raises RaftmftError. Later
     attempts at this action get them as `progress`, on any member and also after `event retry`. Below feature level 6
@@ -60,11 +64,16 @@ class Job:
 
 @dataclass(frozen=True, slots=True)
 class Kind:
-    """An action is written `NAME option=value ...`. `options`: each with its default, None if it must be given; all
-    kinds also have `timeout`, after which `perform` is cancelled. `secrets` are sealed and never shown. `check` raises
-    ValueError with one line when a rule is set. `describe` says what would be done, and does nothing. `warnings`
-    returns lines for the administrator who sets an action that is valid but probably not what was meant. `expands`:
-    the sender of the file decides how large the result is, so the sender's maximum upload size applies to it.
+    """The definition of a kind of action, which a rule writes as `NAME option=value ...`.
+
+    - `options` maps each option to its default, or to None if it is required. Every kind also has the option `timeout`,
+      after which `perform` is cancelled.
+    - `check` validates the options when a rule is set, and raises a one-line ValueError.
+    - `describe` returns what the action would do, without doing it.
+    - `secrets` names the options that are stored encrypted and never shown.
+    - `warnings` returns lines for an administrator who sets an action that is valid but probably not what was meant.
+    - `expands` means that the sender of the file controls the size of the result, so the sender's maximum upload size
+      applies to it.
     """
 
     options: Mapping[str, str | None]
@@ -79,12 +88,12 @@ class Kind:
 
 
 def fill(template: str, facts: Facts, quote: Callable[[str], str]) -> str:
-    """Each {{name}} becomes its fact, quoted for where it lands. In one pass: what a fact holds is never looked at."""
+    """Replaces each {{name}} with its fact, escaped by `quote`. Placeholders inside a fact are not expanded."""
     return _PLACEHOLDER.sub(lambda match: quote(str(facts[match[1]])), template)
 
 
 def check_template(template: str) -> None:
-    """ValueError if it names a fact that no event has."""
+    """Raises ValueError if the template contains an unknown placeholder."""
     for name in _PLACEHOLDER.findall(template):
         if name not in PLACEHOLDERS:
             raise ValueError(f"unknown placeholder '{clipped(name, 32)}'; use one of {', '.join(PLACEHOLDERS)}")

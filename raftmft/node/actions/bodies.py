@@ -1,4 +1,4 @@
-"""What webhooks and queues are sent: the facts as JSON, or a `template` of the media `type`."""
+"""Builds the body of a webhook or queue message: the event's facts as JSON, or a `template` of a media `type`."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def _in_json(text: str) -> str:
 
 
 def _in_csv(text: str) -> str:
-    """A whole field, which no spreadsheet takes for a formula."""
+    """Returns a complete CSV field that spreadsheets do not interpret as a formula."""
     return '"' + "'" * text.lstrip().startswith(tuple("=+-@")) + one_line(text).replace('"', '""') + '"'
 
 
@@ -38,7 +38,7 @@ def _quote_for(media_type: str) -> Callable[[str], str]:
 
 
 def check(options: Options) -> None:
-    """ValueError."""
+    """Validates the options `template` and `type`. Raises ValueError."""
     check_template(options["template"])
     if _quote_for(options["type"]) is _in_json:
         try:
@@ -51,7 +51,7 @@ def check(options: Options) -> None:
 
 
 def body(options: Options, facts: Facts) -> bytes:
-    """In UTF-8."""
+    """Returns the body for an event, in UTF-8."""
     if options["template"]:
         return fill(options["template"], facts, _quote_for(options["type"])).encode()
     return json.dumps({name: facts[name] for name in PLACEHOLDERS}).encode()

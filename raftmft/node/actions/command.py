@@ -1,4 +1,4 @@
-"""The action `command`: a program that the host allows, with the file on standard input. Exit status 0 is success."""
+"""The action `command`: runs an allowed program with the file on standard input. Exit status 0 is success."""
 
 from __future__ import annotations
 
@@ -11,14 +11,15 @@ from raftmft.node.actions.base import PLACEHOLDERS, Facts, Failed, Job, Kind, Op
 from raftmft.text.display import one_line
 
 _SIGNS = ("-", "+", "@")
-"""What programs take for an option, or for a file of options."""
+"""Programs interpret an argument with one of these prefixes as an option or as a file of options."""
 
 
 def words_of(line: str) -> list[str]:
-    """The program and its arguments, with their placeholders. ValueError."""
+    """Splits a command line into the program and its arguments, keeping the placeholders. Raises ValueError."""
     check_template(line)
     try:
-        words = shlex.split(fill(line, {name: f"{{{{{name}}}}}" for name in PLACEHOLDERS}, str))  # {{ name }} is one
+        # Keeps {{ name }} in one word.
+        words = shlex.split(fill(line, {name: f"{{{{{name}}}}}" for name in PLACEHOLDERS}, str))
     except ValueError:
         raise ValueError("run has a quote that is not closed, or ends with a backslash") from None
     running.check_program(words[0] if words else "")
@@ -28,7 +29,7 @@ def words_of(line: str) -> list[str]:
 
 
 def arguments(line: str, facts: Facts) -> list[str]:
-    """A fact stays within its word, and cannot make an option of it."""
+    """Fills in the command's placeholders. A fact can neither split a word nor turn it into an option."""
     filled = [(word, fill(word, facts, one_line)) for word in words_of(line)]
     return ["./" + text if text.startswith(_SIGNS) and not word.startswith(_SIGNS) else text for word, text in filled]
 
@@ -38,7 +39,7 @@ def _describe(options: Options, facts: Facts) -> str:
 
 
 async def run(options: Options, job: Job) -> running.Ran:
-    """However it ends. Failed if it cannot be run."""
+    """Runs the command and returns its result, whatever the exit status. Raises Failed if it cannot be run."""
     argv = arguments(options["run"], job.facts)
     env = {f"RAFTMFT_EVENT_{name.upper()}": one_line(str(job.facts[name])) for name in PLACEHOLDERS}
     async with aclosing(job.content()) as content:

@@ -1,4 +1,4 @@
-"""Copy, move, rename and delete. The state machine does them; here the target is found."""
+"""The actions `copy`, `move`, `rename` and `delete`. This computes the target; the state machine does the rest."""
 
 from __future__ import annotations
 
@@ -13,8 +13,10 @@ TARGET_OPTIONS = {"overwrite": "no", "exists": ""}
 
 
 def target_of(template: str, facts: Facts) -> str:
-    """The path that `to=` means: beside the file unless it begins with a slash, with the file's name if it ends by one.
-    Only {{path}}, {{file}} and {{before}} bring slashes, and nothing leads upward. Failed.
+    """Returns the absolute path for the option `to`. Raises Failed if it would contain . or .. as a name.
+
+    The path is relative to the file's directory unless it starts with a slash. If it ends with a slash, the file's name
+    is appended. Only {{path}}, {{file}} and {{before}} can insert slashes.
     """
     names = {name: str(value).replace("/", "_") for name, value in facts.items()}
     names |= {name: facts[name] for name in ("path", "file", "before")}
@@ -26,7 +28,7 @@ def target_of(template: str, facts: Facts) -> str:
 
 
 def exists_of(options: Options) -> str:
-    """What to do if the target's name is taken; overwrite=yes is the same as exists=overwrite. Raises ValueError."""
+    """Returns what to do if the target exists. overwrite=yes means exists=overwrite. Raises ValueError."""
     overwrites, exists = is_yes(options, "overwrite"), options["exists"].lower()
     if exists and exists not in EXISTS:
         raise ValueError(f"exists must be one of {', '.join(EXISTS)}")

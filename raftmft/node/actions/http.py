@@ -32,7 +32,7 @@ _PORTS = {"http": 80, "https": 443}
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """Names of headers are in small letters; `body` is only the beginning."""
+    """An HTTP response. Header names are in lower case, and `body` may be only the beginning of the body."""
 
     status: int
     headers: Mapping[str, str]
@@ -59,7 +59,7 @@ def _timestamp(http_date: str) -> float | None:
 
 
 def check_url(url: str) -> SplitResult:
-    """Its parts. ValueError."""
+    """Validates an HTTP or HTTPS URL and returns its parts. Raises ValueError."""
     with suppress(ValueError, ConfigError):
         parts = urlsplit(url)
         if (parts.scheme in _PORTS and host_of(parts.hostname or "") and parts.port != 0 and "@" not in parts.netloc
@@ -69,7 +69,7 @@ def check_url(url: str) -> SplitResult:
 
 
 def header_text(text: str) -> str:
-    """Any text as a header's value: percent-encoded."""
+    """Percent-encodes a text so that it is a valid header value."""
     return quote(text, safe="/:@")
 
 
@@ -137,7 +137,7 @@ async def _connect(machine: Machine, settings: Settings, host: str, port: int,
     try:
         return await allowed_addresses.connect(machine, settings, proxy.host, proxy.port)
     except Failed as failure:
-        raise type(failure)(f"the proxy {failure}") from None  # reach's messages begin with the address
+        raise type(failure)(f"the proxy {failure}") from None  # These messages begin with the address.
 
 
 async def _open_tunnel(stream: trio.SocketStream, proxy: proxies.Proxy, target: str) -> None:

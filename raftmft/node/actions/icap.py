@@ -24,7 +24,7 @@ PAGE_WAIT_S = 5.0
 
 
 def check_url(url: str) -> SplitResult:
-    """Its parts, with "http" for "icap". ValueError."""
+    """Validates an ICAP URL and returns its parts, with "icap" replaced by "http". Raises ValueError."""
     with suppress(ValueError):
         if re.fullmatch(r"icaps?://[!-z]+", url):
             return http.check_url("http" + url.removeprefix("icap"))

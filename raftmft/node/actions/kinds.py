@@ -1,4 +1,4 @@
-"""All kinds of action by name."""
+"""The registry of all kinds of action, by name."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The action `mail`: one text by SMTP. Each attempt has the same Message-ID and goes to the pending recipients."""
+"""The action `mail`: sends a text by SMTP. Each attempt has the same Message-ID and goes to the pending recipients."""
 
 from __future__ import annotations
 

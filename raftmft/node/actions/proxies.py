@@ -1,8 +1,8 @@
 """The option `proxy`: its syntax, the targets that may be requested through it, and what its refusals mean.
 
-A proxy resolves the target's name itself, so the checks of `reach` cannot pin the address as they do for a direct
-connection. They are applied to what the name resolves to on this host. A name that does not resolve here is left to the
-proxy, because sites with a proxy often have no outside DNS, unless the name itself denotes a refused address.
+A proxy resolves the target's name itself, so allowed_addresses.py cannot pin the address as it does for a direct
+connection. Its checks are applied to what the name resolves to on this host. A name that does not resolve here is left
+to the proxy, because sites with a proxy often have no outside DNS, unless the name itself denotes a refused address.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ _LOCAL_NAME = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class Proxy:
-    """An HTTP proxy. `headers` holds its credentials, if any, and is sent to the proxy only."""
+    """An HTTP proxy. `headers` contains its credentials, if any, and is sent to the proxy only."""
 
     host: str
     port: int
@@ -76,7 +76,7 @@ def parse(text: str) -> Proxy | None:
 
 
 async def check_target(machine: Machine, settings: Settings, host: str, port: int) -> None:
-    """Raises reach.Refused if rules must not reach this target, even through a proxy."""
+    """Raises allowed_addresses.Refused if rules must not reach this target, even through a proxy."""
     with trio.move_on_after(math.inf if _is_address(host) else MAX_LOOKUP_S):
         try:
             await allowed_addresses.resolve(machine, settings, host, port)

@@ -1,4 +1,4 @@
-"""The action `push`: the file goes to another SFTP server. SSH is spoken by a child process, outbound/sftp/main.py."""
+"""The action `push`: uploads the file to another SFTP server, using a child process (outbound/sftp/main.py)."""
 
 from __future__ import annotations
 
@@ -27,13 +27,15 @@ _PIN = re.compile(r"SHA256:[A-Za-z0-9+/]{43}|(?:ssh-ed25519|ssh-rsa|ecdsa-sha2-n
 
 
 def _target(template: str, facts: Facts) -> bytes:
-    """With the true bytes of names. Only {{path}}, {{file}} and {{before}} bring slashes, and no fact leads upward, to
-    the root or to another's home.
+    """Returns the remote path, with the original bytes of file names.
+
+    Only {{path}}, {{file}} and {{before}} can insert slashes. No fact can lead to a parent directory, to the root or to
+    another user's home.
     """
     names = {name: re.sub(r"[/\\]", "_", str(value)) for name, value in facts.items()}
     names |= {name: facts[name] for name in ("path", "file", "before", "name", "stem")}
     path = bytes_of(fill(template + "{{name}}" * template.endswith("/"), names, lambda text: text or "_"))
-    steps = [step for step in path.replace(b"\\", b"_").split(b"/") if step]  # on Windows a backslash parts names
+    steps = [step for step in path.replace(b"\\", b"_").split(b"/") if step]  # On Windows, a backslash is a separator.
     if not steps or {b".", b".."} & set(steps):
         raise Failed(f"{text_of(path)} has a name that is only dots; change to=", final=True)
     return (b"/" if template.startswith("/") else b"./" * steps[0].startswith(b"~")) + b"/".join(steps)

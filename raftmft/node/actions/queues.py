@@ -1,4 +1,7 @@
-"""The actions `amqp` and `kafka`: one message, done when the broker has acknowledged it. They need the extra queues."""
+"""The actions `amqp` and `kafka`: publish one message and wait for the broker's acknowledgment.
+
+They require the package extra `queues`.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,7 @@ from raftmft.text.display import clipped
 MAX_ROUTING_KEY_BYTES = 255
 MAX_GOODBYE_S = 1.0
 MAX_REQUEST_MS = 10_000
-"""Below the action's own limit, so that the event hears from Kafka's client what is wrong."""
+"""Shorter than the action's timeout, so that the event gets the Kafka client's more specific error."""
 _MECHANISMS = ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512")
 _COMMON = {"server": None, "tls": "yes", "ca": "", **bodies.OPTIONS}
 
@@ -30,13 +33,13 @@ def _check(options: Options) -> None:
 
 
 async def _leave(goodbye: Awaitable[object]) -> None:
-    """However this goes, it changes nothing for the message."""
+    """Closes a connection and ignores errors, which cannot affect the message any more."""
     with suppress(Exception):
         await asyncio.wait_for(goodbye, MAX_GOODBYE_S)
 
 
 def _routing_key(options: Options, facts: Facts) -> str:
-    """A fact stays one word of a topic."""
+    """Returns the routing key. Dots in a fact are escaped, so that the fact remains one word of a topic."""
     key = fill(options["routing_key"], facts, lambda text: quote(text).replace(".", "%2E"))
     if len(key.encode()) > MAX_ROUTING_KEY_BYTES:
         raise Failed(f"routing_key comes to more than {MAX_ROUTING_KEY_BYTES} bytes; make it shorter", final=True)

@@ -1,7 +1,7 @@
-"""Runs a program: no shell, a clean environment, bounded output, and nothing of its process group left afterwards.
+"""Runs a program without a shell, with a clean environment and limited output, and then kills its process group.
 
-`run_allowed` is for programs that a rule names, `run` for those that this code names. The caller limits the time by
-cancelling, which kills the process group. Between node and program stands `supervisor.py`.
+`run_allowed` is for programs that a rule names, and `run` is for those that raftmft itself names. The caller enforces a
+timeout by cancelling, which kills the process group. The program's parent process is `supervisor.py`.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ Sink = Callable[[bytes], Awaitable[object]]
 
 @dataclass(frozen=True, slots=True)
 class Ran:
-    """`status` is the exit code, or minus the signal."""
+    """The result of a program. `status` is the exit code, or the negated number of the signal that killed it."""
 
     status: int
     output: bytes
@@ -44,19 +44,19 @@ class Ran:
 
     @property
     def last_line(self) -> str:
-        """Of standard error, or else of standard output; safe to print."""
+        """The last line of standard error, or of standard output if there is none. It is safe to print."""
         return clipped((self.errors.strip() or self.output.strip()).rpartition(b"\n")[2].decode(errors="replace"), 200)
 
 
 def check_program(program: str) -> None:
-    """ValueError unless some host could allow it."""
+    """Raises ValueError unless the path has a form that the setting `commands` can allow."""
     if not program.startswith("/") or os.path.normpath(program) != program or "{{" in program or "\0" in program:
         raise ValueError("the program must be an absolute path like /usr/local/bin/import, without .. or placeholders")
 
 
 async def run_allowed(settings: Settings, argv: Sequence[str], stdin: AsyncIterable[bytes] | None = None, *,
                       env: Mapping[str, str] | None = None) -> Ran:
-    """As `run`, if the host's `commands` has the program, and as its `command_user`."""
+    """Like `run`, but only for a program in the setting `commands`, and as `command_user`."""
     program, user = argv[0], settings.command_user
     if os.path.normpath(program) != program or {program, os.path.dirname(program) + "/"}.isdisjoint(settings.commands):
         raise Failed(f'{settings.name} does not allow this program; put commands = ["{clipped(program)}"] into its '
@@ -87,15 +87,17 @@ async def run_allowed(settings: Settings, argv: Sequence[str], stdin: AsyncItera
 
 async def run(argv: Sequence[str], stdin: AsyncIterable[bytes] | None = None, *, env: Mapping[str, str] | None = None,
               sink: Sink | None = None) -> Ran:
-    """Runs it as the node's user, in "/". With a `sink`, standard output goes there, without a bound. Failed if it
-    cannot start or writes too much. What `stdin` or `sink` raise is raised, and the program sees no end of its input.
+    """Runs a program as the node's user, in "/". Raises Failed if it cannot start or writes too much.
+
+    If there is a `sink`, it receives standard output, without a limit. An exception from `stdin` or `sink` is
+    propagated, and the program is then killed without seeing the end of its input.
     """
     async with _own_keeper(argv[0]) as keeper:
         return await _attend(keeper, {"args": argv, "env": {**_ENVIRONMENT, **(env or {})}}, stdin, sink)
 
 
 def _account(user: str) -> dict[str, Any]:
-    if user.isdecimal():  # containers run as users without a name
+    if user.isdecimal():  # In a container, the user may have no name.
         return {"user": int(user), "group": int(user), "extra_groups": []}
     entry = pwd.getpwnam(user)
     return {"user": entry.pw_uid, "group": entry.pw_gid, "extra_groups": os.getgrouplist(user, entry.pw_gid)}
@@ -121,7 +123,7 @@ async def _own_keeper(program: str) -> AsyncIterator[trio.SocketStream]:
 
 
 async def _hand_over(keeper: trio.SocketStream, order: dict[str, Any], kept: ExitStack) -> list[FdStream]:
-    """Our ends of the program's input, output and errors."""
+    """Sends the request and three pipes to the supervisor. Returns this process's ends of stdin, stdout and stderr."""
     ours, theirs = [], []
     with ExitStack() as given:
         for our_end in (1, 0, 0):
@@ -131,7 +133,7 @@ async def _hand_over(keeper: trio.SocketStream, order: dict[str, Any], kept: Exi
             kept.callback(ours[-1].close)
             given.callback(os.close, theirs[-1])
             with suppress(OSError):
-                os.fchmod(ends[0], 0o666)  # or another user could not open /dev/stdin
+                os.fchmod(ends[0], 0o666)  # Lets another user open /dev/stdin.
         rights = array.array("i", [*theirs, ours[0].fileno()]).tobytes()
         await keeper.socket.sendmsg([b"."], [(socket.SOL_SOCKET, socket.SCM_RIGHTS, rights)])
     await keeper.send_all(json.dumps(order).encode() + b"\n")
@@ -148,7 +150,7 @@ async def _attend(keeper: trio.SocketStream, order: dict[str, Any], stdin: Async
             async for piece in stdin:
                 try:
                     await pipe.send_all(piece)
-                except trio.BrokenResourceError:  # it need not read
+                except trio.BrokenResourceError:  # The program need not read its input.
                     return
         pipe.close()
         with suppress(trio.BrokenResourceError):

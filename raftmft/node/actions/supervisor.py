@@ -1,9 +1,14 @@
-"""Runs one program for a node, and kills its process group when it ends or the node lets go, by dying too.
+"""Runs one program for a node, and kills its process group when the program exits or the node disconnects or dies.
 
-A script of its own, on the standard library alone. The node starts it, or systemd does as another user. Its standard
-input is a socket. On that come a byte with four descriptors (the program's three, and the other end of its input), a
-line of JSON with arguments for Popen, and a byte once all input is written. Until then the input is held open here, so
-that no program takes half a file for a whole one. Back goes JSON: the exit status, or why nothing was started.
+This is a standalone script that uses only the standard library. The node starts it, or systemd starts it as another
+user. Its standard input is a socket, on which the node sends:
+
+1. One byte with four descriptors: the program's stdin, stdout and stderr, and the write end of its stdin.
+2. One line of JSON with the arguments for Popen.
+3. One byte after all input has been written. Until then, the supervisor keeps the program's stdin open, so that the
+   program cannot mistake a truncated file for a complete one.
+
+The reply is JSON: the exit status, or a string that says why the program could not be started.
 """
 
 import json
@@ -16,7 +21,7 @@ from contextlib import suppress
 
 
 def main() -> None:
-    """Serves one order; see the module."""
+    """Serves one request on standard input."""
     node = socket.socket(fileno=0)
     node.setblocking(True)
     _, descriptors, _, _ = socket.recv_fds(node, 1, 4)
@@ -43,7 +48,7 @@ def main() -> None:
         kill()
 
     threading.Thread(target=watch, daemon=True).start()
-    os.waitid(os.P_PID, program.pid, os.WEXITED | os.WNOWAIT)  # not reaped yet: its number is nobody else's
+    os.waitid(os.P_PID, program.pid, os.WEXITED | os.WNOWAIT)  # Without reaping, so that its pid cannot be reused.
     kill()
     with suppress(OSError):
         node.sendall(b"%d" % program.wait())

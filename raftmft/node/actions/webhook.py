@@ -36,7 +36,7 @@ def _signing_key(secret: str) -> bytes:
 
 
 def headers_of(text: str) -> dict[str, str]:
-    """Of the option `headers`. ValueError."""
+    """Parses the option `headers`. Raises ValueError."""
     found = {}
     for line in filter(None, map(str.strip, text.splitlines())):
         if not (match := _HEADER.fullmatch(line)):
@@ -89,7 +89,7 @@ async def _perform(options: Options, job: Job) -> None:
     if secret := options["secret"].strip():
         mac = hmac.digest(_signing_key(secret), f"{key}.{now}.".encode() + body, "sha256")
         headers["webhook-signature"] = "v1," + base64.b64encode(mac).decode()
-    # The answer's body is not read: a rule is no way to look at the pages of a private network.
+    # The response body is not read, so that a rule cannot be used to view pages in a private network.
     proxy = proxies.parse(options["proxy"])
     answer = await http.request(job.machine, job.settings, "POST", url, headers, body, ca=options["ca"], most_bytes=0,
                                 proxy=proxy)

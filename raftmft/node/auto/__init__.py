@@ -1,1 +1,1 @@
-"""`raftmft node --auto`: a container finds or makes its cluster by a DNS name and a shared secret."""
+"""`raftmft node --auto`: a container joins or creates its cluster, using a DNS name and a shared secret."""

@@ -1,11 +1,12 @@
-"""A pod whose volume is no member's joins the cluster, or makes it.
+"""Makes a pod whose volume contains no member join the cluster, or create it.
 
-Why there are never two. Only pod 0 makes a cluster, and only when every founder, and every other address of the DNS
-name, has told it in one round that its volume never belonged to one. Silence is no such answer, so a pod 0 that lost
-its volume waits however long the others are away. A pod does not answer while it asks to join. All this stands on
-what a StatefulSet promises: no two pods of one name run at once.
+Two clusters can never be created. Only pod 0 creates one, and only if every founder and every other address of the DNS
+name has answered, in a single round, that its volume has never belonged to a cluster. A missing answer does not count,
+so a pod 0 that has lost its volume waits for as long as the others are down. A pod does not answer while it is trying
+to join. This relies on the guarantee of a StatefulSet that two pods with the same name never run at the same time.
 
-A process may be killed at any point: the seed is written last, and who has none asks again, to replace itself.
+The process may be killed at any point. The seed is written last, and a pod without a seed joins again, replacing its
+earlier admission.
 """
 
 from __future__ import annotations
@@ -36,11 +37,11 @@ from raftmft.wire.token import decode_token
 log = logging.getLogger(__name__)
 
 PAUSE_S, MAX_PAUSE_S = 0.5, 60.0
-"""Each attempt to join costs a token, and a cluster keeps only so many."""
+"""The backoff between attempts to join. Each attempt uses a join token, and a cluster keeps only a limited number."""
 
 
 def enter(auto: Auto, data_dir: DataDir) -> None:
-    """Returns when the directory is a member's, with the environment's settings. Waits as long as it takes."""
+    """Returns once the directory contains a member with the settings from the environment. It has no timeout."""
     settings = data_dir.path / FILE_NAME
     data_dir.path.mkdir(mode=0o700, parents=True, exist_ok=True)
     if not settings.exists() and not data_dir.seed.exists():
@@ -50,7 +51,7 @@ def enter(auto: Auto, data_dir: DataDir) -> None:
         data_dir.path.chmod(0o700)
         settings.touch(0o600)
     with data_dir.made_anew() as clear:
-        if not settings.exists() or settings.read_bytes() != render(auto.settings).encode():  # the disk may be full
+        if not settings.exists() or settings.read_bytes() != render(auto.settings).encode():  # The disk may be full.
             write_file(settings, render(auto.settings).encode())
         if not data_dir.seed.exists() and not data_dir.return_ticket.exists():
             check_host(auto.settings, data_dir)
@@ -58,7 +59,10 @@ def enter(auto: Auto, data_dir: DataDir) -> None:
 
 
 def why_not_found(me: DiscoveryReply, founders: Sequence[str], answers: Sequence[DiscoveryReply | str]) -> str:
-    """Why this pod must not make a cluster; "" if it is to. Of an address that gave no answer there is a line."""
+    """Returns why this pod must not create a cluster, or "" if it should.
+
+    In `answers`, a string describes an address that did not answer.
+    """
     told = [me, *(answer for answer in answers if isinstance(answer, DiscoveryReply))]
     if used := sorted({answer.name for answer in told if not answer.is_blank}):
         return f"a cluster exists (with {', '.join(used)}), but no member that has a quorum is answering"
@@ -88,7 +92,7 @@ def _become_member(auto: Auto, data_dir: DataDir, clear: Callable[[], None]) -> 
 
 
 async def _wait(auto: Auto, me: DiscoveryReply, listening: socket.socket) -> str:
-    """A token; "" when this pod is to make the cluster. Others are answered meanwhile."""
+    """Returns a join token, or "" if this pod should create the cluster. Answers other pods while it waits."""
     said = ""
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_answer, auto, me, listening, nursery)

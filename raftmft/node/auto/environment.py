@@ -26,7 +26,10 @@ LEAST_SECRET_CHARS = 32
 
 @dataclass(frozen=True, slots=True)
 class Auto:
-    """`peers`: the DNS name of all pods. `founders`: the pods that begin a cluster; the first of them makes it."""
+    """The configuration of `--auto`.
+
+    `peers` is the DNS name of all pods. `founders` names the initial members, of which the first creates the cluster.
+    """
 
     settings: Settings
     door: Discovery
@@ -36,7 +39,7 @@ class Auto:
 
 
 def read(environment: Mapping[str, str]) -> Auto:
-    """Raises ConfigError."""
+    """Returns the configuration in these environment variables. Raises ConfigError."""
     if not (peers := environment.get("RAFTMFT_PEERS", "").strip()):
         raise ConfigError("--auto needs RAFTMFT_PEERS: the DNS name that resolves to the addresses of all members")
     count = environment.get("RAFTMFT_FOUNDERS", "3").strip()
@@ -55,7 +58,7 @@ def read(environment: Mapping[str, str]) -> Auto:
 
 
 def numbered(name: str) -> tuple[str, int | None]:
-    """"files-2" -> ("files", 2)."""
+    """Splits a name like "files-2" into ("files", 2). The number is None if the name has none."""
     found = re.fullmatch(r"(.+)-(0|[1-9][0-9]*)", name)
     return (found[1], int(found[2])) if found else (name, None)
 

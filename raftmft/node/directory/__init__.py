@@ -1,1 +1,1 @@
-"""LDAP and Active Directory: who vouches for users that are not kept here."""
+"""Authenticates users against LDAP and Active Directory."""

@@ -1,11 +1,11 @@
-"""Which directory speaks for a name, and the account that follows what it says.
+"""Selects the LDAP directory that is responsible for a user name, and keeps the user's account in sync with it.
 
-An account belongs to the directory in its field `directory`, and no other is asked about it; a local one belongs to
-none. A name without an account is shown to the directories by their names, and belongs to the first that knows it. If
-one of them cannot say, nobody can.
+An account belongs to the directory in its field `directory`, and no other directory is asked about it. A local account
+belongs to none. For a name without an account, the directories are asked in order of their names, and the first one
+that knows the name gets the account. If one of them cannot answer, the login fails and the rest are not asked.
 
-A cached entry is used only where the account agrees with it. So a node never undoes what another one has learnt since,
-and what one node learns of groups and keys holds on all.
+A cached entry is used only if the account agrees with it. A node therefore never reverts what another node has learned
+since, and a change of groups or keys that one node finds applies on all nodes.
 """
 
 from __future__ import annotations
@@ -35,30 +35,31 @@ from raftmft.node.resources.directories import DEFAULTS, SEALED, Directory, seal
 from raftmft.node.state import ReplicatedState
 
 MAX_WAITING, MAX_ADDRESSES_WAITING = 48, 80
-"""Logins that wait for directories; beyond the first number only one of each address. Each holds a request of a
-worker's link, which sessions need too.
+"""Limits on logins that wait for a directory. Above the first, each address may have only one.
+
+Each waiting login occupies a request on a worker's link, which sessions need too.
 """
 LOGIN_LIMIT_S = 25.0
-"""For all servers of all directories together."""
+"""The total time for all servers of all directories."""
 REMOVED = Entry(problem="it was removed")
 
 
 @dataclass(frozen=True, slots=True)
 class Vouched:
-    """What a directory says of a user."""
+    """A directory's answer about a user, with the directory's name and its template for new accounts."""
 
     entry: Entry
     directory: str = ""
     template: Fields = field(default_factory=dict)
 
     def has_key(self, key: bytes, address: str) -> bool:
-        """Whether the entry has this key, for this address. For a user without an account, of whom core knows none."""
+        """Whether the entry allows this key from this address. This is for users who have no account yet."""
         return any(fingerprint == fingerprint_of(key) and admits(limits.sources, parse_host(address))
                    for _, fingerprint, limits in map(parse_key_line, self.entry.keys))
 
 
 class Directories:
-    """All of them, at one node. It reads the local state: pass a barrier first."""
+    """This node's clients for all LDAP directories. It reads the local state, so callers pass a barrier first."""
 
     def __init__(self, state: ReplicatedState, vault: Vault,
                  arrange: Callable[[list[Change], str], Awaitable[Any]]) -> None:
@@ -67,13 +68,13 @@ class Directories:
         self._waiting: Counter[str] = Counter()  # by the client's host
 
     def account(self, user: str) -> str:
-        """The account that a client means: the one of this very name, or else a directory's in small letters."""
+        """Returns the account for a login name: the exact match, or otherwise the lower-case name for a directory."""
         if self._state.machine.users.get(user) is None and self.speak_for(name := account_name(user)):
             return name
         return user
 
     def speak_for(self, user: str) -> bool:
-        """Whether this account, there or not, is for a directory to judge."""
+        """Whether a directory is responsible for this account, which need not exist yet."""
         if self._state.machine.users.get(user) is not None:
             return bool(self.owner(user))
         return (bool(self._state.machine.catalog.names(DIRECTORY)) and user == account_name(user)
@@ -88,7 +89,7 @@ class Directories:
         return bool(owner := self.owner(user)) and not self._state.machine.catalog.has(DIRECTORY, owner)
 
     async def vouch(self, user: str, password: bytes | None, address: str) -> Vouched:
-        """What is said of a user that they speak for. It changes nothing. NotApplied: try again later."""
+        """Asks the responsible directories about a user, and changes nothing. Raises NotApplied if that fails."""
         if self.is_orphan(user):
             return Vouched(REMOVED)
         names = [owner] if (owner := self.owner(user)) else self._state.machine.catalog.names(DIRECTORY)
@@ -100,9 +101,11 @@ class Directories:
         raise NotApplied(f"no LDAP directory answered within {LOGIN_LIMIT_S:.0f} s")
 
     async def follow(self, user: str, vouched: Vouched, *, may_add: bool) -> int:
-        """Makes the account, or brings its groups and keys up to date; gives its credential number, 0 if there is none
-        or the directory refuses it. Rejected if the name has become another's meanwhile; RaftmftError. Cancelled: it is
-        done wholly or not at all.
+        """Creates the account or updates its groups and keys, and returns its credential number.
+
+        Returns 0 if there is no account or the directory refuses the user. Raises Rejected if the name now belongs to a
+        different directory or a local user, and RaftmftError. If this is cancelled, each change is applied completely
+        or not at all.
         """
         is_new = self._state.machine.users.get(user) is None
         if vouched.entry.problem or is_new and not may_add:
@@ -118,7 +121,7 @@ class Directories:
         return row.credential
 
     def servers(self, name: str) -> Servers:
-        """Of a directory as it is set now. RaftmftError."""
+        """Returns the client for a directory's current configuration. Raises RaftmftError."""
         catalog = self._state.machine.catalog
         fields = catalog.show(DIRECTORY, name)
         if fields is None:
@@ -131,7 +134,7 @@ class Directories:
         return self._servers[name][1]
 
     async def sealed(self, name: str, password: str) -> str:
-        """A bind password as the field SEALED has it."""
+        """Encrypts a bind password for the field SEALED."""
         return base64.b64encode(await self._vault.seal(sealed_as(name), password.encode())).decode()
 
     def _opened(self, name: str, sealed: str) -> bytes:
@@ -155,7 +158,7 @@ class Directories:
         return Vouched(entry, name, template)
 
     def _news(self, user: str, vouched: Vouched) -> Fields:
-        """Groups and keys, where the account has others or is not there."""
+        """Returns the groups and keys that differ from the account's; all of them if there is no account."""
         catalog, entry = self._state.machine.catalog, vouched.entry
         account = catalog.show(USER, user)
         groups = {group for group in (*vouched.template.get("groups", ()), *entry.groups) if catalog.has(GROUP, group)}

@@ -1,4 +1,4 @@
-"""What a directory's entry says of a user, in the cluster's terms. Pure."""
+"""Translates a user's LDAP entry into the cluster's account status, groups and keys. No I/O."""
 
 from __future__ import annotations
 
@@ -47,21 +47,22 @@ SEVERAL = Entry(problem="several entries have this name")
 
 
 def account_name(name: str) -> str:
-    """The one name of all that differ in letter case, as directories take them for one."""
+    """Returns the canonical account name. Directories ignore letter case, so it is in lower case."""
     return composed(name.lower())
 
 
 def entry_of(directory: Directory, name: str, dn: str, attributes: Attributes, group_dns: Iterable[str],
              now_s: float) -> Entry:
-    """The entry that a server found for this account name."""
+    """Interprets the entry that a server returned for this account name."""
     names = {account_name(value) for value in attributes.get(directory.named_by.lower(), ())}
     if name not in names:
-        return NOBODY  # servers overlook blanks and accents, and each such spelling would get an account of its own
+        # Servers ignore spaces and accents when they match, and each such spelling would get its own account.
+        return NOBODY
     if len(names) > 1:
         return Entry(dn, "its entry has several names")
     member_of = set()
     for group_dn in group_dns:
-        with suppress(ValueError):  # then no mapping names it
+        with suppress(ValueError):  # No mapping can name a malformed DN.
             member_of.add(parts_of(group_dn))
     groups = tuple(sorted({group for group, parts in directory.mapped if parts in member_of}))
     try:

@@ -1,7 +1,7 @@
-"""One question to one server, on a connection of its own, by ldap3. It blocks: import it and call it in a thread.
+"""Sends one query to one LDAP server on a new connection, using ldap3. It blocks, so import and call it in a thread.
 
-Where ldap3's defaults would not do: it verifies no certificate, follows referrals with the password in hand, changes
-passwords by SASLprep, and bounds each read but neither the time nor the size of an answer.
+This module overrides several defaults of ldap3, which verifies no certificate, follows referrals with the user's
+password, rewrites passwords with SASLprep, and limits each read but not the total time or size of a response.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from raftmft.node.resources.directories import PORTS, Directory
 from raftmft.outbound import tls
 from raftmft.text.display import clipped
 
-with warnings.catch_warnings(action="ignore", category=DeprecationWarning):  # of the names it takes from pyasn1
+with warnings.catch_warnings(action="ignore", category=DeprecationWarning):  # ldap3 uses deprecated names of pyasn1.
     import ldap3
     from ldap3.core import results
     from ldap3.utils.conv import escape_filter_chars
@@ -38,15 +38,17 @@ USABILITY_CONTROL, USABLE_TAG = "1.3.6.1.4.1.42.2.27.9.5.8", b"\x80"
 USERS = {"ldap": "", "ad": "(objectCategory=person)(objectClass=user)"}
 GROUPS = {"ldap": "(|(member={dn})(uniqueMember={dn})(memberUid={user}))",
           "ad": "(member:1.2.840.113556.1.4.1941:={dn})"}
-"""The filters that hold where none is set. The number is the rule that follows groups in groups."""
+"""The default filters. The OID is Active Directory's matching rule for nested groups."""
 _REFUSALS = (results.RESULT_INVALID_CREDENTIALS, results.RESULT_INAPPROPRIATE_AUTHENTICATION,
              results.RESULT_NO_SUCH_OBJECT, results.RESULT_CONSTRAINT_VIOLATION, results.RESULT_UNWILLING_TO_PERFORM)
-"""What servers say to a bind with a wrong password or name, or of a locked account. All else is no verdict."""
+"""The results of a bind with a wrong name or password, or to a locked account. Any other is a server failure."""
 
 
 def ask(directory: Directory, url: str, secret: bytes, name: str, password: bytes | None) -> Entry:
-    """What this server knows of an account name, and whether the password is right. Without a name, only whether it
-    can be asked. `secret`: the password of `bind_dn`. NotApplied, with one line, if there is no clear answer in time.
+    """Looks up an account name and verifies the password, if there is one.
+
+    With an empty name, this only tests the connection. `secret` is the password of `bind_dn`. Raises a one-line
+    NotApplied if the server gives no clear answer in time.
     """
     talk = _Talk(directory, url)
     try:
@@ -54,7 +56,7 @@ def ask(directory: Directory, url: str, secret: bytes, name: str, password: byte
         return talk.about(secret, name, password)
     except NotApplied:
         raise
-    except Exception as error:  # ldap3 decodes what a server sends unchecked, so that anything may come of it
+    except Exception as error:  # ldap3 does not validate responses, so it can raise anything.
         raise NotApplied(talk.why(error)) from None
     finally:
         talk.close()
@@ -63,7 +65,7 @@ def ask(directory: Directory, url: str, secret: bytes, name: str, password: byte
 class _Bind(NamedTuple):
     is_accepted: bool
     reason: str = ""
-    """Why not, if the server says more than that the password is wrong."""
+    """Why the bind was refused, if the server reports more than a wrong password."""
 
 
 class _Talk:
@@ -120,7 +122,7 @@ class _Talk:
         # The bind decides, but OpenLDAP does not normally say that it refused because of a lockout. Find that out
         # first, while the connection still has the right to search.
         lockout = self._lockout(entry.dn, attributes) if lockouts.has_lockout_time(attributes) else ""
-        # After a bind as anna@example.com another one follows: that may be the name of another entry than anna's.
+        # Bind again even after a bind as anna@example.com, because that name may belong to a different entry.
         bind = self._bind(entry.dn, password)
         return replace(entry, is_proven=True) if bind.is_accepted else replace(entry, problem=bind.reason or lockout)
 
@@ -176,7 +178,8 @@ class _Talk:
         return any(answer and (answer["value"] or b"").startswith(USABLE_TAG) for answer in answers)
 
     def _bind(self, who: str, password: bytes | None) -> _Bind:
-        # Without a password a bind is anonymous, and succeeds (RFC 4513, 5.1.2). Servers in C stop at a zero byte.
+        # A bind without a password is anonymous and succeeds (RFC 4513, 5.1.2). Servers written in C truncate a
+        # password at a zero byte.
         if not password or b"\0" in password:
             return _Bind(False)
         self._ldap.authentication, self._ldap.user, self._ldap.password = ldap3.SIMPLE, who, password
@@ -189,7 +192,7 @@ class _Talk:
 
     def _search(self, base: str, which: str, wanted: list[str], scope: str, *, most: int = 0, may_lack: bool = False,
                 limit_s: int = 0) -> list[tuple[str, Attributes]]:
-        """All entries that fit, or `most` of them; never fewer because the server has a limit."""
+        """Returns all matching entries, or `most` of them. Raises NotApplied if a server limit truncates the result."""
         self._ldap.search(base, which, scope, ldap3.DEREF_NEVER, wanted, most,
                           limit_s or self._directory.timeout_seconds)
         found = [one for one in self._ldap.response if one["type"] == "searchResEntry"]
@@ -203,7 +206,7 @@ class _Talk:
 
 
 class _Wire(ldap3.Tls):
-    """Stands for ldap3's socket, to bound time and bytes, and for its TLS, to have OpenSSL verify the host's name."""
+    """Replaces ldap3's socket, to limit time and bytes, and its TLS class, so that OpenSSL verifies the host name."""
 
     def __init__(self, directory: Directory, host: str) -> None:
         super().__init__(validate=ssl.CERT_REQUIRED)
@@ -255,7 +258,7 @@ def _context(authority: str) -> ssl.SSLContext:
 
 
 def _filled(template: str, name: str, dn: str = "") -> str:
-    def escaped(text: str) -> str:  # ldap3 looks for operators in values, too; and a name may be "{dn}"
+    def escaped(text: str) -> str:  # ldap3 also looks for operators inside values, and a name may be "{dn}".
         return str(escape_filter_chars(text)).translate({ord(mark): f"\\{ord(mark):02x}" for mark in "<>~:=&|!{ "})
 
     return template.replace("{user}", escaped(name)).replace("{dn}", escaped(dn))

@@ -1,8 +1,10 @@
-"""The servers of one directory as one node sees them: whom to ask next, and what they said lately.
+"""The client for the servers of one LDAP directory: failover between them, and a cache of their answers.
 
-Nothing here is shared with local users: threads and queues are its own. What was cached counts for `cache_seconds` from
-when it was asked, and never longer, whatever becomes of the servers. Of a password only an argon2id digest is kept, in
-memory, and the first other password drops it: else it could be guessed, uncounted, while no server answers.
+It has its own threads and queues, so that a slow directory does not delay local users. A cached answer is valid for
+`cache_seconds` from the time of the query, even if all servers are down by then.
+
+Only an argon2id digest of a password is cached, in memory. The first attempt with a different password removes it.
+Otherwise an attacker could try passwords during an outage without the directory counting the failures.
 """
 
 from __future__ import annotations
@@ -28,15 +30,15 @@ T = TypeVar("T")
 
 MAX_ASKING = 16
 MAX_THREADS = 2 * MAX_ASKING
-"""With those that were given up, and still wait for a name server."""
+"""This includes abandoned threads that are still waiting for a DNS server."""
 MAX_HASHING = 1
 MAX_CACHED = 10_000
 REFUSAL_CACHED_S = 2.0
 """Long enough for the many keys that one client offers."""
 SHUNNED_S = 30.0
-"""For so long a server that failed is asked last."""
+"""A server that has failed is tried last for this long."""
 PROBE_WAIT_S = 0.5
-"""While all servers fail, one login at a time tries them, and the others wait so long for its news."""
+"""While all servers are down, one login at a time probes them, and the others wait this long for the result."""
 THREAD_GRACE_S = 2.0
 
 Ask = Callable[[Directory, str, bytes, str, bytes | None], Entry]
@@ -49,7 +51,10 @@ def _by_ldap(directory: Directory, url: str, secret: bytes, name: str, password:
 
 
 class Servers:
-    """Made anew when a field of the directory changes. Cancelled: a thread goes on until its own time is over."""
+    """The servers of one directory. A new instance is created whenever the directory's configuration changes.
+
+    If a call is cancelled, its thread continues until its own timeout.
+    """
 
     def __init__(self, name: str, directory: Directory, secret: bytes, ask: Ask = _by_ldap) -> None:
         self.name, self.directory, self._secret, self._ask = name, directory, secret, ask
@@ -61,7 +66,7 @@ class Servers:
         self._probe: trio.Event | None = None
 
     async def entry(self, name: str, password: bytes | None, may_be_cached: Callable[[Entry], bool]) -> Entry:
-        """What the directory says of an account name, and of its password if one is given. NotApplied: nothing."""
+        """Looks up an account name and verifies the password, if given. Raises NotApplied if no server answers."""
         if password is None and not self.directory.can_look_up:
             return NOBODY
         digest = b"" if password is None else await trio.to_thread.run_sync(
@@ -83,7 +88,7 @@ class Servers:
         return entry
 
     async def of_one(self, url: str, name: str, password: bytes | None) -> Entry:
-        """What this server says now. NotApplied."""
+        """Queries one server, bypassing the cache. Raises NotApplied."""
         with trio.move_on_after(self.directory.timeout_seconds + THREAD_GRACE_S):
             return await trio.to_thread.run_sync(self._ask, self.directory, url, self._secret, name, password,
                                                  limiter=self._threads, abandon_on_cancel=True)
@@ -128,7 +133,7 @@ class Servers:
         return NotApplied(f"no server of the LDAP directory is available; run raftmft directory test {self.name}")
 
     def _digest(self, name: str, password: bytes) -> bytes:
-        """As dear as a local user's hash."""
+        """Hashes a password at the same cost as that of a local user."""
         return hash_secret_raw(password, self._salt + name.encode(), time_cost=2, memory_cost=19 * 1024, parallelism=1,
                                hash_len=32, type=Type.ID)
 

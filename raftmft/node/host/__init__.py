@@ -1,1 +1,1 @@
-"""One host: its data directory, settings, ports, log files and service manager."""
+"""The node's interface to its host: the data directory, settings, ports, log files and service manager."""

@@ -1,8 +1,8 @@
-"""This host's clock. The state has a time of its own, which stands still while nothing is committed."""
+"""This host's clock. The replicated state has its own time, which does not advance while nothing is committed."""
 
 import time
 
 
 def now_ms() -> int:
-    """Since the epoch."""
+    """Returns the Unix time in milliseconds."""
     return time.time_ns() // 1_000_000

@@ -1,6 +1,6 @@
-"""Damaged files, kept for whoever wants to look at them: one folder of bounded size in the data directory.
+"""Keeps damaged files for diagnosis, in a size-limited subdirectory of the data directory.
 
-Nothing reads them again, and they may be removed at any time. Keys never come here.
+The node never reads these files again, and they may be deleted at any time. Private keys are never put there.
 """
 
 from __future__ import annotations
@@ -13,8 +13,10 @@ MAX_ASIDE_FILES = 100
 
 
 def set_aside(folder: Path, *files: Path) -> Path:
-    """Moves files into the folder, as far as they are there and fit; the oldest that lie there go for them. Gives the
-    folder. OSError.
+    """Moves files into the directory and returns its path. Raises OSError.
+
+    Files that are missing or exceed the size limit are skipped. The oldest files in the directory are deleted to make
+    space.
     """
     if not files:
         return folder

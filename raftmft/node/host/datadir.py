@@ -1,11 +1,13 @@
-"""The data directory of one node: where each thing stands, whose it is, and that one process has it at a time.
+"""The data directory of a node: its layout, ownership checks, and the lock that admits one process at a time.
 
-raftmft.toml   settings of this host          seed.json   cluster id, first members (no open secrets)
-keys/          ca.crt node.crt node.key cluster.key (0700; files 0600)
-raft/          journal.*: the Raft log, term and vote; snapshot.*
-state/         the state machine's SQLite file
-chunks/        segments                       admin.sock, admin.token (0600), node.pid, lock
-damaged/       files that were found damaged and replaced: host/damaged_files.py
+    raftmft.toml   the settings of this host
+    seed.json      the cluster id and the initial members; secrets in it are sealed
+    keys/          ca.crt, node.crt, node.key, cluster.key (directory 0700, keys 0600)
+    raft/          journal.* (the Raft log, term and vote), snapshot.*
+    state/         the state machine's SQLite file
+    chunks/        segments
+    damaged/       damaged files that were replaced (host/damaged_files.py)
+    admin.sock, admin.token (0600), node.pid, lock
 """
 
 from __future__ import annotations
@@ -30,12 +32,12 @@ from raftmft.node.host.owner import as_owner, user_text
 SEED, SEED_FORMAT = "seed", 2
 CLEAN_MAGIC, CLEAN_FORMAT = b"raftmft clean ", 1
 CLEAN_DIGITS = 49
-"""So that the mark's first line has 64 bytes: the first release reads no more, and knows nothing of a second line."""
+"""Pads the marker's first line to 64 bytes. The first release reads only that much, and so ignores the second line."""
 LIKELY_FORMATS = range(1, 100)
-"""A greater number is damage, and no later version."""
+"""A format number outside this range indicates damage rather than a later version."""
 STARTED = b"raftmft started 1\n"
 PROBE_BYTES = 1 << 20
-"""Written and synced before anything else: what a new member's directory must at least have room for."""
+"""A new data directory must have at least this much space, which is tested first by writing and syncing a file."""
 MAX_MARK_BYTES = 256
 DAMAGED = "damaged"
 LOST_FOUND = "lost+found"  # every fresh ext file system has it
@@ -43,10 +45,11 @@ LOST_FOUND = "lost+found"  # every fresh ext file system has it
 
 @dataclass(frozen=True, slots=True)
 class Seed:
-    """What a node must know before it has any state. Sealed keys are in hex.
+    """What a node must know before it has any replicated state. Sealed keys are in hex.
 
-    A *founder* knows the first members of a cluster that it helps to make. A host that joined knows the members that it
-    was told of at its admission, and itself: addresses for the first contact. It has no vote until the log says so.
+    A *founder* is one of the initial members of a new cluster, and `members` lists all founders. On a host that joined
+    later, `members` lists the members at the time of its admission, including itself, as addresses for the first
+    contact. Such a host has no vote until the log gives it one.
     """
 
     cluster: str
@@ -60,7 +63,7 @@ class Seed:
     founder: bool = True
 
     def member(self, member_id: str) -> MemberSpec:
-        """The member with this id."""
+        """Returns the member with this id."""
         return next(m for m in self.members if m.id == member_id)
 
 
@@ -69,7 +72,7 @@ class SeedDamaged(ConfigError):
 
 
 class DataDir:
-    """Paths below one data directory. Opening it does not lock it; `lock()` does."""
+    """The paths in one data directory. Creating the object does not lock the directory; `lock()` does."""
 
     def __init__(self, path: str | os.PathLike[str]) -> None:
         self.path = Path(path).absolute()
@@ -77,12 +80,12 @@ class DataDir:
 
     @property
     def seed(self) -> Path:
-        """Who this member is, and which members it first knows."""
+        """The file with this member's identity and the members that it initially knows."""
         return self.path / "seed.json"
 
     @property
     def keys(self) -> Path:
-        """The folder of this member's secrets."""
+        """The directory of this member's keys and certificates."""
         return self.path / "keys"
 
     @property
@@ -92,7 +95,7 @@ class DataDir:
 
     @property
     def admin_certificate(self) -> Path:
-        """What the admin port shows, unless the site gives its own; it is made anew whenever it is missing."""
+        """The admin port's certificate, unless the settings name one. It is recreated if it is missing."""
         return self.keys / "admin.crt"
 
     @property
@@ -102,17 +105,17 @@ class DataDir:
 
     @property
     def chunks(self) -> Path:
-        """The folder of chunk segments."""
+        """The directory of chunk segments."""
         return self.path / "chunks"
 
     @property
     def journal(self) -> Path:
-        """The Raft journal: what the names of its segments begin with."""
+        """The path prefix of the Raft journal's segments."""
         return self.path / "raft" / "journal"
 
     @property
     def snapshots(self) -> Path:
-        """What the names of the snapshots of the state begin with."""
+        """The path prefix of the snapshots."""
         return self.path / "raft" / "snapshot"
 
     @property
@@ -122,37 +125,37 @@ class DataDir:
 
     @property
     def clean_mark(self) -> Path:
-        """Stands only while the state file is whole on disk: made at a clean stop, removed at start."""
+        """Exists only while the state file is complete on disk. A clean stop creates it, and a start removes it."""
         return self.path / "state" / "clean"
 
     @property
     def started_mark(self) -> Path:
-        """Stands from the moment at which this member had a journal: without one it has forgotten what it promised."""
+        """Exists once this member has had a journal, so that the loss of the journal can be detected."""
         return self.path / "started"
 
     @property
     def repair_mark(self) -> Path:
-        """Through which Raft index this member holds the chunks it should."""
+        """Records the Raft index up to which this member stores all chunks that it owns."""
         return self.path / "repair.mark"
 
     @property
     def scrub_mark(self) -> Path:
-        """How far this member's copies have been read and checked."""
+        """Records the progress of the scrub."""
         return self.path / "scrub.mark"
 
     @property
     def spare(self) -> Path:
-        """A copy of the small files that say who this member is: host/spare.py."""
+        """A copy of this member's identity files (host/spare.py)."""
         return self.keys / "spare"
 
     @property
     def return_ticket(self) -> Path:
-        """Stands while this member, damaged, has itself admitted anew: offline/rejoin.py."""
+        """Exists while this member is rejoining the cluster after damage (offline/rejoin.py)."""
         return self.keys / "return"
 
     @property
     def damaged(self) -> Path:
-        """The folder of damaged files: host/damaged_files.py."""
+        """The directory of damaged files (host/damaged_files.py)."""
         return self.path / DAMAGED
 
     @property
@@ -172,9 +175,10 @@ class DataDir:
 
     @contextmanager
     def made(self) -> Iterator[None]:
-        """Makes the folders, 0700, for the block to fill, as_owner of the directory if there is one. Whatever ends the
-        block in between, nothing is left behind: the directory is as it was. Raises ConfigError if it is used already,
-        another user's, or cannot be written.
+        """Creates the directory and its subdirectories with mode 0700, for the block to fill.
+
+        If the directory exists, the block runs as its owner. If the block raises, everything is removed again. Raises
+        ConfigError if the directory is not empty, belongs to another user, or cannot be written.
         """
         with as_owner(self.path), self._made():
             yield
@@ -189,7 +193,7 @@ class DataDir:
             try:
                 self.path.mkdir(mode=0o700, parents=True, exist_ok=True)
                 locked = _lock_folder(self.path)
-                mode = self._check_empty()  # again, now that nobody else fills it
+                mode = self._check_empty()  # Again, now that the lock excludes other processes.
                 ours = True
                 os.chmod(self.path, 0o700)
                 for folder in (self.keys, self.chunks, self.journal.parent, self.state.parent):
@@ -212,10 +216,11 @@ class DataDir:
 
     @contextmanager
     def made_anew(self) -> Iterator[Callable[[], None]]:
-        """For a member's directory that is to become another member's: locked for the block, which runs as_owner and
-        gets a function that removes all but chunks, settings and logs, and makes the folders. Until that is called
-        nothing is changed; after it the directory is no member's until a seed is written. ConfigError if it is no
-        member's, or its node runs.
+        """Locks a member's directory for a block that turns it into a new member's. The block runs as the owner.
+
+        Yields a function that removes everything except chunks, settings and logs, and recreates the subdirectories.
+        Nothing changes until it is called. After that, the directory belongs to no member until a seed is written.
+        Raises ConfigError if this is not a member's directory, or if its node is running.
         """
         with as_owner(self.path), self._made_anew() as clear:
             yield clear
@@ -242,9 +247,9 @@ class DataDir:
         self.keys.mkdir(mode=0o700)
 
     def forget_member(self) -> None:
-        """Removes what a member remembers: seed, log, state, marks. Its keys, settings and chunks stay."""
+        """Removes the seed, the Raft log, the state and the markers. Keys, settings and chunks are kept."""
         self.seed.unlink(missing_ok=True)
-        sync_folder(self.path)  # first: what is left of a member is not run
+        sync_folder(self.path)  # The seed goes first, so that a partly removed member cannot start.
         for path in (self.repair_mark, self.scrub_mark, self.started_mark):
             path.unlink(missing_ok=True)
         for folder in (self.journal.parent, self.state.parent):
@@ -259,7 +264,7 @@ class DataDir:
                 shutil.rmtree(path, ignore_errors=True) if path.is_dir() else path.unlink(missing_ok=True)
 
     def _check_empty(self) -> int:
-        """The mode of an existing directory that is ours to fill. ConfigError otherwise."""
+        """Returns the mode of the directory. Raises ConfigError unless it is empty and belongs to this user."""
         try:
             info = self.path.stat()
             if not stat.S_ISDIR(info.st_mode):
@@ -277,7 +282,7 @@ class DataDir:
             raise ConfigError(f"{self.path} cannot be used: {error.strerror}") from None
 
     def check_owner(self) -> None:
-        """Refuses a directory of another user, or one that others may read. Raises ConfigError."""
+        """Raises ConfigError if the directory belongs to another user, or if other users can access it."""
         try:
             info = self.path.stat()
         except OSError as error:
@@ -296,7 +301,7 @@ class DataDir:
                               "as its owner")
 
     def lock(self) -> None:
-        """Takes the directory for this process until it ends. Raises ConfigError if another node runs on it."""
+        """Locks the directory until this process exits. Raises ConfigError if another node is using it."""
         fd = os.open(self.path / "lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
             fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -307,12 +312,12 @@ class DataDir:
         self._lock_fd = fd
 
     def write_seed(self, seed: Seed) -> None:
-        """Writes seed.json. A copy of the one before it is of no use any more."""
+        """Writes seed.json, and removes the spare copy of the previous seed."""
         self.spare.unlink(missing_ok=True)
         write_file(self.seed, jsonfile.render(SEED, SEED_FORMAT, asdict(seed)))
 
     def read_seed(self) -> Seed:
-        """Reads seed.json. Raises ConfigError; SeedDamaged if it is there and makes no sense."""
+        """Reads seed.json. Raises SeedDamaged if it is malformed, and ConfigError for other problems."""
         path = self.seed
         try:
             table = jsonfile.read(path, SEED, SEED_FORMAT)
@@ -329,8 +334,10 @@ class DataDir:
                               "raftmft join --replace") from None
 
     def take_clean_mark(self) -> bool:
-        """True if the last stop was clean. The mark is gone from the disk before this returns, so that a crash from
-        now on is seen as one. A damaged mark says nothing. ConfigError if another version wrote it: it is left.
+        """Returns whether the last stop was clean, and durably removes the marker so that a later crash is detected.
+
+        A damaged marker counts as an unclean stop. If another version wrote the marker, this raises ConfigError and
+        keeps it.
         """
         whole = self.was_clean()
         if self.clean_mark.exists():
@@ -339,7 +346,7 @@ class DataDir:
         return whole
 
     def was_clean(self) -> bool:
-        """Whether the mark of a clean stop stands; ConfigError as of `take_clean_mark`."""
+        """Whether there is a valid clean-stop marker. Raises ConfigError if another version wrote it."""
         try:
             magic, _, number = self.clean_mark.read_bytes()[:64].rpartition(b" ")
         except FileNotFoundError:
@@ -351,14 +358,15 @@ class DataDir:
         return whole and int(number) == CLEAN_FORMAT
 
     def state_is_whole(self) -> bool:
-        """Whether the state file has the hash that the mark of a clean stop tells: SQLite itself would not notice a
-        flipped bit. A mark of the first release tells none, and is believed.
+        """Whether the state file matches the hash in the clean-stop marker. SQLite would not notice a flipped bit.
+
+        A marker from the first release has no hash, and is trusted.
         """
         _, _, told = self.clean_mark.read_bytes()[:MAX_MARK_BYTES].partition(b"\n")
         return not told or told == _hash_line(self.state)
 
     def leave_clean_mark(self) -> None:
-        """Says that the (closed) state file is whole: synced first, then marked."""
+        """Syncs the state file, which must be closed, and then writes the clean-stop marker."""
         fd = os.open(self.state, os.O_RDONLY)
         try:
             os.fsync(fd)
@@ -368,12 +376,12 @@ class DataDir:
 
 
 def _hash_line(path: Path) -> bytes:
-    """Hashing keeps up with any disk."""
+    """Returns the file's hash as a line. Hashing uses all cores, so the disk is the bottleneck."""
     return blake3(max_threads=blake3.AUTO).update_mmap(path).hexdigest().encode() + b"\n"
 
 
 def sync_folder(path: Path) -> None:
-    """Makes renames and new names in a folder durable."""
+    """Makes the renames and new entries in a directory durable."""
     fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
     try:
         os.fsync(fd)
@@ -382,7 +390,7 @@ def sync_folder(path: Path) -> None:
 
 
 def _lock_folder(path: Path) -> int:
-    """Holds a folder against others that would fill it; gives the descriptor to close. ConfigError if one does."""
+    """Locks a directory during its setup, and returns the descriptor to close. Raises ConfigError if it is locked."""
     fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -393,7 +401,7 @@ def _lock_folder(path: Path) -> int:
 
 
 def _remove_empty_folders(path: Path, top: Path) -> None:
-    """Removes `path` and its parents up to `top`, as far as they are empty."""
+    """Removes `path` and its parents up to `top`, stopping at the first that is not empty."""
     for folder in (path, *path.parents):
         try:
             folder.rmdir()

@@ -1,4 +1,4 @@
-"""Has the kernel drop packets before a socket sees them: classic BPF, which needs no privilege (socket(7))."""
+"""Makes the kernel drop packets before they reach a socket, with classic BPF, which needs no privilege (socket(7))."""
 
 from __future__ import annotations
 
@@ -16,16 +16,16 @@ _TCP_FLAGS_AT, _SYN = 13, 0x02
 
 NEW_CONNECTIONS: Program = (
     (_LOAD_BYTE, 0, 0, _TCP_FLAGS_AT), (_IF_ANY_BIT, 0, 1, _SYN), (_KEEP_BYTES, 0, 0, 0), (_KEEP_BYTES, 0, 0, 1 << 30))
-"""Handshakes that have begun come to their end. Whoever begins one tries again a second later."""
+"""Drops SYN packets. Handshakes in progress complete, and new clients retry a second later."""
 EVERYTHING: Program = ((_KEEP_BYTES, 0, 0, 0),)
 
 
 def drop(sock: socket.socket | trio.socket.SocketType, what: Program) -> None:
-    """From now on. OSError where a sandbox forbids it."""
+    """Attaches a filter to the socket. Raises OSError if a sandbox forbids that."""
     code = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *step) for step in what))
     sock.setsockopt(socket.SOL_SOCKET, _ATTACH, struct.pack("HP", len(what), ctypes.addressof(code)))
 
 
 def drop_nothing(sock: socket.socket) -> None:
-    """Takes `drop` back."""
+    """Removes the filter that `drop` attached."""
     sock.setsockopt(socket.SOL_SOCKET, _DETACH, 0)

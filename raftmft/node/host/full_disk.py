@@ -1,8 +1,8 @@
-"""Waiting while the disk is full to the last: something else than this node has filled it (store/reserve.py).
+"""Waits while the disk is completely full, which happens only if another program fills it (store/reserve.py).
 
-What cannot be put off, the journal and the start of a node, waits here for room in place of failing. So a full disk is
-to the cluster what a disk that does not answer is: nothing is promised that is not on it, the others go on, and so does
-this member once somebody made room.
+Journal writes and the start of a node cannot be skipped, so they wait for free space instead of failing. To the
+cluster, a full disk therefore looks like an unresponsive one: the node acknowledges nothing that is not on the disk,
+and the other members continue. The node resumes when space is freed.
 """
 
 from __future__ import annotations
@@ -24,21 +24,23 @@ LOOK_EVERY_S = 0.25
 
 
 def is_full(folder: str | os.PathLike[str]) -> bool:
-    """Whether the disk of this folder has no room but for what cannot wait."""
+    """Whether the free space on this directory's disk is down to the reserve for essential writes."""
     disk = os.statvfs(folder)
     return disk.f_bavail * disk.f_frsize <= floor_bytes(disk.f_blocks * disk.f_frsize)
 
 
 class FullDiskWait:
-    """For threads: `wait` blocks while the disk is full, until `give_up`, or until `is_over()`."""
+    """Blocks threads while the disk is full, until `give_up` is called or `is_over()` returns True."""
 
     def __init__(self, folder: Path, is_over: Callable[[], bool] = lambda: False) -> None:
         self._folder, self._is_over = folder, is_over
         self._over = threading.Event()
 
     def wait(self, is_refused: bool = False) -> bool:
-        """True: try to write (again). False: it is not waited for any more. `is_refused`: the disk has just said that
-        it is full, whatever it tells of its room.
+        """Returns True when the caller should try to write, and False if the wait was abandoned.
+
+        `is_refused` means that a write has just failed for lack of space, so this waits even if the disk reports free
+        space.
         """
         if not is_refused and not is_full(self._folder):
             return True
@@ -52,12 +54,12 @@ class FullDiskWait:
         return False
 
     def give_up(self) -> None:
-        """The node ends: nobody waits any more."""
+        """Ends all current and future waits, because the node is exiting."""
         self._over.set()
 
 
 def explained(error: BaseException, folder: Path) -> BaseException:
-    """An error that ends the node, as people are told of it: of a full disk the system says not even which it is."""
+    """Replaces a disk-full error with one that names the directory. Returns any other error unchanged."""
     if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
         return RaftmftError(f"{folder}: the disk is full; free some space, then start the node again")
     return error

@@ -1,4 +1,4 @@
-"""Small files in JSON that one program version writes and another may find: each begins with what it is and its format.
+"""Small JSON files that another program version may read. Each starts with its kind and format number.
 
     {"raftmft": KIND, "format": NUMBER, ...}
 """
@@ -14,12 +14,15 @@ from raftmft.text.display import clipped
 
 
 def render(kind: str, format: int, table: dict[str, Any]) -> bytes:
-    """The file's bytes."""
+    """Returns the content of the file."""
     return json.dumps({"raftmft": kind, "format": format, **table}, indent=1).encode()
 
 
 def read(path: Path, kind: str, format: int) -> dict[str, Any]:
-    """The table, without the two entries. ConfigError if another version wrote it, ValueError if it is no such file."""
+    """Returns the file's object without the keys `raftmft` and `format`.
+
+    Raises ConfigError if the file has another format number, and ValueError if it is not a file of this kind.
+    """
     table = json.loads(path.read_bytes())
     if type(table) is not dict or table.pop("raftmft", None) != kind:
         raise ValueError(f"not a {kind} file")

@@ -1,7 +1,7 @@
-"""Where this node and its workers write their log lines: standard error, or a file of their own (`log_file`).
+"""Sets up the destination of the node's and its workers' logs: standard error, or the file `log_file`.
 
-The node alone opens the file. Its workers, which may run as another user, inherit the descriptor as their standard
-error; when the file is opened again they are handed the new one through their doors (node/workers/workers.py).
+Only the node opens the file. Its workers, which may run as another user, inherit the descriptor as their standard
+error. When the file is reopened, the node sends them the new descriptor (node/workers/workers.py).
 """
 
 from __future__ import annotations
@@ -20,10 +20,10 @@ QUIET = ("asyncssh", "hypercorn", "hypercorn.error", "hypercorn.access", "pysync
 
 
 class LogFile:
-    """A log file that is always open, under one descriptor, also while `reopen` changes what that leads to."""
+    """A log file whose descriptor stays open and keeps its number, even when `reopen` switches to a new file."""
 
     def __init__(self, path: Path) -> None:
-        """Opens or makes (0600) the file; ConfigError if that cannot be."""
+        """Opens the file, creating it with mode 0600 if necessary. Raises ConfigError."""
         self._path = path
         try:
             self.fd = _open(path)
@@ -32,7 +32,7 @@ class LogFile:
         self.stream = open(self.fd, "w", encoding="utf-8", errors="backslashreplace", closefd=False)
 
     def reopen(self) -> bool:
-        """Lines go to the file that has the name now, a new one if there is none. False: they go where they went."""
+        """Switches to the file that has the path now, creating it if necessary. Returns False if that fails."""
         try:
             fd = _open(self._path)
         except OSError as error:
@@ -45,10 +45,10 @@ class LogFile:
 
 
 def set_up(level: str, log_format: str = "text", file: LogFile | None = None) -> None:
-    """Sets the process's logging up. Libraries that would log per request or packet are held to warnings."""
+    """Configures logging for this process. Libraries that log every request or packet are limited to warnings."""
     handler = logging.StreamHandler(None if file is None else file.stream)
     handler.setFormatter(LineFormatter("node", as_json=log_format == "json"))
-    logging.raiseExceptions = False  # a line that a full disk does not take is lost, and not worth a traceback each
+    logging.raiseExceptions = False  # On a full disk, drop lines instead of printing a traceback for each.
     root = logging.getLogger()
     root.handlers[:] = [handler]
     root.setLevel(level.upper())
@@ -58,7 +58,7 @@ def set_up(level: str, log_format: str = "text", file: LogFile | None = None) ->
 
 
 def _open(path: Path) -> int:
-    # NONBLOCK: a pipe without a reader is refused at once instead of waited for; it means nothing for a regular file.
+    # With O_NONBLOCK, opening a pipe without a reader fails instead of blocking. It has no effect on a regular file.
     fd = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC | os.O_NONBLOCK, 0o600)
     if not stat.S_ISREG(os.fstat(fd).st_mode):
         os.close(fd)

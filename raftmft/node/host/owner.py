@@ -1,7 +1,7 @@
-"""Whose files those of a data directory are: root may do there what the owner may, and does it as the owner.
+"""Lets root work in a data directory with the identity of the directory's owner.
 
-So everything that a command makes or replaces there belongs to the directory's owner at once, also when the command is
-killed in the middle, and no link that stands there leads root to files that the owner may not touch.
+Every file that a command creates or replaces there belongs to the owner from the start, even if the command is killed.
+A symbolic link in the directory also cannot lead root to files that the owner may not access.
 """
 
 from __future__ import annotations
@@ -19,14 +19,14 @@ from raftmft.errors import ConfigError
 
 @contextmanager
 def as_owner(path: Path) -> Iterator[None]:
-    """For the block, a process of root has the rights of the user who owns `path`, on all files and in all threads.
-    Changes nothing for other users, and where nothing is or root is the owner. ConfigError if that cannot be.
+    """Switches a root process, with all its threads, to the user who owns `path` for the duration of the block.
 
-    What the caller may read and the owner may not, like a passphrase, is to be opened before.
+    Does nothing if the process is not root, the path does not exist, or root owns it. Raises ConfigError if the switch
+    fails. Files that only root may read, such as a passphrase, must be opened before the block.
     """
     try:
         info = path.stat()
-    except OSError:  # whoever uses the path says it better
+    except OSError:  # The code that uses the path reports a better error.
         info = None
     if os.geteuid() != 0 or info is None or info.st_uid == 0:
         yield
@@ -49,7 +49,7 @@ def as_owner(path: Path) -> Iterator[None]:
 
 
 def user_text(uid: int) -> str:
-    """The user's name, or "user 999" if there is none."""
+    """Returns the user's name, or a text like "user 999" if the user has no name."""
     try:
         return pwd.getpwuid(uid).pw_name
     except KeyError:
@@ -57,7 +57,7 @@ def user_text(uid: int) -> str:
 
 
 def _check_program(uid: int) -> None:
-    """Modules are read when they are first needed."""
+    """Checks that the owner can read the program, because some modules are imported only when they are needed."""
     for file in (raftmft.__file__, os.__file__):
         if not os.access(file, os.R_OK, effective_ids=True):
             raise ConfigError(f"{user_text(uid)} owns the data directory but cannot read the program ({file}); install "

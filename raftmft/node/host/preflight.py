@@ -1,4 +1,4 @@
-"""What can be known to be wrong with a host before anything is made or asked: ports, limits, paths. One line each."""
+"""Checks a host's ports, limits and paths before a member is created, and manages the process's capabilities."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ _CAP_NET_BIND_SERVICE = 10
 
 
 def check_host(settings: Settings, data_dir: DataDir) -> None:
-    """A member with these settings could run here now. Nothing is changed. Raises ConfigError."""
+    """Raises ConfigError unless a node with these settings could run on this host now."""
     raise_file_limit()
     if len(bytes(data_dir.admin_socket)) > MAX_SOCKET_PATH_BYTES:
         raise ConfigError(f"the path {data_dir.path} is too long for the admin socket; use a shorter data directory")
-    with ExitStack() as opened:  # all at once, so that no port serves for two
+    with ExitStack() as opened:  # Keeps all ports open together, to detect a port that is used twice.
         for what, host, port, kind in (("sftp-port", settings.listen, settings.sftp_port, socket.SOCK_STREAM),
                                        ("peer-port", settings.listen, settings.peer_port, socket.SOCK_STREAM),
                                        ("admin-port", settings.admin_listen, settings.admin_port, socket.SOCK_STREAM),
@@ -38,7 +38,7 @@ def check_host(settings: Settings, data_dir: DataDir) -> None:
 
 
 def raise_file_limit() -> None:
-    """As many open files as the system lets us have. ConfigError if that is too few to serve."""
+    """Raises the soft limit on open files to the hard limit. Raises ConfigError if that is too low."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if hard != resource.RLIM_INFINITY and hard < LEAST_FILES:
         raise ConfigError(
@@ -50,13 +50,14 @@ def raise_file_limit() -> None:
 
 
 def keep_capabilities() -> None:
-    """What this process was given to open ports below 1024 (AmbientCapabilities= in a unit) is not passed on to the
-    processes that it starts: workers talk to strangers.
+    """Keeps child processes from inheriting ambient capabilities, because workers handle unauthenticated clients.
+
+    The node may have one for opening ports below 1024 (AmbientCapabilities= in a systemd unit).
     """
-    # capabilities(7). It fails on kernels that know no ambient capabilities: then there are none to pass on.
+    # See capabilities(7). The call fails on kernels without ambient capabilities, which have none to inherit.
     ctypes.CDLL(None).prctl(_PR_CAP_AMBIENT, _PR_CAP_AMBIENT_CLEAR_ALL, 0, 0, 0)
 
 
 def pass_on_capabilities() -> None:
-    """Takes that back, for a node that starts itself again. It fails where the process was given none."""
+    """Reverts `keep_capabilities` before the node re-executes itself. Has no effect without the capability."""
     ctypes.CDLL(None).prctl(_PR_CAP_AMBIENT, _PR_CAP_AMBIENT_RAISE, _CAP_NET_BIND_SERVICE, 0, 0)

@@ -1,5 +1,7 @@
-"""Ends this node and starts it again, for drills. The memory and the connections of the process go at once,
-as when it is killed; but it keeps its id, so that it comes back under any service manager, and under none.
+"""Restarts this node by replacing its process image, for drills.
+
+The process loses its memory and connections immediately, as if it were killed. It keeps its pid, so the restart works
+with any service manager, and without one.
 """
 
 from __future__ import annotations
@@ -12,7 +14,7 @@ from raftmft.interpreter import python_command
 from raftmft.node.host.preflight import pass_on_capabilities
 
 _ENVIRONMENT = dict(os.environ)
-"""As at the start: secrets are taken out of it later."""
+"""A copy of the original environment, because secrets are later removed from `os.environ`."""
 _AWAY = """\
 import os, signal, sys, time
 signal.signal(signal.SIGTERM, lambda *_: sys.exit())
@@ -22,7 +24,7 @@ os.execv(sys.argv[2], sys.argv[2:])
 
 
 def start_again(after_s: float) -> NoReturn:
-    """Nothing is closed, synced or told."""
+    """Starts the node again after `after_s` seconds, without closing or syncing anything or notifying anyone."""
     pass_on_capabilities()
     command = python_command("-c", _AWAY, str(after_s), *python_command(*sys.orig_argv[1:]))
     os.execve(command[0], command, _ENVIRONMENT)

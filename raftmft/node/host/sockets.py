@@ -1,4 +1,4 @@
-"""All ports of a node, opened before anything else begins: a port in use is one line and nothing was changed."""
+"""Opens a node's listening sockets before anything else starts, so that a port conflict changes nothing."""
 
 from __future__ import annotations
 
@@ -26,13 +26,13 @@ class Listeners:
     admin_unix: socket.socket
 
     def close(self) -> None:
-        """Closes them all; twice is fine."""
+        """Closes all sockets. It may be called more than once."""
         for listener in (self.sftp, self.peer, self.admin, self.admin_unix):
             listener.close()
 
 
 def open_listeners(settings: Settings, data_dir: DataDir) -> Listeners:
-    """Opens them all. Raises ConfigError that names the setting and the port."""
+    """Opens all listening sockets. Raises a ConfigError that names the setting and the port."""
     def tcp(setting: str, host: str, port: int) -> socket.socket:
         try:
             return open_port(host, port)
@@ -48,7 +48,7 @@ def open_listeners(settings: Settings, data_dir: DataDir) -> Listeners:
 
 
 def listen_unix(path: Path) -> socket.socket:
-    """A listening Unix socket with mode 0600; one left by an earlier run is replaced. Raises ConfigError."""
+    """Returns a listening Unix socket with mode 0600, replacing one from an earlier run. Raises ConfigError."""
     if len(os.fsencode(path)) > MAX_SOCKET_PATH_BYTES:
         raise ConfigError(f"{path} is too long for a Unix socket ({MAX_SOCKET_PATH_BYTES} bytes); use a shorter data "
                           "directory")

@@ -1,14 +1,14 @@
-"""A spare copy of the small files that say who this member is, so that a few flipped bits there cost nothing.
+"""Keeps a spare copy of this member's identity files, so that the node can repair damage to them.
 
-seed.json, the certificates and the member's private key are a few KB that nothing can make again, and they do not
-change for weeks. So a running node keeps a copy of them in one file with a checksum, and a start takes from there what
-is damaged. Beside them it tells where the other members are, and by which certificates they are known: a member whose
-state is lost needs that to come back (offline/rejoin.py).
+seed.json, the certificates and the member's private key take a few KB, cannot be recreated, and rarely change. A
+running node keeps a copy of them in one checksummed file, and a starting node restores damaged files from it. The copy
+also lists the addresses and certificates of the other members, which a member that has lost its state needs in order to
+rejoin (offline/rejoin.py).
 
     file   "RMFTSPAR" | u32 version | u32 crc32 of the body | msgpack body: [seed, ca, certificate, key, others]
 
-The cluster key is not copied, since a rotation must erase it: a member that has lost it asks the others. The copy
-follows a renewed certificate within LOOK_EVERY_S, and with it the old private key is gone.
+The cluster key is not copied, because a rotation must erase it. A member that has lost it asks the other members. After
+a certificate renewal, the copy is updated within LOOK_EVERY_S, which also removes the old private key.
 """
 
 from __future__ import annotations
@@ -39,13 +39,13 @@ log = logging.getLogger(__name__)
 MAGIC, VERSION = b"RMFTSPAR", 1
 LOOK_EVERY_S = 5.0
 MAX_FLIPPED = 8
-"""A seed that differs from its copy in so few bytes was not written anew: another cluster id alone differs in more."""
+"""A file that differs from its copy in at most this many bytes is damaged. A new cluster id alone changes more."""
 _HEAD = struct.Struct(">8sII")
 
 
 @dataclass(frozen=True, slots=True)
 class Other:
-    """Another member: the certificate by which it is known, and where its peer port is."""
+    """The certificate fingerprint and the peer address of another member."""
 
     fingerprint: str
     host: str
@@ -54,7 +54,7 @@ class Other:
 
 @dataclass(frozen=True, slots=True)
 class Spare:
-    """The files' bytes, and the other members."""
+    """The contents of the identity files, and the other members."""
 
     seed: bytes
     authority: bytes
@@ -64,7 +64,7 @@ class Spare:
 
 
 def read_spare(data_dir: DataDir) -> Spare | None:
-    """The copy; None if there is none, or it is damaged itself: it is made anew while the node runs."""
+    """Returns the spare copy, or None if it is missing or damaged. The running node rewrites it in that case."""
     try:
         data = data_dir.spare.read_bytes()
     except FileNotFoundError:
@@ -83,7 +83,7 @@ def read_spare(data_dir: DataDir) -> Spare | None:
 
 
 def write_spare(data_dir: DataDir, others: tuple[Other, ...]) -> bool:
-    """Copies the files as they are, if they are sound; whether they are. OSError."""
+    """Copies the identity files if they are valid, and returns whether they are. Raises OSError."""
     files = data_dir.certificates
     try:
         data_dir.read_seed()
@@ -99,14 +99,15 @@ def write_spare(data_dir: DataDir, others: tuple[Other, ...]) -> bool:
 
 
 def mend(data_dir: DataDir) -> None:
-    """At start, before anything is read: what is damaged of the small files is taken from the copy. Without a copy, or
-    where nothing is damaged, nothing is changed. OSError.
+    """Restores damaged identity files from the spare copy, if there is one. Raises OSError.
+
+    The node calls this when it starts, before it reads any of these files.
     """
     spare = read_spare(data_dir)
     if spare is None or not data_dir.seed.exists():
         return
     files = data_dir.certificates
-    settle(files)  # a renewal that was cut short is no damage
+    settle(files)  # An interrupted renewal is not damage.
     if _seed_is_damaged(data_dir, spare.seed):
         _replace(data_dir, data_dir.seed, spare.seed)
     if not _fit(data_dir) or _is_flipped(files.certificate.read_bytes(), spare.certificate):
@@ -126,7 +127,7 @@ def _mend_ring(data_dir: DataDir) -> None:
         KeyRing.make_empty(path)
         log.error("%s is damaged; requesting the cluster key from the other members", path, extra=fields(file=path))
     except RaftmftError:
-        return  # another version's, or open to others: the node says so
+        return  # The file is from another version or has unsafe permissions, which the node reports later.
 
 
 def _replace(data_dir: DataDir, path: Path, copy: bytes) -> None:
@@ -153,7 +154,7 @@ def _is_flipped(present: bytes, copy: bytes) -> bool:
 
 
 def _fit(data_dir: DataDir) -> bool:
-    """Whether authority, certificate and key are sound and belong together."""
+    """Whether the CA certificate, the member's certificate and its key are valid and belong together."""
     files = data_dir.certificates
     try:
         issued = load_member(files)
@@ -166,7 +167,7 @@ def _fit(data_dir: DataDir) -> bool:
 
 
 class SpareUpdater:
-    """Keeps the copy up to date; `others` gives the other members' (certificate, host, peer port)."""
+    """Keeps the spare copy up to date. `others` returns the other members."""
 
     def __init__(self, data_dir: DataDir, others: Callable[[], tuple[Other, ...]]) -> None:
         self._data_dir, self._others = data_dir, others
@@ -174,11 +175,11 @@ class SpareUpdater:
         self._kicked = trio.Event()
 
     def kick(self) -> None:
-        """The members changed: until the copy tells of that, this one may not find its way back."""
+        """Requests an update after a membership change, because a rejoin may fail with an outdated list of members."""
         self._kicked.set()
 
     async def run(self) -> None:
-        """Looks every LOOK_EVERY_S until cancelled. A disk that takes no copy is no reason to stop."""
+        """Checks for changes every LOOK_EVERY_S until cancelled. A failed write is logged and retried."""
         while True:
             self._kicked = trio.Event()
             files, others = self._data_dir.certificates, self._others()

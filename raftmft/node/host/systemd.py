@@ -1,8 +1,8 @@
-"""Telling systemd how this node is (Type=notify).
+"""Reports the node's status to systemd (Type=notify).
 
-A start is over when clients are served, and without a majority of the members after READY_WITHIN_S: boot must not
-hang on other hosts, which may be waiting for this one. A stop may take as long as sessions get to end, whatever the
-unit says.
+The node reports that it is ready when it serves clients, or after READY_WITHIN_S if it has no quorum. The host's boot
+must not block on other hosts, which may be waiting for this one. A stopping node extends the unit's timeout to cover
+the time that sessions get to finish.
 """
 
 from __future__ import annotations
@@ -16,14 +16,14 @@ import trio
 log = logging.getLogger(__name__)
 
 READY_WITHIN_S = 10.0
-"""After the node's data is open. An election of three hosts that boot at once takes some two seconds."""
+"""Counted from when the node has opened its data. Three hosts that boot together elect a leader in about 2 seconds."""
 STOP_EXTRA_S = 40.0
-"""What a stop may take beside the sessions' time: partials, leadership and the state are seen to."""
+"""The time that a stop may need in addition to draining: for partial uploads, leadership transfer and the state."""
 TELL_LIMIT_S = 60.0
 
 
 async def tell_start(serving: trio.Event) -> None:
-    """Tells that the start is over, and on what it waits still; returns when clients are served."""
+    """Reports that the node is ready, and whether it is still waiting for a quorum. Returns when it serves clients."""
     with trio.move_on_after(READY_WITHIN_S):
         await serving.wait()
     if not serving.is_set():
@@ -33,14 +33,15 @@ async def tell_start(serving: trio.Event) -> None:
 
 
 async def tell_stop(drain_s: float) -> None:
-    """Tells that the node stops, and how long that may take."""
+    """Reports that the node is stopping, and how long that may take."""
     limit_us = int((drain_s + STOP_EXTRA_S) * 1e6)
     await notify_systemd(f"STOPPING=1\nEXTEND_TIMEOUT_USEC={limit_us}", TELL_LIMIT_S)
 
 
 async def notify_systemd(state: str, within_s: float) -> None:
-    """Sends a state like READY=1, and waits `within_s` at most while systemd takes nothing. Does nothing where systemd
-    did not start this process. What cannot be told is logged, and the node goes on.
+    """Sends a state like READY=1, waiting at most `within_s` for systemd to accept it.
+
+    Does nothing unless systemd started this process. A failure is only logged.
     """
     path = os.environ.get("NOTIFY_SOCKET")
     if not path:

@@ -1,1 +1,1 @@
-"""Secrets of the cluster as this node holds them: cluster key, SSH host keys, sealed seeds."""
+"""Keys and secrets on a node: the cluster key, SSH host keys, the vault, users' public keys and password hashes."""

@@ -1,9 +1,9 @@
-"""The cluster key on this node: the key in force everywhere it is used, its rotation when one is owed, and fetching it.
+"""Manages the cluster key on this node: supplies the current key, fetches it if it is missing, and rotates it.
 
-What the replicated state says of the key and what is in this member's ring (cluster/keyring.py) are brought together
-here. While the key in force is missing, gossip and relay prefaces are under a random one: nothing that the old key
-signed is believed from the moment at which this member applied the rotation. Links, and with them Raft, go on: they
-rest on certificates alone.
+The replicated state names the current key, and this member's key ring (cluster/keyring.py) stores the keys. While the
+ring lacks the current key, gossip and relay prefaces use a random key. Nothing that was signed with the old key is
+therefore accepted once this member has applied a rotation. Links between members, and thus Raft, are not affected,
+because they depend only on certificates.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ Execute = Callable[[Command], Awaitable[Outcome]]
 
 
 class ClusterKeys:
-    """Holds the ring. `users` are told each key that comes into force; `run` must be running."""
+    """Owns the key ring, and calls each of `users` whenever the current key changes. `run` must be running."""
 
     def __init__(self, ring: KeyRing, seed: Seed, state: ReplicatedState, links: PeerLinks, users: Sequence[Rekey], *,
                  leads: Callable[[], bool], execute: Execute) -> None:
@@ -58,20 +58,21 @@ class ClusterKeys:
         state.on_installed(self._installed)
         self._switch()
 
-    # --- what others use ----------------------------------------------------------------------------------------------
+    # --- public interface ---------------------------------------------------------------------------------------------
     def present(self) -> bytes:
-        """The key in force. KeyMissing."""
+        """Returns the current key. Raises KeyMissing."""
         return self._ring.present(self._state.machine.settings.key)
 
     def authority_key(self) -> bytes:
-        """The certificate authority's private key (PEM). KeyMissing; SealBroken."""
+        """Returns the certificate authority's private key as PEM. Raises KeyMissing or SealBroken."""
         settings = self._state.machine.settings
         sealed = settings.sealed_ca_key if settings.is_bootstrapped else bytes.fromhex(self._seed.sealed_ca_key)
         return unseal(self.present(), AUTHORITY_KEY, sealed)
 
     def host_keys(self) -> Mapping[str, bytes]:
-        """The SSH host keys, public line -> private key, the same under every cluster key. KeyMissing before they could
-        be unsealed once.
+        """Returns the private SSH host keys by their public lines. Raises KeyMissing if they cannot be decrypted yet.
+
+        The result is cached, so it remains available during a rotation of the cluster key.
         """
         settings = self._state.machine.settings
         version = settings.is_bootstrapped, settings.host_keys_at
@@ -81,7 +82,7 @@ class ClusterKeys:
         return self._host_keys[1]
 
     async def run(self) -> None:
-        """Fetches the key in force when it is missing, and rotates it when that is owed and this member leads."""
+        """Fetches the current key if it is missing. On the leader, also performs any rotation that is due."""
         while True:
             try:
                 if self._state.machine.settings.key not in self._ring:
@@ -96,13 +97,13 @@ class ClusterKeys:
                 log.info("the rotation of the cluster key is postponed: %s", trouble)
             await beat(LOOK_EVERY_S)
 
-    # --- the key in force ---------------------------------------------------------------------------------------------
+    # --- the current key ----------------------------------------------------------------------------------------------
     def _applied(self, entries: Sequence[Entry], outcomes: Sequence[Outcome]) -> None:
         for entry, outcome in zip(entries, outcomes, strict=True):
             command = entry.envelope.command
             if isinstance(command, (KeyRotate, Refound)) and outcome.rejection is None:
-                # Written and synced here, in the loop: rare, short, and the old key must be gone from disk before the
-                # state that knows of it can be marked as clean. An OSError stops the node.
+                # This syncs on the event loop. It is rare and short, and the old key must be erased from the disk
+                # before the state that records the rotation can be marked as clean. An OSError stops the node.
                 self._ring.rotated(command.base, command.key)
                 self._switch()
 
@@ -131,7 +132,7 @@ class ClusterKeys:
                     raise ValueError("no key")
                 self._ring.fetched(name, key)
             except (PeerUnreachable, RequestFailed, RequestLost, ValueError, KeyError, TypeError):
-                continue  # another member may have it; the complaint below tells of it
+                continue  # Another member may have it. If not, the warning below is logged.
             self._switch()
             log.info("the cluster key %s was fetched from %s", name, member, extra=fields(member=member))
             return
@@ -172,7 +173,7 @@ class ClusterKeys:
         except (PeerUnreachable, RequestFailed, RequestLost) as trouble:
             log.info("%s has not accepted the new cluster key yet: %s", member, trouble, extra=fields(member=member))
 
-    # --- what peers ask -----------------------------------------------------------------------------------------------
+    # --- requests from other members ----------------------------------------------------------------------------------
     async def _offered(self, member: str, args: dict[str, Any]) -> dict[str, Any]:
         base, name, key = args["base"], args["name"], args["key"]
         if not (isinstance(base, str) and isinstance(name, str) and isinstance(key, bytes)):
@@ -181,13 +182,13 @@ class ClusterKeys:
             raise ValueError("the offered key does not replace this node's current key")
         try:
             self._ring.offer(name, base, key)
-        except OSError as error:  # as it was: the leader asks again, and goes by those who have the key on disk
+        except OSError as error:  # The leader asks again, and counts only members that have the key on disk.
             raise RaftmftError(f"the key cannot be stored on this node: {error.strerror or error}") from None
         return {}
 
     async def _asked(self, member: str, args: dict[str, Any]) -> dict[str, Any]:
         machine = self._state.machine
-        # The link may be older than a removal that was applied in this very moment.
+        # The link may still be open although the member has just been removed.
         if machine.members.get(member) is None or member not in machine.certificates.listed().values():
             raise ValueError("only members can request the cluster key")
         if args["name"] != machine.settings.key:

@@ -1,8 +1,8 @@
-"""Password hashes: our own, and those that users bring from an old server.
+"""Verifies password hashes: those that raftmft creates, and those imported from another server.
 
-A hash names its own cost, and anybody who knows the user's name can make a node pay it. So each is taken apart first,
-and one that is beyond a bound is never computed. The bounds are about a second of one core for a usual password.
-The crypt(5) family is computed by the system's libcrypt. All that takes long runs without the GIL.
+A hash specifies its own cost, and anyone who knows the user's name can make a node pay that cost. Each hash is
+therefore parsed first, and one that exceeds a limit is never computed. The limits correspond to about one second on one
+core for a typical password. The system's libcrypt computes the crypt(5) family. All slow work releases the GIL.
 """
 
 from __future__ import annotations
@@ -27,11 +27,11 @@ MAX_ARGON2_LANES = 16
 MAX_BCRYPT_COST = 14
 MAX_CRYPT_ROUNDS = 1_000_000
 MAX_PBKDF2_ROUNDS = 2_000_000
-"""Iterations times blocks of the result."""
+"""Iterations times the number of output blocks."""
 BCRYPT_PASSWORD_BYTES = 72
-"""bcrypt has never looked at more, and its library refuses more."""
+"""bcrypt uses only this many bytes, and its library rejects longer passwords."""
 CRYPT_DATA_BYTES = 1 << 18
-"""Room for `struct crypt_data`: 32 KiB in libxcrypt, a little over 128 KiB in the libcrypt of glibc."""
+"""The buffer for `struct crypt_data`: 32 KiB in libxcrypt, a little over 128 KiB in glibc's libcrypt."""
 
 _DIGITS = "./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz"
 _DIGIT, _BASE64, _SALT = "[./0-9A-Za-z]", "[+/0-9A-Za-z]", r"(?:(?![$:;*!\\])[!-~])"
@@ -42,11 +42,11 @@ Check = Callable[[bytes], bool]
 
 
 class _Unusable(ValueError):
-    """Why a hash cannot be used, without any of its text."""
+    """A hash cannot be used. The message does not quote the hash."""
 
 
 def fits(stored: str, password: str) -> bool:
-    """Whether the password is the hash's; False for a hash that has a problem. Slow: call it in a thread."""
+    """Whether the password matches the hash; False if the hash is unusable. This is slow, so call it in a thread."""
     try:
         return _check_of(stored)(password.encode())
     except (ValueError, Argon2Error):
@@ -54,7 +54,7 @@ def fits(stored: str, password: str) -> bool:
 
 
 def problem_of(stored: str) -> str | None:
-    """One line on why no password could be checked against this hash here, or None. Cheap; quotes nothing of it."""
+    """Returns why this host cannot verify the hash, or None. This is cheap, and the line does not quote the hash."""
     try:
         _check_of(stored)
     except _Unusable as error:
@@ -63,7 +63,7 @@ def problem_of(stored: str) -> str | None:
 
 
 def is_hash(text: str) -> bool:
-    """Whether the text begins like a hash of a scheme that is known here."""
+    """Whether the text starts like a hash of a supported scheme."""
     return any(re.match(start, text) for _, start, _, _ in _SCHEMES)
 
 
@@ -98,7 +98,7 @@ def _bcrypt(match: re.Match[str]) -> Check:
 
 
 def _pbkdf2(match: re.Match[str]) -> Check:
-    """As SFTPGo writes it: the salt is text, unless the name says that it is base64."""
+    """Parses SFTPGo's format, in which the salt is plain text unless the scheme's name contains b64salt."""
     is_encoded, digest, rounds, salt_text, wanted_text = match.groups()
     try:
         salt = base64.b64decode(salt_text, validate=True) if is_encoded else salt_text.encode()
@@ -112,7 +112,7 @@ def _pbkdf2(match: re.Match[str]) -> Check:
 
 
 def _yescrypt(match: re.Match[str]) -> Check:
-    """Only the form that crypt_gensalt(3) makes: one digit each for log2(N) - 1 and r - 1. It needs 128 N r bytes."""
+    """Parses the form from crypt_gensalt(3): one digit each for log2(N) - 1 and r - 1. It needs 128 N r bytes."""
     log_n, r = (_DIGITS.index(digit) + 1 for digit in match.groups())
     _bound("KiB of memory", (r << log_n) // 8, MAX_MEMORY_KIB)
     return _by_libcrypt(match[0], "$y$j75$salt")
@@ -131,7 +131,7 @@ def _by_libcrypt(stored: str, cheap_setting: str) -> Check:
     if not _is_computed(cheap_setting):
         raise _Unusable(f"this host's libcrypt cannot check hashes that begin with {stored[:3]}; install libxcrypt "
                         f"(Debian: libcrypt1), or {_ANEW}")
-    # C would take a zero byte for the end of the password.
+    # C would treat a zero byte as the end of the password.
     return lambda password: b"\0" not in password and hmac.compare_digest(_crypt(password, stored), stored.encode())
 
 
@@ -169,4 +169,4 @@ _SCHEMES: tuple[tuple[str, str, str, Callable[[re.Match[str]], Check]], ...] = (
     ("bcrypt", r"\$2[aby]\$", rf"(0[4-9]|[1-3][0-9])\${_DIGIT}{{21}}[.Oeu]{_DIGIT}{{31}}", _bcrypt),
     ("pbkdf2", r"\$pbkdf2-(b64salt-)?(sha1|sha256|sha512)\$", rf"{_COUNT}\$([^$]*)\$({_BASE64}{{22,}}=*)", _pbkdf2),
 )
-"""Name, how a hash begins, the rest of it, and what reads the match."""
+"""For each scheme: its name, patterns for the prefix and the rest of a hash, and a function that reads the match."""

@@ -1,9 +1,10 @@
-"""Changing the SSH host keys: whoever does it holds all private keys, and seals those that are left.
+"""Changes the SSH host keys. The proposing node decrypts all private keys, and seals those that remain.
 
-The leader ends a rotation when its overlap is over. Nodes take the keys from the state (node/workers/settings.py).
+The leader completes a rotation when its overlap period ends. Every node reads the keys from the replicated state
+(node/workers/settings.py).
 
-A cluster is made with keys of several types. The entry that begins it names one of them; the others are sealed beside
-it and in use from the start, and the leader has the state list them.
+A new cluster has keys of several types, but its first log entry lists only one. The others are sealed together with
+that key and are used from the start, and the leader adds them to the list afterwards.
 """
 
 from __future__ import annotations
@@ -42,25 +43,25 @@ log = logging.getLogger(__name__)
 
 LOOK_EVERY_S = 1.0
 NAMES = {"ed25519": ED25519, "ecdsa": ECDSA, "rsa": RSA}
-"""What people call the types -> those of new keys."""
+"""Maps the type names that users type to the SSH key types of new keys."""
 ATTEMPTS = 5
-"""At a change while others change host keys or the cluster key, too."""
+"""How often a change is tried if the host keys or the cluster key are changed concurrently."""
 
 
 class HostKeys:
-    """Proposes changes of the host keys. `run`, on every member, ends rotations while it leads."""
+    """Proposes changes of the host keys. `run` runs on every member, and completes rotations on the leader."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, keys: ClusterKeys, driver: RaftDriver,
                  clock_ms: Callable[[], int]) -> None:
         self._state, self._epoch, self._keys, self._driver, self._clock_ms = state, epoch, keys, driver, clock_ms
 
     def list(self) -> tuple[HostKey, ...]:
-        """All of them, as applied here."""
+        """Returns all host keys in the locally applied state."""
         listed = self._state.machine.host_keys.list()
         return *listed, *(HostKey(line, CURRENT, listed[0].since_ms) for line in self._unlisted())
 
     def _unlisted(self) -> Sequence[str]:
-        """Those that the state does not list yet; none while the cluster key is missing."""
+        """Returns the keys that are in use but not listed in the state yet; none while the cluster key is missing."""
         known = {key.line for key in self._state.machine.host_keys.list()}
         try:
             return [line for line in self._keys.host_keys() if known and line not in known]
@@ -69,8 +70,10 @@ class HostKeys:
 
     async def change(self, change: str, new: Sequence[SSHKey] = (), *, lines: Sequence[str] = (), overlap_ms: int = 0,
                      actor: str = "") -> None:
-        """Commits a change (core/identity/credentials/host_keys.py) by `new` keys, or of those with these `lines`.
-        Rejected, KeyMissing, and as Epoch.execute.
+        """Commits a change (core/identity/credentials/host_keys.py) for the `new` keys, or for those with these
+        `lines`.
+
+        Raises Rejected, KeyMissing and the errors of `Epoch.execute`.
         """
         lines = lines or [line for _, line in new]
         for attempt in range(ATTEMPTS):
@@ -95,12 +98,12 @@ class HostKeys:
                     raise
 
     async def successors(self) -> tuple[SSHKey, ...]:
-        """A new key for each that is in use now, of its type. Takes up to seconds for RSA."""
+        """Generates a new key of the same type for each current key. An RSA key can take seconds."""
         await self._epoch.barrier()
         return tuple([await new_key(key.kind) for key in self.list() if key.state == CURRENT])
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """On the leader, lists unlisted keys and completes rotations that are due, until cancelled."""
         while True:
             if self._driver.status().role == "leader":
                 try:
@@ -115,5 +118,5 @@ class HostKeys:
 
 
 async def new_key(kind: str) -> SSHKey:
-    """A key of this type, as in its public line; made in a thread."""
+    """Generates a key of an SSH key type, in a thread."""
     return await trio.to_thread.run_sync(make_ssh_key, kind)

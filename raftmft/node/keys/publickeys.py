@@ -1,6 +1,7 @@
-"""Public keys as people have them: OpenSSH lines and authorized_keys, also wrapped and quoted by mail programs, RFC
-4716 (PuTTYgen and ssh.com), and PEM. What comes out are OpenSSH lines, for
-core/identity/credentials/key_restrictions.py to judge.
+"""Converts public keys from the formats that people paste into OpenSSH lines.
+
+It reads OpenSSH lines and authorized_keys files, even if a mail program has wrapped or quoted them, RFC 4716 (PuTTYgen
+and ssh.com), and PEM. core/identity/credentials/key_restrictions.py validates the resulting lines.
 """
 
 from __future__ import annotations
@@ -26,12 +27,13 @@ _CERTIFICATE = "-cert-v01@openssh.com"
 _TYPE = "|".join(map(re.escape, KEY_TYPES))
 _IN_QUOTES = re.compile(rf"[{_QUOTES}]+(?=(?:{_TYPE})\s)")
 _PROSE = re.compile(r'(?!.*="|.*[A-Za-z0-9+/]{40}|\S*(?:ssh-|ecdsa-|sk-)\S*\s)')
-"""A line that can be neither a key, nor a part of one, nor its limits."""
+"""Matches a line that cannot be a key, a part of a key, or a key's options."""
 
 
 def read_public_keys(text: str) -> list[str]:
-    """OpenSSH lines with the options that stand before them, one for each key. ValueError of one line, which quotes
-    nothing of the text, if there is none, or one that cannot be read.
+    """Returns one OpenSSH line for each key, including the options that precede it.
+
+    Raises ValueError if there is no key or a key cannot be read. The message does not quote the text.
     """
     if _PRIVATE.search(text):
         raise ValueError("this is a private key; give the public key (the .pub file) instead, which ssh-keygen -y -f "
@@ -54,7 +56,7 @@ def read_public_keys(text: str) -> list[str]:
 
 
 def read_public_key(text: str) -> str:
-    """The only one. ValueError of one line."""
+    """Returns the only key in the text. Raises ValueError unless there is exactly one."""
     keys = read_public_keys(text)
     if len(keys) > 1:
         raise ValueError(f"the text contains {len(keys)} public keys; give only one")
@@ -89,7 +91,7 @@ def _lines(text: str, start: int, end: int) -> list[str]:
 
 
 def _is_whole(kind: str, blob: str) -> bool:
-    """Whether the base64 has all fields of such a key. A mail program may have cut it anywhere."""
+    """Whether the base64 contains all fields of this key type. A mail program may have wrapped it anywhere."""
     try:
         fields = fields_of(base64.b64decode(blob + "=" * (-len(blob) % 4), validate=True))
     except (binascii.Error, ValueError):
@@ -98,7 +100,7 @@ def _is_whole(kind: str, blob: str) -> bool:
 
 
 def _of_ssh2(body: str) -> str:
-    """RFC 4716: headers, of which a long one goes on behind a backslash, and base64."""
+    """Parses RFC 4716: headers, which can be continued with a backslash, followed by base64."""
     comment, data = "", []
     for line in re.sub(r"\\\s*\n\s*", "", body).split("\n"):
         name, colon, value = line.partition(":")

@@ -1,6 +1,6 @@
-"""SSH private keys as the cluster keeps them: OpenSSH's own format, without a passphrase, one after the other.
+"""SSH private keys in the cluster's storage format: concatenated, in OpenSSH's format, without a passphrase.
 
-Whoever keeps them seals them. A key is known by its public line ("type base64", no comment).
+Callers seal the keys before storing them. A key is identified by its public line ("type base64", without a comment).
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from raftmft.core.state import Refuse
 from raftmft.errors import ConfigError
 
 MAX_BYTES = 16_384
-"""Of a private key file: one of 16,384 bits RSA has 12 KiB."""
+"""The maximum size of a private key file. An RSA key of 16,384 bits takes 12 KiB."""
 RSA_BITS = 3072
 SSHKey = tuple[bytes, str]
 """(OpenSSH private key, public line)."""
@@ -35,22 +35,24 @@ _MAGIC = b"openssh-key-v1\0"
 
 
 def make_ssh_key(kind: str = ED25519) -> SSHKey:
-    """A new key of a type out of core/identity/credentials/host_keys.py's TYPES. RSA takes up to seconds."""
+    """Generates a key of one of the TYPES in core/identity/credentials/host_keys.py. An RSA key can take seconds."""
     if kind == RSA:
         return _written(rsa.generate_private_key(65537, RSA_BITS))
     return _written(Ed25519PrivateKey.generate() if kind == ED25519 else ec.generate_private_key(_CURVES[kind]()))
 
 
 def make_host_keys(first: str = ED25519) -> tuple[SSHKey, ...]:
-    """A new cluster's host keys, the one of the type `first` before the others: Ed25519 for most clients, ECDSA and RSA
-    for those that do not know it, like JSch before Java 15. RSA takes up to seconds.
+    """Generates the host keys of a new cluster, starting with the type `first`. The RSA key can take seconds.
+
+    Most clients use Ed25519. ECDSA and RSA are for clients that lack it, like JSch before Java 15.
     """
     return tuple(make_ssh_key(kind) for kind in sorted((ED25519, ECDSA, RSA), key=lambda kind: kind != first))
 
 
 def read_ssh_key(data: bytes, passphrase: bytes | None = None) -> SSHKey:
-    """The key in a private key file of OpenSSH, of its present format or an older one (PEM). ConfigError with one line
-    if it is none, of a type or size that no client should trust, or does not open with the passphrase.
+    """Reads a private key file in OpenSSH's current format or in PEM.
+
+    Raises ConfigError if the data is not a private key, if its type or size is too weak, or if the passphrase is wrong.
     """
     if data.startswith(b"PuTTY-User-Key-File"):
         raise ConfigError("this key is in PuTTY's format; convert it with puttygen FILE -O private-openssh -o NEW")
@@ -60,7 +62,7 @@ def read_ssh_key(data: bytes, passphrase: bytes | None = None) -> SSHKey:
     load = serialization.load_ssh_private_key if is_openssh else serialization.load_pem_private_key
     try:
         key = load(data, passphrase)
-    except TypeError:  # says cryptography of a passphrase too few or too many
+    except TypeError:  # cryptography raises this for a missing or an unexpected passphrase.
         raise ConfigError(_NEEDS_PASSPHRASE if passphrase is None
                           else "the key has no passphrase; omit --passphrase-file") from None
     except (ValueError, UnsupportedAlgorithm) as error:
@@ -81,12 +83,12 @@ def read_ssh_key(data: bytes, passphrase: bytes | None = None) -> SSHKey:
 
 
 def join_keys(keys: Iterable[bytes]) -> bytes:
-    """Several private keys as one value."""
+    """Concatenates private keys into one value."""
     return b"".join(keys)
 
 
 def split_keys(joined: bytes) -> Mapping[str, bytes]:
-    """Public line -> private key, of what `join_keys` made. ValueError if it is something else."""
+    """Splits the result of `join_keys` into private keys by public line. Raises ValueError for any other data."""
     found = {_line_of(block[1]): block[0] for block in _BLOCK.finditer(joined)}
     if not found or sum(map(len, found.values())) != len(joined):
         raise ValueError("the data is not a list of SSH private keys")
@@ -94,7 +96,7 @@ def split_keys(joined: bytes) -> Mapping[str, bytes]:
 
 
 def _line_of(body: bytes) -> str:
-    """The public line, which stands in clear at the begin of the format (OpenSSH's PROTOCOL.key)."""
+    """Returns the public line, which is unencrypted near the start of the format (OpenSSH's PROTOCOL.key)."""
     try:
         data = base64.b64decode(body)
         if not data.startswith(_MAGIC):
@@ -102,7 +104,7 @@ def _line_of(body: bytes) -> str:
         at = len(_MAGIC)
         for _ in range(3):  # cipher, key derivation, its options
             at += 4 + struct.unpack_from(">I", data, at)[0]
-        size, = struct.unpack_from(">I", data, at + 4)  # behind the number of keys
+        size, = struct.unpack_from(">I", data, at + 4)  # skips the number of keys
         blob = data[at + 8 : at + 8 + size]
         length, = struct.unpack_from(">I", blob)
         return f"{blob[4 : 4 + length].decode('ascii')} {base64.b64encode(blob).decode()}"

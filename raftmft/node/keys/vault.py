@@ -1,17 +1,18 @@
-"""Secrets of which the replicated state may hold thousands (seeds of one-time codes), sealed with keys of their own.
-Stored content is encrypted with keys made of the same ones (store/contentkeys.py).
+"""Encrypts secrets of which the replicated state may contain thousands, such as the seeds of one-time codes.
 
-A change of the cluster key seals anew all that it sealed, in one command, and a command has its most bytes. So the
-cluster key seals a *vault*: the few keys that in turn seal such secrets. Each change of the cluster key adds a key,
-with which everything is sealed from then on. A host that was shut out knows the vault of that time and the secrets in
-it, as it knows the host key; but in a later copy of the state (a backup, say) it can open nothing that was sealed
-since.
+A rotation of the cluster key re-encrypts everything that is sealed with that key in one command, and the size of a
+command is limited. The cluster key therefore seals only a *vault*, a short list of keys that in turn seal the secrets.
+The keys for stored content are derived from the same keys (store/contentkeys.py).
 
-    vault     its keys, one after the other; the last one seals
-    secret    u16 number of the key | what `seal` makes of it under its name (cluster/certificates.py)
+Each rotation adds a key to the vault, and new secrets are sealed with the newest key. A removed host still knows the
+vault and the secrets of its time, as it knows the host key. But if it obtains a later copy of the state, such as a
+backup, it cannot decrypt anything that was sealed after its removal.
 
-The first key is made when it is first needed, or once content is to be encrypted. What was sealed stays as it is, and
-under its key's number, for good.
+    vault     the concatenated keys; the last one seals new secrets
+    secret    u16 key number | the result of `seal` under the secret's name (cluster/certificates.py)
+
+The first key is created when it is first needed, or as soon as content encryption is on. A sealed secret is never
+re-encrypted, and keeps its key number.
 """
 
 from __future__ import annotations
@@ -31,16 +32,17 @@ from raftmft.node.state import ReplicatedState
 VAULT = "vault"
 HOST_KEY = "ssh host key"
 AUTHORITY_KEY = "certificate authority key"
-"""The names under which the cluster key seals what it seals."""
+"""The names under which the cluster key seals these values."""
 MAX_KEYS = 1000
-"""Later changes of the cluster key add none: the vault must fit a command."""
+"""Further rotations add no key, because the vault must fit into one command."""
 _NUMBER = struct.Struct(">H")
 _CONTENT_CONTEXT = "raftmft 2026-12 key of stored content v1"
 
 
 def sealed_anew(old: bytes, new: bytes, sealed_vault: bytes) -> bytes:
-    """The vault that the cluster key `old` sealed, with one more key, sealed with `new`; b"" if there is none. Raises
-    SealBroken.
+    """Re-encrypts the vault from the cluster key `old` to `new`, and adds a key.
+
+    Returns b"" if there is no vault. Raises SealBroken.
     """
     if not sealed_vault:
         return b""
@@ -51,26 +53,27 @@ def sealed_anew(old: bytes, new: bytes, sealed_vault: bytes) -> bytes:
 
 
 def first(settings: Settings, cluster_key: bytes) -> VaultMake:
-    """What makes the vault, with its first key."""
+    """Returns the command that creates the vault with its first key."""
     return VaultMake(settings.key, seal(cluster_key, VAULT, secrets.token_bytes(CLUSTER_KEY_SIZE)))
 
 
 class Vault:
-    """The vault as this member can open it. `cluster_key` gives the one in force, or raises KeyMissing."""
+    """Seals and opens secrets. `cluster_key` returns the current cluster key, or raises KeyMissing."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, cluster_key: Callable[[], bytes]) -> None:
         self._state, self._epoch, self._cluster_key = state, epoch, cluster_key
 
     async def seal(self, name: str, secret: bytes) -> bytes:
-        """The secret for the replicated state: to be opened under the same name only. RaftmftError, Rejected."""
+        """Encrypts a secret, which can be opened only under the same name. Raises RaftmftError or Rejected."""
         if not self._state.machine.settings.sealed_vault:
             await self._epoch.value(first(self._state.machine.settings, self._cluster_key()))
         keys = self._keys()
         return _NUMBER.pack(len(keys) - 1) + seal(keys[-1], name, secret)
 
     def open(self, name: str, sealed: bytes) -> bytes:
-        """A secret out of the replicated state. KeyMissing; SealBroken, also if its key was lost with a cluster that
-        was restored without a key export.
+        """Decrypts a secret from the replicated state.
+
+        Raises KeyMissing or SealBroken. The latter includes a key that was lost in a restore without a key export.
         """
         keys = self._keys()
         number = _NUMBER.unpack_from(sealed)[0] if len(sealed) >= _NUMBER.size else len(keys)
@@ -79,7 +82,7 @@ class Vault:
         return unseal(keys[number], name, sealed[_NUMBER.size:])
 
     def content_keys(self) -> list[bytes]:
-        """The keys of stored content, the newest last; none before there is a vault. KeyMissing, SealBroken."""
+        """Returns the keys for stored content, oldest first; none without a vault. Raises KeyMissing or SealBroken."""
         return [blake3(key, derive_key_context=_CONTENT_CONTEXT).digest() for key in self._keys()]
 
     def _keys(self) -> list[bytes]:

@@ -1,1 +1,1 @@
-"""The SFTP port: who may connect, and which member serves whom."""
+"""The SFTP port: which connections are accepted, and which member serves each one."""

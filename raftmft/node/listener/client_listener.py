@@ -1,13 +1,16 @@
-"""Where SFTP connections come in: which client it is, whether it may try, which member serves it.
+"""Accepts SFTP connections, decides whether each may attempt a login, and picks the member that serves it.
 
-In this order, and each step within a bound: the PROXY header, which a trusted balancer must send and nobody else is
-asked for; bans, closed without a byte; the rate of the client's address, which delays before it refuses; the early drop
-while many have not logged in (sshd's MaxStartups); then the member is picked, and the socket goes to a local worker or
-the stream is relayed. All of that counts in the time in which a client must have logged in, wherever it does.
+The steps are bounded, run in this order, and all count toward the client's time limit for logging in:
+
+1. The PROXY header, which trusted load balancers must send. It is never read from other peers.
+2. Bans. The connection is closed without a response.
+3. The connection rate of the client's address. Connections are delayed before they are refused.
+4. The early drop while many clients have not logged in (sshd's MaxStartups).
+5. The choice of a member. The socket is passed to a local worker, or the stream is relayed.
 
 If this node has no quorum or no valid boot epoch, the connection is relayed to a member that has both. If there is none
-within PATIENCE_S, it is refused before authentication with SSH_MSG_DISCONNECT, SERVICE_NOT_AVAILABLE
-(docs/contract.md, promise 7).
+within PATIENCE_S, it is refused before authentication with SSH_MSG_DISCONNECT, SERVICE_NOT_AVAILABLE (docs/contract.md,
+promise 7).
 """
 
 from __future__ import annotations
@@ -40,20 +43,23 @@ from raftmft.wire.refusal import NO_QUORUM, refusal
 log = logging.getLogger(__name__)
 
 MAX_CONNECTIONS = 4000
-"""Accepted connections that are being handed over, refused or relayed at once; more wait in the kernel's backlog."""
+"""The most connections that are handed over, refused or relayed concurrently. Others wait in the kernel's backlog."""
 MAX_DELAYED = 1000
-"""Connections that wait because their address makes too many; further ones are refused."""
+"""The most connections that are delayed at the same time. Further ones are refused."""
 PROXY_LIMIT_S = 5.0
-"""Within this a trusted balancer must have sent its header."""
+"""The time in which a trusted load balancer must send its header."""
 PATIENCE_S = 3.0
 LOOK_AGAIN_S = 0.05
 REFUSAL_LIMIT_S = 2.0
 CLOSING_S = 0.3
-"""In this time a handshake that has begun is over, and the other members have heard that this one stops."""
+"""Long enough for TCP handshakes in progress to finish, and for the other members to learn that this node stops."""
 LASTING_S = 5.0
-"""A relayed connection that is younger will mostly end in the time that a stop gives it."""
+"""A younger relayed connection will usually end within the drain timeout of a stop."""
 MAX_LINGERING = 16
-"""Connections over the limit of open files that wait until the client has read why; others may lose it in a reset."""
+"""When descriptors are scarce, this many refused connections stay open until the client has read the reason.
+
+The others are closed immediately, and a TCP reset may discard their message.
+"""
 TOO_MANY = "too many clients are logging in: try again in a moment"
 _WHY = {"banned": "closing connections from banned addresses, most recently from %s",
         "proxy": "the trusted load balancer at %s sent no valid PROXY header: %s",
@@ -64,10 +70,14 @@ _WHY = {"banned": "closing connections from banned addresses, most recently from
 
 
 class ClientListener:
-    """`choose` names the member for a new connection, but none of those given (None: nobody can serve it); `relay`
-    carries one to another member, owning it: when that member answers it asks, once, for the seconds that the client
-    has left to log in, and tells them; it raises OSError, with the connection open and unread, if the member does not.
-    `can_serve` returns whether this node could commit a login now.
+    """Serves the SFTP port.
+
+    `choose(excluded)` returns the member for a new connection, or None if no member can serve it. `can_serve` returns
+    whether this node could commit a login now.
+
+    `relay(connection, client, member, left_s)` takes ownership of a connection and relays it. When the member answers,
+    it calls `left_s` once and passes on the seconds that the client has left to log in. If the member does not answer,
+    it raises OSError and leaves the connection open and unread.
     """
 
     def __init__(self, me: str, workers: Workers, rules: ListenerPolicy,
@@ -88,22 +98,25 @@ class ClientListener:
         self._unaccepted, self._untaken = LimitedLog(log), LimitedLog(log)
         self.accepted = self.refused = self.relayed = 0
         self.counts: Counter[str] = Counter()
-        """Closed connections by reason, the keys of _WHY."""
+        """The number of closed connections by reason. The reasons are the keys of _WHY."""
 
     @property
     def half_open(self) -> int:
-        """Connections on this node that have not logged in: those in hand, and those that workers have. One relayed
-        elsewhere counts there.
+        """The number of connections that have not logged in yet, in this listener and in this node's workers.
+
+        A relayed connection counts on the node that serves it.
         """
         return self._deciding + sum(worker.waiting for worker in self._workers.live.values())
 
     def lasting_relays(self) -> int:
-        """Connections that have been passed on to other members for more than LASTING_S."""
+        """Returns the number of connections that have been relayed to other members for longer than LASTING_S."""
         return sum(trio.current_time() - began > LASTING_S for began in self._relayed_at.values())
 
     async def close(self) -> None:
-        """Closes the port so that nobody is reset: whoever has connected is served, and all others hear "connection
-        refused", at which clients and balancers go to their next address. No more sessions begin here.
+        """Closes the port without resetting any connection. No new session starts on this node afterwards.
+
+        Clients that have already connected are served. All others get "connection refused", which makes clients and
+        load balancers try their next address.
         """
         if self._listener is not None:
             with suppress(OSError):
@@ -118,18 +131,18 @@ class ClientListener:
         self._accepting.cancel()
 
     async def emptied(self) -> None:
-        """Returns when nothing is held or relayed here any more."""
+        """Waits until this listener handles and relays no connection."""
         while self._held:
             await trio.sleep(LOOK_AGAIN_S)
 
     def cut(self, network: Network) -> None:
-        """Closes what is held or relayed here for clients of a network (a new ban)."""
+        """Closes the connections from a newly banned network that this listener is handling or relaying."""
         for scope, address in list(self._held.items()):
             if covers(network, address):
                 scope.cancel()
 
     async def run(self, listener: trio.socket.SocketType) -> None:
-        """Accepts until `close`, and returns when the last connection is over."""
+        """Accepts connections until `close` is called, and returns when the last one has ended."""
         self._listener = listener
         async with trio.open_nursery() as nursery:
             with self._accepting:
@@ -150,9 +163,11 @@ class ClientListener:
             nursery.start_soon(self._serve, connection, (address[0], address[1]), slots)
 
     async def arrived(self, connection: socket.socket, address: tuple[str, int], left_s: float, by: str = "") -> None:
-        """A connection that the member `by` relayed here; `address` is the client's, and `left_s` what that member left
-        it to log in: never more than a client of this door would have. It is never sent on, so that no connection goes
-        in circles. If it cannot be served here it is closed without a word, and that member tries another.
+        """Handles a connection that the member `by` has relayed to this node.
+
+        `address` is the client's. `left_s` is the time that the client has left to log in, and is capped at this node's
+        own limit. The connection is never relayed again, which prevents loops. If this node cannot serve it, it is
+        closed silently, and the relaying member tries another member.
         """
         try:
             client = format_address(address)
@@ -188,7 +203,7 @@ class ClientListener:
         deadline = scope.deadline
 
         def left_s() -> float:
-            scope.deadline = float("inf")  # the target counts from here on, and a session lasts as long as it does
+            scope.deadline = float("inf")  # The target enforces the limit now, and a session has none.
             return deadline - trio.current_time()
 
         tried: set[str] = set()
@@ -216,9 +231,9 @@ class ClientListener:
             else:
                 await self._here(connection, client, deadline)
 
-    # --- may it try? ------------------------------------------------------------------------------
+    # --- admission --------------------------------------------------------------------------------
     async def _client(self, connection: socket.socket, peer: tuple[str, int]) -> tuple[str, int] | None:
-        """Whose connection it is. None: a trusted balancer did not say it in time and form."""
+        """Returns the client's address, or None if a trusted load balancer sent no valid header in time."""
         host = parse_host(peer[0])
         if not any(covers(network, host) for network in self._rules.trusted()):
             return peer
@@ -232,7 +247,7 @@ class ClientListener:
         return None
 
     async def _waits_its_turn(self, client: str) -> bool:
-        """False if the address makes too many connections. A banned one is not even counted."""
+        """Applies the rate limit, and returns False if the connection is refused. Banned addresses are not counted."""
         address = parse_host(client)
         if address is None or self._rules.is_banned(address):
             return True
@@ -247,7 +262,7 @@ class ClientListener:
         return True
 
     async def _is_let_in(self, connection: socket.socket, client: str) -> bool:
-        """False if the client is banned (nothing is answered) or dropped (it is told why)."""
+        """Returns False if the client is banned (it gets no response) or dropped (it gets the reason)."""
         if self._rules.is_banned(parse_host(client)):
             self._closes("banned", client)
             return False
@@ -258,7 +273,7 @@ class ClientListener:
         return False
 
     async def _has_place(self, wait_s: float = 0) -> bool:
-        """Whether one more may try to log in, if need be in place of another one."""
+        """Whether another client may attempt a login. An older connection may be dropped in its favor."""
         if wait_s:
             if self._delayed >= MAX_DELAYED:
                 return False
@@ -288,7 +303,7 @@ class ClientListener:
         finally:
             self._delayed -= 1
 
-    # --- who serves it? ---------------------------------------------------------------------------
+    # --- choosing a member ------------------------------------------------------------------------
     @contextmanager
     def _decide(self) -> Iterator[None]:
         self._deciding += 1
@@ -298,9 +313,7 @@ class ClientListener:
             self._deciding -= 1
 
     async def _target(self, tried: Collection[str]) -> str | None:
-        """The member that serves the next session. An election takes a moment, so "nobody" is only believed after
-        PATIENCE_S.
-        """
+        """Returns the member for the next session. Returns None only after PATIENCE_S, to ride out an election."""
         with trio.move_on_after(PATIENCE_S):
             while (target := self._choose(tried)) is None:
                 await trio.sleep(LOOK_AGAIN_S)
@@ -337,7 +350,7 @@ class ClientListener:
             connection.close()
 
     async def refuse(self, connection: socket.socket, text: str = NO_QUORUM) -> None:
-        """Says why, then closes; a client that does not read costs at most REFUSAL_LIMIT_S."""
+        """Sends the reason and closes the connection. A client that does not read costs at most REFUSAL_LIMIT_S."""
         self.refused += 1
         with trio.move_on_after(REFUSAL_LIMIT_S):
             try:
@@ -345,20 +358,20 @@ class ClientListener:
                 await stream.send_all(refusal(text))
                 await stream.send_eof()
                 while await stream.receive_some(4096):
-                    pass  # read what the client sends, so that the close is no reset that eats our message
+                    pass  # Unread input would turn the close into a reset, which discards the message.
             except (trio.BrokenResourceError, trio.ClosedResourceError, OSError):
                 pass
         connection.close()
 
 
 def format_address(address: tuple[str, int]) -> str:
-    """HOST:PORT, with brackets around IPv6; IPv4 in IPv6's clothes as IPv4, as which it is banned and counted."""
+    """Returns HOST:PORT, with brackets around IPv6. An IPv4-mapped address becomes IPv4, as in bans and limits."""
     host, port = str(parse_host(address[0]) or address[0]), address[1]
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 async def _read_proxy_header(connection: socket.socket) -> tuple[str, int] | None:
-    """The client's address, None if the connection is the balancer's own. Exactly the header is taken."""
+    """Consumes exactly the header. Returns the client's address, or None for the load balancer's own connection."""
     reader = HeaderReader()
     while reader.header is None:
         try:
@@ -368,19 +381,19 @@ async def _read_proxy_header(connection: socket.socket) -> tuple[str, int] | Non
             continue
         if not seen:
             raise FrameError("the connection ended")
-        # What was looked at and is the header's is there to be taken whole; an incomplete header is taken all, so that
-        # the next look waits for more of it.
+        # Consume only the peeked bytes that belong to the header. If the header is incomplete, that is all of them, so
+        # the next peek waits for more data.
         connection.recv(reader.feed(seen))
         await trio.lowlevel.checkpoint()
     return reader.header.client
 
 
 def _turn_away(connection: socket.socket, text: str) -> None:
-    """Says why as far as that needs no waiting: there may be very many to say it to."""
+    """Sends the reason if that is possible without blocking, because there may be very many such connections."""
     try:
         connection.send(refusal(text), socket.MSG_DONTWAIT)
         connection.shutdown(socket.SHUT_WR)
-        # Mostly its banner: left unread, our message would be lost in a reset.
+        # Discard the client's banner. If it stayed unread, a reset would discard the message.
         connection.recv(4096, socket.MSG_DONTWAIT)
     except OSError:
         pass

@@ -1,9 +1,9 @@
-"""Which connection is dropped while many clients have not logged in (`login.max_startups`).
+"""Chooses the connection to drop while many clients have not logged in (`login.max_startups`).
 
-sshd drops new connections, so that a stranger who opens connections and says nothing keeps everybody out. Here the same
-share is dropped, but of those that are there already: of the address that has the most of them the one that has been at
-it longest. A client that came less than FRESH_S ago may be about to log in, as honest ones are, and is left alone. So
-it takes `full` new connections each FRESH_S, from as many addresses, to keep an honest client out.
+sshd drops new connections, so an attacker who opens idle connections can lock everyone out. This module drops existing
+connections at the same rate instead: the oldest one of the address that has the most. A connection younger than FRESH_S
+is never chosen, because a legitimate client is about to log in by then. To lock out a legitimate client, an attacker
+needs `full` new connections in every FRESH_S, from as many addresses.
 """
 
 from __future__ import annotations
@@ -17,8 +17,9 @@ FRESH_S = 1.0
 
 
 def longest(workers: Iterable[Worker], limit_s: float, now_s: float) -> tuple[Worker, int] | None:
-    """The connection that is to make room, by its worker and number, or None if all are fresh. `limit_s` is what each
-    had at first to log in.
+    """Returns the worker and number of the connection to drop, or None if all connections are too young.
+
+    `limit_s` is the time that each connection initially had to log in.
     """
     waiting = [(address.rpartition(":")[0], deadline, number, worker) for worker in workers
                for number, (address, deadline) in worker.half_open.items()]

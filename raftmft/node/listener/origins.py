@@ -1,4 +1,4 @@
-"""Which member relays a client that is served here."""
+"""Records which member relays each client that this node serves."""
 
 from __future__ import annotations
 
@@ -8,14 +8,14 @@ MAX_STALE = 1024
 
 
 class Origins:
-    """By the client's address and port. Those that have left are forgotten now and then."""
+    """Maps a client's address and port to the relaying member. Stale entries are removed in batches."""
 
     def __init__(self, workers: Workers) -> None:
         self._workers, self._most = workers, MAX_STALE
         self._members: dict[str, str] = {}
 
     def note(self, client: str, member: str) -> None:
-        """A client arrives: relayed by a member, or with "" by itself."""
+        """Records a new connection. `member` is the relaying member, or "" for a direct connection."""
         if len(self._members) > self._most:
             here = {address for worker in self._workers.live.values()
                     for address in (*worker.addresses.values(), *(one for one, _ in worker.half_open.values()))}
@@ -24,5 +24,5 @@ class Origins:
         self._members[client] = member
 
     def of(self, client: str) -> str:
-        """The member, or ""."""
+        """Returns the member that relays this client, or ""."""
         return self._members.get(client, "")

@@ -1,4 +1,4 @@
-"""What the front door asks of the replicated state: who is banned, which balancers are believed, how many may come."""
+"""What the client listener reads from the replicated state: bans, trusted load balancers and connection limits."""
 
 from __future__ import annotations
 
@@ -11,26 +11,26 @@ from raftmft.node.state import ReplicatedState
 
 
 class ListenerPolicy(Protocol):
-    """Asked anew for each connection, so that a change counts at once."""
+    """The listener reads these values for each connection, so that a change applies immediately."""
 
     def trusted(self) -> tuple[Network, ...]:
-        """Balancers whose PROXY header is required and believed."""
+        """Returns the networks of load balancers whose PROXY header is required and trusted."""
 
     def startups(self) -> Startups:
-        """When connections before login are dropped."""
+        """Returns the thresholds for dropping connections that have not logged in."""
 
     def rate_per_address(self) -> int:
-        """New connections a second of one address."""
+        """Returns the allowed number of new connections per second from one address."""
 
     def limit_s(self) -> float:
-        """Within this a client must have logged in."""
+        """Returns the seconds within which a client must log in."""
 
     def is_banned(self, address: Address | None) -> bool:
-        """Whether this client is closed without a word."""
+        """Whether this client's connections are closed without a response."""
 
 
 class ReplicatedPolicy:
-    """The rules as of what is applied here."""
+    """The policy according to the locally applied state."""
 
     def __init__(self, state: ReplicatedState) -> None:
         self._machine = state.machine
@@ -54,9 +54,10 @@ class ReplicatedPolicy:
         return float(self._machine.options.get("login.limit_s"))
 
     def is_banned(self, address: Address | None) -> bool:
-        """A ban counts until its time is over by this host's clock too: the state's time stands still while nothing is
-        written, and a client that waits for the end of a ban could never log in. The login itself is judged by the
-        state's time.
+        """Whether the address is banned, according to the later of the state's time and this host's clock.
+
+        The state's time does not advance while nothing is committed, so by that time alone a ban might never expire.
+        The login itself is still checked against the state's time.
         """
         machine = self._machine
         return machine.bans.match(address, max(machine.now_ms, int(time.time() * 1000))) is not None

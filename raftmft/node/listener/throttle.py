@@ -1,7 +1,7 @@
-"""How many connections may try to log in: the early drop of sshd's MaxStartups, and a rate for each address.
+"""Limits login attempts: the early drop of sshd's MaxStartups, and a connection rate per address.
 
-Both protect this node's own time and memory, so they count on each node by itself. Nothing here reads a clock or draws
-a number; callers give both.
+Both limits protect this node's own CPU time and memory, so each node counts separately. Callers supply the time and the
+random numbers.
 """
 
 from __future__ import annotations
@@ -13,18 +13,20 @@ from raftmft.core.identity.credentials.bans import Address
 from raftmft.core.options import Startups
 
 BURST_S = 2.0
-"""An address that was quiet may make as many connections at once as its rate allows in this time."""
+"""An idle address may open a burst of as many connections as its rate allows in this time."""
 MAX_DELAY_S = 4.0
-"""A connection over the rate waits its turn for up to this; if that is not enough it is refused."""
+"""The longest delay for a connection above the rate. If it would have to wait longer, it is refused."""
 MAX_ADDRESSES = 16_384
-"""Addresses remembered. Beyond, the one that was quiet longest is forgotten, which only errs in its favour."""
+"""Beyond this many addresses, the least recently active one is forgotten, which can only work in its favor."""
 IPV6_PREFIX = 64
-"""One IPv6 customer has at least a /64: it counts as one address."""
+"""An IPv6 customer has at least a /64, so that prefix counts as one address."""
 
 
 def drop_chance(half_open: int, startups: Startups) -> float:
-    """The chance, 0 to 1, with which a further connection is dropped while `half_open` have not logged in (sshd_config
-    (5), MaxStartups): none below `start`, `rate` percent there, rising linearly to all at `full`.
+    """Returns the probability of dropping a connection while `half_open` connections have not logged in.
+
+    As with MaxStartups in sshd_config(5), it is 0 below `start`, `rate` percent at `start`, and rises linearly to 1 at
+    `full`.
     """
     if half_open < startups.start:
         return 0.0
@@ -35,17 +37,17 @@ def drop_chance(half_open: int, startups: Startups) -> float:
 
 
 class AddressRates:
-    """A token bucket for each address: `rate` connections a second, BURST_S of them at once."""
+    """A token bucket for each address. It gains `rate` tokens per second, and has a capacity of BURST_S seconds."""
 
     def __init__(self) -> None:
-        # For each address the time at which its bucket is full again: all that a bucket is (GCRA, ITU-T I.371).
+        # Each bucket is represented only by the time at which it will be full again (GCRA, ITU-T I.371).
         self._full_at: OrderedDict[int | Address, float] = OrderedDict()
 
     def __len__(self) -> int:
         return len(self._full_at)
 
     def take(self, address: Address, rate: int, now_s: float) -> float | None:
-        """Takes one connection of `address`. Seconds until it may go on (0: at once), or None: refused, not counted."""
+        """Counts a connection and returns its delay in seconds. Returns None, without counting, if it is refused."""
         key = _key(address)
         full_at = max(now_s, self._full_at.get(key, now_s)) + 1 / rate
         wait_s = full_at - now_s - BURST_S

@@ -1,1 +1,1 @@
-"""What is done to a data directory while no node runs: a new cluster, recovery, backups."""
+"""Work on a data directory while no node is running: creating a cluster, joining, recovering and restoring."""

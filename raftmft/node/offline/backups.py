@@ -1,7 +1,7 @@
-"""Backups of the replicated state: snapshot files (raft/snapshots.py), checked, and a new cluster made out of one.
+"""Verifies backups of the replicated state, and restores a new cluster from one.
 
-Behind the blocks of the state, a backup has one for each pack of the audit log. A snapshot that a member made for
-itself (raft/snapshot.* in its data directory) is a backup without those.
+A backup is a snapshot file (raft/snapshots.py) with one additional block for each pack of the audit log, after the
+blocks of the state. A member's own snapshot (raft/snapshot.* in its data directory) is a backup without these packs.
 """
 
 from __future__ import annotations
@@ -63,8 +63,10 @@ from raftmft.wire.frames import FrameError
 
 @dataclass(frozen=True, slots=True)
 class Backup:
-    """What a sound backup holds. `key`: the name of the cluster key that seals its secrets. `audit_missing`: how
-    many of the audit records are in packs that it lacks.
+    """A summary of a verified backup.
+
+    `key` names the cluster key that seals its secrets. `audit_missing` is the number of audit records in packs that the
+    backup lacks.
     """
 
     root: str
@@ -90,7 +92,7 @@ class Backup:
     sealed_vault: bytes = field(repr=False)
 
     def told(self) -> dict[str, Any]:
-        """For people and programs."""
+        """Returns the fields that commands print."""
         table = asdict(self)
         for name in ("key", "algorithms", "host_public_key", "sealed_host_key", "sealed_vault", "replicas", "term",
                      "is_encrypted"):
@@ -99,13 +101,13 @@ class Backup:
 
 
 class _Blocks:
-    """Those of an open backup, each checked: the state's as a snapshot, and where each pack lies. CorruptFile."""
+    """Verifies the blocks of an open backup, and separates the state from the audit packs. Raises CorruptFile."""
 
     def __init__(self, source: BinaryIO, whole: Snapshot) -> None:
         self._source, offset = source, HEAD_BYTES
         self.packs: dict[bytes, tuple[int, int]] = {}
         for block in blocks_of(source, source.name, whole):
-            if block.startswith(packs.MAGIC):  # as nothing of zlib does
+            if block.startswith(packs.MAGIC):  # No zlib stream starts like this.
                 self.packs[blake3(block).digest()] = offset, len(block)
             offset += len(block)
         self.state = replace(whole, blocks=whole.blocks[:len(whole.blocks) - len(self.packs)])
@@ -117,8 +119,9 @@ class _Blocks:
 
 
 def examine(source: BinaryIO, scratch: Path) -> Backup:
-    """Checks everything in an open backup: each block's hash, the database's structure, the audit log's chain. The
-    state is left at `scratch`, a new file, for the caller to use and remove. CorruptFile, OSError.
+    """Verifies an open backup: the hash of each block, the structure of the database and the audit log's hash chain.
+
+    The state is left in the new file `scratch`, which the caller removes. Raises CorruptFile or OSError.
     """
     path, snapshot = source.name, _header(source)
     blocks = _Blocks(source, snapshot)
@@ -168,12 +171,12 @@ def _facts(path: str, snapshot: Snapshot, reader: sqlite3.Connection, blocks: _B
 
 def restore(source: BinaryIO, made: DataDir, settings: Settings, keys: Sequence[RingKey] | None, *,
             incomplete_audit: bool = False) -> Backup:
-    """Fills a directory that `made.made()` has just made with the first member of a new cluster, of the state in an
-    open backup.
+    """Restores an open backup as the first member of a new cluster, in a directory that `made.made()` has just created.
 
-    Authority, cluster key and cluster id are new: the old cluster, should it still run, has nothing to do with it. The
-    SSH host keys and users' secrets stay, opened with one of `keys`; None makes new ones, and nobody can open the
-    secrets any more. ConfigError, CorruptFile, OSError.
+    The certificate authority, the cluster key and the cluster id are new, so the new cluster is independent of the old
+    one even if that is still running. The SSH host keys and the users' secrets are decrypted with one of `keys` and
+    kept. If `keys` is None, new host keys are generated and the secrets are lost. Raises ConfigError, CorruptFile or
+    OSError.
     """
     scratch = made.state.parent / "backup.db"
     backup = examine(source, scratch)
@@ -205,7 +208,7 @@ def restore(source: BinaryIO, made: DataDir, settings: Settings, keys: Sequence[
 
 
 def _opened(path: str, backup: Backup, keys: Sequence[RingKey]) -> tuple[bytes, bytes]:
-    """The cluster key of the backup, and the SSH host keys that it opens."""
+    """Returns the backup's cluster key and its decrypted SSH host keys. Raises ConfigError."""
     key = next((entry.key for entry in keys if entry.name == backup.key), None)
     try:
         if key is not None:
@@ -225,7 +228,7 @@ def _store_packs(blocks: _Blocks, made: DataDir, settings: Settings) -> None:
 
 
 def _begin(source: BinaryIO, snapshot: Snapshot, made: DataDir, me: str, command: Refound) -> None:
-    """Snapshot and journal: the log begins behind the backup's entry with the command that makes the cluster anew."""
+    """Writes the snapshot, and a journal whose first command after the snapshot starts the new cluster."""
     folder = SnapshotFolder(str(made.snapshots))
     with SnapshotWriter(folder, snapshot.index) as writer:
         for (_, block_id), block in zip(snapshot.blocks, blocks_of(source, source.name, snapshot), strict=True):

@@ -1,6 +1,7 @@
-"""Making the first members of a new cluster: authority, certificates, cluster key, host key, one data directory each.
+"""Creates a new cluster: its certificate authority, cluster key and host keys, and a data directory for each founder.
 
-The authority's and the host's private keys are kept only sealed (with the cluster key), in the seed and later in Raft.
+The private keys of the authority and the SSH host keys are stored only sealed with the cluster key, first in the seed
+and later in the replicated state.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ DEFAULT_REPLICAS = 3
 
 @dataclass(frozen=True, slots=True)
 class FirstMember:
-    """A data directory to be made, and the settings to be written there."""
+    """The path and the settings of a founder's data directory."""
 
     data_dir: Path
     settings: Settings
@@ -40,8 +41,10 @@ class FirstMember:
 
 def make_cluster(name: str, members: Sequence[FirstMember], *, replicas: int = DEFAULT_REPLICAS,
                  admin_token: str | None = None, is_cleared: bool = False) -> tuple[str, ...]:
-    """Makes the data directories of a new cluster; gives the host keys' public lines, Ed25519 first. ConfigError if one
-    is in use. `is_cleared`: the caller holds them, and has made their folders.
+    """Creates the data directories of a new cluster, and returns the public host keys, Ed25519 first.
+
+    Raises ConfigError if a directory is in use. `is_cleared` means that the caller has locked the directories and
+    created their subdirectories.
     """
     authority = make_authority(name)
     cluster_key = secrets.token_bytes(CLUSTER_KEY_SIZE)
@@ -67,7 +70,7 @@ def make_cluster(name: str, members: Sequence[FirstMember], *, replicas: int = D
 
 def write_member(data_dir: DataDir, settings: Settings, authority_certificate: bytes, issued: Issued,
                  cluster_key: bytes, seed: Seed, admin_token: str | None = None, *, key_name: str = FIRST) -> None:
-    """Fills a data directory just made, the seed last: without it the directory is no member's. OSError."""
+    """Fills a new data directory. The seed comes last, because it marks the directory as a member's. Raises OSError."""
     write_member_files(data_dir.certificates, authority_certificate, issued)
     KeyRing.make(data_dir.cluster_key, cluster_key, key_name)
     write_file(data_dir.path / FILE_NAME, render(settings).encode())
@@ -76,6 +79,6 @@ def write_member(data_dir: DataDir, settings: Settings, authority_certificate: b
 
 
 def bootstrap_command(seed: Seed) -> Bootstrap:
-    """The command by which the first leader makes the cluster that the seed describes."""
+    """Returns the command with which the first leader initializes the cluster that the seed describes."""
     return Bootstrap(seed.cluster, seed.cluster_id, seed.members, seed.host_public_key,
                      bytes.fromhex(seed.sealed_host_key), bytes.fromhex(seed.sealed_ca_key), seed.replicas)

@@ -1,4 +1,4 @@
-"""A host has itself admitted by a token, and fills its data directory with the answer."""
+"""Joins a cluster with a join token, and fills the data directory from the response."""
 
 from __future__ import annotations
 
@@ -27,8 +27,10 @@ from raftmft.wire.token import JoinToken
 
 def join_cluster(token: JoinToken, settings: Settings, data_dir: DataDir, clear: Callable[[], None], *,
                  replace: bool, first: str | None = None, listening: socket.socket | None = None) -> Admitted:
-    """`clear` makes room in the directory once the host is admitted. `first` is asked before the token's addresses.
-    With `listening`, the peer port, the cluster checks that it finds this host. Raises as `ask_to_join`.
+    """Requests admission and writes the new member's files. Raises as `ask_to_join`.
+
+    `clear` empties the directory, and is called only after the admission. The address `first` is tried before those in
+    the token. If the peer port is passed as `listening`, the cluster verifies that it can reach this host.
     """
     key = make_key()
     word = secrets.token_bytes(echo.WORD_BYTES) if listening else b""
@@ -62,12 +64,12 @@ def join_cluster(token: JoinToken, settings: Settings, data_dir: DataDir, clear:
 
 
 def seed_of(admitted: Admitted) -> Seed:
-    """What a member that was admitted starts with."""
+    """Returns the seed of a newly admitted member."""
     return Seed(admitted.cluster, admitted.cluster_id, admitted.member, tuple(map(_spec, admitted.members)),
                 admitted.replicas, admitted.host_public_key, admitted.sealed_host_key.hex(),
                 admitted.sealed_ca_key.hex(), founder=False)
 
 
 def _spec(row: dict[str, Any]) -> MemberSpec:
-    """A member as it was told of; a later version may tell more."""
+    """Converts a member from the response, ignoring fields that a later version may add."""
     return MemberSpec(**{each.name: row[each.name] for each in fields(MemberSpec) if each.name in row})

@@ -1,7 +1,7 @@
-"""A stopped member, for `raftmft recover`: what it knows at its log's end, and making it the only one.
+"""Implements `raftmft recover`: examines a stopped member, and makes it the only member of its cluster.
 
-It is locked meanwhile. Its state is looked at in a copy, brought to the log's end; the state itself stays as it is, and
-goes on from where it is when the node runs.
+The data directory is locked meanwhile. To examine the state, the whole log is applied to a copy. The member's own state
+is not changed, and catches up when the node starts.
 """
 
 from __future__ import annotations
@@ -43,8 +43,9 @@ SCRATCH = "recover.db"
 
 @dataclass(frozen=True, slots=True)
 class Survivor:
-    """What a stopped member knows. `others`: the members that would be given up; `key`: the name of the cluster key
-    that seals the secrets.
+    """The cluster as a stopped member knows it at the end of its log.
+
+    `others` are the members that a recovery would remove. `key` names the cluster key that seals the secrets.
     """
 
     cluster: str
@@ -63,7 +64,7 @@ class Survivor:
 
 
 class Stopped:
-    """The member of a data directory while nothing runs there. Made by `stopped`."""
+    """A member whose node is not running. Use `stopped` to create one."""
 
     def __init__(self, data_dir: DataDir, seed: Seed, journal: Journal) -> None:
         self.data_dir, self.seed, self._journal = data_dir, seed, journal
@@ -105,7 +106,10 @@ class Stopped:
             restore_newest(path, self._journal, snapshots)
 
     def check_key(self, exported: Sequence[RingKey] = ()) -> None:
-        """This member can open the cluster's secrets; a key that it lacks is taken from `exported`. ConfigError."""
+        """Raises ConfigError unless this member can decrypt the cluster's secrets.
+
+        If the member lacks the current cluster key and `exported` contains it, it is added to the key ring.
+        """
         ring, survivor = KeyRing.load(self.data_dir.cluster_key), self.survivor
         key = {**{entry.name: entry.key for entry in exported}, **{entry.name: entry.key for entry in ring.keys()}}.get(
             survivor.key)
@@ -123,14 +127,16 @@ class Stopped:
         ring.fetched(survivor.key, key)
 
     def answering(self) -> list[MemberRow]:
-        """Those of the others at whose peer port something answers now; within KNOCK_LIMIT_S."""
+        """Returns the other members whose peer port accepts a connection within KNOCK_LIMIT_S."""
         others = self.survivor.others
         with ThreadPoolExecutor(max(1, len(others))) as threads:
             return [row for row, answers in zip(others, threads.map(_answers, others), strict=True) if answers]
 
     def recover(self) -> str:
-        """Makes this member the only one, from its next start on; the cluster's new id. After `check_key`. A crash in
-        between leaves a member that links with nobody: recover it again.
+        """Makes this member the only one from its next start, and returns the new cluster id.
+
+        Call `check_key` first. A crash during this call leaves a member that connects to no other member and must be
+        recovered again.
         """
         survivor, cluster_id = self.survivor, secrets.token_hex(8)
         certificate = self.data_dir.certificates.certificate.read_bytes()
@@ -145,19 +151,20 @@ class Stopped:
             seal(key, HOST_KEY, unseal(old, HOST_KEY, survivor.sealed_host_key)),
             seal(key, AUTHORITY_KEY, unseal(old, AUTHORITY_KEY, survivor.sealed_ca_key)),
             sealed_vault=sealed_anew(old, key, survivor.sealed_vault))
-        # First the id: from then on no link to a former member is made or taken, whatever state the node begins at, and
-        # as no founder it has no vote before its log says so.
+        # The cluster id is written first. From then on, the node has no link to a former member, whatever state it
+        # starts from. Since it is not a founder, it has no vote until its log gives it one.
         self.data_dir.write_seed(replace(self.seed, cluster_id=cluster_id, members=(spec,),
                                           founder=False))
         offline.go_alone(self._journal, row.id, command_of(Envelope(command), time.time_ns() // 1_000_000))
-        self.data_dir.return_ticket.unlink(missing_ok=True)  # there is nobody left who could take it back
+        self.data_dir.return_ticket.unlink(missing_ok=True)  # No member is left that could readmit it.
         return cluster_id
 
 
 @contextmanager
 def stopped(path: Path) -> Iterator[Stopped]:
-    """The member in a data directory, locked for the block, which runs as_owner of it. ConfigError if it runs or has
-    nothing to recover; CorruptFile if what is there is damaged.
+    """Yields the member of a data directory. The block runs as the directory's owner, with the directory locked.
+
+    Raises ConfigError if the node is running or there is nothing to recover, and CorruptFile if its files are damaged.
     """
     with as_owner(path), _stopped(DataDir(path)) as member:
         yield member

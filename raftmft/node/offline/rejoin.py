@@ -1,21 +1,21 @@
-"""A member whose log is lost or damaged comes back by itself, as another member of the same name.
+"""Rejoins the cluster automatically, as a new member with the same name, after the Raft log was lost or damaged.
 
-Its term, its vote and what it acknowledged stood in that log. So it must never again vote as who it was, whatever else
-is whole. But its key still proves whose host this is: it asks the others to take it back, and one entry of the log
-removes the old member and lists the new one (core/members/rejoin.py). Its chunks and settings stay, and it learns the
-rest as any host that joins.
+The log contained the member's term, vote and acknowledged entries, so the node must never vote under its old identity
+again, even if all other files are intact. Its private key still proves which host it is, so it can ask the other
+members to readmit it. One log entry then removes the old member and adds the new one (core/members/rejoin.py). The node
+keeps its chunks and settings, and receives everything else like any host that joins.
 
-    1. the *ticket* is written: who it was, and a new key. While it stands nobody runs as who it was
-    2. the others are asked, for as long as it takes; the same key again gives the same member
-    3. what the old member remembered goes, and the new one's files are written, its seed last
-    4. the ticket goes
+1. The node writes a *ticket* with its old identity and a new key. While the ticket exists, the old member cannot run.
+2. It asks the other members until one admits it. Repeating the request with the same key yields the same new member.
+3. It removes the old member's log and state, and writes the new member's files, the seed last.
+4. It removes the ticket.
 
-A process that ends in between goes on from the ticket, whatever else is damaged meanwhile. A member that was removed,
-or whose certificate was revoked, is told so by whoever has a quorum, and ends.
+If the process is interrupted, the next start continues from the ticket, even if more files were damaged meanwhile. If
+the member was removed or its certificate was revoked, a member with a quorum reports that, and the node exits.
 
-Whom it asks must prove to be a member: by the cluster key, or by a certificate that was listed when this one last
-looked (host/spare.py). Its request names the certificate of the member that is asked: nobody can pass it on to another
-one and read the answer, which holds the cluster key.
+The host that is asked must prove that it is a member, either with the cluster key or with a certificate that is listed
+in the spare copy (host/spare.py). The request names that host's certificate, so that an attacker cannot forward it to
+another member and read the response, which contains the cluster key.
 """
 
 from __future__ import annotations
@@ -66,13 +66,13 @@ log = logging.getLogger(__name__)
 MAGIC, VERSION = b"RMFTBACK", 1
 PAUSE_S = 1.0
 SAY_EVERY_S = 60.0
-"""How often the log says on what it waits."""
+"""How often the node logs why it is still waiting."""
 _HEAD = struct.Struct(">8sII")
 
 
 @dataclass(frozen=True, slots=True)
 class Ticket:
-    """Who this member was, its old pair, the key that it comes back with, and whom it may ask. `what`: the damage."""
+    """The old identity with its certificate and key, the new key, and the members to ask. `what` is the damage."""
 
     what: str
     cluster_id: str
@@ -85,8 +85,9 @@ class Ticket:
 
 
 def write_ticket(data_dir: DataDir, damage: PromisesLost) -> Ticket | None:
-    """Makes the ticket of this member; None if it knows nobody to ask. Raises RaftmftError, OSError if not even its own
-    seed and keys are whole.
+    """Writes and returns this member's ticket, or returns None if it knows no other member.
+
+    Raises RaftmftError or OSError if its seed or keys are damaged too.
     """
     seed, files, spare = data_dir.read_seed(), data_dir.certificates, read_spare(data_dir)
     issued = load_member(files)
@@ -103,8 +104,9 @@ def write_ticket(data_dir: DataDir, damage: PromisesLost) -> Ticket | None:
 
 
 def read_ticket(data_dir: DataDir) -> Ticket | None:
-    """The ticket that stands; None if there is none, or all that it asks for is done. One that is damaged is none:
-    then who this member was is judged anew.
+    """Returns the ticket of an unfinished rejoin, or None.
+
+    A damaged ticket is ignored, so that the node detects the original damage again.
     """
     try:
         data = data_dir.return_ticket.read_bytes()
@@ -115,7 +117,7 @@ def read_ticket(data_dir: DataDir) -> Ticket | None:
                             tuple(Other(*other) for other in others))
             if not data_dir.seed.exists() or data_dir.certificates.key.read_bytes() != new_key:
                 return ticket
-            _end(data_dir)  # the power failed just before
+            _end(data_dir)  # The process was interrupted just before this last step.
             return None
     except FileNotFoundError:
         return None
@@ -127,9 +129,11 @@ def read_ticket(data_dir: DataDir) -> Ticket | None:
 
 
 async def come_back(data_dir: DataDir, settings: Settings, ticket: Ticket) -> None:
-    """This directory is that of a new member, ready to run. Waits for the others as long as it takes; cancelled, the
-    next start goes on. MemberRemoved: they do not take it back. RaftmftError, OSError: the same request may be made
-    again.
+    """Rejoins the cluster, and returns when the directory contains a new member that is ready to run.
+
+    This waits for the other members without a timeout. If it is cancelled, the next start continues. Raises
+    MemberRemoved if the member is not listed any more. After another RaftmftError or an OSError, the request can be
+    repeated.
     """
     answer, authority = await _ask_all(data_dir, settings, ticket)
     await trio.to_thread.run_sync(_become, data_dir, ticket, answer, authority)
@@ -189,7 +193,7 @@ def _request(ticket: Ticket, settings: Settings, proof_keys: list[bytes], listed
 
 
 def _become(data_dir: DataDir, ticket: Ticket, answer: Admitted, authority: bytes) -> None:
-    """Each step may be the last one of this process: the ticket stands until all is there."""
+    """Writes the new member's files. An interruption is safe, because the ticket is removed only at the end."""
     if data_dir.journal.parent.is_dir():
         set_aside(data_dir.damaged, *_worth_keeping(data_dir, ticket.what))
     data_dir.forget_member()
@@ -205,7 +209,7 @@ def _end(data_dir: DataDir) -> None:
 
 
 def _worth_keeping(data_dir: DataDir, what: str) -> list[Path]:
-    """The log's and snapshots' files: first the one that the damage names, then the newest."""
+    """Returns the journal and snapshot files: first the one that the damage report names, then the newest."""
     files = [path for path in data_dir.journal.parent.iterdir() if path.is_file()]
     return sorted(files, key=lambda path: (str(path) not in what, -path.stat().st_mtime))
 

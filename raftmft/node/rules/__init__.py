@@ -1,1 +1,1 @@
-"""Rules at a node: reading what people write, delivering events, and what only clocks can tell."""
+"""The node's part of rules: parsing them, delivering their events, inspecting uploads and running schedules."""

@@ -1,4 +1,4 @@
-"""How long to wait before something that failed is tried again."""
+"""The delay before a failed action or inspection is retried."""
 
 from __future__ import annotations
 
@@ -10,6 +10,6 @@ FIRST_DELAY_MS = 2000
 
 
 def delay_ms(failures: int) -> int:
-    """Doubling, with jitter, so that a receiver that comes back is not met by all at once."""
+    """Returns an exponential backoff with jitter, so that a recovering receiver does not get all retries together."""
     most = min(FIRST_DELAY_MS << min(failures - 1, 20), MAX_DELAY_MS)
     return random.randint(most // 2, most)

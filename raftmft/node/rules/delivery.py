@@ -1,7 +1,8 @@
-"""Does the actions of the events that this member owns.
+"""Performs the actions of the events that this member owns.
 
-Nothing is begun but behind a barrier, so that a member that is cut off or behind repeats nothing. How an action ended
-is committed before the next begins. A member that dies in between leaves it to be done again, under the same key.
+Every attempt starts with a read barrier, so that a member that is partitioned or lagging does not repeat an action. The
+outcome of an action is committed before the next action starts. If the member dies before that commit, the action is
+performed again with the same idempotency key.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ LOOK_EVERY_S = 1.0
 
 
 class Delivery:
-    """`run` until cancelled."""
+    """Delivers this member's events while `run` is running."""
 
     def __init__(self, me: str, state: ReplicatedState, services: Services) -> None:
         self._me, self._machine, self._epoch, self._services = me, state.machine, services.epoch, services
@@ -43,7 +44,7 @@ class Delivery:
         state.on_installed(lambda: self._wake.set())
 
     async def run(self) -> None:
-        """Looks when something was committed for this member, and each second while it has events waiting."""
+        """Starts due events until cancelled. Checks after each relevant commit, and every second while events wait."""
         events, all_at = self._machine.events, 0.0
         async with trio.open_nursery() as nursery:
             while True:
@@ -96,7 +97,7 @@ class Delivery:
             text = str(trouble) or type(trouble).__name__
             is_final = getattr(trouble, "final", isinstance(trouble, Rejected) and trouble.code == Code.INVALID)
             least_ms = int(min(1000 * getattr(trouble, "retry_after_s", 0), MAX_REQUESTED_DELAY_MS))
-        except Exception:  # it would stop each member that takes the event over, one after another
+        except Exception:  # A crash would stop each member that takes over the event, one after another.
             log.exception("event %d of rule %s failed with an internal error", event.id, event.rule,
                           extra=fields(index=event.facts["index"]))
             text, is_final = "internal error; see the log of the event's member", False
@@ -107,7 +108,7 @@ class Delivery:
         return EventStep(event.id, event.turn, text[:500], max(delay_ms(event.attempts + 1), least_ms))
 
     async def _report(self, event: Event, step: EventStep) -> None:
-        """For as long as the turn lasts: an election is no reason to deliver twice."""
+        """Commits the outcome, retrying while the event's turn lasts, so that an election causes no second delivery."""
         step = replace(step, error=step.error.encode(errors="replace").decode())
         while (now := self._machine.events.get(event.id)) is not None and now.turn == event.turn:
             with suppress(RaftmftError):

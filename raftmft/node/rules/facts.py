@@ -10,7 +10,7 @@ from raftmft.node.actions.base import PLACEHOLDERS
 
 
 def told(machine: Machine, rule: str, facts: Facts) -> Facts:
-    """A value for each placeholder, from the facts that the state keeps."""
+    """Returns a value for each placeholder, computed from the facts in the replicated state."""
     time = datetime.fromtimestamp(facts["time"] / 1000, UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
     member = machine.members.get(facts.get("member", ""))
     return {name: facts.get(name, "") for name in PLACEHOLDERS} | {

@@ -32,7 +32,7 @@ def input_steps(steps: Sequence[Step]) -> list[int]:
 
 
 def input_text(step: int) -> str:
-    """An element of `input_steps`, for people."""
+    """Describes an element of `input_steps` in words."""
     return f"the result of step {step}" if step else "the source file"
 
 

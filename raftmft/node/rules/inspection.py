@@ -1,7 +1,8 @@
-"""Runs the inspectors that the state machine will ask for: while a client waits, or for files that are held back.
+"""Runs inspectors and supplies their verdicts to the state machine, while a client waits or for pending files.
 
-A held file needs no change of owner. Its member inspects it; while that one is away, the living share its files. Two
-may inspect one file, and the first verdict counts.
+A pending file is inspected by the member that received it. While that member is down, the live members divide its files
+among themselves, without a change of owner in the state. If two members inspect the same file, the first verdict
+applies.
 """
 
 from __future__ import annotations
@@ -42,14 +43,14 @@ from raftmft.text.display import clipped
 log = logging.getLogger(__name__)
 
 MAX_WAITING = 128
-"""Clients that wait for a verdict: each takes one of the requests that a worker may have under way."""
+"""The limit on clients that wait for a verdict. Each occupies one of a worker's limited concurrent requests."""
 MAX_RUNNING = 64
-"""Held files in work."""
+"""The limit on pending files that are being inspected."""
 LOOK_EVERY_S, PAUSE_S, MAX_DELAY_S, SETTLE_LIMIT_S = 1.0, 0.05, 300.0, 10.0
 
 
 class InspectionRunner:
-    """`run` until cancelled. `living` gives the members that store and are alive."""
+    """Inspects uploads. `living` returns the live members that store chunks."""
 
     def __init__(self, me: str, state: ReplicatedState, epoch: Epoch, vault: Vault, contents: Contents,
                  settings: Settings, living: Callable[[], list[str]]) -> None:
@@ -58,14 +59,14 @@ class InspectionRunner:
         self._slots: dict[str, trio.CapacityLimiter] = {}
         self._waiting = 0
         self._running: set[int] = set()
-        self._put_off: dict[int, tuple[int, float]] = {}  # failures, and until when
+        self._put_off: dict[int, tuple[int, float]] = {}  # (failures, time of the next attempt)
         self._wake = trio.Event()
         state.subscribe(self._applied)
         state.on_installed(lambda: self._wake.set())
 
     # --- while a client waits --------------------------------------------------------------------
     async def verdict(self, case: Case) -> Verdict:
-        """Within the sum of the inspectors' time limits. RaftmftError if too many wait."""
+        """Returns the verdict within the sum of the inspectors' timeouts. Raises RaftmftError if too many wait."""
         if case.rules and self._waiting >= MAX_WAITING:
             raise RaftmftError("too many files are waiting for inspection; try again later")
         self._waiting += 1
@@ -75,7 +76,7 @@ class InspectionRunner:
             self._waiting -= 1
 
     async def settled(self, user: str, path: Path) -> None:
-        """Gives a held file of this user's some time for its verdict: clients open again what they just closed."""
+        """Waits briefly for the verdict on the user's pending file, because clients reopen files right after CLOSE."""
         if self._waiting < MAX_WAITING and self._machine.inspection.held.own(user, path):
             self._waiting += 1
             try:
@@ -85,9 +86,9 @@ class InspectionRunner:
             finally:
                 self._waiting -= 1
 
-    # --- held files ------------------------------------------------------------------------------
+    # --- pending files ---------------------------------------------------------------------------
     async def run(self) -> None:
-        """Sleeps while nothing is held."""
+        """Inspects pending files until cancelled. It does not poll while there are none."""
         async with trio.open_nursery() as nursery:
             while True:
                 self._wake = trio.Event()
@@ -117,7 +118,7 @@ class InspectionRunner:
             await self._epoch.barrier()
             if (row := inspection.held.get(number)) is not None:
                 case = inspection.case_of_held(row)
-                try:  # without an inspector nothing reads the content, and a lost file could replace a good one
+                try:  # Without an inspector, nothing reads the content, and a lost file could replace a good one.
                     await self._contents.require(case.content, f"held file {number}")
                 except RaftmftError as error:
                     verdict = Verdict((), "storage", str(error), is_doubt=True)
@@ -125,14 +126,14 @@ class InspectionRunner:
                     verdict = await self.judge(case)
                 if not verdict.is_doubt or verdict.text != row.error:
                     await self._epoch.execute(HeldVerdict(number, verdict))
-        failures = self._put_off.get(number, (0, 0.0))[0] + 1  # forgotten if it is not held any more
+        failures = self._put_off.get(number, (0, 0.0))[0] + 1  # Dropped once the file is not pending.
         self._put_off[number] = failures, trio.current_time() + min(delay_ms(failures) / 1000, MAX_DELAY_S)
         self._running.discard(number)
         self._wake.set()
 
     # --- inspectors ------------------------------------------------------------------------------
     async def judge(self, case: Case, *, is_awaited: bool = False) -> Verdict:
-        """Runs the case's inspectors. Unless a client waits, the time in their queue does not count."""
+        """Runs the case's inspectors. Time spent in their queue counts toward the timeout only if `is_awaited`."""
         for rule in case.rules:
             try:
                 for step in range(len(rule.spec["actions"])):
@@ -140,7 +141,7 @@ class InspectionRunner:
             except (Objection, Failed, RaftmftError, OSError) as trouble:
                 reason = clipped(str(trouble).encode(errors="replace").decode())
                 return Verdict((), rule.name, reason, not isinstance(trouble, Objection))
-            except Exception:  # it would stop each member that takes the file over
+            except Exception:  # A crash would stop each member that takes over the file.
                 log.exception("an inspector of rule %s failed with an internal error", rule.name)
                 return Verdict((), rule.name, "internal error; see the member's log", True)
         return Verdict(tuple(rule.version for rule in case.rules))
@@ -155,7 +156,7 @@ class InspectionRunner:
                                           "time": now_ms(), "member": self._me})
         job = Job(key, facts, machine, self._settings, partial(self._contents.read, case.content), _no_write)
         limit_s = duration_of(options["timeout"])
-        with trio.move_on_after(limit_s if is_awaited else math.inf):  # for a client, the queue counts too
+        with trio.move_on_after(limit_s if is_awaited else math.inf):  # A client also waits for the queue.
             async with self._slots_of(rule):
                 with trio.move_on_after(limit_s):
                     return await kind.perform(options, job)
@@ -170,4 +171,4 @@ class InspectionRunner:
 
 
 async def _no_write(_path: str, _content: AsyncIterator[bytes]) -> None:
-    raise AssertionError("an inspector writes nothing")
+    raise AssertionError("inspectors must not write files")

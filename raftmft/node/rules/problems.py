@@ -27,7 +27,7 @@ from raftmft.text.addresses import address_text
 from raftmft.text.display import clipped
 
 MAX_PROBLEMS = 10
-"""Of one rule; further ones are only counted."""
+"""The most problems that are listed for one rule. Further ones are only counted."""
 _URL_PORTS = {"http": 80, "https": 443, "icap": 1344, "icaps": 11344}
 _LOOPBACK = "127.0.0.1"
 

@@ -1,6 +1,7 @@
-"""What the leader does for rules: it tells of schedules, ends and deaths, and gives orphaned events new owners.
+"""Creates the events for schedules, upcoming expiries and dead members, and reassigns the events of dead members.
 
-Each is proposed with a mark, of which the state machine takes only a new one: two leaders in a row tell once.
+Each event is proposed with a *mark*, such as the scheduled time. The state machine ignores a mark that it has already
+recorded, so two consecutive leaders cannot create the same event twice.
 """
 
 from __future__ import annotations
@@ -29,11 +30,15 @@ TOMBSTONES_LATE_MS = 5000
 """Expired tombstones are deleted in batches, about this far apart."""
 SOON_MS = 14 * 86_400_000
 DEAD_AFTER_S, CUT_OFF_AFTER_S = 3.0, 15.0
-"""Without a Raft acknowledgement: with gossip's word, and without."""
+"""Seconds without a Raft acknowledgment until a member's events move: if gossip reports it dead, and otherwise."""
 
 
 class RuleScheduler:
-    """`dead`: as for the leader's other duties. `ends_s`: when this host's other certificates end, by name."""
+    """Runs on every member. Only the leader acts, except that each member checks its own certificates.
+
+    `dead` returns the members that gossip reports dead, with the seconds since their last Raft acknowledgment. `ends_s`
+    returns the expiry times of this host's other certificates, by description.
+    """
 
     def __init__(self, machine: Machine, epoch: Epoch, driver: RaftDriver, dead: Callable[[], Mapping[str, float]],
                  ends_s: Callable[[], Mapping[str, float]]) -> None:
@@ -41,15 +46,15 @@ class RuleScheduler:
         self._ends_at = float("-inf")
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Checks every second until cancelled."""
         while True:
             await beat(LOOK_EVERY_S)
             if self._machine.rules.all or not self._machine.tombstones.is_empty():
-                with suppress(RaftmftError):  # all is looked at anew
+                with suppress(RaftmftError):  # The next round checks everything again.
                     await self.look(now_ms())
 
     async def look(self, now: int) -> None:
-        """Once. Each member looks at its own certificates."""
+        """Proposes the events that are due at `now`, in Unix milliseconds."""
         machine, status, news = self._machine, self._driver.status(), list[Happened]()
         leads = status.role == "leader"
         if machine.rules.on(EXPIRY) and trio.current_time() >= self._ends_at:
@@ -67,15 +72,15 @@ class RuleScheduler:
                 await self._epoch.execute(one)
 
     def _runs(self, now: int) -> Iterator[Happened]:
-        """Of the runs that fell into an outage, the last."""
+        """Yields the scheduled runs that are due. After an outage, only the most recent missed run is included."""
         for rule in self._machine.rules.on(SCHEDULE):
-            with suppress(ValueError):  # a zone that this host does not know must not stop it
+            with suppress(ValueError):  # A time zone that this host does not know must not stop the node.
                 last, subject = runs(rule.spec["schedule"], now + 1000, back=True), f"{SCHEDULE} {rule.version}"
                 if last > max(rule.since_ms, self._machine.events.mark(rule.name, subject)):
                     yield Happened(rule.name, SCHEDULE, subject, last, _text(last))
 
     def _deaths(self, gone: set[str]) -> Iterator[Happened]:
-        """The mark is 1 while a member is down. One that is back is told of again when it dies again."""
+        """The mark is 1 while a member is down and 0 otherwise, so every new failure creates an event."""
         contacts = self._driver.status().contacts
         for rule in self._machine.rules.on(MEMBER_DOWN):
             for row in self._machine.members.list():

@@ -1,1 +1,1 @@
-"""What a node does for core/tenants: reading what people write, planning, proposing, keeping hours."""
+"""The node's part of user management: proposing configuration changes, and enforcing limits on sessions."""

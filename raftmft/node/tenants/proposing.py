@@ -20,7 +20,10 @@ LONG_LIMIT_S = 30.0
 
 
 async def arrange(epoch: Epoch, changes: Sequence[Change], actor: str) -> dict[str, Any]:
-    """Arrange's value. Raises as `Epoch.value`. What a cancelled call has staged is swept."""
+    """Commits the changes and returns the value of the `Arrange` command. Raises as `Epoch.value`.
+
+    If this is cancelled, the parts that it has staged are cleaned up later.
+    """
     if epoch.level < SEVENTH:
         changes = [change._replace(fields=_for_older_members(change.fields, epoch.level)) for change in changes]
     data = encode(changes)

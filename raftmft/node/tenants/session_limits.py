@@ -1,8 +1,8 @@
-"""A login that meets a limit of sessions waits for those that died with a node, and is not refused for them.
+"""Delays a login that has reached a session limit until the sessions of dead nodes stop counting toward that limit.
 
-The leader ends a dead member's own a few seconds after the death (members/leader.py). Ending them sooner would cut the
-transfers of a member that is only slow. Those that the dead member relayed are ended here, by who serves them: after a
-power cut TCP would take a quarter of an hour to tell.
+The leader ends a dead member's sessions a few seconds after the failure (members/leader.py). Ending them sooner would
+interrupt the transfers of a member that is only slow. Sessions that the dead member merely relayed are ended here, by
+the node that serves them, because after a power failure TCP would take about 15 minutes to report the loss.
 """
 
 from __future__ import annotations
@@ -24,7 +24,10 @@ MAX_WAITING = 96
 
 
 class SessionLimitWaiter:
-    """`came_by` gives the member that relays a client's address, if any does."""
+    """Checks that the sessions that block a login are alive.
+
+    `came_by` returns the member that relays a client's address, or "" for a direct connection.
+    """
 
     def __init__(self, me: str, machine: Machine, links: PeerLinks, epoch: Epoch, workers: Workers,
                  came_by: Callable[[str], str], is_dead: Callable[[str], bool]) -> None:
@@ -34,7 +37,7 @@ class SessionLimitWaiter:
         links.handle(OPERATION, self._answer)
 
     async def wait(self, user: str) -> None:
-        """Returns when the user may have a session, or all that count are alive, or WAIT_LIMIT_S is over."""
+        """Returns when the user is below the limit, all counted sessions are alive, or WAIT_LIMIT_S has passed."""
         crowd = self._machine.sessions.crowd
         if not crowd(user)[0] or not self._waiting.available_tokens:
             return
@@ -51,10 +54,10 @@ class SessionLimitWaiter:
         try:
             return bool(await self._links.request(member, OPERATION, {"relays": relays}, timeout_s=ASK_LIMIT_S))
         except RaftmftError as trouble:
-            return isinstance(trouble, RequestFailed)  # of an older version
+            return isinstance(trouble, RequestFailed)  # An older version does not know this request, but is alive.
 
     async def _answer(self, _: str, args: dict[str, Any]) -> bool:
-        """A member that was just started again has no epoch yet, and its old sessions still count."""
+        """Whether this node's sessions are alive. After a restart, its old sessions count until it has a new epoch."""
         return bool(self._epoch.number) and (not args.get("relays") or await self._relays_live())
 
     async def _relays_live(self) -> bool:

@@ -1,4 +1,4 @@
-"""Ends the sessions of this node whose account has expired, or whose hours or networks no longer allow them."""
+"""Ends this node's sessions whose account has expired, or whose login hours or networks do not allow them any more."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ LOOK_EVERY_S = 1.0
 
 
 def shut_out(machine: Machine, user: str, address: str) -> str:
-    """Why the user may have no session now, by this host's clock; "" if it may."""
+    """Returns why the user may not have a session now, by this host's clock, or "" if a session is allowed."""
     profile, now = machine.profiles.get(user), now_ms()
     if profile is None:
         return ""
@@ -29,7 +29,7 @@ def shut_out(machine: Machine, user: str, address: str) -> str:
 
 
 async def keep_curfew(machine: Machine, workers: Workers) -> None:
-    """Until cancelled."""
+    """Checks all sessions every second until cancelled."""
     while True:
         await beat(LOOK_EVERY_S)
         due = [(session, why, worker.about(session))
