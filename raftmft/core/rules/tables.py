@@ -6,7 +6,7 @@ from raftmft.core.command import FIFTH, SEVENTH, SIXTH
 from raftmft.core.layout import Layout, Table
 
 RESULT_POSITION = "max(file_version, 1)"
-"""SQL: a result that was never published has no version, and is visited at the start of a walk (content_registry.py)."""
+"""SQL: an unpublished result has no version, so a walk visits it first (fs/content_registry.py)."""
 
 _LEVEL_5 = (
     """CREATE TABLE rules (
