@@ -13,7 +13,7 @@ from click.testing import CliRunner
 from raftmft.cli import main
 from raftmft.cli.systemd import COMMAND, COMMAND_SOCKET
 from raftmft.node.actions import keeper
-from raftmft.node.actions.running import KEEPER_SOCKET
+from raftmft.node.actions.running import SUPERVISOR_SOCKET
 from raftmft.node.host.settings import COMMAND_USER
 from raftmft.node.host.systemd import STOP_EXTRA_S
 
@@ -50,7 +50,7 @@ def test_systemd_accepts_the_unit(tmp_path: Path) -> None:
 
 def test_commands_have_a_user_of_their_own_and_only_the_node_starts_them() -> None:
     socket, command = (UNIT.resolve().with_name(name).read_text() for name in (COMMAND_SOCKET, COMMAND))
-    assert f"ListenStream={KEEPER_SOCKET}\nSocketUser={service()['User']}\nSocketMode=0600\n" in socket
+    assert f"ListenStream={SUPERVISOR_SOCKET}\nSocketUser={service()['User']}\nSocketMode=0600\n" in socket
     assert f"User={COMMAND_USER}\n" in command and f"-m {keeper.__name__}\n" in command
 
 

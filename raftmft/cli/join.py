@@ -47,7 +47,8 @@ def join(data_dir: Path, settings: Settings, member: str | None, text: str | Non
     made = DataDir(data_dir)
     check_host(settings, made)
     is_used = replace and made.path.is_dir() and any(made.path.iterdir())
-    with open_port(settings.listen, settings.peer_port) as port, made.made_anew() if is_used else made.made() as clear:
+    with (open_port(settings.listen, settings.peer_port) as port,
+          made.replacing_member() if is_used else made.made() as clear):
         admitted = join_cluster(token, settings, made, clear or (lambda: None), replace=replace, first=member,
                                 listening=None if no_check else port)
     if output == "json":

@@ -75,14 +75,14 @@ from raftmft.node.chunks.sweep import Sweeper, contents_of
 from raftmft.node.directory.revocations import end_revoked_sessions
 from raftmft.node.doctor.doctor import Doctor
 from raftmft.node.epoch import Epoch
-from raftmft.node.fault_injection import harms
+from raftmft.node.fault_injection import fault_injectors
 from raftmft.node.host.clock import now_ms
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.full_disk import FullDiskWait
 from raftmft.node.host.settings import Settings
 from raftmft.node.host.sockets import Listeners
 from raftmft.node.host.spare import SpareUpdater
-from raftmft.node.host.systemd import tell_start, tell_stop
+from raftmft.node.host.systemd import report_start, report_stop
 from raftmft.node.keys.clusterkeys import ClusterKeys
 from raftmft.node.keys.hostkeys import HostKeys
 from raftmft.node.keys.vault import Vault
@@ -115,7 +115,7 @@ from raftmft.node.services.reads import Reads
 from raftmft.node.state import close_state, open_journal, open_state
 from raftmft.node.tenants.plans import PlanFinisher
 from raftmft.node.tenants.session_limits import SessionLimitWaiter
-from raftmft.node.tenants.session_policy import keep_curfew
+from raftmft.node.tenants.session_policy import enforce_session_policy
 from raftmft.node.workers.evictions import Evictions
 from raftmft.node.workers.settings import WorkerSettings
 from raftmft.node.workers.workers import Worker, Workers
@@ -322,7 +322,7 @@ class Node:
         self.audit_service = AuditService(self.state, self.epoch, self.fetcher.read, self.contents, self.vault,
                            lambda: self.driver.status().role == "leader")
         self.inviting = Inviting(self.seed, self.data_dir.certificates, self.epoch, self.view, self.keys.present)
-        self.faults = Faults(self.me, self.links, self.view.facts, harms(self), self.not_ready)
+        self.faults = Faults(self.me, self.links, self.view.facts, fault_injectors(self), self.not_ready)
         self.doctor = Doctor(self.me, self.settings, self.data_dir, self.view, self.links, self.gossip, self._dial,
                              self.had_crashed, lambda: self.admin_tls.end_s)
         self.delivery = Delivery(self.me, self.state, ActionServices(
@@ -347,7 +347,7 @@ class Node:
             # Until this node serves, the door sends clients on or tells them that there is no quorum.
             nursery.start_soon(self.door.run, trio.socket.from_stdlib_socket(self.listeners.sftp))
             nursery.start_soon(self._watch_removal)
-            nursery.start_soon(tell_start, self.serving)
+            nursery.start_soon(report_start, self.serving)
             nursery.start_soon(self._let_go)
             await self.stop.wait()
             await self._drain()
@@ -383,7 +383,7 @@ class Node:
                          self.repairer.shortfall.run, self.ranges.run, self.stand_ins.run, self.hits.run,
                          self.sweeper.run, self.reclaimer.run, self.scrubber.run, self.watch.run, self.evictions.run,
                          self.inspection_runner.run, self.host_keys.run,
-                         partial(keep_curfew, self.state.machine, self.workers),
+                         partial(enforce_session_policy, self.state.machine, self.workers),
                          self.delivery.run, self.audit_service.run, self.rule_watch.run):
                 nursery.start_soon(part)
             nursery.start_soon(end_revoked_sessions, self.logins.directories, self.workers)
@@ -397,7 +397,7 @@ class Node:
         self.gossip.announce(self._load())
         async with trio.open_nursery() as meanwhile:
             if not self.starts_again:
-                meanwhile.start_soon(tell_stop, self.settings.stop_notice_s + self.drain_s)
+                meanwhile.start_soon(report_stop, self.settings.stop_notice_s + self.drain_s)
             meanwhile.start_soon(self._hand_over)
             await trio.sleep(self.settings.stop_notice_s)
             await self.door.close()

@@ -30,12 +30,12 @@ class FaultTarget(NodeContext, Protocol):
     roster: Roster
 
 
-def harms(node: FaultTarget) -> dict[str, faults.Harm]:
+def fault_injectors(node: FaultTarget) -> dict[str, faults.Harm]:
     """Returns a function for each kind of fault that this node supports. Only a dev cluster supports partitions."""
     found = {faults.KILL: _kill, faults.RESTART: _restart, faults.PAUSE: _pause, faults.DISK_FULL: _fill}
     if node.seed.cluster == "dev" and (node.data_dir.path.parent / "dev.json").exists():
         found[faults.PARTITION] = _cut_off
-    return {kind: partial(harm, node) for kind, harm in found.items()}
+    return {kind: partial(inject, node) for kind, inject in found.items()}
 
 
 async def _kill(node: FaultTarget, seconds: float) -> None:

@@ -34,7 +34,7 @@ _TRANSFERS = {(histogram is _UPLOADS, result): histogram.labels(result)
               for histogram in (_UPLOADS, _DOWNLOADS) for result in RESULTS}
 
 
-def transferred(told: Iterable[Any]) -> None:
+def transferred(transfers: Iterable[Any]) -> None:
     """Records a worker's transfers (files/traffic.py). Raises KeyError, TypeError or ValueError for invalid data."""
-    for is_upload, result, seconds in told:
+    for is_upload, result, seconds in transfers:
         _TRANSFERS[is_upload, result].observe(min(max(0.0, seconds), 1e9))

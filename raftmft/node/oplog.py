@@ -55,13 +55,13 @@ def committed(index: int) -> None:
         note.index = index
 
 
-def is_told(operation: str) -> bool:
+def is_logged(operation: str) -> bool:
     """Whether this operation is logged at the current log level."""
     level = LEVELS.get(operation)
     return level is not None and log.isEnabledFor(level)
 
 
-async def told(operation: str, args: dict[str, Any], who: tuple[str, str], work: Awaitable[Any]) -> Any:
+async def logged(operation: str, args: dict[str, Any], who: tuple[str, str], work: Awaitable[Any]) -> Any:
     """Awaits `work`, logs its outcome, and returns its result or raises its exception.
 
     `who` is the session's user and address, if known. If this is cancelled, the outcome is logged as unknown.

@@ -23,9 +23,9 @@ from raftmft.node.host.preflight import keep_capabilities, raise_file_limit
 from raftmft.node.host.restart import start_again
 from raftmft.node.host.settings import Settings, load
 from raftmft.node.host.sockets import Listeners, open_listeners
-from raftmft.node.host.spare import mend
-from raftmft.node.host.systemd import tell_start
-from raftmft.node.offline.rejoin import Ticket, come_back, read_ticket, write_ticket
+from raftmft.node.host.spare import restore_identity_files
+from raftmft.node.host.systemd import report_start
+from raftmft.node.offline.rejoin import Ticket, read_ticket, rejoin_cluster, write_ticket
 
 log = logging.getLogger(__name__)
 
@@ -38,7 +38,7 @@ def run_auto(data_dir_path: str, drain_timeout_s: int | None) -> int:
     set_up(auto.settings.log_level, auto.settings.log_format, None)
     enter(auto, data_dir)
     try:
-        return run_node(data_dir_path, drain_timeout_s, auto.door)
+        return run_node(data_dir_path, drain_timeout_s, auto.discovery)
     except MemberRemoved:
         data_dir.return_ticket.unlink(missing_ok=True)
         data_dir.seed.unlink(missing_ok=True)
@@ -66,7 +66,7 @@ def run_node(data_dir_path: str, drain_timeout_s: int | None, secret: Discovery 
     try:
         while True:
             ticket = _ticket(data_dir, settings)
-            if ticket is not None and not trio.run(_come_back, data_dir, settings, ticket):
+            if ticket is not None and not trio.run(_rejoin, data_dir, settings, ticket):
                 return 0
             try:
                 _run_once(data_dir, settings, drain_timeout_s, log_file, secret)
@@ -91,7 +91,7 @@ def run_node(data_dir_path: str, drain_timeout_s: int | None, secret: Discovery 
 def _run_once(data_dir: DataDir, settings: Settings, drain_timeout_s: int | None, log_file: LogFile | None,
               secret: Discovery | None) -> None:
     """Runs the node until it is asked to stop. Raises PromisesLost, before anything starts, if its log is damaged."""
-    mend(data_dir)
+    restore_identity_files(data_dir)
     listeners = open_listeners(settings, data_dir)
     try:
         keep_capabilities()
@@ -113,18 +113,18 @@ def _ticket(data_dir: DataDir, settings: Settings) -> Ticket | None:
     return ticket
 
 
-async def _come_back(data_dir: DataDir, settings: Settings, ticket: Ticket) -> bool:
+async def _rejoin(data_dir: DataDir, settings: Settings, ticket: Ticket) -> bool:
     """Rejoins the cluster. Returns False if the process was asked to stop before that was complete."""
     done = trio.Event()
     async with trio.open_nursery() as nursery:
 
         async def ask() -> None:
-            await come_back(data_dir, settings, ticket)
+            await rejoin_cluster(data_dir, settings, ticket)
             done.set()
             nursery.cancel_scope.cancel()
 
         nursery.start_soon(ask)
-        nursery.start_soon(tell_start, done)
+        nursery.start_soon(report_start, done)
         with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
             async for _ in signals:
                 nursery.cancel_scope.cancel()

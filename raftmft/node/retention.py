@@ -56,8 +56,8 @@ class RetentionDuty:
             elif self._leads():
                 try:
                     pause_s = await self._round()
-                except RaftmftError as trouble:
-                    log.info("retention is postponed: %s", trouble)
+                except RaftmftError as error:
+                    log.info("retention is postponed: %s", error)
             with trio.move_on_after(pause_s):
                 await self._changed.wait()
 

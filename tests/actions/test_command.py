@@ -107,11 +107,11 @@ async def test_without_privilege_it_asks_systemd(nursery: trio.Nursery, tmp_path
                                                  monkeypatch: pytest.MonkeyPatch) -> None:
     async def activate() -> None:
         with (await listener.accept())[0] as connection:
-            await trio.run_process(running.KEEPER, stdin=connection)
+            await trio.run_process(running.SUPERVISOR, stdin=connection)
 
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(os, "geteuid", lambda: 123456)
-    monkeypatch.setattr(running, "KEEPER_SOCKET", "socket")
+    monkeypatch.setattr(running, "SUPERVISOR_SOCKET", "socket")
     with pytest.raises(Failed, match="systemctl enable --now raftmft-command.socket"):
         await script(work := job(commands=("/bin/sh",)), "true")
     with trio.socket.socket(trio.socket.AF_UNIX) as listener:

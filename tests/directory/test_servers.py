@@ -11,7 +11,7 @@ from trio.testing import MockClock, wait_all_tasks_blocked
 
 from raftmft.errors import NotApplied
 from raftmft.node.directory.entries import Entry
-from raftmft.node.directory.servers import PROBE_WAIT_S, SHUNNED_S, Servers
+from raftmft.node.directory.servers import FAILED_SERVER_PENALTY_S, PROBE_WAIT_S, Servers
 from raftmft.node.resources.directories import Directory
 
 
@@ -71,7 +71,7 @@ async def test_a_server_that_failed_is_asked_last_for_a_while_and_a_no_is_final(
     pair.down = "a"
     assert await pair.proves(b"right") and await pair.proves(b"wrong") is False and pair.asked == "abb"
     pair.down = ""
-    mock_clock.jump(SHUNNED_S)
+    mock_clock.jump(FAILED_SERVER_PENALTY_S)
     assert await pair.proves(b"right") and pair.asked == "abba"
 
 

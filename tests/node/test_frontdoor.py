@@ -382,7 +382,7 @@ async def test_a_new_ban_cuts_what_is_held_and_relayed_for_its_addresses() -> No
         return bytes(await stream.receive_some(10))
 
     assert await knock(door, talk) == b""
-    assert not door._held
+    assert not door._connections
 
 
 # --- how many ----------------------------------------------------------------------------------------------------
@@ -448,14 +448,14 @@ async def test_who_has_been_at_it_longest_of_the_address_with_the_most_makes_roo
     two = CrowdedWorker({1: ("203.0.113.9:3", now + 6), 2: ("203.0.113.2:1", now + 30)})
     workers.live = {0: one, 1: two}
     door = make(workers, max_startups=Startups(5, 100, 5))
-    assert await door._has_place() and (one.killed, two.killed) == ([3], [])
-    assert await door._has_place(), "there are four now"
+    assert await door._has_capacity() and (one.killed, two.killed) == ([3], [])
+    assert await door._has_capacity(), "there are four now"
     two.half_open[3] = ("203.0.113.9:4", now + 30)
-    assert await door._has_place() and (one.killed, two.killed) == ([3], [1])
+    assert await door._has_capacity() and (one.killed, two.killed) == ([3], [1])
     for each in (one, two):
         each.half_open = {n: ("203.0.113.9:4", trio.current_time() + 29.5) for n in range(5)}
-    assert not await door._has_place(), "all are fresh"
-    assert await door._has_place(early_drop.FRESH_S) and door.counts["dropped"] == 3
+    assert not await door._has_capacity(), "all are fresh"
+    assert await door._has_capacity(early_drop.FRESH_S) and door.counts["dropped"] == 3
 
 
 async def test_a_connection_that_only_holds_the_door_is_cut_in_time(monkeypatch: Any) -> None:

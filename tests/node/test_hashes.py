@@ -10,7 +10,7 @@ import pytest
 from argon2 import PasswordHasher
 
 from raftmft.node.keys import hashes
-from raftmft.node.keys.hashes import fits, problem_of
+from raftmft.node.keys.hashes import password_matches, problem_of
 
 PASSWORD = "old pässword"
 
@@ -37,15 +37,15 @@ HASHES = {
 @pytest.mark.parametrize("scheme", HASHES)
 def test_only_the_password_fits(scheme: str) -> None:
     stored = HASHES[scheme]
-    assert problem_of(stored) is None and fits(stored, PASSWORD)
+    assert problem_of(stored) is None and password_matches(stored, PASSWORD)
     for wrong in ("", "old password", PASSWORD + "\0more", "\ud800", "x" * 1000, stored):
-        assert not fits(stored, wrong)
+        assert not password_matches(stored, wrong)
 
 
 @pytest.mark.parametrize("scheme", HASHES)
 def test_a_hash_without_its_result_is_damaged(scheme: str) -> None:
     stored = HASHES[scheme].rpartition("$")[0] + "$"
-    assert "damaged" in str(problem_of(stored)) and not fits(stored, PASSWORD)
+    assert "damaged" in str(problem_of(stored)) and not password_matches(stored, PASSWORD)
 
 
 @pytest.mark.parametrize(("scheme", "cost", "most", "more"), [
@@ -59,14 +59,14 @@ def test_each_cost_has_a_bound(scheme: str, cost: str, most: str, more: str) -> 
 
 def test_a_hash_beyond_a_bound_is_not_computed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(hashes, "MAX_CRYPT_ROUNDS", 999)
-    assert not fits(HASHES["sha256"], PASSWORD)
+    assert not password_matches(HASHES["sha256"], PASSWORD)
 
 
 @pytest.mark.parametrize("stored", ["", "*", "*0", "!" + HASHES["md5"], "abJnggxhB/yWI", "$apr1$a$b", PASSWORD])
 def test_nothing_fits_an_unknown_scheme(stored: str) -> None:
     assert "is not one of" in str(problem_of(stored))
-    assert not fits(stored, PASSWORD) and not fits(stored, "")
+    assert not password_matches(stored, PASSWORD) and not password_matches(stored, "")
 
 
 def test_a_long_password_fits_bcrypt_as_it_did_on_the_old_server() -> None:
-    assert fits(bcrypt.hashpw(b"x" * 72, bcrypt.gensalt(4)).decode(), "x" * 80)
+    assert password_matches(bcrypt.hashpw(b"x" * 72, bcrypt.gensalt(4)).decode(), "x" * 80)

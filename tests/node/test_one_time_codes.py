@@ -17,7 +17,7 @@ from raftmft.core.identity.credentials.totp import MAX_TRIES, STEP_MS
 from raftmft.node.admin.api import VIEWER
 from raftmft.node.admin.totp import TotpApi
 from raftmft.node.errors import BadRequest, Rejected
-from raftmft.node.keys.vault import VAULT, sealed_anew
+from raftmft.node.keys.vault import VAULT, resealed
 from raftmft.node.services import logins, totp
 from raftmft.node.services.logins import Logins, hash_password
 from raftmft.node.services.totp import seed_of, step_of
@@ -174,7 +174,7 @@ async def test_seeds_outlive_the_cluster_key_and_are_sealed_with_the_newest(
     await member.codes_on()
     machine = member.world.machine
     stolen = machine.settings.sealed_vault
-    member.world.ok(c.KeyRotate("", "k1", b"h", b"c", 0, sealed_vault=sealed_anew(OLD, NEW, stolen)))
+    member.world.ok(c.KeyRotate("", "k1", b"h", b"c", 0, sealed_vault=resealed(OLD, NEW, stolen)))
     member.key = NEW
     assert await member.logins.password("ann", f"right{codes[0]}", ADDRESS)
     await member.logins.codes.enable("bob", None, "root")

@@ -17,7 +17,7 @@ ARGS = {"op": "7f3a.12", "session": 41, "path": [b"a", b"b\n"], "password": "sec
 
 
 async def told(work: Any, args: dict[str, Any] | None = None, operation: str = "fs.mkdir") -> Any:
-    return await oplog.told(operation, ARGS if args is None else args, ("anna", "192.0.2.1:7"), work)
+    return await oplog.logged(operation, ARGS if args is None else args, ("anna", "192.0.2.1:7"), work)
 
 
 async def apply(index: int, value: Any = None, error: Exception | None = None) -> Any:
@@ -75,8 +75,8 @@ async def test_a_worker_that_sends_nonsense_hurts_nothing(args, caplog):
 
 def test_nothing_is_told_below_the_level_nor_of_reads_and_bytes(caplog):
     caplog.set_level(logging.INFO)
-    assert oplog.is_told("fs.publish") and not oplog.is_told("fs.checkpoint")
+    assert oplog.is_logged("fs.publish") and not oplog.is_logged("fs.checkpoint")
     for operation in ("chunk.put", "fs.stat", "fs.list", "read.end", "load"):
-        assert not oplog.is_told(operation)
+        assert not oplog.is_logged(operation)
     caplog.set_level(logging.WARNING)
-    assert not oplog.is_told("fs.publish")
+    assert not oplog.is_logged("fs.publish")

@@ -14,7 +14,7 @@ from raftmft.node.host import damaged_files
 from raftmft.node.host.damaged_files import set_aside
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
-from raftmft.node.host.spare import Other, SpareUpdater, mend, read_spare, write_spare
+from raftmft.node.host.spare import Other, SpareUpdater, read_spare, restore_identity_files, write_spare
 from raftmft.node.offline.bootstrap import FirstMember, make_cluster
 from tests.sim.steady import GUARD_S, steady_clock  # noqa: F401
 
@@ -46,11 +46,11 @@ def test_a_damaged_file_is_taken_from_the_copy(member: DataDir, name: str) -> No
     before = contents(member)
     for damage in (lambda path: flip(path), lambda path: path.write_bytes(b"")):
         damage(member.path / name)
-        mend(member)
+        restore_identity_files(member)
         assert contents(member) == before
     if name != "seed.json":  # without a seed the directory is nobody's
         (member.path / name).unlink()
-        mend(member)
+        restore_identity_files(member)
         assert contents(member) == before
     kept = list(member.damaged.iterdir()) if member.damaged.exists() else []
     assert bool(kept) == (name != "keys/node.key"), "private keys are not kept aside"
@@ -62,7 +62,7 @@ def test_one_bit_that_leaves_the_seed_readable_is_found(member: DataDir) -> None
     flipped = format(int(seed.cluster_id[0], 16) ^ 1, "x") + seed.cluster_id[1:]
     member.seed.write_bytes(before.replace(seed.cluster_id.encode(), flipped.encode()))
     assert member.read_seed().cluster_id == flipped
-    mend(member)
+    restore_identity_files(member)
     assert member.seed.read_bytes() == before
 
 
@@ -70,17 +70,17 @@ def test_what_was_written_anew_or_by_another_version_is_left(member: DataDir) ->
     cluster_id = member.read_seed().cluster_id.encode()
     member.seed.write_bytes(member.seed.read_bytes().replace(cluster_id, b"0123456789abcdef"))
     before = contents(member)
-    mend(member)
+    restore_identity_files(member)
     assert contents(member) == before, "as raftmft recover leaves it"
     member.seed.write_bytes(member.seed.read_bytes().replace(b'"format": 2', b'"format": 3'))
-    mend(member)
+    restore_identity_files(member)
     with pytest.raises(ConfigError, match="has format 3"):
         member.read_seed()
 
 
 def test_a_lost_cluster_key_is_asked_for_if_there_is_anybody_to_ask(member: DataDir) -> None:
     flip(member.cluster_key, 20)
-    mend(member)
+    restore_identity_files(member)
     assert KeyRing.load(member.cluster_key).names() == []
 
 
@@ -88,14 +88,14 @@ def test_alone_a_damaged_cluster_key_is_left(member: DataDir) -> None:
     assert write_spare(member, ())
     flip(member.cluster_key, 20)
     before = member.cluster_key.read_bytes()
-    mend(member)
+    restore_identity_files(member)
     assert member.cluster_key.read_bytes() == before
 
 
 def test_a_damaged_copy_is_none_and_damage_is_not_copied(member: DataDir) -> None:
     flip(member.spare)
     assert read_spare(member) is None
-    mend(member)
+    restore_identity_files(member)
     flip(member.certificates.certificate)
     assert not write_spare(member, OTHERS) and read_spare(member) is None
 

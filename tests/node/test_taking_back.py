@@ -22,7 +22,7 @@ from raftmft.node.host.datadir import DataDir, Seed
 from raftmft.node.host.settings import Settings
 from raftmft.node.host.spare import Other
 from raftmft.node.members.admitting import Admitting
-from raftmft.node.offline.rejoin import Ticket, come_back, read_ticket, write_ticket
+from raftmft.node.offline.rejoin import Ticket, read_ticket, rejoin_cluster, write_ticket
 from raftmft.wire import joining
 from tests.node.test_renewal import CLUSTER, KEY, World, now_ms
 from tests.sim.steady import GUARD_S, steady_clock  # noqa: F401
@@ -69,7 +69,7 @@ async def returning(tmp_path: Path) -> AsyncIterator[tuple[Returning, Ticket]]:
 
 async def test_a_damaged_member_comes_back_as_another_one_with_its_content(tmp_path: Path) -> None:
     async with returning(tmp_path) as (world, ticket):
-        await come_back(world.data_dir, SETTINGS, ticket)
+        await rejoin_cluster(world.data_dir, SETTINGS, ticket)
         data_dir = world.data_dir
         seed = data_dir.read_seed()
         assert world.ids() == {"a", seed.me} and seed.me.startswith("b~") and not seed.founder
@@ -83,16 +83,16 @@ async def test_a_damaged_member_comes_back_as_another_one_with_its_content(tmp_p
 
 async def test_the_same_ticket_gives_the_same_member(tmp_path: Path) -> None:
     async with returning(tmp_path) as (world, ticket):
-        await come_back(world.data_dir, SETTINGS, ticket)
+        await rejoin_cluster(world.data_dir, SETTINGS, ticket)
         first = world.data_dir.read_seed().me
-        await come_back(world.data_dir, SETTINGS, ticket)
+        await rejoin_cluster(world.data_dir, SETTINGS, ticket)
         assert world.data_dir.read_seed().me == first and world.ids() == {"a", first}
 
 
 async def test_a_ticket_that_a_power_cut_brought_back_is_over(tmp_path: Path) -> None:
     async with returning(tmp_path) as (world, ticket):
         whole = world.data_dir.return_ticket.read_bytes()
-        await come_back(world.data_dir, SETTINGS, ticket)
+        await rejoin_cluster(world.data_dir, SETTINGS, ticket)
         world.data_dir.return_ticket.write_bytes(whole)
         assert read_ticket(world.data_dir) is None and not world.data_dir.return_ticket.exists()
 
@@ -104,7 +104,7 @@ async def test_who_was_removed_stays_out(tmp_path: Path, how: str) -> None:
         await world.epoch.value(c.CertRevoke(old) if how == "revoked" else c.MemberRemove("b"))
         before = world.ids()
         with pytest.raises(MemberRemoved, match="raftmft join --replace"):
-            await come_back(world.data_dir, SETTINGS, ticket)
+            await rejoin_cluster(world.data_dir, SETTINGS, ticket)
         assert world.ids() == before and (world.data_dir.path / "raft" / "journal.00000001").exists()
 
 
@@ -113,10 +113,10 @@ async def test_only_a_member_is_asked(tmp_path: Path) -> None:
         KeyRing.make_empty(world.data_dir.cluster_key)
         stranger = replace(ticket, others=(Other("f" * 64, "127.0.0.1", ticket.others[0].port),))
         with trio.move_on_after(1.0):
-            await come_back(world.data_dir, SETTINGS, stranger)
+            await rejoin_cluster(world.data_dir, SETTINGS, stranger)
         assert world.ids() == {"a", "b"}
         KeyRing.make(world.data_dir.cluster_key, KEY, FIRST)  # it proves itself by the cluster key
-        await come_back(world.data_dir, SETTINGS, stranger)
+        await rejoin_cluster(world.data_dir, SETTINGS, stranger)
         assert "b" not in world.ids()
 
 

@@ -27,7 +27,7 @@ MAX_RECEIVED_BYTES = 4 << 20
 MAX_END_S = 1.0
 LOOK_EVERY_S = 0.1
 _THREADS = trio.CapacityLimiter(MAX_THREADS)
-Errand = Callable[[], Coroutine[Any, Any, None]]
+Operation = Callable[[], Coroutine[Any, Any, None]]
 
 
 class _Socket(socket.socket):
@@ -51,7 +51,7 @@ class _Loop(asyncio.SelectorEventLoop):
 
     def __init__(self, job: Job) -> None:
         super().__init__()
-        self.job, self.received, self.refusal, self.trouble = job, 0, "", ""
+        self.job, self.received, self.refusal, self.last_error = job, 0, "", ""
         self.sockets: list[_Socket] = []
         self.transports: list[asyncio.Transport] = []
         self.set_exception_handler(lambda *_: None)
@@ -62,9 +62,9 @@ class _Loop(asyncio.SelectorEventLoop):
         try:
             addresses = trio.from_thread.run(allowed_addresses.resolve, self.job.machine, self.job.settings, host, port)
         except Failed as failure:
-            self.trouble = str(failure)
+            self.last_error = str(failure)
             if isinstance(failure, allowed_addresses.Refused):
-                self.refusal = self.trouble
+                self.refusal = self.last_error
             raise ConnectionError from None
         for address in addresses:
             try:
@@ -75,16 +75,17 @@ class _Loop(asyncio.SelectorEventLoop):
             except OSError as error:
                 number = isinstance(error, ConnectionError) and error.errno
                 reason = os.strerror(number) if number else allowed_addresses.reason(error)
-                self.trouble = f"{address_text(host, port)}: {reason}"
+                self.last_error = f"{address_text(host, port)}: {reason}"
             else:
                 self.transports.append(transport)
-                self.trouble = ""
+                self.last_error = ""
                 return transport, protocol
         raise ConnectionError
 
     def _socket(self, address: str) -> _Socket:
         if len(self.sockets) >= MAX_CONNECTIONS:
-            self.refusal = self.refusal or self.trouble or "the server ends one connection after another; see its log"
+            self.refusal = (self.refusal or self.last_error
+                            or "the server ends one connection after another; see its log")
             raise ConnectionError
         self.sockets.append(made := _Socket(socket.AF_INET6 if ":" in address else socket.AF_INET,
                                             proto=socket.IPPROTO_TCP))  # Makes asyncio set TCP_NODELAY.
@@ -98,8 +99,8 @@ class _Loop(asyncio.SelectorEventLoop):
             self.refusal = f"the server sent more than {MAX_RECEIVED_BYTES >> 20} MiB; check its name and port"
             raise ConnectionError
 
-    async def attend(self, errand: Errand, is_over: threading.Event) -> None:
-        task = self.create_task(errand())
+    async def supervise(self, operation: Operation, is_over: threading.Event) -> None:
+        task = self.create_task(operation())
         while not (task.done() or self.refusal or is_over.is_set()):
             await asyncio.wait([task], timeout=LOOK_EVERY_S)
         for transport in self.transports:
@@ -111,20 +112,20 @@ class _Loop(asyncio.SelectorEventLoop):
         task.result()
 
 
-async def run(job: Job, library: str, where: str, errand: Errand) -> None:
+async def run(job: Job, library: str, where: str, operation: Operation) -> None:
     """Runs the operation. Raises Failed for every error. If this is cancelled, the thread ends shortly afterwards."""
     def work() -> None:
         logging.getLogger(library).setLevel(logging.CRITICAL + 1)  # The event reports the failure, without secrets.
         loop = _Loop(job)
         try:
-            loop.run_until_complete(loop.attend(errand, is_over))
+            loop.run_until_complete(loop.supervise(operation, is_over))
         except Failed:
             raise
         except ImportError:
             raise Failed(f"{job.settings.name} lacks {library}; install raftmft there with the extra [queues]"
                          ) from None
         except (Exception, asyncio.CancelledError) as error:  # A server's response can make a library raise anything.
-            raise Failed(loop.refusal or loop.trouble or f"{where}: {allowed_addresses.reason(error)}") from None
+            raise Failed(loop.refusal or loop.last_error or f"{where}: {allowed_addresses.reason(error)}") from None
         finally:
             loop.close()
             for made in loop.sockets:

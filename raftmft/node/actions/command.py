@@ -10,7 +10,7 @@ from raftmft.node.actions import running
 from raftmft.node.actions.base import PLACEHOLDERS, Facts, Failed, Job, Kind, Options, check_template, fill
 from raftmft.text.display import one_line
 
-_SIGNS = ("-", "+", "@")
+_OPTION_PREFIXES = ("-", "+", "@")
 """Programs interpret an argument with one of these prefixes as an option or as a file of options."""
 
 
@@ -31,7 +31,8 @@ def words_of(line: str) -> list[str]:
 def arguments(line: str, facts: Facts) -> list[str]:
     """Fills in the command's placeholders. A fact can neither split a word nor turn it into an option."""
     filled = [(word, fill(word, facts, one_line)) for word in words_of(line)]
-    return ["./" + text if text.startswith(_SIGNS) and not word.startswith(_SIGNS) else text for word, text in filled]
+    return ["./" + text if text.startswith(_OPTION_PREFIXES) and not word.startswith(_OPTION_PREFIXES) else text
+            for word, text in filled]
 
 
 def _describe(options: Options, facts: Facts) -> str:

@@ -16,7 +16,7 @@ from raftmft.node.actions.base import Facts, Failed, Job, Kind, Options
 from raftmft.node.actions.scan_results import Outcome
 
 REFUSING_STATUS = (406, 422)
-_TOLD = ("user", "file", "name", "digest")
+_HEADER_FACTS = ("user", "file", "name", "digest")
 _NO_REASON = "the inspector gives no reason"
 
 
@@ -47,7 +47,7 @@ def _check_http(options: Options) -> None:
 
 async def _http(options: Options, job: Job) -> None:
     headers = {name: value.strip() for name, value in webhook.headers_of(options["headers"]).items()}
-    headers |= {f"raftmft-{fact}": http.header_text(job.facts[fact]) for fact in _TOLD}
+    headers |= {f"raftmft-{fact}": http.header_text(job.facts[fact]) for fact in _HEADER_FACTS}
     headers |= {"content-type": "application/octet-stream", "content-length": str(job.facts["size"])}
     async with aclosing(job.content()) as content:
         answer = await http.request(job.machine, job.settings, "POST", options["url"], headers, content,

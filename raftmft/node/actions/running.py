@@ -28,8 +28,8 @@ from raftmft.text.display import clipped
 
 MAX_OUTPUT_BYTES = 1 << 20
 MAX_END_S = 5.0
-KEEPER = python_command("-I", "-S", str(Path(__file__).with_name("supervisor.py")))
-KEEPER_SOCKET = "/run/raftmft-command.sock"
+SUPERVISOR = python_command("-I", "-S", str(Path(__file__).with_name("supervisor.py")))
+SUPERVISOR_SOCKET = "/run/raftmft-command.sock"
 _ENVIRONMENT = {"PATH": "/usr/local/bin:/usr/bin:/bin", "LANG": "C.UTF-8"}
 Sink = Callable[[bytes], Awaitable[object]]
 
@@ -67,22 +67,22 @@ async def run_allowed(settings: Settings, argv: Sequence[str], stdin: AsyncItera
         account = {}
     if account.get("user") == os.geteuid():
         return await run(argv, stdin, env=env)
-    order = {"args": argv, "env": {**_ENVIRONMENT, **(env or {})}}
+    request = {"args": argv, "env": {**_ENVIRONMENT, **(env or {})}}
     if os.geteuid() == 0:
         if not account:
             raise Failed(f"{settings.name} has no user {user} to run commands as; run there: useradd --system {user}")
-        async with _own_keeper(program) as keeper:
-            return await _attend(keeper, order | account, stdin, None)
+        async with _start_supervisor(program) as supervisor:
+            return await _communicate(supervisor, request | account, stdin, None)
     if user != COMMAND_USER:
         raise Failed(f"{settings.name} is not root and cannot become {user}; take command_user out of its {FILE_NAME}, "
                      "and set User= by systemctl edit raftmft-command@.service")
     try:
-        keeper = await trio.open_unix_socket(KEEPER_SOCKET)
+        supervisor = await trio.open_unix_socket(SUPERVISOR_SOCKET)
     except OSError:
         raise Failed(f"{settings.name} cannot run commands as {user}; run there: systemctl enable --now "
                      "raftmft-command.socket (without systemd, set command_user to the node's own user)") from None
-    with keeper.socket:
-        return await _attend(keeper, order, stdin, None)
+    with supervisor.socket:
+        return await _communicate(supervisor, request, stdin, None)
 
 
 async def run(argv: Sequence[str], stdin: AsyncIterable[bytes] | None = None, *, env: Mapping[str, str] | None = None,
@@ -92,8 +92,8 @@ async def run(argv: Sequence[str], stdin: AsyncIterable[bytes] | None = None, *,
     If there is a `sink`, it receives standard output, without a limit. An exception from `stdin` or `sink` is
     propagated, and the program is then killed without seeing the end of its input.
     """
-    async with _own_keeper(argv[0]) as keeper:
-        return await _attend(keeper, {"args": argv, "env": {**_ENVIRONMENT, **(env or {})}}, stdin, sink)
+    async with _start_supervisor(argv[0]) as supervisor:
+        return await _communicate(supervisor, {"args": argv, "env": {**_ENVIRONMENT, **(env or {})}}, stdin, sink)
 
 
 def _account(user: str) -> dict[str, Any]:
@@ -104,12 +104,12 @@ def _account(user: str) -> dict[str, Any]:
 
 
 @asynccontextmanager
-async def _own_keeper(program: str) -> AsyncIterator[trio.SocketStream]:
+async def _start_supervisor(program: str) -> AsyncIterator[trio.SocketStream]:
     here, there = trio.socket.socketpair()
     with here:
         try:
             with there:
-                process = await trio.lowlevel.open_process(KEEPER, stdin=there.fileno(), stdout=subprocess.DEVNULL,
+                process = await trio.lowlevel.open_process(SUPERVISOR, stdin=there.fileno(), stdout=subprocess.DEVNULL,
                                                            stderr=subprocess.DEVNULL, env=_ENVIRONMENT,
                                                            start_new_session=True)
         except OSError as error:
@@ -122,7 +122,7 @@ async def _own_keeper(program: str) -> AsyncIterator[trio.SocketStream]:
                 await process.wait()
 
 
-async def _hand_over(keeper: trio.SocketStream, order: dict[str, Any], kept: ExitStack) -> list[FdStream]:
+async def _send_request(supervisor: trio.SocketStream, request: dict[str, Any], kept: ExitStack) -> list[FdStream]:
     """Sends the request and three pipes to the supervisor. Returns this process's ends of stdin, stdout and stderr."""
     ours, theirs = [], []
     with ExitStack() as given:
@@ -135,14 +135,14 @@ async def _hand_over(keeper: trio.SocketStream, order: dict[str, Any], kept: Exi
             with suppress(OSError):
                 os.fchmod(ends[0], 0o666)  # Lets another user open /dev/stdin.
         rights = array.array("i", [*theirs, ours[0].fileno()]).tobytes()
-        await keeper.socket.sendmsg([b"."], [(socket.SOL_SOCKET, socket.SCM_RIGHTS, rights)])
-    await keeper.send_all(json.dumps(order).encode() + b"\n")
+        await supervisor.socket.sendmsg([b"."], [(socket.SOL_SOCKET, socket.SCM_RIGHTS, rights)])
+    await supervisor.send_all(json.dumps(request).encode() + b"\n")
     return ours
 
 
-async def _attend(keeper: trio.SocketStream, order: dict[str, Any], stdin: AsyncIterable[bytes] | None,
+async def _communicate(supervisor: trio.SocketStream, request: dict[str, Any], stdin: AsyncIterable[bytes] | None,
                   sink: Sink | None) -> Ran:
-    program = order["args"][0]
+    program = request["args"][0]
     output, errors, end = bytearray(), bytearray(), bytearray()
 
     async def feed(pipe: FdStream) -> None:
@@ -154,7 +154,7 @@ async def _attend(keeper: trio.SocketStream, order: dict[str, Any], stdin: Async
                     return
         pipe.close()
         with suppress(trio.BrokenResourceError):
-            await keeper.send_all(b".")
+            await supervisor.send_all(b".")
 
     async def gather(stream: trio.abc.ReceiveStream, into: bytearray, sink: Sink | None = None) -> None:
         async for piece in stream:
@@ -167,7 +167,7 @@ async def _attend(keeper: trio.SocketStream, order: dict[str, Any], stdin: Async
 
     with ExitStack() as kept:
         try:
-            pipes = await _hand_over(keeper, order, kept)
+            pipes = await _send_request(supervisor, request, kept)
         except (OSError, trio.BrokenResourceError) as error:
             raise Failed(f"{program} cannot be started: {error}") from None
         try:
@@ -177,7 +177,7 @@ async def _attend(keeper: trio.SocketStream, order: dict[str, Any], stdin: Async
                     reading.start_soon(gather, pipes[1], output, sink)
                     reading.start_soon(gather, pipes[2], errors)
                     with suppress(trio.BrokenResourceError):
-                        await gather(keeper, end)
+                        await gather(supervisor, end)
                 feeding.cancel_scope.cancel()
         except ExceptionGroup as group:
             first: Exception = group

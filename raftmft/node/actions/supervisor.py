@@ -25,11 +25,11 @@ def main() -> None:
     node = socket.socket(fileno=0)
     node.setblocking(True)
     _, descriptors, _, _ = socket.recv_fds(node, 1, 4)
-    orders = node.makefile("rb")
+    requests = node.makefile("rb")
     stdin, stdout, stderr, feed = descriptors
     try:
-        program = subprocess.Popen(**json.loads(orders.readline()), stdin=stdin, stdout=stdout, stderr=stderr, cwd="/",
-                                   start_new_session=True)
+        program = subprocess.Popen(**json.loads(requests.readline()), stdin=stdin, stdout=stdout, stderr=stderr,
+                                   cwd="/", start_new_session=True)
     except (OSError, ValueError) as error:
         node.sendall(json.dumps(getattr(error, "strerror", "") or str(error)).encode())
         return
@@ -42,9 +42,9 @@ def main() -> None:
 
     def watch() -> None:
         with suppress(OSError):
-            if orders.read(1):
+            if requests.read(1):
                 os.close(feed)
-                orders.read(1)
+                requests.read(1)
         kill()
 
     threading.Thread(target=watch, daemon=True).start()

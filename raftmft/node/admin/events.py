@@ -15,7 +15,7 @@ from raftmft.node.admin.fields import Field, limit_field
 from raftmft.node.admin.reuse import ReuseChecks
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import BadRequest, Rejected
-from raftmft.node.rules.facts import told
+from raftmft.node.rules.facts import placeholder_values
 from raftmft.node.state import ReplicatedState
 from raftmft.text.display import counted
 
@@ -100,4 +100,4 @@ class EventsApi:
                 "actions_done": event.step, "attempts": event.attempts, "error": event.error,
                 "due": iso(event.due_ms) if event.due_ms and event.state == WAITING else None,
                 "waits_for": self._machine.events.blocker(event),
-                "facts": told(self._machine, event.rule, event.facts)}
+                "facts": placeholder_values(self._machine, event.rule, event.facts)}

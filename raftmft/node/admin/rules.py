@@ -26,7 +26,7 @@ from raftmft.node.host.settings import Settings
 from raftmft.node.keys.vault import Vault
 from raftmft.node.resources import rules as resources
 from raftmft.node.rules import specs
-from raftmft.node.rules.facts import told
+from raftmft.node.rules.facts import placeholder_values
 from raftmft.node.rules.inputs import CONVERSIONS, input_text
 from raftmft.node.rules.problems import RuleChecker
 from raftmft.node.state import ReplicatedState
@@ -113,7 +113,7 @@ class RulesApi:
 
     def _simulate(self, rule: Rule, past: Facts) -> dict[str, Any]:
         trigger, unmet = self._machine.triggers.heard_as(rule, past["event"], past)
-        facts = told(self._machine, rule.name, {**past, "event": trigger})
+        facts = placeholder_values(self._machine, rule.name, {**past, "event": trigger})
         if unmet:
             return {"facts": facts, "unmet": unmet, "actions": [], "inputs": []}
         lines, files, steps = [], {0: facts}, specs.inputs_of(rule.spec)

@@ -50,7 +50,7 @@ def enter(auto: Auto, data_dir: DataDir) -> None:
                               "directory")
         data_dir.path.chmod(0o700)
         settings.touch(0o600)
-    with data_dir.made_anew() as clear:
+    with data_dir.replacing_member() as clear:
         if not settings.exists() or settings.read_bytes() != render(auto.settings).encode():  # The disk may be full.
             write_file(settings, render(auto.settings).encode())
         if not data_dir.seed.exists() and not data_dir.return_ticket.exists():
@@ -63,12 +63,12 @@ def why_not_found(me: DiscoveryReply, founders: Sequence[str], answers: Sequence
 
     In `answers`, a string describes an address that did not answer.
     """
-    told = [me, *(answer for answer in answers if isinstance(answer, DiscoveryReply))]
-    if used := sorted({answer.name for answer in told if not answer.is_blank}):
+    replies = [me, *(answer for answer in answers if isinstance(answer, DiscoveryReply))]
+    if used := sorted({answer.name for answer in replies if not answer.is_blank}):
         return f"a cluster exists (with {', '.join(used)}), but no member that has a quorum is answering"
     if silent := [answer for answer in answers if isinstance(answer, str)]:
         return "; ".join(silent)
-    if missing := sorted(set(founders) - {answer.name for answer in told}):
+    if missing := sorted(set(founders) - {answer.name for answer in replies}):
         return f"not started yet: {', '.join(missing)}"
     return "" if me.name == founders[0] else f"{founders[0]} will create the cluster"
 
@@ -83,8 +83,8 @@ def _become_member(auto: Auto, data_dir: DataDir, clear: Callable[[], None]) -> 
                                         listening=listening)
                 log.info("admitted to the cluster %s", admitted.cluster)
                 return
-            except RaftmftError as trouble:
-                log.warning("not admitted yet: %s", trouble)
+            except RaftmftError as error:
+                log.warning("not admitted yet: %s", error)
                 time.sleep(pause_s := min(2 * pause_s, MAX_PAUSE_S))
     clear()
     host_key, *_ = make_cluster(auto.cluster, [FirstMember(data_dir.path, settings)], is_cleared=True)
@@ -93,15 +93,15 @@ def _become_member(auto: Auto, data_dir: DataDir, clear: Callable[[], None]) -> 
 
 async def _wait(auto: Auto, me: DiscoveryReply, listening: socket.socket) -> str:
     """Returns a join token, or "" if this pod should create the cluster. Answers other pods while it waits."""
-    said = ""
+    logged = ""
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_answer, auto, me, listening, nursery)
         while True:
             token, answers = await _ask_all(auto)
             if token or not (why_not := why_not_found(me, auto.founders, answers)):
                 break
-            if why_not != said:
-                log.info("waiting: %s", said := why_not)
+            if why_not != logged:
+                log.info("waiting: %s", logged := why_not)
             await trio.sleep(PAUSE_S)
         nursery.cancel_scope.cancel()
     return token
@@ -116,11 +116,11 @@ async def _ask_all(auto: Auto) -> tuple[str, list[DiscoveryReply | str]]:
     answers: list[DiscoveryReply | str] = []
     for host in sorted({str(row[4][0]) for row in found}):
         try:
-            answers.append(standing := await auto.door.ask(host, auto.settings.peer_port))
+            answers.append(standing := await auto.discovery.ask(host, auto.settings.peer_port))
             if standing.token:
                 return standing.token, []
-        except TROUBLE as trouble:
-            answers.append(f"{host} {trouble if isinstance(trouble, FrameError) else 'does not answer'}")
+        except TROUBLE as error:
+            answers.append(f"{host} {error if isinstance(error, FrameError) else 'does not answer'}")
     return "", answers
 
 
@@ -132,7 +132,7 @@ async def _answer(auto: Auto, me: DiscoveryReply, listening: socket.socket, nurs
 
     async def one(connection: socket.socket) -> None:
         with connection, suppress(*TROUBLE):
-            await auto.door.answer(standing, connection)
+            await auto.discovery.answer(standing, connection)
         slots.release()
 
     with trio.socket.from_stdlib_socket(listening.dup()) as taking:

@@ -32,7 +32,7 @@ class Auto:
     """
 
     settings: Settings
-    door: Discovery
+    discovery: Discovery
     peers: str
     founders: tuple[str, ...]
     cluster: str

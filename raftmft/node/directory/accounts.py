@@ -93,7 +93,7 @@ class Directories:
         if self.is_orphan(user):
             return Vouched(REMOVED)
         names = [owner] if (owner := self.owner(user)) else self._state.machine.catalog.names(DIRECTORY)
-        with self._place(address), trio.move_on_after(LOGIN_LIMIT_S):
+        with self._waiting_slot(address), trio.move_on_after(LOGIN_LIMIT_S):
             for name in names:
                 if (vouched := await self._ask(name, user, password)).entry != NOBODY:
                     return vouched
@@ -112,9 +112,9 @@ class Directories:
             return 0
         if is_new:
             await self._change("add", user, vouched, {
-                **vouched.template, **self._news(user, vouched), "directory": vouched.directory})
-        if self.owner(user) == vouched.directory and (news := self._news(user, vouched)):
-            await self._change("set", user, vouched, news)
+                **vouched.template, **self._changed_fields(user, vouched), "directory": vouched.directory})
+        if self.owner(user) == vouched.directory and (changes := self._changed_fields(user, vouched)):
+            await self._change("set", user, vouched, changes)
         row = self._state.machine.users.get(user)
         if row is None or self.owner(user) != vouched.directory:
             raise Rejected(Code.STALE_CREDENTIAL, "the user is being changed; try again")
@@ -150,24 +150,24 @@ class Directories:
 
         def agrees(entry: Entry) -> bool:
             return (bool(entry.problem) or self._state.machine.users.get(user) is None
-                    or not self._news(user, Vouched(entry, name, template)))
+                    or not self._changed_fields(user, Vouched(entry, name, template)))
 
         entry = await servers.entry(account_name(user), password, agrees)
         if self.servers(name) is not servers:
             raise NotApplied(f"the LDAP directory {name} was changed during the login; try again")
         return Vouched(entry, name, template)
 
-    def _news(self, user: str, vouched: Vouched) -> Fields:
+    def _changed_fields(self, user: str, vouched: Vouched) -> Fields:
         """Returns the groups and keys that differ from the account's; all of them if there is no account."""
         catalog, entry = self._state.machine.catalog, vouched.entry
         account = catalog.show(USER, user)
         groups = {group for group in (*vouched.template.get("groups", ()), *entry.groups) if catalog.has(GROUP, group)}
-        news: Fields = {}
+        changes: Fields = {}
         if account is None or set(account["groups"]) != groups:
-            news["groups"] = sorted(groups)
+            changes["groups"] = sorted(groups)
         if account is None or set(map(parse_key_line, account["keys"])) != set(map(parse_key_line, entry.keys)):
-            news["keys"] = list(entry.keys)
-        return news
+            changes["keys"] = list(entry.keys)
+        return changes
 
     async def _change(self, verb: str, user: str, vouched: Vouched, fields: Fields) -> None:
         try:
@@ -178,7 +178,7 @@ class Directories:
                                  f"{refusal}") from None
 
     @contextmanager
-    def _place(self, address: str) -> Iterator[None]:
+    def _waiting_slot(self, address: str) -> Iterator[None]:
         host, waiting = address.rpartition(":")[0], self._waiting.total()
         if waiting >= MAX_WAITING and (self._waiting[host] or waiting >= MAX_ADDRESSES_WAITING):
             raise NotApplied("too many logins are waiting for an LDAP directory; try again later")

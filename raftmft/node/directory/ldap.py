@@ -50,16 +50,16 @@ def ask(directory: Directory, url: str, secret: bytes, name: str, password: byte
     With an empty name, this only tests the connection. `secret` is the password of `bind_dn`. Raises a one-line
     NotApplied if the server gives no clear answer in time.
     """
-    talk = _Talk(directory, url)
+    query = _Query(directory, url)
     try:
-        talk.open()
-        return talk.about(secret, name, password)
+        query.open()
+        return query.about(secret, name, password)
     except NotApplied:
         raise
     except Exception as error:  # ldap3 does not validate responses, so it can raise anything.
-        raise NotApplied(talk.why(error)) from None
+        raise NotApplied(query.why(error)) from None
     finally:
-        talk.close()
+        query.close()
 
 
 class _Bind(NamedTuple):
@@ -68,20 +68,21 @@ class _Bind(NamedTuple):
     """Why the bind was refused, if the server reports more than a wrong password."""
 
 
-class _Talk:
+class _Query:
     def __init__(self, directory: Directory, url: str) -> None:
         self._directory, self._url = directory, urlsplit(url)
-        self._wire = _Wire(directory, self._url.hostname or "")
+        self._transport = _Transport(directory, self._url.hostname or "")
         self._ldap: Any = None
 
     def open(self) -> None:
         url, limit_s = self._url, self._directory.timeout_seconds
         server = ldap3.Server(url.hostname, url.port or PORTS[url.scheme], use_ssl=url.scheme == "ldaps",
-                              tls=self._wire, get_info=ldap3.NONE, connect_timeout=limit_s, allowed_referral_hosts=[])
+                              tls=self._transport, get_info=ldap3.NONE, connect_timeout=limit_s,
+                              allowed_referral_hosts=[])
         self._ldap = ldap3.Connection(server, auto_referrals=False, read_only=True, check_names=False,
                                       auto_escape=False)
         self._ldap.open(read_server_info=False)
-        self._wire.take(self._ldap)
+        self._transport.take(self._ldap)
         if url.scheme == "ldap" and not self._directory.plain and not self._ldap.start_tls(read_server_info=False):
             raise NotApplied("the server did not accept StartTLS")
 
@@ -90,10 +91,10 @@ class _Talk:
             self._ldap.socket.close()
 
     def why(self, error: Exception) -> str:
-        if self._wire.distrust:
-            return (f"the server's certificate is not trusted ({self._wire.distrust}); check the host name and "
-                    "ca_certificate")
-        if time.monotonic() >= self._wire.deadline_s:
+        if self._transport.certificate_error:
+            return (f"the server's certificate is not trusted ({self._transport.certificate_error}); check the host "
+                    "name and ca_certificate")
+        if time.monotonic() >= self._transport.deadline_s:
             return f"no answer within {self._directory.timeout_seconds} s"
         return clipped(str(self._ldap and self._ldap.last_error or error), 160)
 
@@ -205,7 +206,7 @@ class _Talk:
                              for name, values in one["raw_attributes"].items()}) for one in found]
 
 
-class _Wire(ldap3.Tls):
+class _Transport(ldap3.Tls):
     """Replaces ldap3's socket, to limit time and bytes, and its TLS class, so that OpenSSL verifies the host name."""
 
     def __init__(self, directory: Directory, host: str) -> None:
@@ -213,7 +214,7 @@ class _Wire(ldap3.Tls):
         self._authority, self._host, self._left_bytes = directory.ca_certificate, host, MAX_ANSWER_BYTES
         self._socket: socket.socket
         self.deadline_s = time.monotonic() + directory.timeout_seconds
-        self.distrust = ""
+        self.certificate_error = ""
 
     def take(self, connection: Any) -> None:
         if connection.socket is not self:
@@ -225,7 +226,7 @@ class _Wire(ldap3.Tls):
         try:
             self._socket = _context(self._authority).wrap_socket(self._timed(), server_hostname=self._host)
         except ssl.SSLCertVerificationError as error:
-            self.distrust = error.verify_message.rstrip(".")
+            self.certificate_error = error.verify_message.rstrip(".")
             raise
 
     def sendall(self, data: bytes) -> None:

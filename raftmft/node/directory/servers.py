@@ -35,7 +35,7 @@ MAX_HASHING = 1
 MAX_CACHED = 10_000
 REFUSAL_CACHED_S = 2.0
 """Long enough for the many keys that one client offers."""
-SHUNNED_S = 30.0
+FAILED_SERVER_PENALTY_S = 30.0
 """A server that has failed is tried last for this long."""
 PROBE_WAIT_S = 0.5
 """While all servers are down, one login at a time probes them, and the others wait this long for the result."""
@@ -104,7 +104,7 @@ class Servers:
                 with trio.move_on_after(PROBE_WAIT_S):
                     await self._probe.wait()
                 if self._is_down:
-                    raise self._silence()
+                    raise self._unavailable()
             if not self._is_down:
                 return await self._in_turn(name, password)
             self._probe = probe = trio.Event()
@@ -115,21 +115,21 @@ class Servers:
                 probe.set()
 
     async def _in_turn(self, name: str, password: bytes | None) -> Entry:
-        forgiven_s = trio.current_time() - SHUNNED_S
-        for url in sorted(self.directory.servers, key=lambda url: max(self._failed_s.get(url, forgiven_s), forgiven_s)):
+        cutoff_s = trio.current_time() - FAILED_SERVER_PENALTY_S
+        for url in sorted(self.directory.servers, key=lambda url: max(self._failed_s.get(url, cutoff_s), cutoff_s)):
             try:
                 entry = await self.of_one(url, name, password)
-            except NotApplied as trouble:
+            except NotApplied as error:
                 if url not in self._failed_s:
-                    log.warning("directory %s: %s: %s", self.name, url, trouble, extra=fields(address=url))
+                    log.warning("directory %s: %s: %s", self.name, url, error, extra=fields(address=url))
                 self._failed_s[url] = trio.current_time()
                 continue
             if self._failed_s.pop(url, None) is not None:
                 log.info("directory %s: %s is available again", self.name, url, extra=fields(address=url))
             return entry
-        raise self._silence()
+        raise self._unavailable()
 
-    def _silence(self) -> NotApplied:
+    def _unavailable(self) -> NotApplied:
         return NotApplied(f"no server of the LDAP directory is available; run raftmft directory test {self.name}")
 
     def _digest(self, name: str, password: bytes) -> bytes:

@@ -21,20 +21,20 @@ def set_aside(folder: Path, *files: Path) -> Path:
     if not files:
         return folder
     folder.mkdir(mode=0o700, exist_ok=True)
-    held = sorted(folder.iterdir(), key=lambda path: path.stat().st_ctime_ns)
-    number = max((int(path.name.partition(".")[0]) for path in held if path.name.partition(".")[0].isdigit()),
+    existing = sorted(folder.iterdir(), key=lambda path: path.stat().st_ctime_ns)
+    number = max((int(path.name.partition(".")[0]) for path in existing if path.name.partition(".")[0].isdigit()),
                  default=0)
-    sizes = {path: path.stat().st_size for path in held}
-    room = MAX_ASIDE_BYTES
+    sizes = {path: path.stat().st_size for path in existing}
+    remaining_bytes = MAX_ASIDE_BYTES
     for file in files:
-        if not file.exists() or (size := file.stat().st_size) > room or len(sizes) > 2 * MAX_ASIDE_FILES:
+        if not file.exists() or (size := file.stat().st_size) > remaining_bytes or len(sizes) > 2 * MAX_ASIDE_FILES:
             continue
         number += 1
         place = folder / f"{number}.{file.name}"
         os.rename(file, place)
         sizes[place] = size
-        room -= size
-    for path in held:
+        remaining_bytes -= size
+    for path in existing:
         if sum(sizes.values()) <= MAX_ASIDE_BYTES and len(sizes) <= MAX_ASIDE_FILES:
             break
         path.unlink()

@@ -215,18 +215,18 @@ class DataDir:
                 os.close(locked)
 
     @contextmanager
-    def made_anew(self) -> Iterator[Callable[[], None]]:
+    def replacing_member(self) -> Iterator[Callable[[], None]]:
         """Locks a member's directory for a block that turns it into a new member's. The block runs as the owner.
 
         Yields a function that removes everything except chunks, settings and logs, and recreates the subdirectories.
         Nothing changes until it is called. After that, the directory belongs to no member until a seed is written.
         Raises ConfigError if this is not a member's directory, or if its node is running.
         """
-        with as_owner(self.path), self._made_anew() as clear:
+        with as_owner(self.path), self._replacing_member() as clear:
             yield clear
 
     @contextmanager
-    def _made_anew(self) -> Iterator[Callable[[], None]]:
+    def _replacing_member(self) -> Iterator[Callable[[], None]]:
         self.check_owner()
         if not any((self.path / name).exists() for name in ("seed.json", "raftmft.toml")):
             raise ConfigError(f"{self.path} is neither empty nor a member's data directory; give a member's data "
@@ -362,8 +362,8 @@ class DataDir:
 
         A marker from the first release has no hash, and is trusted.
         """
-        _, _, told = self.clean_mark.read_bytes()[:MAX_MARK_BYTES].partition(b"\n")
-        return not told or told == _hash_line(self.state)
+        _, _, recorded = self.clean_mark.read_bytes()[:MAX_MARK_BYTES].partition(b"\n")
+        return not recorded or recorded == _hash_line(self.state)
 
     def leave_clean_mark(self) -> None:
         """Syncs the state file, which must be closed, and then writes the clean-stop marker."""

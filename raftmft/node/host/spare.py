@@ -87,7 +87,7 @@ def write_spare(data_dir: DataDir, others: tuple[Other, ...]) -> bool:
     files = data_dir.certificates
     try:
         data_dir.read_seed()
-        if not _fit(data_dir):
+        if not _certificates_match(data_dir):
             return False
     except RaftmftError:
         return False
@@ -98,7 +98,7 @@ def write_spare(data_dir: DataDir, others: tuple[Other, ...]) -> bool:
     return True
 
 
-def mend(data_dir: DataDir) -> None:
+def restore_identity_files(data_dir: DataDir) -> None:
     """Restores damaged identity files from the spare copy, if there is one. Raises OSError.
 
     The node calls this when it starts, before it reads any of these files.
@@ -110,16 +110,16 @@ def mend(data_dir: DataDir) -> None:
     settle(files)  # An interrupted renewal is not damage.
     if _seed_is_damaged(data_dir, spare.seed):
         _replace(data_dir, data_dir.seed, spare.seed)
-    if not _fit(data_dir) or _is_flipped(files.certificate.read_bytes(), spare.certificate):
+    if not _certificates_match(data_dir) or _is_flipped(files.certificate.read_bytes(), spare.certificate):
         for path, copy in ((files.authority, spare.authority), (files.certificate, spare.certificate),
                            (files.key, spare.key)):
             if not path.exists() or path.read_bytes() != copy:
                 _replace(data_dir, path, copy)
     if spare.others:
-        _mend_ring(data_dir)
+        _reset_damaged_ring(data_dir)
 
 
-def _mend_ring(data_dir: DataDir) -> None:
+def _reset_damaged_ring(data_dir: DataDir) -> None:
     path = data_dir.cluster_key
     try:
         KeyRing.load(path)
@@ -153,7 +153,7 @@ def _is_flipped(present: bytes, copy: bytes) -> bool:
     return len(present) == len(copy) and 0 < sum(a != b for a, b in zip(present, copy, strict=True)) <= MAX_FLIPPED
 
 
-def _fit(data_dir: DataDir) -> bool:
+def _certificates_match(data_dir: DataDir) -> bool:
     """Whether the CA certificate, the member's certificate and its key are valid and belong together."""
     files = data_dir.certificates
     try:

@@ -19,23 +19,23 @@ READY_WITHIN_S = 10.0
 """Counted from when the node has opened its data. Three hosts that boot together elect a leader in about 2 seconds."""
 STOP_EXTRA_S = 40.0
 """The time that a stop may need in addition to draining: for partial uploads, leadership transfer and the state."""
-TELL_LIMIT_S = 60.0
+NOTIFY_LIMIT_S = 60.0
 
 
-async def tell_start(serving: trio.Event) -> None:
+async def report_start(serving: trio.Event) -> None:
     """Reports that the node is ready, and whether it is still waiting for a quorum. Returns when it serves clients."""
     with trio.move_on_after(READY_WITHIN_S):
         await serving.wait()
     if not serving.is_set():
-        await notify_systemd("READY=1\nSTATUS=Waiting for a majority of the members", TELL_LIMIT_S)
+        await notify_systemd("READY=1\nSTATUS=Waiting for a majority of the members", NOTIFY_LIMIT_S)
         await serving.wait()
-    await notify_systemd("READY=1\nSTATUS=Serving", TELL_LIMIT_S)
+    await notify_systemd("READY=1\nSTATUS=Serving", NOTIFY_LIMIT_S)
 
 
-async def tell_stop(drain_s: float) -> None:
+async def report_stop(drain_s: float) -> None:
     """Reports that the node is stopping, and how long that may take."""
     limit_us = int((drain_s + STOP_EXTRA_S) * 1e6)
-    await notify_systemd(f"STOPPING=1\nEXTEND_TIMEOUT_USEC={limit_us}", TELL_LIMIT_S)
+    await notify_systemd(f"STOPPING=1\nEXTEND_TIMEOUT_USEC={limit_us}", NOTIFY_LIMIT_S)
 
 
 async def notify_systemd(state: str, within_s: float) -> None:

@@ -27,7 +27,7 @@ from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.host.datadir import Seed
 from raftmft.node.keys.sshkeys import split_keys
-from raftmft.node.keys.vault import AUTHORITY_KEY, HOST_KEY, first, sealed_anew
+from raftmft.node.keys.vault import AUTHORITY_KEY, HOST_KEY, first, resealed
 from raftmft.node.state import ReplicatedState
 from raftmft.wakeups import beat
 
@@ -50,7 +50,7 @@ class ClusterKeys:
         self._ring, self._seed, self._state, self._links, self._users = ring, seed, state, links, users
         self._leads, self._execute = leads, execute
         self._rotation: Rotation | None = None
-        self._complained_at = float("-inf")
+        self._warned_at = float("-inf")
         self._host_keys: tuple[object, Mapping[str, bytes]] = None, {}
         links.handle(OFFER, self._offered)
         links.handle(GET, self._asked)
@@ -93,8 +93,8 @@ class ClusterKeys:
                     await self._rotate()
                 elif self.needs_vault():
                     await self._execute(first(self._state.machine.settings, self.present()))
-            except RaftmftError as trouble:
-                log.info("the rotation of the cluster key is postponed: %s", trouble)
+            except RaftmftError as error:
+                log.info("the rotation of the cluster key is postponed: %s", error)
             await beat(LOOK_EVERY_S)
 
     # --- the current key ----------------------------------------------------------------------------------------------
@@ -136,8 +136,8 @@ class ClusterKeys:
             self._switch()
             log.info("the cluster key %s was fetched from %s", name, member, extra=fields(member=member))
             return
-        if trio.current_time() - self._complained_at > COMPLAIN_EVERY_S:
-            self._complained_at = trio.current_time()
+        if trio.current_time() - self._warned_at > COMPLAIN_EVERY_S:
+            self._warned_at = trio.current_time()
             log.warning("this node lacks the cluster key %s, and no connected member has provided it; retrying",
                         name or "(the first)")
 
@@ -163,15 +163,15 @@ class ClusterKeys:
         await self._execute(KeyRotate(
             rotation.base, rotation.name, seal(rotation.key, HOST_KEY, host_keys),
             seal(rotation.key, AUTHORITY_KEY, authority_key), rotation.owed, host_keys_at,
-            sealed_anew(old, rotation.key, settings.sealed_vault)))
+            resealed(old, rotation.key, settings.sealed_vault)))
 
     async def _give(self, rotation: Rotation, member: str) -> None:
         try:
             await self._links.request(member, OFFER, {"base": rotation.base, "name": rotation.name,
                                                       "key": rotation.key}, timeout_s=ASK_TIMEOUT_S)
             rotation.holders.add(member)
-        except (PeerUnreachable, RequestFailed, RequestLost) as trouble:
-            log.info("%s has not accepted the new cluster key yet: %s", member, trouble, extra=fields(member=member))
+        except (PeerUnreachable, RequestFailed, RequestLost) as error:
+            log.info("%s has not accepted the new cluster key yet: %s", member, error, extra=fields(member=member))
 
     # --- requests from other members ----------------------------------------------------------------------------------
     async def _offered(self, member: str, args: dict[str, Any]) -> dict[str, Any]:

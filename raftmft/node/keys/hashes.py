@@ -36,7 +36,7 @@ CRYPT_DATA_BYTES = 1 << 18
 _DIGITS = "./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz"
 _DIGIT, _BASE64, _SALT = "[./0-9A-Za-z]", "[+/0-9A-Za-z]", r"(?:(?![$:;*!\\])[!-~])"
 _COUNT, _ROUNDS = "([1-9][0-9]{0,9})", r"(?:rounds=([1-9][0-9]{3,9})\$|(?!rounds=))"
-_ANEW = "give the user a new password"
+_RESET_HINT = "give the user a new password"
 
 Check = Callable[[bytes], bool]
 
@@ -45,7 +45,7 @@ class _Unusable(ValueError):
     """A hash cannot be used. The message does not quote the hash."""
 
 
-def fits(stored: str, password: str) -> bool:
+def password_matches(stored: str, password: str) -> bool:
     """Whether the password matches the hash; False if the hash is unusable. This is slow, so call it in a thread."""
     try:
         return _check_of(stored)(password.encode())
@@ -73,14 +73,15 @@ def _check_of(stored: str) -> Check:
             match = re.fullmatch(start + rest, stored) if len(stored) <= MAX_HASH_CHARS else None
             if match is None:
                 raise _Unusable(f"the {name} password hash is damaged or in an unsupported form; copy the complete "
-                                f"hash, or {_ANEW}")
+                                f"hash, or {_RESET_HINT}")
             return read(match)
-    raise _Unusable(f"the password hash is not one of {', '.join(scheme[0] for scheme in _SCHEMES)}; {_ANEW}")
+    raise _Unusable(f"the password hash is not one of {', '.join(scheme[0] for scheme in _SCHEMES)}; {_RESET_HINT}")
 
 
 def _bound(what: str, value: int, most: int) -> None:
     if value > most:
-        raise _Unusable(f"the password hash is too expensive to verify ({what}: {value}, at most {most}); {_ANEW}")
+        raise _Unusable(f"the password hash is too expensive to verify ({what}: {value}, at most {most}); "
+                        f"{_RESET_HINT}")
 
 
 def _argon2(match: re.Match[str]) -> Check:
@@ -104,7 +105,7 @@ def _pbkdf2(match: re.Match[str]) -> Check:
         salt = base64.b64decode(salt_text, validate=True) if is_encoded else salt_text.encode()
         wanted = base64.b64decode(wanted_text, validate=True)
     except ValueError:
-        raise _Unusable(f"the pbkdf2 password hash is damaged or not in SFTPGo's format; {_ANEW}") from None
+        raise _Unusable(f"the pbkdf2 password hash is damaged or not in SFTPGo's format; {_RESET_HINT}") from None
     blocks = -(-len(wanted) // hashlib.new(digest).digest_size)
     _bound("rounds", int(rounds) * blocks, MAX_PBKDF2_ROUNDS)
     return lambda password: hmac.compare_digest(
@@ -130,7 +131,7 @@ def _md5_crypt(match: re.Match[str]) -> Check:
 def _by_libcrypt(stored: str, cheap_setting: str) -> Check:
     if not _is_computed(cheap_setting):
         raise _Unusable(f"this host's libcrypt cannot check hashes that begin with {stored[:3]}; install libxcrypt "
-                        f"(Debian: libcrypt1), or {_ANEW}")
+                        f"(Debian: libcrypt1), or {_RESET_HINT}")
     # C would treat a zero byte as the end of the password.
     return lambda password: b"\0" not in password and hmac.compare_digest(_crypt(password, stored), stored.encode())
 

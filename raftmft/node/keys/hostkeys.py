@@ -112,8 +112,8 @@ class HostKeys:
                     if any(0 < key.due_ms <= self._clock_ms() for key in self.list()):
                         await self.change(LEAD)
                         log.warning("the overlap period has ended; clients now see only the new SSH host keys")
-                except RaftmftError as trouble:
-                    log.info("the change of the host keys is postponed: %s", trouble)
+                except RaftmftError as error:
+                    log.info("the change of the host keys is postponed: %s", error)
             await beat(LOOK_EVERY_S)
 
 

@@ -39,7 +39,7 @@ _NUMBER = struct.Struct(">H")
 _CONTENT_CONTEXT = "raftmft 2026-12 key of stored content v1"
 
 
-def sealed_anew(old: bytes, new: bytes, sealed_vault: bytes) -> bytes:
+def resealed(old: bytes, new: bytes, sealed_vault: bytes) -> bytes:
     """Re-encrypts the vault from the cluster key `old` to `new`, and adds a key.
 
     Returns b"" if there is no vault. Raises SealBroken.

@@ -61,7 +61,7 @@ MAX_LINGERING = 16
 The others are closed immediately, and a TCP reset may discard their message.
 """
 TOO_MANY = "too many clients are logging in: try again in a moment"
-_WHY = {"banned": "closing connections from banned addresses, most recently from %s",
+_CLOSE_MESSAGES = {"banned": "closing connections from banned addresses, most recently from %s",
         "proxy": "the trusted load balancer at %s sent no valid PROXY header: %s",
         "rate": "refusing connections that exceed login.rate_per_address, most recently from %s",
         "dropped": "too many clients have not logged in yet (login.max_startups); dropped a connection from %s",
@@ -93,12 +93,13 @@ class ClientListener:
         self._rates = AddressRates()
         self._delayed = self._deciding = self._lingering = 0
         self.origins = Origins(workers)
-        self._held: dict[trio.CancelScope, Address | None] = {}
-        self._says = {what: LimitedLog(log, logging.INFO if what == "banned" else logging.WARNING) for what in _WHY}
+        self._connections: dict[trio.CancelScope, Address | None] = {}
+        self._logs = {what: LimitedLog(log, logging.INFO if what == "banned" else logging.WARNING)
+                      for what in _CLOSE_MESSAGES}
         self._unaccepted, self._untaken = LimitedLog(log), LimitedLog(log)
         self.accepted = self.refused = self.relayed = 0
         self.counts: Counter[str] = Counter()
-        """The number of closed connections by reason. The reasons are the keys of _WHY."""
+        """The number of closed connections by reason. The reasons are the keys of _CLOSE_MESSAGES."""
 
     @property
     def half_open(self) -> int:
@@ -132,12 +133,12 @@ class ClientListener:
 
     async def emptied(self) -> None:
         """Waits until this listener handles and relays no connection."""
-        while self._held:
+        while self._connections:
             await trio.sleep(LOOK_AGAIN_S)
 
     def cut(self, network: Network) -> None:
         """Closes the connections from a newly banned network that this listener is handling or relaying."""
-        for scope, address in list(self._held.items()):
+        for scope, address in list(self._connections.items()):
             if covers(network, address):
                 scope.cancel()
 
@@ -157,7 +158,7 @@ class ClientListener:
             self.accepted += 1
             if descriptors.are_few(connection.fileno()):
                 slots.release()
-                self._closes("files", format_address((address[0], address[1])))
+                self._record_close("files", format_address((address[0], address[1])))
                 nursery.start_soon(self._refuse_one_more_file, connection)
                 continue
             nursery.start_soon(self._serve, connection, (address[0], address[1]), slots)
@@ -171,10 +172,11 @@ class ClientListener:
         """
         try:
             client = format_address(address)
-            if not await self._is_let_in(connection, client) or self._worker() is None or not self._can_serve():
+            if not await self._admit(connection, client) or self._worker() is None or not self._can_serve():
                 return
             with self._decide():
-                await self._here(connection, client, trio.current_time() + min(left_s, self._rules.limit_s()), by)
+                await self._serve_locally(connection, client, trio.current_time() + min(left_s, self._rules.limit_s()),
+                                          by)
         finally:
             connection.close()
 
@@ -183,19 +185,19 @@ class ClientListener:
         client = format_address(peer)
         try:
             with trio.move_on_after(limit_s) as scope:
-                self._held[scope] = parse_host(client)
+                self._connections[scope] = parse_host(client)
                 given = await self._client(connection, peer)
                 if given is None:
                     return
                 client = format_address(given)
-                self._held[scope] = parse_host(client)
-                if not await self._waits_its_turn(client) or not await self._is_let_in(connection, client):
+                self._connections[scope] = parse_host(client)
+                if not await self._apply_rate_limit(client) or not await self._admit(connection, client):
                     return
                 await self._pick(connection, client, scope)
             if scope.cancelled_caught and trio.current_time() >= scope.deadline:
-                self._closes("slow", client)
+                self._record_close("slow", client)
         finally:
-            self._held.pop(scope, None)
+            self._connections.pop(scope, None)
             connection.close()
             slots.release()
 
@@ -229,7 +231,7 @@ class ClientListener:
             if target is None:
                 await self.refuse(connection)
             else:
-                await self._here(connection, client, deadline)
+                await self._serve_locally(connection, client, deadline)
 
     # --- admission --------------------------------------------------------------------------------
     async def _client(self, connection: socket.socket, peer: tuple[str, int]) -> tuple[str, int] | None:
@@ -241,12 +243,12 @@ class ClientListener:
             with trio.fail_after(PROXY_LIMIT_S):
                 return await _read_proxy_header(connection) or peer
         except trio.TooSlowError:
-            self._closes("proxy", format_address(peer), f"timed out after {PROXY_LIMIT_S:g} s")
+            self._record_close("proxy", format_address(peer), f"timed out after {PROXY_LIMIT_S:g} s")
         except (FrameError, OSError) as error:
-            self._closes("proxy", format_address(peer), error)
+            self._record_close("proxy", format_address(peer), error)
         return None
 
-    async def _waits_its_turn(self, client: str) -> bool:
+    async def _apply_rate_limit(self, client: str) -> bool:
         """Applies the rate limit, and returns False if the connection is refused. Banned addresses are not counted."""
         address = parse_host(client)
         if address is None or self._rules.is_banned(address):
@@ -255,24 +257,24 @@ class ClientListener:
         if wait_s == 0:
             return True
         if wait_s is None or self._delayed >= MAX_DELAYED:
-            self._closes("rate", client)
+            self._record_close("rate", client)
             return False
         with self._delay():
             await trio.sleep(wait_s)
         return True
 
-    async def _is_let_in(self, connection: socket.socket, client: str) -> bool:
+    async def _admit(self, connection: socket.socket, client: str) -> bool:
         """Returns False if the client is banned (it gets no response) or dropped (it gets the reason)."""
         if self._rules.is_banned(parse_host(client)):
-            self._closes("banned", client)
+            self._record_close("banned", client)
             return False
-        if await self._has_place() or await self._has_place(early_drop.FRESH_S):
+        if await self._has_capacity() or await self._has_capacity(early_drop.FRESH_S):
             return True
-        self._closes("dropped", client)
-        _turn_away(connection, TOO_MANY)
+        self._record_close("dropped", client)
+        _refuse_without_waiting(connection, TOO_MANY)
         return False
 
-    async def _has_place(self, wait_s: float = 0) -> bool:
+    async def _has_capacity(self, wait_s: float = 0) -> bool:
         """Whether another client may attempt a login. An older connection may be dropped in its favor."""
         if wait_s:
             if self._delayed >= MAX_DELAYED:
@@ -287,13 +289,13 @@ class ClientListener:
             return False
         worker, number = found
         address, _ = worker.half_open.pop(number)
-        self._closes("dropped", address)
+        self._record_close("dropped", address)
         await worker.kill_half_open([number], TOO_MANY)
         return True
 
-    def _closes(self, why: str, address: str, *values: object) -> None:
+    def _record_close(self, why: str, address: str, *values: object) -> None:
         self.counts[why] += 1
-        self._says[why].say(_WHY[why], address, *values, extra=fields(address=address, reason=why))
+        self._logs[why].say(_CLOSE_MESSAGES[why], address, *values, extra=fields(address=address, reason=why))
 
     @contextmanager
     def _delay(self) -> Iterator[None]:
@@ -323,7 +325,7 @@ class ClientListener:
     def _worker(self) -> Worker | None:
         return self._workers.least_loaded() if self._open else None
 
-    async def _here(self, connection: socket.socket, client: str, deadline: float, by: str = "") -> None:
+    async def _serve_locally(self, connection: socket.socket, client: str, deadline: float, by: str = "") -> None:
         self.origins.note(client, by)
         worker = self._worker()
         if worker is None:
@@ -346,7 +348,7 @@ class ClientListener:
             finally:
                 self._lingering -= 1
         else:
-            _turn_away(connection, text)
+            _refuse_without_waiting(connection, text)
             connection.close()
 
     async def refuse(self, connection: socket.socket, text: str = NO_QUORUM) -> None:
@@ -388,7 +390,7 @@ async def _read_proxy_header(connection: socket.socket) -> tuple[str, int] | Non
     return reader.header.client
 
 
-def _turn_away(connection: socket.socket, text: str) -> None:
+def _refuse_without_waiting(connection: socket.socket, text: str) -> None:
     """Sends the reason if that is possible without blocking, because there may be very many such connections."""
     try:
         connection.send(refusal(text), socket.MSG_DONTWAIT)

@@ -41,7 +41,7 @@ from raftmft.errors import ConfigError, CorruptFile, ProgramTooOld
 from raftmft.node.host.datadir import DataDir, Seed
 from raftmft.node.host.settings import Settings
 from raftmft.node.keys.sshkeys import join_keys, make_host_keys
-from raftmft.node.keys.vault import AUTHORITY_KEY, HOST_KEY, sealed_anew
+from raftmft.node.keys.vault import AUTHORITY_KEY, HOST_KEY, resealed
 from raftmft.node.offline.bootstrap import write_member
 from raftmft.raft import offline
 from raftmft.raft.configuration import Configuration
@@ -191,7 +191,7 @@ def restore(source: BinaryIO, made: DataDir, settings: Settings, keys: Sequence[
         host_keys, host_public_key = join_keys(key for key, _ in made_keys), made_keys[0][1]
     else:
         key, host_keys = _opened(source.name, backup, keys)
-        host_public_key, sealed_vault = backup.host_public_key, sealed_anew(key, cluster_key, backup.sealed_vault)
+        host_public_key, sealed_vault = backup.host_public_key, resealed(key, cluster_key, backup.sealed_vault)
     me, cluster_id, key_name = secrets.token_hex(8), secrets.token_hex(8), name_of(cluster_key)
     issued = issue_member(authority, me)
     spec = MemberSpec(me, settings.name, settings.advertise, settings.peer_port, settings.gossip_port,

@@ -26,7 +26,7 @@ from raftmft.core.members.registry import MemberRow
 from raftmft.errors import ConfigError
 from raftmft.node.host.datadir import DataDir, Seed
 from raftmft.node.host.owner import as_owner
-from raftmft.node.keys.vault import AUTHORITY_KEY, HOST_KEY, sealed_anew
+from raftmft.node.keys.vault import AUTHORITY_KEY, HOST_KEY, resealed
 from raftmft.node.state import restore_newest
 from raftmft.raft import offline
 from raftmft.raft.journal import Journal
@@ -150,7 +150,7 @@ class Stopped:
             "recover", spec, int(expires_at(certificate).timestamp() * 1000), cluster_id, survivor.key, name_of(key),
             seal(key, HOST_KEY, unseal(old, HOST_KEY, survivor.sealed_host_key)),
             seal(key, AUTHORITY_KEY, unseal(old, AUTHORITY_KEY, survivor.sealed_ca_key)),
-            sealed_vault=sealed_anew(old, key, survivor.sealed_vault))
+            sealed_vault=resealed(old, key, survivor.sealed_vault))
         # The cluster id is written first. From then on, the node has no link to a former member, whatever state it
         # starts from. Since it is not a founder, it has no vote until its log gives it one.
         self.data_dir.write_seed(replace(self.seed, cluster_id=cluster_id, members=(spec,),

@@ -65,7 +65,7 @@ log = logging.getLogger(__name__)
 
 MAGIC, VERSION = b"RMFTBACK", 1
 PAUSE_S = 1.0
-SAY_EVERY_S = 60.0
+LOG_EVERY_S = 60.0
 """How often the node logs why it is still waiting."""
 _HEAD = struct.Struct(">8sII")
 
@@ -117,7 +117,7 @@ def read_ticket(data_dir: DataDir) -> Ticket | None:
                             tuple(Other(*other) for other in others))
             if not data_dir.seed.exists() or data_dir.certificates.key.read_bytes() != new_key:
                 return ticket
-            _end(data_dir)  # The process was interrupted just before this last step.
+            _remove_ticket(data_dir)  # The process was interrupted just before this last step.
             return None
     except FileNotFoundError:
         return None
@@ -128,7 +128,7 @@ def read_ticket(data_dir: DataDir) -> Ticket | None:
     return None
 
 
-async def come_back(data_dir: DataDir, settings: Settings, ticket: Ticket) -> None:
+async def rejoin_cluster(data_dir: DataDir, settings: Settings, ticket: Ticket) -> None:
     """Rejoins the cluster, and returns when the directory contains a new member that is ready to run.
 
     This waits for the other members without a timeout. If it is cancelled, the next start continues. Raises
@@ -136,7 +136,7 @@ async def come_back(data_dir: DataDir, settings: Settings, ticket: Ticket) -> No
     repeated.
     """
     answer, authority = await _ask_all(data_dir, settings, ticket)
-    await trio.to_thread.run_sync(_become, data_dir, ticket, answer, authority)
+    await trio.to_thread.run_sync(_write_new_member, data_dir, ticket, answer, authority)
     log.info("this node has rejoined as member %s, with the same name and content; the damaged files are kept in %s, "
              "up to its size limit", answer.member, data_dir.damaged, extra=fields(member=answer.member))
 
@@ -145,31 +145,31 @@ async def _ask_all(data_dir: DataDir, settings: Settings, ticket: Ticket) -> tup
     token = JoinToken(ticket.cluster_id, fingerprint_of_pem(ticket.authority), bytes(SECRET_BYTES), 0,
                       tuple(address_text(other.host, other.port) for other in ticket.others))
     request = partial(_request, ticket, settings, _proof_keys(data_dir, token), {o.fingerprint for o in ticket.others})
-    said_at = float("-inf")
+    logged_at = float("-inf")
     while True:
-        refusals, troubles = list[str](), list[str]()
+        refusals, errors = list[str](), list[str]()
         for address in token.addresses:
             try:
                 status, value, authority = await ask(token, address, request, _now_ms)
             except Lost:
-                troubles.append(f"{address} did not answer the request")
+                errors.append(f"{address} did not answer the request")
             except (RaftmftError, OSError, trio.BrokenResourceError, trio.TooSlowError) as error:
-                troubles.append(f"{address}: {getattr(error, 'strerror', None) or error or 'no answer in time'}")
+                errors.append(f"{address}: {getattr(error, 'strerror', None) or error or 'no answer in time'}")
             else:
                 if isinstance(value, Admitted):
                     return value, authority
-                (refusals if status == joining.REFUSED else troubles).append(value)
+                (refusals if status == joining.REFUSED else errors).append(value)
         for refusal in refusals:
             if NOT_LISTED in refusal:
                 raise MemberRemoved(f"{ticket.what}, and {NOT_LISTED}; add this host again with raftmft join "
                                     "--replace")
-        if refusals and not troubles:
+        if refusals and not errors:
             raise RaftmftError(f"{ticket.what}. The other members refused to readmit this node ({refusals[0]}); add "
                                "it again with raftmft join --replace")
-        if trio.current_time() - said_at >= SAY_EVERY_S:
-            said_at = trio.current_time()
+        if trio.current_time() - logged_at >= LOG_EVERY_S:
+            logged_at = trio.current_time()
             log.warning("the other members cannot readmit this node yet (%s); retrying. If this persists, stop this "
-                        "node and run raftmft join --replace", (troubles + refusals)[0])
+                        "node and run raftmft join --replace", (errors + refusals)[0])
         await trio.sleep(PAUSE_S)
 
 
@@ -192,7 +192,7 @@ def _request(ticket: Ticket, settings: Settings, proof_keys: list[bytes], listed
     return replace(bare, signature=sign(ticket.key, said), proof=sign(ticket.new_key, said))
 
 
-def _become(data_dir: DataDir, ticket: Ticket, answer: Admitted, authority: bytes) -> None:
+def _write_new_member(data_dir: DataDir, ticket: Ticket, answer: Admitted, authority: bytes) -> None:
     """Writes the new member's files. An interruption is safe, because the ticket is removed only at the end."""
     if data_dir.journal.parent.is_dir():
         set_aside(data_dir.damaged, *_worth_keeping(data_dir, ticket.what))
@@ -200,10 +200,10 @@ def _become(data_dir: DataDir, ticket: Ticket, answer: Admitted, authority: byte
     write_member_files(data_dir.certificates, authority, Issued(answer.certificate, ticket.new_key))
     KeyRing.make(data_dir.cluster_key, answer.cluster_key, answer.key_name)
     data_dir.write_seed(seed_of(answer))
-    _end(data_dir)
+    _remove_ticket(data_dir)
 
 
-def _end(data_dir: DataDir) -> None:
+def _remove_ticket(data_dir: DataDir) -> None:
     data_dir.return_ticket.unlink(missing_ok=True)
     sync_folder(data_dir.keys)
 

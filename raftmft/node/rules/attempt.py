@@ -28,7 +28,7 @@ from raftmft.node.errors import Rejected
 from raftmft.node.host.settings import Settings
 from raftmft.node.keys.vault import Vault
 from raftmft.node.rules import results, specs
-from raftmft.node.rules.facts import told
+from raftmft.node.rules.facts import placeholder_values
 from raftmft.node.rules.inspection import InspectionRunner
 from raftmft.text.amounts import duration_of
 
@@ -91,7 +91,7 @@ class Attempt:
             await self._perform(file)
 
     async def _perform(self, file: Event) -> None:
-        facts = told(self._machine, file.rule, file.facts)
+        facts = placeholder_values(self._machine, file.rule, file.facts)
 
         async def content() -> AsyncGenerator[bytes, None]:
             async with aclosing(self._services.contents.read(file.content)) as pieces:

@@ -38,7 +38,7 @@ class Delivery:
         self._me, self._machine, self._epoch, self._services = me, state.machine, services.epoch, services
         self._running: dict[str, set[int]] = {}
         self._slots = trio.CapacityLimiter(MAX_RUNNING)
-        self._stirred: set[str] = set()
+        self._changed_rules: set[str] = set()
         self._wake = trio.Event()
         state.subscribe(lambda *_: self._applied())
         state.on_installed(lambda: self._wake.set())
@@ -49,7 +49,7 @@ class Delivery:
         async with trio.open_nursery() as nursery:
             while True:
                 rules, self._wake = self._machine.rules.all, trio.Event()
-                names, self._stirred = self._stirred, set()
+                names, self._changed_rules = self._changed_rules, set()
                 if trio.current_time() >= all_at:
                     names, all_at = set(rules), trio.current_time() + LOOK_EVERY_S
                 for name in names & rules.keys():
@@ -57,7 +57,7 @@ class Delivery:
                     for number in events.due(self._me, name, now_ms(), most) if len(running) < most else ():
                         if number not in running and len(running) < most:
                             running.add(number)
-                            nursery.start_soon(self._attend, name, number)
+                            nursery.start_soon(self._deliver, name, number)
                 with trio.move_on_at(all_at if rules and self._me in events.owners() else float("inf")):
                     await self._wake.wait()
 
@@ -66,13 +66,13 @@ class Delivery:
         while stirred:
             member, rule = stirred.pop()
             if member == self._me:
-                self._stir(rule)
+                self._wake_for(rule)
 
-    def _stir(self, rule: str) -> None:
-        self._stirred.add(rule)
+    def _wake_for(self, rule: str) -> None:
+        self._changed_rules.add(rule)
         self._wake.set()
 
-    async def _attend(self, rule: str, number: int) -> None:
+    async def _deliver(self, rule: str, number: int) -> None:
         try:
             async with self._slots:
                 await self._epoch.barrier()
@@ -83,7 +83,7 @@ class Delivery:
             await trio.sleep(LOOK_EVERY_S)
         finally:
             self._running[rule].discard(number)
-            self._stir(rule)
+            self._wake_for(rule)
 
     async def _attempt(self, event: Event) -> EventStep:
         spec, least_ms = self._machine.rules.spec_of(event.version), 0
@@ -93,10 +93,10 @@ class Delivery:
                              f"or drop event {earlier} first", final=True)
             await Attempt(self._services, event).run()
             return EventStep(event.id, event.turn)
-        except (Failed, RaftmftError, OSError) as trouble:
-            text = str(trouble) or type(trouble).__name__
-            is_final = getattr(trouble, "final", isinstance(trouble, Rejected) and trouble.code == Code.INVALID)
-            least_ms = int(min(1000 * getattr(trouble, "retry_after_s", 0), MAX_REQUESTED_DELAY_MS))
+        except (Failed, RaftmftError, OSError) as error:
+            text = str(error) or type(error).__name__
+            is_final = getattr(error, "final", isinstance(error, Rejected) and error.code == Code.INVALID)
+            least_ms = int(min(1000 * getattr(error, "retry_after_s", 0), MAX_REQUESTED_DELAY_MS))
         except Exception:  # A crash would stop each member that takes over the event, one after another.
             log.exception("event %d of rule %s failed with an internal error", event.id, event.rule,
                           extra=fields(index=event.facts["index"]))

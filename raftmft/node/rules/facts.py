@@ -9,7 +9,7 @@ from raftmft.core.rules.registry import Facts
 from raftmft.node.actions.base import PLACEHOLDERS
 
 
-def told(machine: Machine, rule: str, facts: Facts) -> Facts:
+def placeholder_values(machine: Machine, rule: str, facts: Facts) -> Facts:
     """Returns a value for each placeholder, computed from the facts in the replicated state."""
     time = datetime.fromtimestamp(facts["time"] / 1000, UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
     member = machine.members.get(facts.get("member", ""))

@@ -34,7 +34,7 @@ from raftmft.node.host.clock import now_ms
 from raftmft.node.host.settings import Settings
 from raftmft.node.keys.vault import Vault
 from raftmft.node.rules.backoff import delay_ms
-from raftmft.node.rules.facts import told
+from raftmft.node.rules.facts import placeholder_values
 from raftmft.node.rules.specs import opened
 from raftmft.node.state import ReplicatedState
 from raftmft.text.amounts import duration_of
@@ -59,7 +59,7 @@ class InspectionRunner:
         self._slots: dict[str, trio.CapacityLimiter] = {}
         self._waiting = 0
         self._running: set[int] = set()
-        self._put_off: dict[int, tuple[int, float]] = {}  # (failures, time of the next attempt)
+        self._backoff: dict[int, tuple[int, float]] = {}  # (failures, time of the next attempt)
         self._wake = trio.Event()
         state.subscribe(self._applied)
         state.on_installed(lambda: self._wake.set())
@@ -93,26 +93,26 @@ class InspectionRunner:
             while True:
                 self._wake = trio.Event()
                 owners, living, now = self._machine.inspection.held.owners(), self._living(), trio.current_time()
-                self._put_off = {number: when for number, when in self._put_off.items() if number in owners}
+                self._backoff = {number: when for number, when in self._backoff.items() if number in owners}
                 for number, member in owners.items():
                     owner = member if member in living or not living else living[number % len(living)]
                     if (owner == self._me and number not in self._running and len(self._running) < MAX_RUNNING
-                            and self._put_off.get(number, (0, now))[1] <= now):
+                            and self._backoff.get(number, (0, now))[1] <= now):
                         self._running.add(number)
-                        nursery.start_soon(self._attend, number)
+                        nursery.start_soon(self._inspect_pending, number)
                 await trio.sleep(PAUSE_S)
                 with trio.move_on_after(LOOK_EVERY_S if owners else math.inf):
                     await self._wake.wait()
 
     def _applied(self, entries: Sequence[Entry], _: object) -> None:
         held = self._machine.inspection.held
-        if self._put_off and any(type(entry.envelope.command) in (RuleSet, PlanStep) for entry in entries):
-            self._put_off.clear()
+        if self._backoff and any(type(entry.envelope.command) in (RuleSet, PlanStep) for entry in entries):
+            self._backoff.clear()
         if held.is_stirred:
             held.is_stirred = False
             self._wake.set()
 
-    async def _attend(self, number: int) -> None:
+    async def _inspect_pending(self, number: int) -> None:
         inspection = self._machine.inspection
         with suppress(RaftmftError):
             await self._epoch.barrier()
@@ -126,8 +126,8 @@ class InspectionRunner:
                     verdict = await self.judge(case)
                 if not verdict.is_doubt or verdict.text != row.error:
                     await self._epoch.execute(HeldVerdict(number, verdict))
-        failures = self._put_off.get(number, (0, 0.0))[0] + 1  # Dropped once the file is not pending.
-        self._put_off[number] = failures, trio.current_time() + min(delay_ms(failures) / 1000, MAX_DELAY_S)
+        failures = self._backoff.get(number, (0, 0.0))[0] + 1  # Dropped once the file is not pending.
+        self._backoff[number] = failures, trio.current_time() + min(delay_ms(failures) / 1000, MAX_DELAY_S)
         self._running.discard(number)
         self._wake.set()
 
@@ -138,9 +138,9 @@ class InspectionRunner:
             try:
                 for step in range(len(rule.spec["actions"])):
                     await self._inspect(case, rule, step, is_awaited)
-            except (Objection, Failed, RaftmftError, OSError) as trouble:
-                reason = clipped(str(trouble).encode(errors="replace").decode())
-                return Verdict((), rule.name, reason, not isinstance(trouble, Objection))
+            except (Objection, Failed, RaftmftError, OSError) as error:
+                reason = clipped(str(error).encode(errors="replace").decode())
+                return Verdict((), rule.name, reason, not isinstance(error, Objection))
             except Exception:  # A crash would stop each member that takes over the file.
                 log.exception("an inspector of rule %s failed with an internal error", rule.name)
                 return Verdict((), rule.name, "internal error; see the member's log", True)
@@ -152,8 +152,8 @@ class InspectionRunner:
         kind = INSPECTORS[name]
         assert kind.perform is not None
         key = f"{machine.settings.cluster_id[:12]}-inspect-{secrets.token_hex(8)}"
-        facts = told(machine, rule.name, {**case.facts, "event": INSPECT, "key": key, "index": machine.applied,
-                                          "time": now_ms(), "member": self._me})
+        facts = placeholder_values(machine, rule.name, {
+            **case.facts, "event": INSPECT, "key": key, "index": machine.applied, "time": now_ms(), "member": self._me})
         job = Job(key, facts, machine, self._settings, partial(self._contents.read, case.content), _no_write)
         limit_s = duration_of(options["timeout"])
         with trio.move_on_after(limit_s if is_awaited else math.inf):  # A client also waits for the queue.

@@ -59,13 +59,13 @@ class RuleScheduler:
         leads = status.role == "leader"
         if machine.rules.on(EXPIRY) and trio.current_time() >= self._ends_at:
             self._ends_at = trio.current_time() + ENDS_EVERY_S
-            news += self._ends(now, leads)
+            news += self._expiries(now, leads)
         if leads:
             if machine.tombstones.has_expired(now - TOMBSTONES_LATE_MS):
                 await self._epoch.execute(TombstonesExpire(now))
             gone = {member for member, silent_s in self._dead().items() if silent_s >= DEAD_AFTER_S}
             news += [*self._runs(now), *self._deaths(gone)]
-            await self._share_out(gone | {member for member, silent_s in status.contacts.items()
+            await self._reassign_events(gone | {member for member, silent_s in status.contacts.items()
                                           if silent_s >= CUT_OFF_AFTER_S})
         for one in news:
             if machine.events.mark(one.rule, one.subject) != one.mark:
@@ -88,7 +88,7 @@ class RuleScheduler:
                     yield Happened(rule.name, MEMBER_DOWN, f"{MEMBER_DOWN} {row.id}", int(row.id in gone),
                                    f"the member {row.name} is down")
 
-    def _ends(self, now: int, leads: bool) -> Iterator[Happened]:
+    def _expiries(self, now: int, leads: bool) -> Iterator[Happened]:
         machine = self._machine
         ends = {(what, ""): int(1000 * end_s) for what, end_s in self._ends_s().items()}
         if leads:
@@ -104,11 +104,11 @@ class RuleScheduler:
                 for rule in machine.rules.matching(EXPIRY, machine.rules.facts(user=user)):
                     yield Happened(rule.name, EXPIRY, what, end, f"{what} ends at {_text(end)}", user)
 
-    async def _share_out(self, gone: set[str]) -> None:
+    async def _reassign_events(self, gone: set[str]) -> None:
         here = [row for row in self._machine.members.list() if row.id not in gone]
-        heirs = tuple(row.id for row in here if row.stores)
-        for owner in set(self._machine.events.owners()) - {row.id for row in here} if heirs else ():
-            await self._epoch.execute(EventsTake(owner, heirs))
+        successors = tuple(row.id for row in here if row.stores)
+        for owner in set(self._machine.events.owners()) - {row.id for row in here} if successors else ():
+            await self._epoch.execute(EventsTake(owner, successors))
 
 
 def _text(moment: int) -> str:

@@ -58,11 +58,11 @@ class Dispatch:
         if operation is None:
             raise RaftmftError(f"there is no operation {op[:40]!r}")
         with traces.continued(op, args):
-            if not oplog.is_told(op):
+            if not oplog.is_logged(op):
                 return await operation(worker, args)
             session = args.get("session")
             who = (worker.sessions.get(session, ""), worker.addresses.get(session, "")) if session else ("", "")
-            return await oplog.told(op, args, who, operation(worker, args))
+            return await oplog.logged(op, args, who, operation(worker, args))
 
     async def worker_gone(self, worker: Worker) -> None:
         """A worker crashed: its sessions end, what they checkpointed stays."""

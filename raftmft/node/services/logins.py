@@ -37,7 +37,7 @@ from raftmft.node.directory.accounts import REMOVED, Directories, Vouched
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected
 from raftmft.node.host.clock import now_ms
-from raftmft.node.keys.hashes import fits
+from raftmft.node.keys.hashes import password_matches
 from raftmft.node.keys.vault import Vault
 from raftmft.node.services.batches import Batcher
 from raftmft.node.services.failed_logins import BY_DIRECTORY, FailedLogins
@@ -297,4 +297,5 @@ def verify(stored: str, password: str) -> bool:
     """Whether the password fits; False for anything malformed."""
     if len(password.encode("utf-8", "surrogatepass")) > MAX_PASSWORD_BYTES:
         return False
-    return any([fits(stored, form) for form in password_forms(password)])  # a list: each takes its time, right or not
+    # A list, so that every form is hashed and the time does not reveal which one matched.
+    return any([password_matches(stored, form) for form in password_forms(password)])

@@ -53,8 +53,8 @@ class SessionLimitWaiter:
     async def _ask(self, member: str, *, relays: bool) -> bool:
         try:
             return bool(await self._links.request(member, OPERATION, {"relays": relays}, timeout_s=ASK_LIMIT_S))
-        except RaftmftError as trouble:
-            return isinstance(trouble, RequestFailed)  # An older version does not know this request, but is alive.
+        except RaftmftError as error:
+            return isinstance(error, RequestFailed)  # An older version does not know this request, but is alive.
 
     async def _answer(self, _: str, args: dict[str, Any]) -> bool:
         """Whether this node's sessions are alive. After a restart, its old sessions count until it has a new epoch."""

@@ -24,11 +24,11 @@ def shut_out(machine: Machine, user: str, address: str) -> str:
     profile, now = machine.profiles.get(user), now_ms()
     if profile is None:
         return ""
-    is_time = all(_hold(hours, now // 60_000) for hours in profile.each("hours"))
+    is_time = all(_is_within_hours(hours, now // 60_000) for hours in profile.each("hours"))
     return profile.shut_out(address, now) if is_time else "outside the allowed hours"
 
 
-async def keep_curfew(machine: Machine, workers: Workers) -> None:
+async def enforce_session_policy(machine: Machine, workers: Workers) -> None:
     """Checks all sessions every second until cancelled."""
     while True:
         await beat(LOOK_EVERY_S)
@@ -41,7 +41,7 @@ async def keep_curfew(machine: Machine, workers: Workers) -> None:
 
 
 @lru_cache(1024)
-def _hold(text: str, minute: int) -> bool:
+def _is_within_hours(text: str, minute: int) -> bool:
     hours = parse_hours(text)
     try:
         return hours.hold(datetime.fromtimestamp(60 * minute, ZoneInfo(hours.zone)))
