@@ -150,7 +150,7 @@ async def test_the_sites_files_are_followed_and_half_a_renewal_breaks_nothing(
         await until_believed(port, first.cert_pem.bytes())
         new.private_key_pem.write_to_path(tmp_path / "site.key")
         with trio.fail_after(GUARD_S):
-            while "the key is not that of the certificate" not in caplog.text:
+            while "the key does not match the certificate" not in caplog.text:
                 assert await is_believed(port, first.cert_pem.bytes())
         assert await is_believed(port, first.cert_pem.bytes())
         (tmp_path / "site.crt").write_bytes(ssl.PEM_cert_to_DER_cert(new.cert_chain_pems[0].bytes().decode()))
@@ -314,7 +314,8 @@ async def test_the_scheme_of_the_token_may_have_any_letter_case(token: str) -> N
 
 async def test_a_wrong_token_is_told_from_none(token: str) -> None:
     async with serving() as port:
-        for header, text in ((b"", b"a token is needed"), (b"authorization: Bearer old\r\n", b"wrong or was revoked")):
+        for header, text in ((b"", b"token is required"),
+                             (b"authorization: Bearer old\r\n", b"invalid or was revoked")):
             async with await trio.open_tcp_stream("127.0.0.1", port) as stream:
                 await stream.send_all(b"GET /api/x HTTP/1.1\r\nhost: x\r\nconnection: close\r\n" + header + b"\r\n")
                 answer = b""

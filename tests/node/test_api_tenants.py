@@ -1,6 +1,5 @@
 """Groups, folders, documents and managers through the admin API."""
 
-from dataclasses import replace
 
 import click
 import pytest
@@ -58,8 +57,7 @@ def client_of(world, actor="root", role="admin"):
 
     documents = DocumentsApi(world.state, world, Vault(world.state, world, lambda: bytes(32)))
     client = Client([*documents.operations(), *(
-        replace(one, managers=True) if theme in (UsersApi, SessionsApi) else one
-        for theme in (UsersApi, SessionsApi, SharingApi) for one in theme(world.state, world).operations())],
+        one for area in (UsersApi, SessionsApi, SharingApi) for one in area(world.state, world).operations())],
         authenticate)
     client.token = "any"
     return client
@@ -98,7 +96,7 @@ async def test_the_difference_is_told_in_words(tmp_path):
     ("user: {}", "no section 'user'"), ("users: [a]", "users must consist"), ("users: {a/b: }", "user name has"),
     ("users: {a: {networks: }}", "is empty"),
     ("users: {a: {quota: 1}}", "known are"), ("users: {a: {password: x}}", "--password-stdin"),
-    ("users: {a: {password_hash: secret}}", "password_hash"), ("users: {a: {groups: [x]}}", "no group x"),
+    ("users: {a: {password_hash: secret}}", "password_hash"), ("users: {a: {groups: [x]}}", "group x would not exist"),
     ("users: {a: {enabled: maybe}}", "true or false"), ("users: {a: {expires: 03/04/2031}}", "can be"),
     ("users: {a: {hours: 8-9 Europe/Bonn}}", "no time zone"), ("users: {a: {networks: x.example}}", "host names"),
     ("users: {a: {grants: [{folder: f, rights: fly}]}}", "no right"), ("options: {replicas: 99}", "must be"),

@@ -232,7 +232,7 @@ async def test_pruning_touches_only_the_sections_of_the_file(cluster: Cluster) -
     assert sorted(done["changes"]) == [
         "remove ban 192.0.2.0/24", "remove folder in", "remove folder old", "remove retention of /:in",
         "remove rule scan", "remove user-ca ca"]
-    assert "remove rule scan: uploads are published without its inspection, also those that are held" in done["losses"]
+    assert "remove rule scan: uploads are published without its inspection, including pending files" in done["losses"]
     assert [ban.network for ban in cluster.machine.bans.list()] == ["198.51.100.1/32"]
 
 

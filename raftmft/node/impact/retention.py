@@ -34,7 +34,7 @@ def policy_change(view: StateView, command: RetentionSet, now_ms: int) -> Impact
                  Amount(expected.expiring_files, expected.expiring_bytes))
     impact.count("trash_and_versions", Amount(expected.purged_files, expected.purged_bytes))
     if command.expire_s and not expected.expiring_files:
-        impact.lines.append("0 files will expire at once.")
+        impact.lines.append("0 files will expire immediately.")
     impact.lines += [f"{line}." for line in expected.lines()]
     return impact
 
