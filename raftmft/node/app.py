@@ -1,14 +1,14 @@
-"""The node process: what it is made of, in the order in which each part may rely on those before it.
+"""Creates and starts the components of a node. Each may depend on those before it.
 
- 1. data directory, locked; keys; settings          nothing else may touch the files
- 2. chunk store                                     peers can put and get chunks
- 3. state machine, journal, replica, driver         Raft can vote and apply; nothing is served yet
- 4. peer links and listener, gossip                 the others see us; an election can be won
- 5. leader's duties, this member's epoch            commands can be proposed
- 6. workers, front door                             clients are served
- 7. admin API and panel                             open from 4 on, so that people can watch
+ 1. The locked data directory, keys, settings       no other process can use the files
+ 2. The chunk store                                 peers can store and fetch chunks
+ 3. State machine, journal, replica, driver         Raft can vote and apply, but nothing is served yet
+ 4. Peer links, the peer listener, gossip           other members see this node, and it can win an election
+ 5. The leader's duties, this member's epoch        commands can be proposed
+ 6. Workers, the client listener                    clients are served
+ 7. The admin API and the panel                     available from step 4, so that administrators can watch the start
 
-A part that fails takes the node down: a node that cannot sync, apply or listen must not pretend to serve.
+If a component fails, the node exits, because a node that cannot sync, apply or listen must not appear to be healthy.
 """
 
 from __future__ import annotations
@@ -133,14 +133,14 @@ from raftmft.wire.preface import Preface
 log = logging.getLogger(__name__)
 
 LOAD_EVERY_S, MOVED_OVER_S = 0.25, 2.0
-"""Workers tell once a second what they moved."""
+"""Workers report their transferred bytes once per second."""
 WINDOW_CHUNKS = 8
 HAND_OVER_LIMIT_S = 2.0
 RAFT, GOSSIP = "raft", "gossip"
 
 
 class Node:
-    """One node. `run` serves until `stop` is set, then drains for `drain_s` and leaves everything clean."""
+    """One node. `run` serves until `stop` is set, then drains sessions for `drain_s` seconds and shuts down cleanly."""
 
     def __init__(self, data_dir: DataDir, settings: Settings, listeners: Listeners, log_fd: int | None = None,
                  secret: Discovery | None = None) -> None:
@@ -153,38 +153,38 @@ class Node:
         self.measured, self._was_ready = Load(), False
         settle(data_dir.certificates)
         load_member(data_dir.certificates)
-        # All files are opened, and refused if another version wrote them, before the mark of a clean stop is used up.
+        # All files are opened, and their versions are checked, before the clean-stop marker is removed.
         self.ring = KeyRing.load(data_dir.cluster_key)
         self.had_crashed = data_dir.started_mark.exists() and not data_dir.clean_mark.exists()
         self._make_store()
         try:
             self._make_raft()
-        except PromisesLost:  # this process goes on, as another member: see process.py
+        except PromisesLost:  # The process continues, and rejoins as a new member (process.py).
             self.storage.close()
             raise
         self._make_links()
         self._make_service()
 
-    # --- parts ------------------------------------------------------------------------------------
+    # --- components -------------------------------------------------------------------------------
     def _make_raft(self) -> None:
         journal = open_journal(self.data_dir)
         self.snapshots = SnapshotFolder(str(self.data_dir.snapshots))
         self.snapshots.drop_beyond(journal.last_index)
         self.state = open_state(self.data_dir, journal, self.snapshots)
         founders = [m.id for m in self.seed.members] if self.seed.founder else []
-        self.room = FullDiskWait(self.data_dir.path, lambda: self.driver.has_failed)
-        journal.await_room = self.room.wait
+        self.full_disk = FullDiskWait(self.data_dir.path, lambda: self.driver.has_failed)
+        journal.await_room = self.full_disk.wait
         self.replica = Replica(self.me, founders, journal, self.state, snapshots=self.snapshots.held)
         self.replica.compaction.fit(self.space.now.size)
         self.driver = RaftDriver(self.replica, lambda member, body: self.links.send(member, RAFT, body),
                                  lambda: self.links.together)
 
     def _make_store(self) -> None:
-        # The nanoseconds keep segment names of one process apart from those of the one before.
+        # The timestamp makes this process's segment names differ from those of earlier processes.
         self.run_name = f"{time.time_ns():x}"
-        self.held = Marker(self.data_dir.repair_mark)
+        self.repair_mark = Marker(self.data_dir.repair_mark)
         self.storage = SegmentStore(self.data_dir.chunks, f"node{self.run_name}", self.settings.segment_bytes,
-                                    on_lost=self.held.reset)
+                                    on_lost=self.repair_mark.reset)
         self.local_chunks = LocalChunks(self.storage)
         self.space = DiskSpace(self.settings.name, self.storage.directory, self.settings.segment_bytes,
                                lambda member: self.gossip.load_of(member),
@@ -193,11 +193,11 @@ class Node:
 
     def _make_links(self) -> None:
         files = self.data_dir.certificates
-        nobodys_key = secrets.token_bytes(CLUSTER_KEY_SIZE)  # until ClusterKeys tells the one in force, below
+        placeholder_key = secrets.token_bytes(CLUSTER_KEY_SIZE)  # until ClusterKeys sets the current key
         self.roster = Roster(self.seed, self.state, self._members_changed, now_ms)
         me = hello.LocalIdentity.load(self.me, self.seed.cluster_id, files, self.roster.endorsed)
         self.view = ClusterView(self.seed, self.state, self.driver, self.roster)
-        self.gossip = Gossip(self.me, (self.settings.listen, self.settings.gossip_port), nobodys_key,
+        self.gossip = Gossip(self.me, (self.settings.listen, self.settings.gossip_port), placeholder_key,
                              self.roster.gossip_addresses,
                              by_link=lambda member, datagram: self.links.send(member, GOSSIP, datagram))
         self.view.listen_to(self.gossip, self._load, lambda member: self.links.hears(member))
@@ -218,7 +218,7 @@ class Node:
         self.fetcher = Fetcher(self.me, self.pool.get, self.local_chunks, self.view.alive, self.view.places,
                                has_room=self.space.has_room)
         self.repairer = Repairer(self.state.manifests_since, self.view.owns,
-                                 lambda: self.state.applied, self.local_chunks, self.fetcher, self.held,
+                                 lambda: self.state.applied, self.local_chunks, self.fetcher, self.repair_mark,
                                  placement=self.placement,
                                  stores=lambda: any(member.id == self.me for member in self.view.storing()),
                                  copies=self._copies_elsewhere, is_busy=self.view.is_busy)
@@ -247,16 +247,16 @@ class Node:
                                shares=self.hits.shares, forwarding=self.forwarding)
         self.snapshotter = Snapshotter(self.driver, self.snapshots, self.state, str(self.data_dir.state),
                                        self.pool.get)
-        self.prefaces = PrefaceGuard(nobodys_key, self.me)
+        self.prefaces = PrefaceGuard(placeholder_key, self.me)
         self.keys = ClusterKeys(
             self.ring, self.seed, self.state, self.links,
             (self.gossip.rekey, self.prefaces.rekey), leads=lambda: self.driver.status().role == "leader",
             execute=lambda command: self.epoch.execute(command))
-        door = JoinServer(self.seed.cluster_id, files, {JOIN: self._admit, RENEW: self._renew, RETURN: self._take_back},
-                        self.keys.present)
-        self.contexts = (me.server, me.client, door.context)
+        join_server = JoinServer(self.seed.cluster_id, files,
+                                 {JOIN: self._admit, RENEW: self._renew, RETURN: self._take_back}, self.keys.present)
+        self.contexts = (me.server, me.client, join_server.context)
         self.listener = PeerListener(me, self.roster.directory, on_control=self.links.serve, on_bulk=self.bulk.serve,
-                                     on_relay=RelayServer(self.prefaces, self._relayed).take, join_door=door,
+                                     on_relay=RelayServer(self.prefaces, self._relayed).take, join_door=join_server,
                                      on_secret=None if self._secret is None else partial(
                                          self._secret.answer, lambda: self.inviting.standing()))
 
@@ -298,12 +298,12 @@ class Node:
                                lambda start: f"worker{self.run_name}x{start}",
                                ("--log-level", self.settings.log_level, "--log-format", self.settings.log_format),
                                self._log_fd)
-        self.door = ClientListener(self.me, self.workers, ReplicatedPolicy(self.state), self.view.choose, self._relay,
-                              can_serve=lambda: self.epoch.is_valid)
+        self.client_listener = ClientListener(self.me, self.workers, ReplicatedPolicy(self.state), self.view.choose,
+                                              self._relay, can_serve=lambda: self.epoch.is_valid)
         self.limit_waiter = SessionLimitWaiter(self.me, self.state.machine, self.links, self.epoch, self.workers,
-                               self.door.origins.of, self._is_dead)
-        self.redundancy = RedundancyCheck(self.me, self.links, self.view.facts, self.door.lasting_relays)
-        self.evictions = Evictions(self.workers, self.door.cut)
+                                               self.client_listener.origins.of, self._is_dead)
+        self.redundancy = RedundancyCheck(self.me, self.links, self.view.facts, self.client_listener.lasting_relays)
+        self.evictions = Evictions(self.workers, self.client_listener.cut)
         self.worker_settings = WorkerSettings(self.state, self.keys.host_keys, self.vault.content_keys, self.workers)
         self.host_keys = HostKeys(self.state, self.epoch, self.keys, self.driver, now_ms)
         self.state.subscribe(self.evictions.applied)
@@ -312,7 +312,7 @@ class Node:
         self.duties = LeaderDuties(self.driver, self.state, bootstrap, self.view.dead, self.me)
         self.handover = Handover(self.me, self.links, self.driver, self.roster, self.repairer,
                                  self.view.states)
-        # Whoever is connected to a member whose disk takes nothing is better served by another one.
+        # If this node's disk does not respond, its clients are better served by another member.
         self.watch = QuorumWatch(self.epoch, lambda: self.view.has_quorum() and self.space.answers(),
                                  self.workers.kill_all_sessions)
         self.reclaimer = Reclaimer(self.storage, lambda: list(self.workers.live.values()), self.chunks.uploads_of,
@@ -328,14 +328,14 @@ class Node:
         self.delivery = Delivery(self.me, self.state, ActionServices(
             self.state.machine, self.epoch, self.vault, self.contents, self.inspection_runner, self.settings,
             lambda: self.space.volume([member.id for member in self.view.storing()], self.view.replicas())))
-        self.rule_watch = RuleScheduler(self.state.machine, self.epoch, self.driver, self.view.dead, lambda: {
+        self.rule_scheduler = RuleScheduler(self.state.machine, self.epoch, self.driver, self.view.dead, lambda: {
             f"the certificate of {self.settings.name}'s admin port": self.admin_tls.end_s,
             "the certificate of the cluster's authority": self.admin_tls.authority_end_s})
         self.admin_port = AdminPort(self, self.listeners)
 
-    # --- life -------------------------------------------------------------------------------------
+    # --- starting and stopping --------------------------------------------------------------------
     async def run(self) -> None:
-        """Serves until `stop`; raises what took a part down. On return all is on disk and marked clean."""
+        """Serves until `stop` is set, and returns after a clean shutdown. Raises the error of a failed component."""
         async with trio.open_nursery() as nursery:
             for part in (self.local_chunks.run, self.links.run, self.pool.run, self.replicator.run, self.driver.run,
                          self.snapshotter.run,
@@ -344,11 +344,11 @@ class Node:
                 nursery.start_soon(part)
             nursery.start_soon(self.listener.serve, self.listeners.peer)
             nursery.start_soon(self._serve_clients)
-            # Until this node serves, the door sends clients on or tells them that there is no quorum.
-            nursery.start_soon(self.door.run, trio.socket.from_stdlib_socket(self.listeners.sftp))
+            # Until this node serves clients, the listener relays them or reports that there is no quorum.
+            nursery.start_soon(self.client_listener.run, trio.socket.from_stdlib_socket(self.listeners.sftp))
             nursery.start_soon(self._watch_removal)
             nursery.start_soon(report_start, self.serving)
-            nursery.start_soon(self._let_go)
+            nursery.start_soon(self._abandon_disk_wait)
             await self.stop.wait()
             await self._drain()
             nursery.cancel_scope.cancel()
@@ -356,20 +356,20 @@ class Node:
         close_state(self.state, self.data_dir, journal_is_whole=self.replica.journal.closed_whole)
         log.info("stopped cleanly")
 
-    async def _let_go(self) -> None:
-        """The end of this node, whatever its reason, does not wait for a full disk."""
+    async def _abandon_disk_wait(self) -> None:
+        """Ends the wait for a full disk when the node stops, for whatever reason."""
         try:
             await trio.sleep_forever()
         finally:
-            self.room.give_up()
+            self.full_disk.give_up()
 
     async def _gossip(self) -> None:
         try:
             await self.gossip.run()
         except OSError as error:
             where = f"{self.settings.listen}:{self.settings.gossip_port}"
-            raise ConfigError(f"gossip_port {where} (UDP) cannot be opened: {error.strerror}; choose another in "
-                              f"{self.data_dir.path}/raftmft.toml or stop what uses it") from None
+            raise ConfigError(f"gossip_port {where} (UDP) cannot be opened: {error.strerror}; choose another port in "
+                              f"{self.data_dir.path}/raftmft.toml, or stop the program that uses it") from None
 
     async def _serve_clients(self) -> None:
         await self.worker_settings.settled()  # workers are given host keys as they greet
@@ -377,14 +377,14 @@ class Node:
             nursery.start_soon(self.workers.run)
             nursery.start_soon(self.worker_settings.run)
             await self.epoch.begin()
-            # as they are now: they may have been changed while this member was away
+            # Again, because the settings may have changed while this member was down.
             await self.worker_settings.settled()
             for part in (self.address.run, self.renewal.run, self.logins.run, self.files.run, self.repairer.run,
                          self.repairer.shortfall.run, self.ranges.run, self.stand_ins.run, self.hits.run,
                          self.sweeper.run, self.reclaimer.run, self.scrubber.run, self.watch.run, self.evictions.run,
                          self.inspection_runner.run, self.host_keys.run,
                          partial(enforce_session_policy, self.state.machine, self.workers),
-                         self.delivery.run, self.audit_service.run, self.rule_watch.run):
+                         self.delivery.run, self.audit_service.run, self.rule_scheduler.run):
                 nursery.start_soon(part)
             nursery.start_soon(end_revoked_sessions, self.logins.directories, self.workers)
             for duty in (RetentionDuty, PlanFinisher):
@@ -392,19 +392,19 @@ class Node:
             self.serving.set()
 
     async def _drain(self) -> None:
-        """First nobody is sent here any more, then the port closes, then what is under way comes to its end."""
-        log.info("stopping: sessions get %.0f s to end", self.drain_s)
+        """Directs new clients to other members, closes the SFTP port, and then lets the open sessions finish."""
+        log.info("stopping: sessions have %.0f s to finish", self.drain_s)
         self.gossip.announce(self._load())
         async with trio.open_nursery() as meanwhile:
             if not self.starts_again:
                 meanwhile.start_soon(report_stop, self.settings.stop_notice_s + self.drain_s)
             meanwhile.start_soon(self._hand_over)
             await trio.sleep(self.settings.stop_notice_s)
-            await self.door.close()
+            await self.client_listener.close()
             deadline = trio.current_time() + self.drain_s
             await self.workers.drain(self.drain_s)
             with trio.move_on_at(deadline):
-                await self.door.emptied()
+                await self.client_listener.emptied()
             with trio.move_on_after(2):
                 await self.files.finish()
                 await self.logins.finish()
@@ -431,7 +431,7 @@ class Node:
             self.gossip.set_load(self._load())
 
     def _load(self) -> Load:
-        """This node's load now: what is measured at intervals, and what is known at any moment."""
+        """Returns this node's load, combining the periodic measurements with current values."""
         return replace(
             self.measured, sessions=sum(w.load for w in self.workers.live.values()), applied_index=self.state.applied,
             missing_chunks=self.repairer.lacking + self.replicator.owed,
@@ -450,20 +450,18 @@ class Node:
     def _applied(self, entries: Sequence[Entry], _: Sequence[Outcome]) -> None:
         is_configured = any(type(entry.envelope.command) in (ConfigSet, Arrange, PlanStep) for entry in entries)
         if contents_of(entries) or is_configured:
-            self.repairer.kick()  # did all copies of it arrive here?
+            self.repairer.kick()  # Checks that this member has received its copies.
             self.reclaimer.stored()
 
     def _installed(self) -> None:
-        """This member was so far behind that nobody told its parts what was applied: its sessions end, as if it had
-        been away.
-        """
+        """Ends this node's sessions after a snapshot was installed, because its components missed those entries."""
         self.repairer.kick()
         if self.epoch.begun.is_set():
             self.epoch.over.set()
 
-    # --- what the parts ask of the whole ----------------------------------------------------------
+    # --- callbacks for the components -------------------------------------------------------------
     def placement(self) -> int:
-        """The present placement epoch."""
+        """Returns the current placement epoch."""
         return self.state.machine.settings.placement
 
     async def _copies_elsewhere(self, ids: list[bytes]) -> list[int]:
@@ -471,7 +469,7 @@ class Node:
                                                if m.id != self.me and self.view.alive(m.id)])
 
     def placing(self) -> Placing:
-        """Where chunks belong now."""
+        """Returns the inputs that currently determine the owners of chunks."""
         storing = self.view.storing()
         return Placing(self.view.members(), storing, self.view.replicas(),
                        frozenset(member.id for member in storing if not self.space.takes(member.id)))
@@ -482,7 +480,7 @@ class Node:
         self.divergence.link_up(member)
 
     def _members_changed(self, gone: set[str]) -> None:
-        """Who may link, or where members are, changed: cuts off at once those that may not any more."""
+        """Reacts to a change of the members or their addresses, and disconnects those that have lost access."""
         self.links.refresh()
         self.listener.recheck()
         self.spare.kick()
@@ -495,11 +493,11 @@ class Node:
     async def _watch_removal(self) -> None:
         await self.removed.wait()
         raise MemberRemoved(
-            "this member was removed from its cluster; let this host in again by raftmft join --replace")
+            "this member was removed from its cluster; add this host again with raftmft join --replace")
 
     def _link_down(self, member: str) -> None:
         self.driver.peer_disconnected(member)
-        self.pool.cut_off(member)  # or what it was asked would wait for a stopped process
+        self.pool.cut_off(member)  # Otherwise, pending requests would wait for a stopped process.
 
     async def _part_of_snapshot(self, wanted: bytes) -> bytes | None:
         return await trio.to_thread.run_sync(self.snapshots.find, wanted)
@@ -529,16 +527,16 @@ class Node:
     async def _worker_gone(self, worker: Worker) -> None:
         await self.dispatch.worker_gone(worker)
         try:
-            losses = self.held.losses
+            losses = self.repair_mark.losses
             await trio.to_thread.run_sync(self.storage.index.adopt_all, worker.name)
-            if self.held.losses != losses:
+            if self.repair_mark.losses != losses:
                 self.repairer.kick()
         except (RaftmftError, OSError) as error:
             if isinstance(error, OSError) and error.errno == errno.EIO:
-                raise StoreBroken(f"{self.storage.directory}: what worker {worker.number} wrote cannot be synced "
-                                  f"({error.strerror}); look at the disk, then restart the node") from error
-            # What it left is looked at again at the next start; chunks that were acknowledged are in the index already.
-            log.error("the segments of worker %d are not finished: %s", worker.number, error,
+                raise StoreBroken(f"{self.storage.directory}: the data of worker {worker.number} cannot be synced "
+                                  f"({error.strerror}); check the disk, then restart the node") from error
+            # The next start scans these segments again. Acknowledged chunks are already in the index.
+            log.error("the segments of worker %d could not be finalized: %s", worker.number, error,
                       extra=fields(worker=worker.number))
 
     async def _relay(self, connection: socket.socket, address: str, target: str,
@@ -549,39 +547,41 @@ class Node:
             target, client_host.strip("[]"), int(client_port), left_s()), fields(member=target, address=address))
 
     async def _relayed(self, sock: socket.socket, preface: Preface) -> None:
-        await self.door.arrived(sock, (preface.address, preface.port), preface.limit_ms / 1000, preface.source)
+        await self.client_listener.arrived(sock, (preface.address, preface.port), preface.limit_ms / 1000,
+                                           preface.source)
 
     def not_wanted(self) -> str | None:
-        """None when balancers should send clients here, else why not. An election is no reason: it would take all
-        members from them at once.
+        """Returns why load balancers should not send clients here, or None if they should.
+
+        An election is not a reason, because it would take all members out of rotation at the same time.
         """
         if self.stop.is_set():
-            return "this node stops"
+            return "this node is stopping"
         if self._mode() in ("draining", "leaving"):
             return f"this member is {self._mode()}"
         if not self.serving.is_set() or not self.workers.live:
-            return "this node starts"
+            return "this node is starting"
         if not self.epoch.is_valid:
             return "this node was declared dead and is rejoining its cluster"
         return "no quorum" if self.watch.has_given_up else None
 
     def not_ready(self) -> str | None:
-        """None when this node serves and holds all it should, else why not."""
+        """Returns why this node is not ready, or None if it serves clients and stores all chunks that it should."""
         if self.stop.is_set():
-            return "this node stops"
+            return "this node is stopping"
         if not self.serving.is_set():
             return "this node has not joined its cluster yet"
         if not self.view.has_quorum():
             return "no quorum"
         if self.epoch.over.is_set():
-            return "this node was taken for dead, and is joining its cluster again"
+            return "this node was declared dead and is rejoining its cluster"
         if not self.workers.live:
-            return "no session worker runs yet"
-        # What no member has, although all are here, is not waited for: status tells of it, and the rest is served.
+            return "no worker is running yet"
+        # If all members are alive, do not wait for chunks that none of them stores. `status` reports those.
         lost = self.repairer.given_up if set(self.view.states().values()) <= {"alive"} else 0
         if self.replica.can_apply() or self.repairer.missing > lost or not self.repairer.caught_up:
-            return "this node still fetches what it missed"
-        # Only at first: the end of an upgrade must not take all members from a load balancer at once.
+            return "this node is still catching up"
+        # Only until it is first ready, so that finishing an upgrade does not take all members out of rotation.
         if not self._was_ready and (self.duties.level_due() or self.keys.needs_vault()):
             return "the cluster is still setting up its feature level and keys"
         self._was_ready = True

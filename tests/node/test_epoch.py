@@ -89,7 +89,7 @@ async def test_a_node_invites_no_clients_between_two_epochs() -> None:
         repairer=SimpleNamespace(given_up=0, missing=0, caught_up=True, lacking=0), state=SimpleNamespace(applied=1),
         replicator=SimpleNamespace(owed=0), _mode=lambda: "active", _is_joined=lambda: True)
     await epoch.execute(NoOp())
-    assert "taken for dead" in str(Node.not_ready(node)) and "declared dead" in str(Node.not_wanted(node))
+    assert "declared dead" in str(Node.not_ready(node)) and "declared dead" in str(Node.not_wanted(node))
     assert not Node._load(node).has_quorum
     await epoch.begin()
     assert (Node.not_ready(node), Node.not_wanted(node), Node._load(node).has_quorum) == (None, None, True)

@@ -44,7 +44,7 @@ def _of_clients(node: NodeContext) -> dict[str, float]:
     workers, (received, sent) = list(node.workers.live.values()), node.workers.moved
     return {
         "sessions": node.workers.sessions, "workers": len(workers),
-        "waiting_logins": sum(worker.waiting for worker in workers), "connections": node.door.accepted,
+        "waiting_logins": sum(worker.waiting for worker in workers), "connections": node.client_listener.accepted,
         "received_bytes": received, "sent_bytes": sent, "operations": node.dispatch.operations,
         "refused_logins": node.logins.refused_count, "last_stop_unclean": node.had_crashed}
 

@@ -75,7 +75,7 @@ class NodeContext(Protocol):
     repairer: Repairer
     logins: Logins
     workers: Workers
-    door: ClientListener
+    client_listener: ClientListener
     dispatch: Dispatch
     settings: Settings
     admin_tls: AdminTls

@@ -65,7 +65,7 @@ _CLOSE_MESSAGES = {"banned": "closing connections from banned addresses, most re
         "proxy": "the trusted load balancer at %s sent no valid PROXY header: %s",
         "rate": "refusing connections that exceed login.rate_per_address, most recently from %s",
         "dropped": "too many clients have not logged in yet (login.max_startups); dropped a connection from %s",
-        "files": "this process has hardly any open files left (raise ulimit -n or LimitNOFILE=); refused %s",
+        "files": "this process is running out of file descriptors (raise ulimit -n or LimitNOFILE=); refused %s",
         "slow": "the connection from %s timed out before a worker accepted it"}
 
 

@@ -1,8 +1,8 @@
-"""Gets a pushed file to its real name on the partner's server, once, and without harm to the partner's own files.
+"""Delivers a pushed file to its final name on the partner's server, once, and without damaging the partner's own files.
 
-An attempt can end after any request, so each one first looks at the server and at the saved progress. The stage
-CLOSING is committed before CLOSE is sent. A file that is missing before that stage was incomplete, and is sent again.
-A file that is missing after it may have been collected by the partner, so only an administrator can have it sent again.
+An attempt can end after any request, so each one first checks the server and the saved progress. The stage CLOSING is
+committed before CLOSE is sent. A file that is missing before that stage was incomplete, and is sent again. A file that
+is missing after it may have been collected by the partner, so only an administrator can have it sent again.
 
 A file is replaced by posix-rename. Where that fails, the old file is renamed to a backup name, and is removed only
 after the new file has its name. The backup name is the same on every member, so any later attempt can restore it.
@@ -183,7 +183,7 @@ class Delivery:
         return path
 
     async def _prepare(self) -> None:
-        """Makes the directory, and reads the first bytes so that unreadable content does not truncate a file."""
+        """Creates the directory, and reads the first bytes so that unreadable content does not truncate a file."""
         await self._source.seek(0)
         await self._source.at_end()
         if (folder := posixpath.dirname(self._target)) and not (await look_up(self._sftp, folder)).is_directory:

@@ -59,7 +59,7 @@ class Order:
 
 
 class Stage(StrEnum):
-    """How far a push has come."""
+    """The stage that a push has reached."""
 
     NEW = "new"
     CREATING = "creating"  # the real name was free, and the request to create it may have been sent
@@ -70,11 +70,11 @@ class Stage(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Progress:
-    """What later attempts need to know.
+    """The state of a push that later attempts need.
 
     The server acknowledged the first `offset` bytes, whose BLAKE3 hash is `digest`. `temporary` is the name that they
-    were written to. That file has at most `max_size` bytes; a checkpoint has no such limit, as writing goes on after
-    it. `replaced` identifies the file that was at the target before, if there was one.
+    were written to. That file has at most `max_size` bytes; a checkpoint has no such limit, because writing continues
+    after it. `replaced` identifies the file that was at the target before, if there was one.
     """
 
     stage: str = Stage.NEW

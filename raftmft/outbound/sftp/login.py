@@ -1,6 +1,6 @@
-"""Logs in at the server that a file is pushed to.
+"""Logs in to the server that a file is pushed to.
 
-Nothing of this host's own SSH setup is used: no configuration, known hosts, keys or agent.
+This host's own SSH configuration, known hosts, keys and agent are not used.
 """
 
 from __future__ import annotations
