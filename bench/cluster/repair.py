@@ -122,6 +122,8 @@ def run(options: argparse.Namespace) -> None:
                 begun, before = time.monotonic(), client.moved
                 time.sleep(options.seconds)
                 found["client_mb_s"] = client.rate(begun, before)
+            if not found["client_mb_s"]:
+                raise SystemExit("the client completed no transfer in the time given; increase --seconds")
             c = lose_and_join(hosts, a, c)
             begun = time.monotonic()
             fetched(hosts, c, wanted)
