@@ -15,6 +15,7 @@ import click
 from raftmft import __version__
 from raftmft.cli.suggestions import CommandGroup
 from raftmft.errors import MemberRemoved, NodeUnreachable, NoQuorum, RaftmftError
+from raftmft.text.wording import reworded
 
 HEADINGS: dict[str, dict[str, tuple[str, str, str]]] = {
     "Getting started": {
@@ -133,10 +134,11 @@ def main() -> None:
     except click.ClickException as error:
         command = error.ctx.command_path if isinstance(error, click.UsageError) and error.ctx else ""
         hint = f" (see {command} --help)" if command else ""
-        click.echo(f"raftmft: {' '.join(error.format_message().split()).removesuffix('.')}{hint}", err=True)
+        message = reworded(" ".join(error.format_message().split()))
+        click.echo(f"raftmft: {message.removesuffix('.')}{hint}", err=True)
         sys.exit(error.exit_code)
     except RaftmftError as error:
-        click.echo(f"raftmft: {error}", err=True)
+        click.echo(f"raftmft: {reworded(str(error))}", err=True)
         sys.exit(next((code for kind, code in _CODES.items() if isinstance(error, kind)), FAILED))
     except UnicodeEncodeError:
         click.echo("raftmft: an argument is not valid UTF-8; check the encoding of your terminal or script", err=True)

@@ -14,6 +14,7 @@ from raftmft.core.outcome import Code
 from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.files.paths import BadPath
 from raftmft.store.errors import ChunkCorrupt, StoreFull
+from raftmft.text.wording import reworded
 
 
 class Reason(Enum):
@@ -69,7 +70,7 @@ def describe(error: Exception) -> tuple[Reason, str]:
         return error.reason, str(error)
     if isinstance(error, Refused):
         reason = _REASONS.get(error.code)
-        return (Reason.FAILED, str(error)) if reason is None else (reason, reason.value)
+        return (Reason.FAILED, reworded(str(error))) if reason is None else (reason, reason.value)
     if isinstance(error, NoQuorum):
         return Reason.FAILED, _containing("no quorum", str(error))
     if isinstance(error, OutcomeUnknown):

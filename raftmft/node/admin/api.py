@@ -32,6 +32,7 @@ from raftmft.errors import NoQuorum, NotApplied, OutcomeUnknown, RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.admin.fields import Field, from_body, from_query
 from raftmft.node.errors import BadRequest, Rejected
+from raftmft.text.wording import reworded
 
 log = logging.getLogger(__name__)
 
@@ -132,7 +133,7 @@ def build(operations: Sequence[Operation], routes: Iterable[Route] = ()) -> Star
 def error(status: int, text: str, code: str, headers: dict[str, str] | None = None) -> Response:
     """Returns an error response, which always has the form {"error": one line, "code": one word}."""
     # The text may quote the request, including lone surrogates.
-    line = " ".join(text.split()).encode("utf-8", "replace").decode()
+    line = " ".join(reworded(text).split()).encode("utf-8", "replace").decode()
     return JSONResponse({"error": line, "code": code}, status, headers)
 
 
