@@ -35,6 +35,7 @@ from raftmft.protocols.ssh.scp.transfer import Scp
 from raftmft.protocols.ssh.sftp.engine import Engine
 from raftmft.protocols.ssh.sftp.operations import Operations
 from raftmft.protocols.ssh.subsystem import Serving, SftpChannel
+from raftmft.text.wording import reworded
 
 log = logging.getLogger(__name__)
 
@@ -301,7 +302,7 @@ class Server(asyncssh.SSHServer):
             self.session = await self._authenticator.log_in(self.client, user, operation, proof)
         except RaftmftError as trouble:
             if isinstance(trouble, Refused) and trouble.code == MUST_CHANGE:
-                raise asyncssh.PasswordChangeRequired(str(trouble)) from None
+                raise asyncssh.PasswordChangeRequired(reworded(str(trouble))) from None
             self._not_judged(user, trouble)
             return False
         self._came_s = time.monotonic()

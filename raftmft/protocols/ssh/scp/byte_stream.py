@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import time
 
-from raftmft.protocols.ssh.channel_io import Channel
+from raftmft.protocols.ssh.common.channel import Channel
 
 MAX_UNREAD_BYTES = 1 << 20
 

@@ -29,7 +29,7 @@ from raftmft.files.handles import Directory, Handle
 from raftmft.files.paths import BadPath
 from raftmft.files.session import FileSession
 from raftmft.logs.lines import fields
-from raftmft.protocols.ssh.channel_io import Channel
+from raftmft.protocols.ssh.common.channel import Channel
 from raftmft.protocols.ssh.scp.byte_stream import ByteStream, Gone
 from raftmft.protocols.ssh.scp.command_line import Command, TooMany, expand
 

@@ -27,7 +27,7 @@ from raftmft import traces
 from raftmft.files import operation_ids
 from raftmft.files.errors import FILE_ERRORS, FileError
 from raftmft.logs.lines import fields
-from raftmft.protocols.ssh.channel_io import Channel
+from raftmft.protocols.ssh.common.channel import Channel
 from raftmft.protocols.ssh.sftp import packets as p
 from raftmft.protocols.ssh.sftp import status
 from raftmft.protocols.ssh.sftp.extended import OFFERED
