@@ -9,6 +9,7 @@ import click
 
 from raftmft.cli.audit_export import READ_LIMIT_S, ask, verify_file
 from raftmft.cli.client import Client, node_options
+from raftmft.cli.exit_codes import FAILED
 from raftmft.cli.inputs import public_key
 from raftmft.cli.output import print_json, progress, say
 from raftmft.core.audit.formats import iso, json_line
@@ -93,7 +94,7 @@ def verify(client: Client | None, output: str, source: IO[bytes] | None, proof: 
     else:
         click.echo(f"the record at index {result['bad_index']} does not match the records before it; compare the "
                    "members' chains and restore from an intact one", err=True)
-    return 0 if result["ok"] else 1
+    return 0 if result["ok"] else FAILED
 
 
 def _chain(client: Client | None, source: IO[bytes] | None, records: int) -> tuple[dict[str, Any], str]:

@@ -7,11 +7,11 @@ from typing import Any
 import click
 
 from raftmft.cli.client import Client, node_options
+from raftmft.cli.exit_codes import FAILED
 from raftmft.cli.output import print_json, print_table, progress, size_text
 from raftmft.cli.suggestions import CommandGroup
 from raftmft.text.display import counted
 
-FAILED = 1
 MOST_SHOWN = 1000
 MAX_REMEDIES = 20
 WORSE = ("ok", "degraded", "unknown", "lost")

@@ -9,6 +9,7 @@ from urllib.parse import quote
 import click
 
 from raftmft.cli.client import Client, node_options
+from raftmft.cli.exit_codes import FAILED
 from raftmft.cli.impact import Preview, previewed
 from raftmft.cli.inputs import Duration, new_password, read_text
 from raftmft.cli.output import print_json, print_table, say
@@ -159,7 +160,7 @@ def try_directory(client: Client, output: str, name: str, user: str | None, pass
                       *(f"  key left out: {why}" for why in server["bad_keys"])]
     say(output, value, "\n".join([*lines, *value["problems"]]))
     if not value["ok"]:
-        raise SystemExit(1)
+        raise SystemExit(FAILED)
 
 
 def _path(name: str) -> str:

@@ -9,6 +9,7 @@ from pathlib import Path
 import click
 
 from raftmft.cli.client import Client, node_options
+from raftmft.cli.exit_codes import DEGRADED, FAILED
 from raftmft.cli.output import print_json, progress, terminal_width
 from raftmft.cli.tables import wrapped
 from raftmft.errors import NodeUnreachable
@@ -39,7 +40,7 @@ def doctor(client: Client, output: str) -> int:
         for finding in findings:
             _show(**finding)
     verdicts = {finding["verdict"] for finding in findings}
-    return 1 if PROBLEM in verdicts else 3 if WARNING in verdicts else 0
+    return FAILED if PROBLEM in verdicts else DEGRADED if WARNING in verdicts else 0
 
 
 def _show(check: str, verdict: str, found: str, advice: str, **_: object) -> None:

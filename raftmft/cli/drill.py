@@ -18,6 +18,7 @@ import click
 from raftmft import __version__
 from raftmft.cli.client import Client, node_options
 from raftmft.cli.drill_run import Drill, DrillSettings, utc_now
+from raftmft.cli.exit_codes import FAILED
 from raftmft.cli.output import print_json, print_table, progress, say
 from raftmft.cli.systemd import schedule_drill
 from raftmft.cli.target import Target, found_or_started
@@ -94,7 +95,7 @@ def drill(client: Client | None, output: str, kinds: tuple[str, ...], yes: bool,
         print_json(report) if output == "json" else _show(report, page)
     if not report["drills"]:
         raise RaftmftError(report["stopped"])
-    return 0 if report["passed"] else 1
+    return 0 if report["passed"] else FAILED
 
 
 def _allowed(client: Client, kinds: Sequence[str], member: str | None, yes: bool) -> list[str]:

@@ -9,6 +9,7 @@ import click
 
 from raftmft.cli import check
 from raftmft.cli.client import Client, Conflict, NotFound, node_options
+from raftmft.cli.exit_codes import FAILED
 from raftmft.cli.impact import Preview, previewed
 from raftmft.cli.output import print_json, print_table, say, size_text
 from raftmft.cli.suggestions import CommandGroup
@@ -86,7 +87,7 @@ def list_files(client: Client, output: str, folder: str | None, damaged: bool, u
         check.show(found)
     else:
         click.echo("no file lacks copies")
-    return check.FAILED if found["lacking"] else 0
+    return FAILED if found["lacking"] else 0
 
 
 @file.command(epilog="Example: raftmft file versions /:inbox/may.csv")

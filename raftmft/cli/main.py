@@ -1,8 +1,4 @@
-"""The `raftmft` command. Subcommands are imported when they are called, so that --help stays quick.
-
-Exit codes (docs/surface.md): 0 ok, 1 failed, 2 usage error, 3 degraded, 4 no quorum, 5 node unreachable;
-`raftmft node` only: 6 this member was removed from its cluster.
-"""
+"""The `raftmft` command. Subcommands are imported when they are called, so that --help stays quick."""
 
 from __future__ import annotations
 
@@ -13,6 +9,7 @@ import sys
 import click
 
 from raftmft import __version__
+from raftmft.cli.exit_codes import FAILED, INTERRUPTED, NO_QUORUM, REMOVED, UNREACHABLE, USAGE
 from raftmft.cli.suggestions import CommandGroup
 from raftmft.errors import MemberRemoved, NodeUnreachable, NoQuorum, RaftmftError
 from raftmft.text.wording import reworded
@@ -79,7 +76,6 @@ HEADINGS: dict[str, dict[str, tuple[str, str, str]]] = {
 }
 """Heading of --help -> command name -> (module, attribute, summary). The summary is the first line of its help."""
 COMMANDS = {name: entry for commands in HEADINGS.values() for name, entry in commands.items()}
-FAILED, USAGE, NO_QUORUM, UNREACHABLE, REMOVED = 1, 2, 4, 5, 6
 _CODES = {NodeUnreachable: UNREACHABLE, NoQuorum: NO_QUORUM, MemberRemoved: REMOVED}
 
 
@@ -127,7 +123,7 @@ def main() -> None:
         sys.stdout.flush()
         sys.exit(code if isinstance(code, int) else 0)
     except click.exceptions.Abort:
-        sys.exit(130)
+        sys.exit(INTERRUPTED)
     except click.exceptions.NoArgsIsHelpError as error:
         error.show()
         sys.exit(error.exit_code)

@@ -8,11 +8,12 @@ from typing import Any
 import click
 
 from raftmft.cli.client import Client, node_options
+from raftmft.cli.exit_codes import FAILED
 from raftmft.cli.output import print_json, print_table, progress, size_text
 from raftmft.errors import RaftmftError
 from raftmft.text.display import counted
 
-FAILED, POLL_S, MAX_SILENT_S = 1, 0.25, 30.0
+POLL_S, MAX_SILENT_S = 0.25, 30.0
 
 
 @click.command(epilog="Example: raftmft scrub --now --member n2")

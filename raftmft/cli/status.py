@@ -8,13 +8,14 @@ from typing import Any
 import click
 
 from raftmft.cli.client import Client, node_options
+from raftmft.cli.exit_codes import DEGRADED, NO_QUORUM, SUCCESS
 from raftmft.cli.output import print_json, size_text, terminal_width
 from raftmft.cli.tables import table_lines, wrapped
 from raftmft.errors import NodeUnreachable, RaftmftError
 from raftmft.node.members import zone_tolerance
 from raftmft.text.display import counted
 
-EXIT = {"ok": 0, "degraded": 3, "no-quorum": 4}
+EXIT = {"ok": SUCCESS, "degraded": DEGRADED, "no-quorum": NO_QUORUM}
 POLL_S, WATCH_EVERY_S = 0.2, 1.0
 
 
