@@ -131,80 +131,84 @@ OPENS_KEY, RELAXED, OPENS_SINCE = "audit.opens", "relaxed", "opens_since"
 
 OPTIONS: dict[str, Option] = {option.key: option for option in (
     Option("replicas", "int", "", f"a whole number, 1 to {MAX_REPLICAS}",
-           "how many members hold each chunk, if there are that many that store; default: as the cluster was made",
-           _whole(1, MAX_REPLICAS)),
+           "number of copies of each chunk, limited by the number of members that store content; the default is the "
+           "number that the cluster was created with", _whole(1, MAX_REPLICAS)),
     Option("proxy.trusted", "networks", "", f"networks like 10.0.0.0/8,fd00::/8 (at most {MAX_NETWORKS}), or nothing",
-           "balancers whose PROXY protocol header is believed", _networks,
+           "networks of the load balancers whose PROXY protocol headers are trusted", _networks,
            lambda networks: ",".join(map(str, networks))),
     Option("login.max_startups", "startups", "100:30:300",
            f"start:rate:full with 1 <= start <= full <= {MAX_STARTUPS} and a rate of 1 to 100 percent",
-           "connections before login on a node: from `start` on, `rate` percent are dropped, rising to all at `full`",
+           "limit on each node's unauthenticated connections, like sshd's MaxStartups: from `start` connections on, "
+           "`rate` percent of new ones are dropped, rising to all of them at `full`",
            _startups, lambda s: f"{s.start}:{s.rate}:{s.full}"),
     Option("login.rate_per_address", "int", "30", f"a whole number, 1 to {MAX_RATE}",
-           "how many new connections a second one address may make to a node", _whole(1, MAX_RATE)),
+           "maximum number of new connections per second from one address to one node", _whole(1, MAX_RATE)),
     Option("login.limit_s", "int", "30", "a whole number, 1 to 3600",
-           "seconds in which a client must have logged in", _whole(1, 3600)),
+           "seconds that a client has to log in before it is disconnected", _whole(1, 3600)),
     Option(KEEPALIVE_KEY, "int", "0", "a whole number, 0 to 86400",
-           "seconds of silence after which a client is asked whether it is there; one that does not answer three times "
-           "is cut; 0: nobody is asked", _whole(0, 86_400), level=SECOND),
+           "seconds of inactivity after which a client is sent a keepalive request; a client that misses three is "
+           "disconnected; 0 disables keepalives", _whole(0, 86_400), level=SECOND),
     Option("dedup.scope", "word", "home", "home or cluster",
-           "within what equal content is stored once: a home, or the whole cluster, where whoever uploads can tell by "
-           "the time it takes that somebody has the same bytes", _one_of("home", "cluster")),
+           "whether identical content is stored once per home or once in the whole cluster; with cluster, a user can "
+           "infer from the duration of an upload that another user has the same content", _one_of("home", "cluster")),
     Option(ENCRYPTION_KEY, "word", OFF, "on or off",
-           "whether the content of files is encrypted on disks from now on; default: on, but off for clusters that had "
-           "files before there was this option", _one_of(ON, OFF), level=SECOND),
+           "whether newly uploaded content is encrypted on disk; the default is on, but off in clusters that had "
+           "files before feature level 2", _one_of(ON, OFF), level=SECOND),
     Option(OPENS_KEY, "word", "strict", "strict or relaxed",
-           "strict: an open to read is in the audit log before it is answered; relaxed: within 1 s, in batches, so "
-           "that opens of a node's last second may be missing there if it dies, although the files were read",
-           _one_of("strict", RELAXED)),
+           "when opening a file for reading is recorded in the audit log: with strict, before the client gets a "
+           "response; with relaxed, in batches within 1 second, so the records of a node's last second can be lost "
+           "if it crashes", _one_of("strict", RELAXED)),
     Option(KEEP_RECORDS_KEY, "int", "20000", "a whole number, 0 to 100000000",
-           "how many of the newest audit records stay in the replicated state; older ones are packed into chunks, and "
-           "none is deleted; 0: nothing is packed", _whole(0, 100_000_000), level=FIFTH),
+           "number of recent audit records that stay in the replicated state; older records are packed into chunks "
+           "and never deleted; 0 disables packing", _whole(0, 100_000_000), level=FIFTH),
     Option(SCRUB_KEY, "int", "14", "a whole number, 0 to 3650",
-           "days in which each member reads and checks every copy that it holds once; 0: it does not, unless "
-           "raftmft scrub --now asks for it", _whole(0, 3650), level=SECOND),
+           "days in which each member reads and verifies every copy on its disk once; with 0, a scrub runs only when "
+           "'raftmft scrub --now' starts it", _whole(0, 3650), level=SECOND),
     Option(REPAIR_KEY, "int", "600", "a whole number, 0 to 31536000",
-           "seconds after which the copies that a dead member had are made on others; 0: only once it is removed",
-           _whole(0, 31_536_000), level=SECOND),
+           "seconds after which the copies of a dead member are recreated on other members; with 0, this happens "
+           "only when the member is removed", _whole(0, 31_536_000), level=SECOND),
     Option(ALGORITHMS_KEY, "word", MODERN, "modern, fips or compat",
-           "what new SSH connections may use; fips: only what FIPS 140-3 allows; compat: also SHA-1, for old clients",
-           _one_of(*SERVED)),
+           "the algorithms that new SSH connections may use; fips permits only those that FIPS 140-3 allows, and "
+           "compat adds SHA-1 for old clients", _one_of(*SERVED)),
     Option(IDLE_KEY, "int", "1800", "a whole number, 60 to 43200",
-           "seconds after which somebody who does nothing in the control panel is signed out", _whole(60, 43_200),
-           level=THIRD),
+           "seconds of inactivity after which an administrator is signed out of the control panel",
+           _whole(60, 43_200), level=THIRD),
     Option(SESSIONS_KEY, "int", "0", "a whole number, 0 to 1000000",
-           "most sessions at once in the whole cluster; 0: no limit", _whole(0, 1_000_000), level=FOURTH),
-    *(Option(key, "size", "0", "bytes a second, like 100MB", f"bandwidth of all {what} together; 0: no limit", _rate,
-             level=FOURTH) for key, what in ((UPLOAD_KEY, "uploads"), (DOWNLOAD_KEY, "downloads"))),
+           "maximum number of concurrent sessions in the whole cluster; 0 means no limit", _whole(0, 1_000_000),
+           level=FOURTH),
+    *(Option(key, "size", "0", "bytes a second, like 100MB",
+             f"maximum combined bandwidth of all {what} in the cluster; 0 means no limit", _rate, level=FOURTH)
+      for key, what in ((UPLOAD_KEY, "uploads"), (DOWNLOAD_KEY, "downloads"))),
     Option(BAN_AFTER_KEY, "int", "20", "a whole number, 0 to 1000",
-           "wrong attempts to log in after which an address is banned; 0: no bans and no delays; default: 20, but 0 "
-           "for clusters that had users before there was this option", _whole(0, 1000), level=FOURTH),
-    Option(WINDOW_KEY, "int", "600", "a whole number, 1 to 86400", "seconds for which wrong attempts are counted",
-           _whole(1, 86_400), level=FOURTH),
+           "number of failed login attempts after which an address is banned; 0 disables both bans and delays, and "
+           "is the default in clusters that had users before feature level 4", _whole(0, 1000), level=FOURTH),
+    Option(WINDOW_KEY, "int", "600", "a whole number, 1 to 86400",
+           "seconds for which a failed login attempt counts toward a ban", _whole(1, 86_400), level=FOURTH),
     Option(BAN_KEY, "int", "600", "a whole number, 1 to 86400",
-           "seconds of an address's first ban for guessing; each further one is twice as long, up to a day",
+           "seconds that the first automatic ban of an address lasts; each further ban is twice as long, up to a day",
            _whole(1, 86_400), level=FOURTH),
     Option(ALWAYS_KEY, "networks", "127.0.0.0/8,::1/128", f"networks like 10.0.0.0/8 (at most {MAX_NETWORKS}), or none",
-           "who is never slowed or banned for guessing", lambda text: _networks("" if text == "none" else text),
+           "networks that brute-force protection never delays or bans",
+           lambda text: _networks("" if text == "none" else text),
            lambda networks: ",".join(map(str, networks)) or "none", FOURTH),
-    Option(LENGTH_KEY, "int", "1", "a whole number, 1 to 128", "least characters of a user's new password",
+    Option(LENGTH_KEY, "int", "1", "a whole number, 1 to 128", "minimum number of characters in a user's new password",
            _whole(1, 128), level=FOURTH),
     Option(KINDS_KEY, "int", "1", "a whole number, 1 to 4",
-           "how many of small letters, capitals, digits and other characters a user's new password has", _whole(1, 4),
-           level=FOURTH),
+           "minimum number of character classes in a user's new password; the classes are lowercase letters, "
+           "uppercase letters, digits and other characters", _whole(1, 4), level=FOURTH),
     Option(HOSTS_KEY, "hosts", "", "HOST or HOST:PORT with commas between, or nothing",
-           "what rules may connect to although it is loopback, link-local or a member's own port", hosts_of, ",".join,
-           FIFTH),
+           "loopback addresses, link-local addresses and members' own ports that rules may connect to; such "
+           "destinations are otherwise blocked", hosts_of, ",".join, FIFTH),
     Option(QUEUE_KEY, "int", "100000", "a whole number, 1 to 1000000",
-           "events of one rule that may wait or have failed; further ones are missed, and that is told",
+           "maximum number of waiting and failed events per rule; further events are discarded and reported as missed",
            _whole(1, 1_000_000), level=FIFTH),
     Option(TEMPORARY_KEY, "patterns", temporary_names.DEFAULT,
            f"patterns like *.part,!keep.part (at most {temporary_names.MAX_PATTERNS}, without a slash), or none",
-           "names under which clients upload a file before they rename it; such a file has not arrived yet",
-           temporary_names.TemporaryNames.parse, level=SIXTH),
+           "temporary file names that clients upload to before they rename the file; the upload counts as finished "
+           "only when the file gets its final name", temporary_names.TemporaryNames.parse, level=SIXTH),
     Option(DIRECTORIES_KEY, "int", "1000000", "a whole number, 0 (no limit) or more",
-           "most directories and links in one home or folder that has no limit of its own; 0: no limit; default: "
-           "1000000, but 0 for clusters that had users before there was this option", _whole(0, MAX_DIRECTORIES),
+           "maximum number of directories and links in a home or folder that has no limit of its own; 0 means no "
+           "limit, and is the default in clusters that had users before feature level 7", _whole(0, MAX_DIRECTORIES),
            level=SEVENTH),
 )}
 
