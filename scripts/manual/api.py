@@ -1,0 +1,61 @@
+"""Generates the API reference from the operations that a node serves."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from unittest.mock import MagicMock
+
+from raftmft.node.admin.api import V1, Operation
+from raftmft.node.admin.app import admin_api
+from raftmft.node.admin.fields import Field
+from raftmft.node.admin.openapi import ERRORS
+from raftmft.node.resources.common.model import MAX_WHOLE
+from scripts.manual.markup import bounds, codes, page, paragraph, sentence, table
+
+_TYPES = {"text": "string", "texts": "list of strings", "whole": "integer", "flag": "boolean", "time": "ISO 8601 time",
+          "object": "object"}
+
+
+def api_page() -> str:
+    """Returns docs/reference/api.md."""
+    operations, open_routes = admin_api(MagicMock())  # declaring the operations needs no running node
+    by_resource: dict[str, list[Operation]] = {}
+    for operation in operations:
+        by_resource.setdefault(operation.path.removeprefix(V1).split("/")[1], []).append(operation)
+    blocks = [
+        paragraph("[Use the admin API](../operations/api.md) shows how to create a token and connect, and "
+                  "[Stable interfaces](../surface.md#admin-api) describes the conventions. The OpenAPI document at "
+                  f"`{V1}/openapi.json` also has the schema of each response."),
+        paragraph("Each operation names the lowest role that may call it: `viewer`, `operator` or `admin`. These "
+                  f"routes need no token: {codes(route.path for route in open_routes)}."),
+        "## Errors",
+        'A successful request returns status 200. An error has the body `{"error": "one line", "code": "one_word"}`.',
+        table(("Status", "Meaning"), [(status, sentence(text)) for status, text in ERRORS.items()]),
+    ]
+    for resource in sorted(by_resource):
+        blocks.append(f"## /{resource}")
+        for operation in by_resource[resource]:
+            blocks += _section(operation)
+    return page("Admin API", "the operations in `raftmft/node/admin`", *blocks)
+
+
+def _section(operation: Operation) -> Iterator[str]:
+    yield f"### {operation.method} {operation.path}"
+    managers = ", or `manager` for its own groups" if operation.managers else ""
+    yield paragraph(f"{sentence(operation.summary)} Role: `{operation.needs}`{managers}.")
+    places = (("path", operation.where), ("query", operation.query), ("body", operation.body))
+    yield table(("Parameter", "In", "Type", "Description"),
+                [_row(field, place, field.required or place == "path")
+                 for place, fields in places for field in fields])
+
+
+def _row(field: Field, place: str, is_required: bool) -> tuple[str, str, str, str]:
+    facts = [sentence(field.help)] if field.help else []
+    if is_required:
+        facts.append("**Required.**")
+    if field.choices:
+        facts.append(f"Values: {codes(field.choices)}.")
+    has_maximum = field.high < MAX_WHOLE
+    if field.kind == "whole" and (field.low or has_maximum):
+        facts.append(f"Range: {bounds(field.low, field.high if has_maximum else None)}.")
+    return f"`{field.name}`", place, _TYPES[field.kind], " ".join(facts)

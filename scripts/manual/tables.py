@@ -1,0 +1,92 @@
+"""Generates the short reference pages: cluster options, host settings, metrics and exit codes."""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+from collections import defaultdict
+from typing import Any, Literal, get_args, get_origin, get_type_hints
+
+from prometheus_client.core import Metric
+
+from raftmft.cli.exit_codes import MEANINGS
+from raftmft.core.features import FIRST
+from raftmft.core.options import ENCRYPTION_KEY, OPTIONS, Option
+from raftmft.node.admin.metrics import Metrics
+from raftmft.node.host.settings import Settings
+from raftmft.node.offline.bootstrap import DEFAULT_REPLICAS
+from scripts.manual.markup import bounds, codes, page, paragraph, sentence, table
+
+_DEFAULTS_FROM_STATE = {"replicas": f"`{DEFAULT_REPLICAS}`", ENCRYPTION_KEY: "`on`"}
+"""A new cluster stores its own default for these options, which overrides the one in OPTIONS."""
+_TYPES: dict[Any, str] = {str: "String", int: "Integer", bool: "Boolean", tuple[str, ...]: "List of strings"}
+
+
+def options_page() -> str:
+    """Returns docs/reference/options.md."""
+    return page(
+        "Cluster options", "`raftmft/core/options.py`",
+        paragraph("Options apply to the whole cluster. Change one with `raftmft config set KEY VALUE`, as described "
+                  "in [Change options and settings](../operations/options.md). An empty value restores the default. "
+                  "An option that names a [feature level](../operations/upgrade.md) can be set only after the "
+                  "cluster has reached that level."),
+        *(block for option in OPTIONS.values() for block in _option(option)))
+
+
+def _option(option: Option) -> tuple[str, ...]:
+    default = _DEFAULTS_FROM_STATE.get(option.key) or (f"`{option.default}`" if option.default else "Empty")
+    allowed = codes(option.allowed.replace(" or ", ", ").split(", ")) if option.kind == "word" else ""
+    facts = [f"- Default: {default}", f"- Values: {allowed or sentence(option.allowed).removesuffix('.')}"]
+    if option.level > FIRST:
+        facts.append(f"- Feature level: {option.level}")
+    return f"## {option.key}", paragraph(sentence(option.help)), "\n".join(facts)
+
+
+def settings_page() -> str:
+    """Returns docs/reference/settings.md."""
+    hints = get_type_hints(Settings)
+    return page(
+        "Host settings (raftmft.toml)", "`raftmft/node/host/settings.py`",
+        paragraph("Settings apply to one host. They are in the file `raftmft.toml` in the data directory, which "
+                  "`raftmft init`, `raftmft join` and `raftmft restore` create. The node reads the file when it "
+                  "starts, and the default applies to any key that is absent. See "
+                  "[Change options and settings](../operations/options.md)."),
+        table(("Key", "Default", "Values", "Description"),
+              [_setting_row(field, hints[field.name]) for field in dataclasses.fields(Settings)]))
+
+
+def _setting_row(field: dataclasses.Field[Any], hint: Any) -> tuple[str, str, str, str]:
+    default = "Required" if field.default is dataclasses.MISSING else f"`{json.dumps(field.default)}`"
+    if get_origin(hint) is Literal:
+        values = codes(map(json.dumps, get_args(hint)))
+    else:
+        values = bounds(field.metadata.get("ge"), field.metadata.get("le")) or _TYPES[hint]
+    return f"`{field.name}`", default, values, field.metadata["description"]
+
+
+def metrics_page() -> str:
+    """Returns docs/reference/metrics.md."""
+    families = Metrics(lambda: defaultdict(float), "cluster", "member").collect()
+    return page(
+        "Metrics", "`raftmft/node/admin/metrics.py` and `raftmft/node/meters.py`",
+        paragraph("Each node serves these metrics in the Prometheus format at `/metrics` on its admin port. "
+                  "[Monitor a cluster](../operations/monitoring.md) shows how to collect them."),
+        paragraph("A histogram consists of the usual `_bucket`, `_sum` and `_count` series. The node also exports "
+                  "the standard `process_*` metrics of its own process, such as CPU time and memory."),
+        table(("Name", "Type", "Description"), sorted(map(_metric_row, families))))
+
+
+def _metric_row(family: Metric) -> tuple[str, str, str]:
+    suffix = {"counter": "_total", "info": "_info"}.get(family.type, "")
+    labels = sorted({label for sample in family.samples for label in sample.labels} - {"le"})
+    description = sentence(family.documentation) + (f" Labels: {codes(labels)}." if labels else "")
+    return f"`{family.name}{suffix}`", "gauge" if family.type == "info" else family.type, description
+
+
+def exit_codes_page() -> str:
+    """Returns docs/reference/exit-codes.md."""
+    return page(
+        "Exit codes", "`raftmft/cli/exit_codes.py`",
+        paragraph("A `raftmft` command exits with one of these codes. The [command reference](commands.md) says what "
+                  "counts as a problem for each command that runs a check."),
+        table(("Code", "Meaning"), [(str(code), meaning) for code, meaning in MEANINGS.items()]))

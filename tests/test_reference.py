@@ -1,0 +1,68 @@
+"""The generated pages in docs/reference are up to date and complete."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+
+from raftmft.cli import exit_codes
+from scripts.manual import markup, reference
+from tests.cli.test_commands import LEAVES
+
+
+@pytest.fixture(scope="module")
+def pages() -> dict[str, str]:
+    return reference.pages()
+
+
+def test_the_committed_pages_match_the_code(pages: dict[str, str]) -> None:
+    stale = reference.stale(pages)
+    assert not stale, f"out of date in docs/reference: {', '.join(stale)}; run ./scripts/docs and commit the result"
+
+
+def test_edited_and_missing_pages_are_stale(tmp_path: Path) -> None:
+    (tmp_path / "same.md").write_text("text\n")
+    (tmp_path / "edited.md").write_text("text \n")
+    generated = dict.fromkeys(["same.md", "edited.md", "missing.md"], "text\n")
+    assert reference.stale(generated, tmp_path) == ["edited.md", "missing.md"]
+
+
+def test_the_pages_do_not_depend_on_the_terminal_or_environment(
+    pages: dict[str, str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("COLUMNS", "37")
+    monkeypatch.setenv("RAFTMFT_DATA_DIR", "/somewhere")
+    assert reference.pages() == pages
+
+
+def test_every_command_is_listed_with_every_option(pages: dict[str, str]) -> None:
+    sections = dict(section.split("\n", 1) for section in re.split(r"^#+ ", pages["commands.md"], flags=re.M)[1:])
+    for words, command in LEAVES.items():
+        text = sections[" ".join(("raftmft", *words))]
+        text += sections["Connection options"] if "(#connection-options)" in text else ""
+        text += sections["Output format"] if "(#output-format)" in text else ""
+        first_cells = " ".join(re.findall(r"^\| (`.*?) \|", text, re.MULTILINE))
+        accepted = {name for parameter in command.params for name in (*parameter.opts, *parameter.secondary_opts)
+                    if name.startswith("-")}
+        assert set(re.findall(r"`(--?[a-z-]+)", first_cells)) == accepted, words
+
+
+def test_every_exit_code_has_a_meaning() -> None:
+    codes = [value for name, value in vars(exit_codes).items() if name.isupper() and isinstance(value, int)]
+    assert codes == list(exit_codes.MEANINGS) == [0, 1, 2, 3, 4, 5, 6, 130]
+
+
+@pytest.mark.parametrize(("plain", "markdown"), [
+    ("Run 'raftmft member list' for the member's name.", "Run `raftmft member list` for the member's name."),
+    ("Names such as *.csv,!tmp* (or --all).", "Names such as `*.csv,!tmp*` (or `--all`)."),
+    (r"A byte is written as \xNN; use - for a pipe.", r"A byte is written as `\xNN`; use `-` for a pipe."),
+    ("HOST or [HOST]:PORT, if 1 <= n", "HOST or `[HOST]:PORT`, if 1 &lt;= n"),
+])
+def test_help_text_is_not_mistaken_for_markup(plain: str, markdown: str) -> None:
+    assert markup.inline(plain) == markdown
+
+
+def test_wrapping_does_not_start_a_list() -> None:
+    assert markup.paragraph(f"{'x' * 116} is 1. Next").splitlines()[1] == "is 1. Next"
