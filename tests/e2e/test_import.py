@@ -54,7 +54,7 @@ def test_one_weak_password_keeps_the_whole_table_out(cluster: Cluster, tmp_path:
     table = write(tmp_path / "t.csv", f"User;Password\nimp-1;{PASSWORD}\nimp-2;{SECRET}\n".encode("cp1252"))
     cluster.run("config", "set", "password.min_length", "10")
     refused = cluster.run("user", "import", str(table), check=False)
-    assert "t.csv, line 3: a password has at least 10" in without_secrets(refused.stderr.decode())
+    assert "t.csv, line 3: a password must have at least 10" in without_secrets(refused.stderr.decode())
     assert refused.returncode != 0 and not ours(cluster)
     cluster.run("config", "set", "password.min_length", "")
     assert cluster.run("user", "import", str(table)).stdout.endswith(b"2 users added\n")

@@ -65,7 +65,7 @@ def test_two_hosts_join_at_once_and_a_used_token_admits_nobody(hosts: Hosts, fir
         seed = DataDir(host.data_dir).read_seed()
         assert not seed.founder and seed.member(seed.me).name == host.name and seed.member(seed.me).mode == mode
         assert seed.cluster == "files" and FIRST in {m.name for m in seed.members}
-    assert "used already" in refused(hosts.run_join("c", tokens[0]))
+    assert "already used" in refused(hosts.run_join("c", tokens[0]))
     assert not (hosts.folder / "c").exists()
     assert names(hosts, first) == {FIRST, "a", "b"}
     assert decode_token(tokens[0]).secret not in first.log.read_bytes()
@@ -73,7 +73,7 @@ def test_two_hosts_join_at_once_and_a_used_token_admits_nobody(hosts: Hosts, fir
 
 def test_a_name_that_is_taken_leaves_the_token_good(hosts: Hosts, first: Host) -> None:
     token, before = hosts.token(first), names(hosts, first)
-    assert "exists already" in refused(hosts.run_join("c", token, "--name", FIRST))
+    assert "already exists" in refused(hosts.run_join("c", token, "--name", FIRST))
     assert not (hosts.folder / "c").exists() and names(hosts, first) == before
     hosts.join("d", token)
 
@@ -97,8 +97,8 @@ def test_a_forged_an_expired_and_a_foreign_token_are_told_apart(hosts: Hosts, fi
 def is_good(hosts: Hosts, token: str) -> bool:
     """Whether a token can still be used; that of a used one is told before a name that is taken."""
     line = refused(hosts.run_join("asked", token, "--name", FIRST))
-    assert "exists already" in line or "used already" in line
-    return "exists already" in line
+    assert "already exists" in line or "already used" in line
+    return "already exists" in line
 
 
 def test_a_used_token_is_not_good(hosts: Hosts, first: Host, token: str) -> None:
