@@ -1,7 +1,6 @@
 """The admin API's previews count what the state machine then really deletes, and change nothing themselves."""
 
 import json
-from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
@@ -52,7 +51,7 @@ class Previewing(Keeps):
 
         state = SimpleNamespace(machine=self.machine)
         client = Client([*ImpactApi(state, self, self.facts).operations(), *SharingApi(state, self).operations(),
-                         *(replace(one, managers=True) for one in UsersApi(state, self).operations())], authenticate)
+                         *UsersApi(state, self).operations()], authenticate)
         client.token = "any"
         return client
 

@@ -231,7 +231,7 @@ async def test_the_api_hides_the_bind_password_and_takes_back_what_it_shows(site
     assert shown.pop("name") and shown.pop("has_bind_password")
     await site.api.do("PATCH", CORP, shown)
     for wrong, word in (({"template": ["colour=red"]}, "template"), ({"template": ["x"]}, "FIELD=VALUE"),
-                        ({"group_map": ["typo=cn=a"]}, "no group typo"), ({"bind_dn": "cn=b"}, "needs its password")):
+                        ({"group_map": ["typo=cn=a"]}, "no group typo"), ({"bind_dn": "cn=b"}, "needs a password")):
         status, line = await site.api.refused("PATCH", CORP, wrong)
         assert status == 400 and word in line
     assert site.machine.catalog.show("directory", "corp") == stored

@@ -64,5 +64,5 @@ def test_certificates_are_told_renewed_and_revoked(cluster: Cluster) -> None:
         f"{ids[name]} refused the link: your certificate is not listed" in (cluster.folder / f"{third}.log").read_text()
         for name in (leader, other)))
     refused = cluster.run("cert", "revoke", "nobody", check=False, node=other)
-    assert refused.returncode == 1 and b"there is no listed certificate" in refused.stderr
+    assert refused.returncode == 1 and b"no listed certificate has" in refused.stderr
     cluster.sftp(other, f"put {Path(__file__)} after")

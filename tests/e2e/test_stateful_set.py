@@ -78,7 +78,7 @@ def test_without_udp_nobody_is_dead_and_the_firewall_is_named(pods):
     pods.inside(2, "ip", "rule", "add", "ipproto", "udp", "dport", "7400", "blackhole")
     try:
         wait_for("all to serve, and the reason", lambda: told() == ([True] * 3, 1))
-        wait_for("the doctor's word", lambda: {check: "firewall?" in advice for check, advice in doctor().items()}
+        wait_for("the doctor's word", lambda: {check: "TCP works" in advice for check, advice in doctor().items()}
                  == {"UDP to files-2": True})
     finally:
         pods.inside(2, "ip", "rule", "del", "ipproto", "udp", "dport", "7400", "blackhole")

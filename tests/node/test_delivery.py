@@ -53,11 +53,11 @@ async def rule(w, **fields):
 
 
 @pytest.mark.parametrize(("fields", "says"), [
-    ({"on": []}, "is on some"), ({"actions": []}, "actions"), ({"actions": ["fly"]}, "known are"),
-    ({"actions": ["move"]}, "needs to="), ({"actions": ["move to='a"]}, "quotes"), ({"folders": ["f"]}, "no folder"),
+    ({"on": []}, "of the triggers"), ({"actions": []}, "actions"), ({"actions": ["fly"]}, "actions are"),
+    ({"actions": ["move"]}, "needs to="), ({"actions": ["move to='a"]}, "quote "), ({"folders": ["f"]}, "no folder"),
     ({"actions": ["move to={{nmae}}"]}, "unknown placeholder"), ({"actions": ["move to=../a"]}, "without . or .."),
-    ({"on": ["login"]}, "needs a file"), ({"on": ["login"], "names": "*"}, "can meet"),
-    ({"on": ["schedule"], "schedule": "61 * * * *"}, "no schedule"), ({"actions": ["try secret=HIDDEN"]}, "again"),
+    ({"on": ["login"]}, "needs a file"), ({"on": ["login"], "names": "*"}, "does not apply"),
+    ({"on": ["schedule"], "schedule": "61 * * * *"}, "not a schedule"), ({"actions": ["try secret=HIDDEN"]}, "again"),
     ({"actions": ["move to=a exists=skip"]}, "exists must be one of"),
     ({"actions": ["delete file=copy"]}, "file must be source"),
     ({"actions": ["move to=a exists=number overwrite=yes"]}, "contradicts"),

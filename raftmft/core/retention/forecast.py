@@ -43,13 +43,13 @@ class Forecast:
         if self.expiring_files:
             files = f"{counted(self.expiring_files, 'file')} ({size_text(self.expiring_bytes)})"
             if self.is_archived:
-                lines.append(f"{files} will expire at once and move to the archive")
+                lines.append(f"{files} will expire immediately and move to the archive")
             else:
                 undo = f"; raftmft file restore can undo that for {self.restorable_s // 3600} hours"
-                lines.append(f"{files} will expire at once and be deleted{undo if self.restorable_s else ''}")
+                lines.append(f"{files} will expire immediately and be deleted{undo if self.restorable_s else ''}")
         if self.purged_files:
             lines.append(f"{counted(self.purged_files, 'file')} ({size_text(self.purged_bytes)}) in the trash or kept "
-                         "as versions will be purged at once and cannot be restored")
+                         "as versions will be purged immediately and cannot be restored")
         return lines
 
 
