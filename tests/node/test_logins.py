@@ -181,7 +181,7 @@ def test_hashes_from_before_there_was_one_form_go_on(stored: str, typed: str) ->
 def test_how_many_hashes_a_password_costs_does_not_depend_on_the_user(monkeypatch: pytest.MonkeyPatch) -> None:
     tried: list[str] = []
 
-    monkeypatch.setattr(logins, "fits", lambda stored, form: tried.append(form) or form == stored)
+    monkeypatch.setattr(logins, "password_matches", lambda stored, form: tried.append(form) or form == stored)
     for stored in ("gehµeim", "geh\u03bceim", "another", DUMMY_HASH):
         tried.clear()
         verify(stored, "gehµeim")
