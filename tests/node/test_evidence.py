@@ -80,6 +80,7 @@ def run(line, into=None):
 def test_query_says_how_to_go_on_until_all_was_shown(world, begin):
     pages = [run(f"query -o json --limit 2 {begin}")]
     while pages[-1].stderr:
+        assert "continue with" in pages[-1].stderr
         pages.append(run("query -o json --limit 2 " + pages[-1].stderr.partition("continue with")[2]))
     assert "".join(page.stdout for page in (pages if begin else pages[::-1])) == run("query -o json").stdout
 
