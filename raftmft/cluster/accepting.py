@@ -43,7 +43,7 @@ async def accept(listening: trio.socket.SocketType, says: LimitedLog, where: str
         except OSError as error:
             if error.errno in _UNUSABLE:
                 raise
-            says.say("%s: a connection cannot be accepted: %s", where, error.strerror)
+            says.say("%s: cannot accept a connection: %s", where, error.strerror)
             await trio.sleep(EXHAUSTED_PAUSE_S if error.errno in _EXHAUSTED else PAUSE_S)
             continue
         bare = socket.socket(connection.family, connection.type, fileno=connection.detach())

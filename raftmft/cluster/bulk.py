@@ -103,7 +103,7 @@ class BulkPool:
         """Closes all connections to `member` at once: it is no longer listed, or was found dead."""
         if known := self._peers.get(member):
             for connection in list(known.connections):
-                connection.fail(f"{member} was cut off")
+                connection.fail(f"{member} was disconnected")
 
     def in_flight_bytes(self, member: str) -> int:
         """How much is unanswered by `member` now."""
@@ -264,7 +264,8 @@ class _Connection:
         self._queue.clear()
         requests, self._requests = self._requests, {}
         if requests:
-            log.info("bulk connection to %s failed with %d requests under way: %s", self.member, len(requests), reason,
+            log.info("bulk connection to %s failed with %d requests in progress: %s",
+                     self.member, len(requests), reason,
                      extra=fields(member=self.member, count=len(requests), reason=reason))
         for request in requests.values():
             request.fail(self.member, PeerUnreachable(f"the connection to {self.member} broke: {reason}"))
@@ -290,7 +291,7 @@ class _Connection:
             if moved != self._stream.moved_bytes or not self._unanswered:
                 moved, moved_at = self._stream.moved_bytes, now
             elif now - moved_at > PROGRESS_LIMIT_S:
-                raise trio.BrokenResourceError(f"nothing moved for {PROGRESS_LIMIT_S:g} s")
+                raise trio.BrokenResourceError(f"no progress for {PROGRESS_LIMIT_S:g} s")
             await trio.sleep(PROGRESS_LOOK_S)
 
     async def _read(self) -> None:
@@ -300,7 +301,7 @@ class _Connection:
             header, body = bytearray(header_length), bytearray(body_length)
             if not (await stream.receive_exactly_into(memoryview(header))
                     and (not body or await stream.receive_exactly_into(memoryview(body)))):
-                raise FrameError("the peer closed in the middle of an answer")
+                raise FrameError("the peer closed the connection in the middle of a response")
             message = peer.decode_bulk(header, body_length)
             request = self._requests.get(message.seq)
             member = message.member if isinstance(message, peer.Passed) else self.member
@@ -308,7 +309,7 @@ class _Connection:
                     member == self.member) is isinstance(message, peer.Passed) or (
                     request.wants_body is not isinstance(message, peer.Found)) or (
                     not isinstance(message, peer.Ack | peer.Found | peer.Passed)):
-                raise FrameError(f"{self.member} answered nonsense")
+                raise FrameError(f"{self.member} sent an invalid response")
             if member == self.member:
                 self._unanswered -= 1
                 self.waiting_bytes -= request.size
@@ -350,7 +351,7 @@ class ByteBudget:
     def give(self, size: int) -> None:
         """Gives `size` bytes back and admits whom they suffice."""
         self.used -= size
-        assert self.used >= 0, "more was given back than taken"
+        assert self.used >= 0, "more bytes were released than acquired"
         self._admit()
 
     def _fits(self, size: int) -> bool:

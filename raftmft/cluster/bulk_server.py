@@ -128,10 +128,10 @@ class _Served:
         try:
             await part()
         except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
-            log.info("bulk connection of %s ended: %s", self._member, error, extra=fields(member=self._member))
+            log.info("bulk connection from %s ended: %s", self._member, error, extra=fields(member=self._member))
         except FrameError as error:
             self._server.counts["malformed"] += 1
-            log.warning("bulk connection of %s dropped: %s", self._member, error, extra=fields(member=self._member))
+            log.warning("bulk connection from %s dropped: %s", self._member, error, extra=fields(member=self._member))
         nursery.cancel_scope.cancel()
 
     async def _read(self, nursery: trio.Nursery) -> None:
@@ -149,7 +149,7 @@ class _Served:
             elif isinstance(message, peer.Unknown):
                 await self._refuse_unknown(message, body_length)
             else:
-                raise FrameError("an answer from a peer that was not asked")
+                raise FrameError("an unsolicited response from the peer")
 
     async def _take_put(self, put: peer.Put, size: int, nursery: trio.Nursery) -> None:
         while self._unsynced_bytes > MAX_UNSYNCED_BYTES:
@@ -174,7 +174,7 @@ class _Served:
 
     async def _passes_on(self, put: peer.Put) -> bool:
         forwarding = self._server.forwarding
-        why_not = forwarding.begin(self._member, put.then) if forwarding else "this member passes nothing on"
+        why_not = forwarding.begin(self._member, put.then) if forwarding else "this member does not forward chunks"
         if why_not:
             sent = trio.Event()
             for number, member in enumerate(put.then, 1):
@@ -215,7 +215,7 @@ class _Served:
 
     async def _exactly(self, view: memoryview) -> None:
         if not await self._stream.receive_exactly_into(view):
-            raise FrameError("the peer closed in the middle of a message")
+            raise FrameError("the peer closed the connection in the middle of a message")
 
     def _send(self, head: bytes, body: bytes = b"", sent: trio.Event | None = None) -> None:
         self._out.append((head, body, sent))

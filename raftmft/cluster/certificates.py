@@ -98,9 +98,9 @@ def sign_member(authority: Issued, member: str, public_key: bytes, *, now: datet
     try:
         subject_key = serialization.load_pem_public_key(public_key)
     except ValueError:
-        raise ConfigError("the key to be signed is no PEM public key; make it with make_key") from None
+        raise ConfigError("the key to be signed is not a PEM public key; generate it with make_key") from None
     if not isinstance(subject_key, ec.EllipticCurvePublicKey) or subject_key.curve.name != "secp256r1":
-        raise ConfigError("the key to be signed is no P-256 key; make it with make_key")
+        raise ConfigError("the key to be signed is not a P-256 key; generate it with make_key")
     signer = _load_key(authority.key)
     issuer = x509.load_pem_x509_certificate(authority.certificate)
     begin = (now or datetime.now(timezone.utc)) - BACKDATED
@@ -197,18 +197,18 @@ def load_member(files: CertificateFiles) -> Issued:
         mode = files.key.stat().st_mode
         issued = Issued(files.certificate.read_bytes(), files.key.read_bytes())
     except FileNotFoundError as error:
-        raise CorruptFile(f"{error.filename} is missing: restore it, or join anew by raftmft join --replace") from None
+        raise CorruptFile(f"{error.filename} is missing: restore it, or rejoin with raftmft join --replace") from None
     if mode & 0o077:
         raise ConfigError(f"{files.key} can be read by others (mode {mode & 0o777:o}): chmod 600 it and renew the key")
     try:
         certificate = x509.load_pem_x509_certificate(issued.certificate)
         matches = certificate.public_key() == _load_key(issued.key).public_key()
     except ValueError:
-        raise CorruptFile(f"{files.certificate} or {files.key} is no PEM: restore them, or join anew by "
-                          "raftmft join --replace") from None
+        raise CorruptFile(f"{files.certificate} or {files.key} is not a PEM file: restore both, or rejoin with raftmft "
+                          "join --replace") from None
     if not matches:
-        raise CorruptFile(f"{files.key} is not the key of {files.certificate}: restore them, or join anew "
-                          "by raftmft join --replace")
+        raise CorruptFile(f"{files.key} is not the key of {files.certificate}: restore both, or rejoin with raftmft "
+                          "join --replace")
     return issued
 
 
@@ -260,12 +260,14 @@ def unseal(cluster_key: bytes, name: str, sealed: bytes) -> bytes:
             return _cipher(cluster_key).decrypt(nonce, text, name.encode())
         except InvalidTag:
             pass
-    raise SealBroken(f"the sealed secret {name!r} does not open with this cluster key: restore the member's key file")
+    raise SealBroken(f"the sealed secret {name!r} cannot be decrypted with this cluster key: restore the member's key "
+                     "file")
 
 
 def _cipher(cluster_key: bytes) -> ChaCha20Poly1305:
     if len(cluster_key) != CLUSTER_KEY_SIZE:
-        raise ConfigError(f"a cluster key has {CLUSTER_KEY_SIZE} bytes, not {len(cluster_key)}: restore the key file")
+        raise ConfigError(f"a cluster key must have {CLUSTER_KEY_SIZE} bytes, not {len(cluster_key)}: restore the key "
+                          "file")
     return ChaCha20Poly1305(blake3(cluster_key, derive_key_context=_SEAL_CONTEXT).digest())
 
 
@@ -317,5 +319,5 @@ def _key_pem(key: ec.EllipticCurvePrivateKey) -> bytes:
 def _load_key(pem: bytes) -> ec.EllipticCurvePrivateKey:
     key = serialization.load_pem_private_key(pem, password=None)
     if not isinstance(key, ec.EllipticCurvePrivateKey):
-        raise ConfigError("the private key is no P-256 key; make it with make_key")
+        raise ConfigError("the private key is not a P-256 key; generate it with make_key")
     return key

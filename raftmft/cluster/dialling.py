@@ -42,7 +42,7 @@ class DialSchedule:
         is_alone = self._alone_since is not None and now - self._alone_since >= ALONE_S
         if is_alone and not self._is_told:
             self._is_told = True
-            log.info("no links to a majority for %g s: this member dials all that it knows", ALONE_S)
+            log.info("no links to a majority for %g s: dialing all known members", ALONE_S)
         return {m for m in others if self.is_mine(m) or ((is_alone or is_moved) and m not in up)}
 
     def backoff_max_s(self, member: str, *, is_moved: bool) -> float:

@@ -49,7 +49,7 @@ class Discovery:
         async with trio.SocketStream(trio.socket.from_stdlib_socket(sock)) as stream:
             with trio.fail_after(LIMIT_S):
                 if await _read(stream, len(MAGIC)) != MAGIC:
-                    raise FrameError("asked in another protocol")
+                    raise FrameError("the request uses a different protocol")
                 await stream.send_all(mine := secrets.token_bytes(NONCE_BYTES))
                 theirs = self._open(f"question {mine.hex()}", await _read(stream, MAX_BYTES))
                 said = msgpack.packb(astuple(await standing()))
@@ -62,19 +62,19 @@ class Discovery:
             async with await trio.open_tcp_stream(host, port) as stream:
                 await stream.send_all(MAGIC)
                 if len(theirs := await _read(stream, NONCE_BYTES)) < NONCE_BYTES:
-                    raise ConnectionError("it takes no such question")
+                    raise ConnectionError("it does not accept discovery requests")
                 await stream.send_all(seal(self._key, f"question {theirs.hex()}", mine))
                 await stream.send_eof()
                 match unpack(self._open(f"answer {mine.hex()}", await _read(stream, MAX_BYTES))):
                     case [str(name), bool(is_blank), str(token), *_]:
                         return DiscoveryReply(name, is_blank, token)
-        raise FrameError("gave a malformed answer")
+        raise FrameError("sent a malformed response")
 
     def _open(self, name: str, sealed: bytes) -> bytes:
         try:
             return unseal(self._key, name, sealed)
         except SealBroken:
-            raise FrameError("does not show the same join secret") from None
+            raise FrameError("does not have the same join secret") from None
 
 
 async def _read(stream: trio.SocketStream, most: int) -> bytes:

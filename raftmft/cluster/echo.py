@@ -30,13 +30,13 @@ async def check(host: str, port: int, word: bytes) -> None:
     with trio.move_on_after(LIMIT_S):
         try:
             async with await trio.open_tcp_stream(host, port) as stream:
-                trouble = "something else is there"
+                trouble = "a different service answered"
                 if await stream.receive_some(WORD_BYTES) == word:
                     return
         except (socket.gaierror, UnicodeError):
-            trouble = "no such name"
+            trouble = "unknown host name"
         except (OSError, OverflowError, trio.BrokenResourceError):
             trouble = "no connection"
-    raise RaftmftError(f"the cluster does not find this host at {address_text(host, port)} ({trouble}): check "
-                       "--advertise, --listen and the firewall; the token is still good. If the address will work "
-                       "later, add --no-check")
+    raise RaftmftError(f"the cluster cannot reach this host at {address_text(host, port)} ({trouble}): check "
+                       "--advertise, --listen and the firewall; the token is still valid. If the address will only "
+                       "work later, add --no-check")

@@ -122,7 +122,7 @@ class Fetcher:
         self.counts["unavailable"] += 1
         detail = f" ({'; '.join(complaints)})" if complaints else ""
         raise ChunkUnavailable(
-            f"none of {len(members)} reachable members has chunk {chunk_id.hex()[:16]} whole{detail}")
+            f"none of {len(members)} reachable members has an intact copy of chunk {chunk_id.hex()[:16]}{detail}")
 
     async def _ask(self, member: str, chunk_id: bytes, complaints: list[str]) -> bytearray | None:
         """The chunk's right bytes from one member, if it gives them."""
@@ -137,7 +137,7 @@ class Fetcher:
         if data is None or blake3(data).digest() == chunk_id:
             return data
         self.counts["wrong"] += 1
-        log.error("%s gave bytes for chunk %s that do not have its hash", member, chunk_id.hex()[:16],
+        log.error("%s sent data for chunk %s that does not match its hash", member, chunk_id.hex()[:16],
                   extra=fields(member=member, chunk=chunk_id))
         self._on_damaged(member, chunk_id)
         return None

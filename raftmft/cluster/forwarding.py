@@ -38,10 +38,10 @@ class Forwarding:
         """
         if self._me in then or sender in then or not all(self._is_listed(member) for member in then):
             self.counts["refused"] += 1
-            return "it was not to be passed on so: somebody who is no member, or a loop"
+            return "the forwarding chain contains an unknown member or a loop"
         if self.held_bytes + peer.MAX_BULK_BODY > MAX_PASSING_BYTES:
             self.counts["no_room"] += 1
-            return "too much waits already to be passed on"
+            return "too much data is already waiting to be forwarded"
         self.held_bytes += peer.MAX_BULK_BODY  # a whole buffer, whatever is in it
         return ""
 
@@ -64,4 +64,4 @@ class Forwarding:
         finally:
             self.held_bytes -= peer.MAX_BULK_BODY
         for member in tuple(left):
-            told(member, why or "it could not be passed on")
+            told(member, why or "the chunk could not be forwarded")

@@ -40,7 +40,7 @@ from now on, else why not.
 
 def nobody_else(member: str, certificate: bytes, chain: Chain) -> str:
     """The Judge that believes the directory alone."""
-    return "none that is listed here vouches for it"
+    return "no certificate that is listed here endorses it"
 
 
 class PeerRefused(RaftmftError):
@@ -108,7 +108,8 @@ async def dial(me: LocalIdentity, member: str, address: tuple[str, int], channel
     except (OSError, trio.BrokenResourceError) as error:
         raise PeerUnreachable(f"{member} at {address[0]}:{address[1]} is not reachable: {error}") from None
     except FrameError as error:
-        raise PeerRefused(f"{member} at {address[0]}:{address[1]} does not speak our protocol: {error}") from None
+        raise PeerRefused(f"{member} at {address[0]}:{address[1]} does not speak the raftmft peer protocol: "
+                          f"{error}") from None
     finally:
         if stream is not None:
             stream.close()
@@ -125,7 +126,7 @@ async def answer(me: LocalIdentity, stream: TlsStream, directory: Directory) -> 
         await stream.send_all(peer.encode_welcome(peer.Welcome(peer.VERSION, me.member, chain=me.chain())))
         member, hello = await _identify(me, stream, directory)
         if hello.channel == peer.LINEAGE:
-            raise FrameError("asked twice who we are")
+            raise FrameError("the peer asked for this member's certificate chain twice")
     await stream.send_all(peer.encode_welcome(peer.Welcome(min(peer.VERSION, hello.version), me.member)))
     _suit(stream, hello.channel)
     return member, hello.channel
@@ -140,8 +141,8 @@ async def _say_hello(me: LocalIdentity, stream: TlsStream, channel: str, member:
         believed = PeerRemovedUs if welcome.is_removed and channel != peer.LINEAGE else PeerRefused
         raise believed(f"{member} refused the link: {welcome.refusal}")
     if welcome.version < peer.OLDEST:
-        raise PeerRefused(f"{member} speaks peer protocol {welcome.version} and this member {peer.OLDEST} and later "
-                          "only: let it run a newer version")
+        raise PeerRefused(f"{member} speaks peer protocol {welcome.version}, but this member requires {peer.OLDEST} or "
+                          f"later: upgrade {member}")
     return welcome
 
 
@@ -153,17 +154,17 @@ async def _identify(me: LocalIdentity, stream: TlsStream, directory: Directory) 
         objection = nobody_else(hello.member, b"", ()) if hello.channel == peer.BULK else (
             me.judge(hello.member, stream.peer_certificate(), hello.chain))
         if objection:
-            await _refuse(me, stream, "your certificate is not listed in this cluster, as far as this member knows: "
-                                      "if it was revoked, or the member removed, let this host join anew by raftmft "
-                                      "join --replace",
+            await _refuse(me, stream, "your certificate is not listed in this member's view of the cluster: if the "
+                                      "certificate was revoked or the member was removed, rejoin with raftmft join "
+                                      "--replace",
                           # A survivor that was recovered by mistake must not end those that it left.
                           is_removed=objection == WAS_REMOVED and hello.cluster_id == me.cluster_id)
-            raise PeerRefused(f"an unlisted certificate ({stream.peer_fingerprint()[:16]}...) knocked: {objection}")
+            raise PeerRefused(f"presented an unlisted certificate ({stream.peer_fingerprint()[:16]}...): {objection}")
         member = hello.member
     problem = None
     if hello.version < peer.OLDEST:
-        problem = (f"you speak peer protocol {hello.version} and this member {peer.OLDEST} and later only: run a newer "
-                   "version")
+        problem = (f"you speak peer protocol {hello.version}, but this member requires {peer.OLDEST} or later: upgrade "
+                   "to a newer version")
     elif hello.cluster_id != me.cluster_id:
         problem = f"this is cluster {me.cluster_id}, not {hello.cluster_id}"
     elif hello.member != member:
@@ -182,13 +183,13 @@ async def _read_greeting(stream: TlsStream) -> object:
     """One frame of at most MAX_HELLO bytes, and not a byte more: what follows belongs to the channel."""
     head = bytearray(4)
     if not await stream.receive_exactly_into(memoryview(head)):
-        raise trio.BrokenResourceError("the peer closed before it said who it is")
+        raise trio.BrokenResourceError("the peer closed the connection before it identified itself")
     length = int.from_bytes(head, "big")
     if not 0 < length <= peer.MAX_HELLO:
         raise FrameError(f"a greeting of {length} bytes is outside 1..{peer.MAX_HELLO}")
     body = bytearray(length)
     if not await stream.receive_exactly_into(memoryview(body)):
-        raise trio.BrokenResourceError("the peer closed in the middle of its greeting")
+        raise trio.BrokenResourceError("the peer closed the connection in the middle of its greeting")
     return frames.unpack(bytes(body))
 
 

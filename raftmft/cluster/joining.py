@@ -89,7 +89,7 @@ class JoinServer:
     async def answer(self, stream: TlsStream, request: Request) -> None:
         """Answers within ANSWER_LIMIT_S, or closes without a word."""
         if self._answering >= MAX_ANSWERING:
-            await stream.send_all(joining.encode_answer(joining.NO_QUORUM, "too many hosts ask at once"))
+            await stream.send_all(joining.encode_answer(joining.NO_QUORUM, "too many join requests are in progress"))
             return
         self._answering += 1
         try:
@@ -123,9 +123,9 @@ async def ask_to_join(token: JoinToken, request: Callable[[], JoinRequest | Rene
     def made(address: str, _: bytes, proved: Callable[[bytes], bool]) -> JoinRequest | RenewRequest:
         asked = request()
         if isinstance(asked, JoinRequest) and not proved(token.proof_key):
-            raise ConfigError(f"{address} could not prove that it is a member now: the token is forged, or was made "
-                              "before the cluster key was changed, or the host was removed; make another token with "
-                              "raftmft token create")
+            raise ConfigError(f"{address} could not prove that it is a current member: the token is forged or was "
+                              "created before the cluster key was rotated, or that host was removed; create a new "
+                              "token with raftmft token create")
         return asked
 
     addresses = list(dict.fromkeys(([first] if first else []) + list(token.addresses)))
@@ -138,12 +138,12 @@ async def ask_to_join(token: JoinToken, request: Callable[[], JoinRequest | Rene
                 status, value, authority = await ask(token, address, partial(made, address), clock_ms or _now_ms)
             except (OSError, trio.BrokenResourceError, trio.TooSlowError, Lost) as error:
                 if isinstance(error, Lost):
-                    unknown, reached = f"{address} was asked and did not answer", True
+                    unknown, reached = f"{address} did not answer the request", True
                 else:
                     trouble = f"{address}: {getattr(error, 'strerror', None) or error or 'no answer in time'}"
                 continue
             except FrameError as error:
-                raise RaftmftError(f"{address} does not speak our protocol: {error}") from None
+                raise RaftmftError(f"{address} does not speak the raftmft join protocol: {error}") from None
             reached = True
             if isinstance(value, Admitted):
                 return value, authority
@@ -152,13 +152,14 @@ async def ask_to_join(token: JoinToken, request: Callable[[], JoinRequest | Rene
             unknown = value if status == joining.UNKNOWN else unknown
             lacking = f"{address}: {value}"
         if not (reached or unknown or lacking):
-            raise NodeUnreachable(f"no member answers ({trouble}); are they running, and is their peer port open to "
-                                  "this host?")
+            raise NodeUnreachable(f"no member answers ({trouble}); check that the members are running and that this "
+                                  "host can reach their peer port")
         if trio.current_time() >= began + (UNKNOWN_LIMIT_S if unknown else NO_QUORUM_LIMIT_S):
             if unknown:
-                raise OutcomeUnknown(f"outcome unknown: this host may have been admitted ({unknown}); look at raftmft "
-                                     "member list, and remove it there before it joins again")
-            raise NoQuorum(f"no quorum: no member that answers has one ({lacking}); see raftmft status there")
+                raise OutcomeUnknown(f"outcome unknown: this host may have been admitted ({unknown}); if raftmft "
+                                     "member list shows it, remove it before you join again")
+            raise NoQuorum(f"no quorum: none of the members that answered has a quorum ({lacking}); run raftmft status "
+                           "on one of them")
         await trio.sleep(PAUSE_S)
 
 
@@ -202,8 +203,8 @@ async def ask(token: JoinToken, address: str, request: Callable[[bytes, Callable
 
 def check_member(token: JoinToken, greeting: Greeting, leaf_der: bytes, address: str, now_ms: int) -> None:
     """The member at `address` is one of the token's cluster, and our clocks agree. ConfigError otherwise."""
-    other = ConfigError(f"{address} is of another cluster than the token; ask for a token there, or give the address "
-                        "of a member of the token's cluster")
+    other = ConfigError(f"{address} belongs to a different cluster than the token; create a token in that cluster, or "
+                        "give the address of a member of the token's cluster")
     try:
         authority = x509.load_pem_x509_certificate(greeting.authority)
         leaf = x509.load_der_x509_certificate(leaf_der)
@@ -216,14 +217,15 @@ def check_member(token: JoinToken, greeting: Greeting, leaf_der: bytes, address:
     now = datetime.fromtimestamp(now_ms / 1000, timezone.utc)
     for certificate in (authority, leaf):
         if not certificate.not_valid_before_utc <= now <= certificate.not_valid_after_utc:
-            raise ConfigError(f"the certificate of {address} is not valid now; renew it there, or ask another member")
+            raise ConfigError(f"the certificate of {address} has expired or is not valid yet; renew it on that member, "
+                              "or join through another member")
 
 
 def check_clock(now_ms: int, theirs_ms: int, address: str) -> None:
     """ConfigError if two clocks are further apart than CLOCK_SKEW_MS."""
     if abs(now_ms - theirs_ms) > CLOCK_SKEW_MS:
         raise ConfigError(f"this host's clock differs from that of {address} by {abs(now_ms - theirs_ms) // 1000} s; "
-                          "set it (NTP) and try again")
+                          "synchronize the clocks (NTP) and try again")
 
 
 async def _take_magic(sock: socket.socket) -> None:
@@ -233,19 +235,19 @@ async def _take_magic(sock: socket.socket) -> None:
         piece = sock.recv(len(joining.MAGIC) - len(taken))
         taken += piece
         if not piece or not joining.MAGIC.startswith(taken):
-            raise FrameError("asked to join in another protocol")
+            raise FrameError("the join request uses a different protocol")
 
 
 async def _read_frame(stream: TlsStream) -> Any:
     head = bytearray(4)
     if not await stream.receive_exactly_into(memoryview(head)):
-        raise trio.BrokenResourceError("the other side closed")
+        raise trio.BrokenResourceError("the peer closed the connection")
     length = int.from_bytes(head, "big")
     if not 0 < length <= joining.MAX_MESSAGE_BYTES:
         raise FrameError(f"a message of {length} bytes is outside 1..{joining.MAX_MESSAGE_BYTES}")
     body = bytearray(length)
     if not await stream.receive_exactly_into(memoryview(body)):
-        raise trio.BrokenResourceError("the other side closed")
+        raise trio.BrokenResourceError("the peer closed the connection")
     return frames.unpack(bytes(body))
 
 

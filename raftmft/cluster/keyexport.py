@@ -76,9 +76,10 @@ def checked_passphrase(data: bytes, where: str, least: int = LEAST_PASSPHRASE_CH
     except ValueError as error:
         raise ConfigError(f"the passphrase in {where}: {error}") from None
     if len(data) > MAX_PASSPHRASE_BYTES or "\x00" in passphrase:
-        raise ConfigError(f"{where} is no passphrase file: give one line of at most {MAX_PASSPHRASE_BYTES} bytes")
+        raise ConfigError(f"{where} is not a passphrase file: it must contain one line of at most "
+                          f"{MAX_PASSPHRASE_BYTES} bytes")
     if len(passphrase) < least:
-        raise ConfigError(f"the passphrase in {where} has {len(passphrase)} characters; take at least {least}")
+        raise ConfigError(f"the passphrase in {where} has {len(passphrase)} characters; use at least {least}")
     return passphrase
 
 
@@ -90,7 +91,7 @@ def write_export(path: Path, export: KeyExport, passphrase: str) -> None:
     try:
         fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
     except FileExistsError:
-        raise ConfigError(f"{path} exists and is not overwritten; give another file") from None
+        raise ConfigError(f"{path} already exists and is not overwritten; choose a different file") from None
     try:
         with os.fdopen(fd, "wb") as file:
             os.fchmod(file.fileno(), 0o600)
@@ -127,19 +128,20 @@ def encode_export(export: KeyExport, passphrase: str) -> bytes:
 def decode_export(name: str, data: bytes, passphrase: str) -> KeyExport:
     """What `encode_export` gave; `name` is the file's. CorruptFile; WrongPassphrase."""
     if len(data) < _HEAD.size or data[:len(MAGIC)] != MAGIC:
-        raise CorruptFile(f"{name} is no key export: give a file that raftmft key export wrote")
+        raise CorruptFile(f"{name} is not a key export: use a file that raftmft key export wrote")
     head, rest = data[:_HEAD.size], data[_HEAD.size + _CRC.size:]
     _, version = _HEAD.unpack(head)
     if version != VERSION:
-        raise CorruptFile(f"{name} has key export format {version}, this program knows {VERSION}: use the version that "
-                          "wrote it")
-    damaged = CorruptFile(f"{name} is damaged: use another copy, or make a new one with raftmft key export")
+        raise CorruptFile(f"{name} has key export format {version}, but this version supports format {VERSION}: use "
+                          "the version that wrote it")
+    damaged = CorruptFile(f"{name} is damaged: use another copy, or create a new one with raftmft key export")
     if len(rest) <= _SALT_SIZE + _NONCE_SIZE + _TAG_SIZE or len(data) > MAX_FILE_BYTES or \
             data[_HEAD.size:_HEAD.size + _CRC.size] != _CRC.pack(zlib.crc32(rest)):
         raise damaged
     body = _opened(passphrase, head, rest)
     if body is None:
-        raise WrongPassphrase(f"{name} does not open with this passphrase; give the one it was made with")
+        raise WrongPassphrase(f"{name} cannot be decrypted with this passphrase; use the passphrase that it was "
+                              "exported with")
     try:
         cluster, cluster_id, made_ms, rows = unpack(body)
         keys = tuple(RingKey(name, base, key) for name, base, key in rows)

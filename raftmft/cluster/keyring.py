@@ -103,8 +103,8 @@ class KeyRing:
         """The key of this name. KeyMissing."""
         key = self._keys.get(name)
         if key is None:
-            raise KeyMissing(f"this node does not hold the cluster key {name or '(the first)'} yet; it asks the other "
-                             "members for it")
+            raise KeyMissing(f"this node does not have the cluster key {name or '(the first)'} yet; it is requesting "
+                             "the key from the other members")
         return key.key
 
     def __contains__(self, name: str) -> bool:
@@ -122,7 +122,7 @@ class KeyRing:
         """Keeps a key that shall replace `base`. ValueError if it is no such key."""
         check_key(name, key)
         if name == FIRST or base not in self._keys:
-            raise ValueError("the key that this one replaces is not in force here")
+            raise ValueError("the key that this key replaces is not in use on this node")
         if name in self._keys:
             return
         offers = [held for held in self._keys.values() if held.base in self._keys]
@@ -159,20 +159,20 @@ class KeyRing:
 def check_key(name: str, key: bytes) -> None:
     """ValueError if `key` is not the cluster key of this name."""
     if len(key) != CLUSTER_KEY_SIZE or (name != FIRST and name != name_of(key)):
-        raise ValueError("this is not the cluster key of that name")
+        raise ValueError("the cluster key does not match its name")
 
 
 def _decode(path: Path, data: bytes) -> list[RingKey]:
     if len(data) < _HEAD.size or data[:len(MAGIC)] != MAGIC:
-        raise KeysLost(f"{path} is no file of cluster keys: restore a copy, or join anew by raftmft join --replace")
+        raise KeysLost(f"{path} is not a cluster key file: restore a copy, or rejoin with raftmft join --replace")
     _, version, checksum = _HEAD.unpack_from(data)
     body = data[_HEAD.size:]
-    damaged = KeysLost(f"{path} is damaged: restore a copy, or join anew by raftmft join --replace")
+    damaged = KeysLost(f"{path} is damaged: restore a copy, or rejoin with raftmft join --replace")
     if zlib.crc32(body) != checksum:
         raise damaged
     if version != VERSION:
-        raise CorruptFile(f"{path} has key file format {version}, this program knows {VERSION}: run the version that "
-                          "wrote it")
+        raise CorruptFile(f"{path} has key file format {version}, but this version supports format {VERSION}: run the "
+                          "version that wrote it")
     try:
         keys = [RingKey(name, base, key) for name, base, key in unpack(body)]
         for key in keys:

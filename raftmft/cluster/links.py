@@ -164,7 +164,7 @@ class PeerLinks:
             del self._asked[seq]
         if not answer:
             raise RequestLost(f"{member} did not answer {op} in {timeout_s:g} s" if not link.down else
-                              f"the link to {member} broke while it was asked for {op}")
+                              f"the link to {member} broke during the request {op}")
         status, value = answer
         if status != peer.OK:
             raise RequestFailed(f"{member}: {value}")
@@ -290,7 +290,7 @@ class PeerLinks:
                     link is None or link.stream is not stream or address is None):
                 continue
             if stream.moved_bytes > WORN_OUT_BYTES:
-                self._drop(link, "its keys were used enough, and no other link can be had")
+                self._drop(link, "its TLS keys reached their usage limit, and no replacement link could be opened")
                 continue
             try:
                 await self.request(member, SUCCEED)
@@ -300,7 +300,8 @@ class PeerLinks:
             try:
                 return await dial(self._me, member, address, peer.CONTROL, self._directory)
             except (PeerUnreachable, PeerRefused) as error:
-                log.warning("the link to %s is due for other keys: %s", member, error, extra=fields(member=member))
+                log.warning("cannot replace the link to %s to renew its TLS keys: %s",
+                            member, error, extra=fields(member=member))
         return None
 
     async def _expect_successor(self, member: str, _: dict[str, Any]) -> None:
@@ -332,7 +333,7 @@ class PeerLinks:
         if link.heir is not None:
             link.heir.older = None
             if not link.is_read.is_set():
-                self._drop(link.heir, "what was sent before it is lost")
+                self._drop(link.heir, "messages on the link that it replaced were lost")
         if self._links.get(link.member) is link:
             del self._links[link.member]
             self._on_down(link.member)
@@ -377,7 +378,7 @@ class PeerLinks:
             self._answer(link, seq, peer.FAILED, f"this member knows no request {op!r}")
         elif link.requests >= MAX_REQUESTS:
             self.counts["busy"] += 1
-            self._answer(link, seq, peer.BUSY, "too many requests at once, ask again")
+            self._answer(link, seq, peer.BUSY, "too many concurrent requests; try again")
         else:
             link.requests += 1
             nursery.start_soon(self._run_request, link, handler, seq, args)
@@ -389,7 +390,7 @@ class PeerLinks:
             text = str(error)
             if not isinstance(error, RaftmftError | ValueError):  # what a handler meets in arguments of a wrong shape
                 text = f"wrong arguments ({type(error).__name__}: {error})"
-                log.warning("a request by %s failed", link.member, exc_info=True, extra=fields(member=link.member))
+                log.warning("a request from %s failed", link.member, exc_info=True, extra=fields(member=link.member))
             self._answer(link, seq, peer.FAILED, text[: peer.MAX_TEXT])
         finally:
             link.requests -= 1
@@ -405,7 +406,7 @@ class _Together:
     links: dict[_Link, None] | None = None
 
     def __enter__(self) -> None:
-        assert self.links is None, "not within another one"
+        assert self.links is None, "batches cannot be nested"
         self.links = {}
 
     def __exit__(self, *_: object) -> None:
@@ -496,9 +497,9 @@ class _Link:
             if now - slept_at > 2 * PING_PERIOD_S:
                 self.heard_at = now
             if now - self.heard_at > SILENCE_LIMIT_S:
-                raise trio.BrokenResourceError(f"nothing heard for {SILENCE_LIMIT_S:g} s")
+                raise trio.BrokenResourceError(f"nothing received for {SILENCE_LIMIT_S:g} s")
             if now > self.retire_at:
-                raise trio.BrokenResourceError("another one with other keys succeeded it")
+                raise trio.BrokenResourceError("replaced by a link with new TLS keys")
             self.send(_PING)
 
 

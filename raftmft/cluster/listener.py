@@ -129,13 +129,13 @@ class PeerListener:
                     stream, request = await self._join_door.listen(sock)
                 elif first != _TLS_RECORD:
                     self._refused("stranger", address, "spoke neither TLS nor the relay preface" if first else
-                                  "closed without a word")
+                                  "closed the connection without sending data")
                     return
                 else:
                     stream = TlsStream(sock, self._me.server, server_side=True)
                     member, channel = await hello.answer(self._me, stream, self._directory)
             if scope.cancelled_caught:
-                self._refused("slow", address, "did not say in time who it is")
+                self._refused("slow", address, "did not identify itself in time")
             elif request is not None and self._join_door is not None:
                 await self._join_door.answer(stream, request)
             else:
@@ -166,7 +166,7 @@ class PeerListener:
     async def _serve_member(self, member: str, channel: str, stream: TlsStream, address: str) -> None:
         scopes = self._members.setdefault(member, {})
         if len(scopes) >= CONNECTIONS_PER_MEMBER:
-            self._refused("crowd", address, f"{member} has {len(scopes)} connections open already")
+            self._refused("crowd", address, f"{member} already has {len(scopes)} open connections")
             return
         self.counts[channel] += 1
         with trio.CancelScope() as scope:

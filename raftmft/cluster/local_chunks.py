@@ -197,7 +197,7 @@ class LocalChunks:
                 for _, callback in batch:
                     callback("")
         finally:
-            self._broken = "this member's disk failed to sync, or it is stopping: nothing was promised"
+            self._broken = "this member's disk failed to sync, or the member is stopping: the chunk is not durable"
             waiting, self._waiting = self._waiting, []
             for _, callback in waiting:
                 callback(self._broken)
@@ -214,7 +214,7 @@ class LocalChunks:
 
 def _verify(chunk_id: bytes, data: Buffer) -> None:
     if blake3(data).digest() != chunk_id:
-        raise ChunkDamaged("the chunk's bytes do not have its hash: they were damaged on the way")
+        raise ChunkDamaged("the chunk does not match its hash: it was damaged in transit")
 
 
 __all__ = ["ChunkDamaged", "LocalChunks", "Place", "Storage"]

@@ -149,7 +149,7 @@ async def _connect(host: str, port: int) -> socket.socket:
     sock = socket.socket(connection.family, socket.SOCK_STREAM, fileno=connection.detach())
     if descriptors.are_few(sock.fileno()):
         sock.close()
-        raise OSError(errno.EMFILE, "this process has hardly any open files left")
+        raise OSError(errno.EMFILE, "this process is running out of file descriptors")
     sock.setblocking(False)
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     keep_alive(sock)
@@ -163,9 +163,9 @@ async def _greeted(target: socket.socket, preface: bytes) -> socket.socket:
             await _send_all(target, memoryview(preface))
             await trio.lowlevel.wait_readable(target)
             if not target.recv(1, socket.MSG_PEEK):
-                raise ConnectionError("it closed without a word")
+                raise ConnectionError("it closed the connection without sending data")
             return target
-        raise TimeoutError(f"it said nothing for {FIRST_WORD_S:g} s")
+        raise TimeoutError(f"it sent nothing for {FIRST_WORD_S:g} s")
     except BaseException:
         target.close()
         raise
@@ -202,7 +202,7 @@ async def _move(source: socket.socket, sink: socket.socket) -> None:
         try:
             fcntl.fcntl(pipe_in, fcntl.F_SETPIPE_SZ, PIPE_BYTES)
         except OSError:
-            log.debug("the pipe keeps its size: the user's pipe budget is used up")
+            log.debug("cannot enlarge the pipe: the user's limit for pipe buffers is reached")
         spliced = not descriptors.are_few(pipe_in) and await _splice(source, sink, pipe_out, pipe_in)
     finally:
         os.close(pipe_out)
@@ -278,6 +278,6 @@ async def _read_exactly(sock: socket.socket, size: int) -> bytes:
             await trio.lowlevel.wait_readable(sock)
             continue
         if not piece:
-            raise FrameError("a relay preface that ends in the middle")
+            raise FrameError("a truncated relay preface")
         data += piece
     return data

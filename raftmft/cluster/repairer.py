@@ -116,7 +116,8 @@ class Marker:
             if (magic, version) == (self._MAGIC, self._VERSION):
                 return int(index), int(placement)
         # Losing the marker costs a walk from the start, never a chunk.
-        log.warning("%s is no marker of this version: all that is held is checked from the start", self._path,
+        log.warning("%s is not a repair marker that this version can read: checking all content from the start",
+                    self._path,
                     extra=fields(file=self._path))
         return 0, 0
 
@@ -297,7 +298,7 @@ class Repairer:
             try:
                 await trio.to_thread.run_sync(self._marker.move, through, placement, losses)
             except OSError as error:  # a full disk, most likely: the next pass tries again
-                log.warning("how much is held cannot be noted: %s", error)
+                log.warning("cannot save the repair marker: %s", error)
         self._stayed = min(before, self.missing)
         self.caught_up = self.caught_up or self._position >= horizon
         for over in asked:
@@ -337,7 +338,7 @@ class Repairer:
         new = [chunk_id for chunk_id in nowhere if chunk_id not in self._nowhere]
         if new:
             self._nowhere.update(dict.fromkeys(new[: MAX_DAMAGED - len(self._nowhere)]))
-            log.error("%s missing here, and cannot be had from any member now; see raftmft file list --damaged",
+            log.error("%s missing here and currently not available from any member; see raftmft file list --damaged",
                       counted(len(new), "chunk is", "chunks are"), extra=fields(count=len(new)))
         return nowhere
 

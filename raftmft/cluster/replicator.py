@@ -127,7 +127,7 @@ class Replicator:
         copies already under way may arrive.
         """
         if self._nursery is None:
-            raise NotEnoughHolders("this member is stopping; upload again through another")
+            raise NotEnoughHolders("this member is stopping; upload again through another member")
         remote = [owner for owner in owners if owner != self._me]
         wanted = need if callable(need) else lambda: need
         if not remote and wanted() <= 0:
@@ -169,16 +169,16 @@ class Replicator:
                     self._start(job, (member,))
                     hopeful += 1
             if alone_s > UNREACHABLE_DEADLINE_S:
-                raise NotEnoughHolders(f"no quorum: {len(job.held_by)} of {job.need} other members keep the chunk; "
-                                       f"check `raftmft status`{job.complaints()}")
+                raise NotEnoughHolders(f"no quorum: only {len(job.held_by)} of {job.need} other members stored the "
+                                       f"chunk; check `raftmft status`{job.complaints()}")
             if full_s > NO_ROOM_S:
-                raise NoSpaceLeft(f"No space left: {len(job.held_by)} of {job.need} other members could keep a chunk, "
-                                  "and the disks of the rest are full")
+                raise NoSpaceLeft(f"No space left: only {len(job.held_by)} of {job.need} other members could store a "
+                                  "chunk, and the disks of the rest are full")
             if now - started > PUT_DEADLINE_S:
-                raise NotEnoughHolders(f"{len(job.held_by)} of {job.need} other members kept the chunk in "
+                raise NotEnoughHolders(f"only {len(job.held_by)} of {job.need} other members stored the chunk within "
                                        f"{PUT_DEADLINE_S:g} s; check their disks{job.complaints()}")
             if self._nursery is None:
-                raise NotEnoughHolders("this member is stopping; upload again through another")
+                raise NotEnoughHolders("this member is stopping; upload again through another member")
             await job.change()
             job.need = wanted()
 

@@ -39,8 +39,8 @@ from raftmft.cluster.certificates import Issued, der_of_pem, fingerprint, finger
 from raftmft.wire.frames import FrameError, unpack
 from raftmft.wire.peer import MAX_CERTIFICATE, MAX_ENDORSEMENTS, MAX_SIGNATURE, Chain
 
-LONG_AWAY = ("one that it followed has expired, so this member was away for too long: remove it and let this host join "
-             "again, into a new data directory")
+LONG_AWAY = ("one of its predecessors has expired, so this member was offline for too long: remove the member and join "
+             "this host again with a new data directory")
 WAS_REMOVED = "its member was removed from this cluster"
 """The objection of which the peer is told in a way that it acts upon (hello.py)."""
 _CONTEXT = b"raftmft certificate succession v1\0"
@@ -93,16 +93,16 @@ def objection(cluster_id: str, member: str, certificate: bytes, chain: Chain, st
         seen.add(successor)
         predecessor = fingerprint(der)
         if predecessor in seen:
-            return "its endorsements lead in a circle"
+            return "its endorsements form a cycle"
         until = _signed_until(der, _statement(cluster_id, member, predecessor, successor), signature)
         if until is None:
-            return "an endorsement of it is forged, or is of another member or cluster"
+            return "one of its endorsements is forged, or belongs to another member or cluster"
         if until < now:
             return LONG_AWAY
         successor, known = predecessor, standing(predecessor)
     if known is None:
-        return "none that is listed here vouches for it"
-    return "" if known else "it, or one that it followed, is retired, revoked, or of another member"
+        return "no certificate that is listed here endorses it"
+    return "" if known else "it or one of its predecessors is retired, revoked, or belongs to another member"
 
 
 def _signed_until(der: bytes, statement: bytes, signature: bytes) -> datetime | None:

@@ -84,7 +84,7 @@ class TlsStream:
         """The peer's certificate, DER. Only after the handshake."""
         der = self._tls.getpeercert(binary_form=True)
         if not der:
-            raise trio.BrokenResourceError("the peer showed no certificate")
+            raise trio.BrokenResourceError("the peer presented no certificate")
         return der
 
     @property
@@ -190,7 +190,7 @@ class TlsStream:
         if self._closed:
             raise trio.ClosedResourceError("this stream was closed")
         if self._broken:
-            raise trio.BrokenResourceError("this stream broke before")
+            raise trio.BrokenResourceError("this stream has already failed")
 
     def _encrypt(self, piece: memoryview) -> int:
         try:

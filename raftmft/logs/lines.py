@@ -48,12 +48,12 @@ def log_what_nobody_catches() -> None:
         if issubclass(kind, KeyboardInterrupt):
             sys.__excepthook__(kind, error, trace)
         else:
-            log.critical("nobody caught a %s: this is a bug, please report it", kind.__name__,
+            log.critical("uncaught %s: this is a bug, please report it", kind.__name__,
                          exc_info=(kind, error, trace))
 
     def lost(found: sys.UnraisableHookArgs) -> None:
         error = found.exc_value or found.exc_type()
-        log.error("%s", found.err_msg or "an exception was lost", exc_info=(type(error), error, found.exc_traceback))
+        log.error("%s", found.err_msg or "an exception was ignored", exc_info=(type(error), error, found.exc_traceback))
 
     sys.excepthook, sys.unraisablehook = ends, lost
     threading.excepthook = lambda found: ends(found.exc_type, found.exc_value or found.exc_type(), found.exc_traceback)

@@ -41,7 +41,7 @@ class Barriers:
     def add(self, notify: Callable[[], None]) -> Waiter:
         """Waits for the next round; `notify` is called once it may go on. Raises NotApplied beyond MAX_WAITERS."""
         if len(self._waiting) >= MAX_WAITERS:
-            raise NotApplied(f"{MAX_WAITERS} reads are waiting already: try again later")
+            raise NotApplied(f"{MAX_WAITERS} reads are already waiting: try again later")
         waiter = Waiter(notify)
         self._waiting.append(waiter)
         return waiter

@@ -64,8 +64,8 @@ class Compaction:
                  snapshots: Sequence[SnapshotPoint]) -> None:
         if machine.applied < journal.base_index:
             raise PromisesLost(
-                f"{journal.path} begins behind entry {journal.base_index} but the state holds entry {machine.applied} "
-                "only, and no sound snapshot bridges them"
+                f"{journal.path} begins after entry {journal.base_index}, but the state is only at entry "
+                f"{machine.applied}, and no intact snapshot covers the gap"
             )
         self._engine, self._journal, self._machine = engine, journal, machine
         self._indexes = [snapshot.index for snapshot in snapshots]

@@ -49,7 +49,7 @@ class Deflater:
         _put(there, block)
         done = _take(back)
         if done is None:
-            raise OSError("the process that compresses ended too early")
+            raise OSError("the compression process exited unexpectedly")
         return done
 
 

@@ -163,7 +163,7 @@ class RaftDriver:
             return Outcome(0, rejection=Rejection(Code.INVALID, str(error)))
         assert len(payload) <= MAX_PAYLOAD_BYTES, "encode_envelope keeps a lower limit"
         if self._stopped or self._fatal is not None:
-            raise NotApplied("this node stops")
+            raise NotApplied("this node is stopping")
         task = trio.lowlevel.current_task()
         proposal = Proposal(payload, patches.monotonic() + timeout_s, partial(trio.lowlevel.reschedule, task),
                             envelope)
@@ -198,7 +198,7 @@ class RaftDriver:
         a no-op in the log. Raises NoQuorum after `timeout_s`.
         """
         if self._stopped or self._fatal is not None:
-            raise NotApplied("this node stops")
+            raise NotApplied("this node is stopping")
         await trio.lowlevel.checkpoint_if_cancelled()
         is_over = trio.Event()
         waiter = (self._timed_barriers if timed else self._barriers).add(is_over.set)
@@ -307,7 +307,7 @@ class RaftDriver:
 
     def _stop(self, error: Exception) -> None:
         if self._fatal is None:
-            logger.error("raft stops: %s", str(error) or type(error).__name__,
+            logger.error("raft is stopping: %s", str(error) or type(error).__name__,
                          exc_info=error if isinstance(error, AssertionError) else None)
             self._fatal = error
         self._wake.set()

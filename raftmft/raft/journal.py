@@ -337,7 +337,7 @@ class Journal(PysyncobjJournal):
                 if not (refused := not self._append(batch)):
                     return
             except OSError as error:
-                self._failure = f"{part.path} cannot be written ({error}): mend the disk, then start the node again"
+                self._failure = f"{part.path} cannot be written ({error}): repair the disk, then start the node"
         raise JournalFailed(self._failure)
 
     def _append(self, batch: Batch) -> bool:
@@ -460,7 +460,7 @@ def _recover(journal: Journal, disk: Disk, was_closed: bool) -> bool:
         journal._close_files()
         journal._segments, journal._void, run = [], [], run[1:]
         if not run:
-            raise PromisesLost(f"{names[-1]} makes void what stood before its own base")
+            raise PromisesLost(f"{names[-1]} truncates entries that precede its own base")
     for name in names[: len(names) - len(run)]:
         disk.remove(name)
     journal._remove_void()
@@ -485,15 +485,15 @@ def _replay(journal: Journal, disk: Disk, run: list[str], was_closed: bool) -> b
         if end < len(data):
             later = segment.later_batch(data, part.salt, end)
             if later is not None or name != run[-1] or was_closed:
-                what = "more segments follow" if name != run[-1] else "it was closed whole"
-                what = what if later is None else f"sound records follow at byte {later}"
-                raise PromisesLost(f"{name} is damaged at byte {end}: what is there fails its checksum and {what}")
+                what = "more segments follow" if name != run[-1] else "it was closed cleanly"
+                what = what if later is None else f"intact records follow at byte {later}"
+                raise PromisesLost(f"{name} is damaged at byte {end}: the record there fails its checksum and {what}")
             torn = (part, len(data) - end)
         journal._trim(min(journal._commit, journal.last_index))
     last = journal._segments[-1]
     assert last.file is not None
     if torn is not None:
-        text = "%s: cut off %d bytes of an unfinished write at byte %d"
+        text = "%s: truncated %d bytes of an unfinished write at byte %d"
         logger.warning(text, last.path, torn[1], last.size)
         last.file.truncate(last.size)
     # Bytes that a killed process had written but not yet synced are promises from here on.
@@ -523,10 +523,10 @@ def _replay_segment(journal: Journal, part: Segment, data: bytes) -> int:
             else:
                 _replay_batch(journal, part, records, offset, end)
         except ValueError as error:
-            raise PromisesLost(f"{part.path}: the batch at byte {offset} makes no sense ({error})") from None
+            raise PromisesLost(f"{part.path}: the batch at byte {offset} is invalid ({error})") from None
         offset = end
     if offset == segment.HEAD_SIZE:
-        raise PromisesLost(f"{part.path} is damaged at byte {offset}: a segment begins with its base")
+        raise PromisesLost(f"{part.path} is damaged at byte {offset}: the segment's base is missing")
     return offset
 
 
@@ -545,7 +545,7 @@ def _replay_base(journal: Journal, part: Segment, records: memoryview) -> None:
             elif first:
                 journal.adopt_base(*part.base)
             elif part.base[:2] != journal._written[:2]:
-                raise ValueError(f"it goes on from entry {index} but the segment before ends at entry "
+                raise ValueError(f"it continues from entry {index} but the previous segment ends at entry "
                                  f"{journal._written[0]}")
             journal._written = part.base
         elif kind == segment.HARD_STATE:
@@ -580,7 +580,7 @@ def _replay_batch(journal: Journal, part: Segment, records: memoryview, offset: 
                 raise _NoBeginningError
             first = journal._entries[0][1] if journal._entries else 0
             if not first < index <= journal.last_index:
-                raise ValueError(f"entries from {index} are void, of a log from {first} to {journal.last_index}")
+                raise ValueError(f"truncation at {index} is outside the log from {first} to {journal.last_index}")
             journal._forget_from(index)
             expected, newest = index, journal.term_at(index - 1) or 0
             cut_to = index if cut_to is None else min(cut_to, index)

@@ -245,7 +245,7 @@ def _append_entries(term: int, commit: Any, prev_index: Any, prev_term: Any, run
     _need(type(runs) is list and type(commands) is list and len(commands) <= MAX_BATCH_COUNT, "too many entries")
     for command in commands:
         if type(command) is not bytes or not 0 < len(command) <= MAX_COMMAND_BYTES:
-            raise FrameError("a raft message has a command that is no bytes or has a wrong size")
+            raise FrameError("a raft message has a command of the wrong type or size")
         if command[0] == CONFIGURATION:
             configuration.decode(command)  # what could not be taken into force must not get into the log
     entries: list[LogEntry] = []
@@ -253,7 +253,7 @@ def _append_entries(term: int, commit: Any, prev_index: Any, prev_term: Any, run
     for run in runs:
         _need(type(run) is list and len(run) == 2, "a malformed run of terms")
         run_term, count = _number(run[0]), _number(run[1], 1)
-        _need(newest <= run_term <= term, "terms that fall, or exceed the leader's")
+        _need(newest <= run_term <= term, "terms that decrease or exceed the leader's")
         start = len(entries)
         _need(start + count <= len(commands), "more terms than entries")
         first = prev_index + 1 + start
@@ -264,13 +264,13 @@ def _append_entries(term: int, commit: Any, prev_index: Any, prev_term: Any, run
 
 
 def _append_reply(term: int, ok: Any, prev_index: Any, next_index: Any, clock_ms: Any) -> Message:
-    _need(type(ok) is bool, "an answer that is neither yes nor no")
+    _need(type(ok) is bool, "a result that is not a boolean")
     return AppendReply(term, ok, _number(prev_index, 1), _number(next_index, 1), _number(clock_ms))
 
 
 def _request_vote(term: int, last_index: Any, last_term: Any, handed_over: Any) -> Message:
     _need(_number(last_term) < term, "a candidate whose log is newer than its term")
-    _need(type(handed_over) is bool, "a candidacy that neither was asked for nor was not")
+    _need(type(handed_over) is bool, "a transfer flag that is not a boolean")
     return RequestVote(term, _number(last_index, 1), last_term, handed_over)
 
 
@@ -280,7 +280,7 @@ def _pre_vote(term: int, round_: Any, last_index: Any, last_term: Any) -> Messag
 
 
 def _pre_vote_reply(term: int, round_: Any, granted: Any) -> Message:
-    _need(type(granted) is bool, "an answer that is neither yes nor no")
+    _need(type(granted) is bool, "a vote that is not a boolean")
     return PreVoteReply(term, _number(round_), granted)
 
 
@@ -298,16 +298,16 @@ def _forward(term: int, boot: Any, commands: Any) -> Message:
         least = _number(pair[0], least) + 1
         payload = pair[1]
         if type(payload) is not bytes or not 0 < len(payload) <= MAX_PAYLOAD_BYTES:
-            raise FrameError("a raft message has a command that is no bytes or has a wrong size")
+            raise FrameError("a raft message has a command of the wrong type or size")
         pairs.append((least - 1, payload))
     return Forward(term, boot, pairs)
 
 
 def _forward_reply(term: int, placed: Any) -> Message:
-    _need(type(placed) is list and 0 < len(placed) <= MAX_BATCH_COUNT, "too many or no places")
+    _need(type(placed) is list and 0 < len(placed) <= MAX_BATCH_COUNT, "too many or no log positions")
     pairs: list[tuple[int, int]] = []
     for pair in placed:
-        _need(type(pair) is list and len(pair) == 2, "a malformed place")
+        _need(type(pair) is list and len(pair) == 2, "a malformed log position")
         pairs.append((_number(pair[0]), _number(pair[1])))
     return ForwardReply(term, pairs)
 

@@ -78,7 +78,7 @@ class ProposalTable:
         """Queues. Raises NotApplied when MAX_PENDING or MAX_PENDING_BYTES would be exceeded."""
         size = len(proposal.payload)
         if len(self._live) >= MAX_PENDING or self._live_bytes + size > MAX_PENDING_BYTES:
-            raise NotApplied(f"{len(self._live)} commands are waiting already: try again later")
+            raise NotApplied(f"{len(self._live)} commands are already waiting: try again later")
         self._live[proposal] = None
         self._live_bytes += size
         self._queue.append(proposal)
@@ -147,7 +147,7 @@ class ProposalTable:
             if placed_term == term and outcome is not None:
                 self._finish(proposal, outcome, None)
             else:
-                self._finish(proposal, None, NotApplied("another leader's entry took the command's place: try again"))
+                self._finish(proposal, None, NotApplied("another leader's entry replaced the command: try again"))
 
     def any_placed(self) -> bool:
         """Whether any proposal stands in a log."""
@@ -157,7 +157,7 @@ class ProposalTable:
         """The link did not take these forwards: the leader never sees them."""
         for request in requests:
             if proposal := self._forwarded.pop(request, None):
-                self._finish(proposal, None, NotApplied("the link to the leader is full or gone: try again"))
+                self._finish(proposal, None, NotApplied("the link to the leader is congested or down: try again"))
 
     def uncertain(self, first_index: int | None) -> None:
         """What stood at `first_index` and beyond was cut off here; or (None) the leader that had forwards is gone."""
@@ -174,7 +174,7 @@ class ProposalTable:
         """Ends every proposal whose deadline is over."""
         for proposal in [p for p in self._live if p.deadline <= now]:
             if proposal.stage == Stage.QUEUED:
-                self._finish(proposal, None, NoQuorum("no quorum: no leader took the command in time"))
+                self._finish(proposal, None, NoQuorum("no quorum: no leader accepted the command in time"))
             else:
                 self._finish(proposal, None, OutcomeUnknown("outcome unknown: no majority confirmed it in time"))
         if len(self._queue) > 2 * (len(self._live) + self._remote) + 1024:

@@ -76,7 +76,8 @@ class Attempts:
                 self._maybe_applied = True  # an earlier attempt was applied, and its outcome is forgotten already
                 return self.given_up()
             if code == Code.STALE_EPOCH and self._maybe_applied:
-                return EpochOver("outcome unknown: this node was taken for dead meanwhile; it may have happened")
+                return EpochOver("outcome unknown: this node was declared dead in the meantime; the change may have "
+                                 "been applied")
             return result
         if isinstance(result, OutcomeUnknown):
             self._maybe_applied = True
@@ -88,8 +89,8 @@ class Attempts:
     def given_up(self) -> RaftmftError:
         """What the caller is told when there is no time for another attempt."""
         if self._maybe_applied:
-            return OutcomeUnknown("outcome unknown: no majority confirmed the change in time; it may have happened")
-        return NoQuorum("no quorum: the change did not happen; try again later")
+            return OutcomeUnknown("outcome unknown: no majority confirmed the change in time; it may have been applied")
+        return NoQuorum("no quorum: the change was not applied; try again later")
 
 
 class Proposer:
@@ -119,7 +120,7 @@ class Proposer:
             with trio.move_on_at(deadline) as wait:
                 await self._slots.acquire()
             if wait.cancelled_caught:
-                raise NoQuorum("no quorum: too many commands were waiting, this one was not proposed") from None
+                raise NoQuorum("no quorum: too many commands were waiting, so this one was not proposed") from None
         try:
             return await self._execute(command, deadline)
         finally:

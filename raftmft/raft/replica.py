@@ -104,7 +104,7 @@ class Replica:
         self.reads = ReadIndex(self.engine, rng.getrandbits(48))
         if machine.applied > journal.last_index:
             raise PromisesLost(
-                f"{journal.path} ends at entry {journal.last_index} but the state holds entry {machine.applied}: the "
+                f"{journal.path} ends at entry {journal.last_index}, but the state is at entry {machine.applied}: the "
                 "journal was lost or replaced"
             )
         self.engine.set_applied(max(1, machine.applied))
@@ -213,7 +213,7 @@ class Replica:
             self._drop(member, str(error))
             return False
         if not self.engine.receive(member, message):
-            self._drop(member, "it is no member, or says what cannot be")
+            self._drop(member, "the sender is not a member, or the message is inconsistent")
         elif type(message) is AppendReply:
             if message.clock_ms:
                 self.clocks.heard(member, message.clock_ms, patches.monotonic())
@@ -237,7 +237,7 @@ class Replica:
         now = patches.monotonic()
         if now - self._dropped_logged_at >= 10.0:
             self._dropped_logged_at = now
-            logger.warning("dropped a raft message of %.64r: %s (%d so far)", member, reason, self._dropped,
+            logger.warning("dropped a raft message from %.64r: %s (%d so far)", member, reason, self._dropped,
                            extra=fields(member=member, count=self._dropped))
 
     def status(self) -> RaftStatus:
@@ -254,7 +254,7 @@ class Replica:
 
     def close(self) -> None:
         """Ends every proposal and closes the journal."""
-        self.table.stop("this node stops")
+        self.table.stop("this node is stopping")
         self.journal.close()
 
     # --- commands --------------------------------------------------------------------------------------------------

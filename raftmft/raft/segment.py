@@ -72,13 +72,13 @@ def read_head(path: str, data: bytes | memoryview) -> int:
     this one is.
     """
     if len(data) < _HEAD.size or bytes(data[:16]) != MAGIC:
-        what = "is empty" if not data else "does not begin as a raftmft journal does"
+        what = "is empty" if not data else "is not a raftmft journal"
         raise PromisesLost(f"{path} {what}")
     _, version, salt, crc = _HEAD.unpack_from(data)
     if crc != zlib.crc32(data[: _HEAD.size - 4]):
         raise PromisesLost(f"{path}: the header (byte 0) fails its checksum")
     if version != VERSION:
-        raise CorruptFile(f"{path} has journal format {version} and this raftmft knows format {VERSION} only; "
+        raise CorruptFile(f"{path} has journal format {version}, but this version supports only format {VERSION}; "
                           "nothing was changed. Run the release that wrote it")
     return int(salt)
 
@@ -110,12 +110,12 @@ def split(records: memoryview) -> Iterator[tuple[int, memoryview]]:
     at = 0
     while at < len(records):
         if at + _RECORD.size > len(records):
-            raise ValueError("a record is cut short")
+            raise ValueError("a record is truncated")
         kind, length = _RECORD.unpack_from(records, at)
         at += _RECORD.size
         body = records[at : at + length]
         if len(body) < length:
-            raise ValueError("a record is cut short")
+            raise ValueError("a record is truncated")
         at += length
         yield kind, body
 

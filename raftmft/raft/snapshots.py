@@ -93,16 +93,16 @@ def read_header(data: bytes | bytearray, max_blocks: int = MAX_BLOCKS) -> Snapsh
     """The snapshot that a header describes. FrameError on anything that `Snapshot.header` would not have made."""
     value = unpack(bytes(data), len(data))
     if type(value) is not list or [type(item) for item in value] != [int, int, bytes, int, bytes, bytes]:
-        raise FrameError("a snapshot's header of no known shape")
+        raise FrameError("a malformed snapshot header")
     index, term, configuration, raw_bytes, sizes, ids = value
     count = len(sizes) // 4
     if not 0 < count <= max_blocks or len(sizes) != 4 * count or len(ids) != _ID_BYTES * count:
-        raise FrameError("a snapshot's header with too many or no blocks")
+        raise FrameError("a snapshot header with too many or no blocks")
     blocks = tuple((int.from_bytes(sizes[4 * n : 4 * n + 4], "little"), ids[_ID_BYTES * n : _ID_BYTES * (n + 1)])
                    for n in range(count))
     if index < 1 or term < 0 or not 0 < raw_bytes <= count * BLOCK_BYTES or any(
             not 0 < size <= 1 << 20 for size, _ in blocks):
-        raise FrameError("a snapshot's header with numbers out of range")
+        raise FrameError("a snapshot header with numbers out of range")
     return Snapshot(index, term, configuration, raw_bytes, blocks)
 
 
@@ -126,7 +126,7 @@ class SnapshotFolder:
             try:
                 self.held.append(read_file(full))
             except (FrameError, OSError) as error:
-                logger.warning("the snapshot %s is not used: %s", full, error)
+                logger.warning("ignoring the snapshot %s: %s", full, error)
                 self.unread.append(full)
 
     @property
@@ -147,8 +147,8 @@ class SnapshotFolder:
         with open(state, "rb") as source:
             size = os.fstat(source.fileno()).st_size
             if size > MAX_BLOCKS * BLOCK_BYTES:
-                raise SnapshotTooLarge(f"the state has {size >> 30} GiB, a snapshot can hold "
-                                       f"{MAX_BLOCKS * BLOCK_BYTES >> 30}: export and cut the audit log")
+                raise SnapshotTooLarge(f"the state is {size >> 30} GiB, but a snapshot is limited to "
+                                       f"{MAX_BLOCKS * BLOCK_BYTES >> 30} GiB: export and cut the audit log")
             with SnapshotWriter(self, index) as writer, Deflater() as deflate:
                 while raw := source.read(BLOCK_BYTES):
                     between()
@@ -253,16 +253,17 @@ class SnapshotWriter:
         file.seek(_HEAD.size)
         for size, block in self._blocks:
             if digest(file.read(size)) != block:
-                raise CorruptFile(f"{self._path} does not read as it was written: look after this disk")
+                raise CorruptFile(f"{self._path} reads back differently than it was written: check this disk")
         if read_file(self._path, self._max_blocks) != snapshot:
-            raise CorruptFile(f"{self._path} does not read as it was written: look after this disk")
+            raise CorruptFile(f"{self._path} reads back differently than it was written: check this disk")
         os.rename(self._path, self._folder.name(snapshot))
         folder = os.open(os.path.dirname(os.path.abspath(self._path)), os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
             os.fsync(folder)
         finally:
             os.close(folder)
-        logger.info("snapshot of entry %d: %d bytes of state in %d", snapshot.index, raw_bytes, snapshot.size_bytes,
+        logger.info("snapshot of entry %d: %d bytes of state, compressed to %d",
+                    snapshot.index, raw_bytes, snapshot.size_bytes,
                     extra=fields(index=snapshot.index))
         return snapshot
 
@@ -289,7 +290,7 @@ def unpack_to(source: BinaryIO, name: str, snapshot: Snapshot, target: str) -> N
             for block in blocks_of(source, name, snapshot):
                 out.write(_inflated(name, block))
             if out.tell() != snapshot.raw_bytes:
-                raise CorruptFile(f"{name} holds {out.tell()} bytes and says {snapshot.raw_bytes}")
+                raise CorruptFile(f"{name} contains {out.tell()} bytes, but its header says {snapshot.raw_bytes}")
     except BaseException:
         if os.path.exists(target):
             os.unlink(target)
@@ -317,29 +318,29 @@ def read_open(file: BinaryIO, path: str, max_blocks: int = MAX_BLOCKS) -> Snapsh
     file.seek(0)
     head = file.read(_HEAD.size)
     if len(head) < _HEAD.size or head[:16] != MAGIC:
-        raise FrameError("it does not begin as a raftmft snapshot does")
+        raise FrameError("it is not a raftmft snapshot")
     _, version = _HEAD.unpack(head)
     if version not in LIKELY_VERSIONS:
         raise FrameError("its version is damaged")
     if version != VERSION:
-        raise CorruptFile(f"{path} has snapshot format {version} and this raftmft knows format {VERSION} only; "
+        raise CorruptFile(f"{path} has snapshot format {version}, but this version supports only format {VERSION}; "
                           "nothing was changed. Run the release that wrote it")
     size = file.seek(0, os.SEEK_END)
     if size < _HEAD.size + _FOOTER.size:
-        raise FrameError("it is cut short")
+        raise FrameError("it is truncated")
     file.seek(size - _FOOTER.size)
     footer = file.read(_FOOTER.size)
     offset, length, header_crc, crc = _FOOTER.unpack(footer)
     max_length = _MAX_HEADER_BASE_BYTES + (4 + _ID_BYTES) * max_blocks
     if crc != zlib.crc32(footer[:16]) or offset + length + _FOOTER.size != size or length > max_length:
-        raise FrameError("its end fails its checksum")
+        raise FrameError("its footer fails its checksum")
     file.seek(offset)
     header = file.read(length)
     if zlib.crc32(header) != header_crc:
         raise FrameError("its header fails its checksum")
     snapshot = read_header(header, max_blocks)
     if _HEAD.size + snapshot.size_bytes != offset:
-        raise FrameError("its blocks have another size than its header says")
+        raise FrameError("the size of its blocks does not match its header")
     return snapshot
 
 
@@ -348,7 +349,7 @@ def _inflated(name: str, data: bytes) -> bytes:
     try:
         raw = inflate.decompress(data, BLOCK_BYTES)
     except zlib.error as error:
-        raise CorruptFile(f"{name} holds a block that cannot be unpacked ({error})") from None
+        raise CorruptFile(f"{name} contains a block that cannot be decompressed ({error})") from None
     if inflate.unconsumed_tail or not inflate.eof:
-        raise CorruptFile(f"{name} holds a block that is larger than any may be")
+        raise CorruptFile(f"{name} contains a block that exceeds the maximum size")
     return raw

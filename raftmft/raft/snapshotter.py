@@ -98,7 +98,7 @@ class Snapshotter:
             snapshot = await self._in_thread(partial(self._folder.make, path, index, *point,
                                                      trio.from_thread.check_cancelled))
         except (OSError, RaftmftError) as error:
-            logger.error("no snapshot can be made, and the log grows: %s", error)
+            logger.error("cannot create a snapshot, so the log keeps growing: %s", error)
             return None
         finally:
             with trio.CancelScope(shield=True):
@@ -118,7 +118,8 @@ class Snapshotter:
 
     async def _install_now(self, member: str, offer: SnapshotOffer) -> None:
         path = f"{self._scratch}.incoming"
-        logger.info("the leader %s has no log any more for this member: fetching its snapshot of entry %d", member,
+        logger.info("the leader %s no longer has the log entries that this member needs: fetching its snapshot of "
+                    "entry %d", member,
                     offer.index, extra=fields(member=member, index=offer.index))
         try:
             snapshot = await self._fetched(member, offer)
@@ -132,14 +133,14 @@ class Snapshotter:
         except ProgramTooOld:
             raise  # to try again does not help: the node stops
         except (OSError, RaftmftError, FrameError) as error:
-            logger.warning("the snapshot of entry %d cannot be had from %s now: %s", offer.index, member, error,
+            logger.warning("cannot fetch the snapshot of entry %d from %s: %s", offer.index, member, error,
                            extra=fields(member=member, index=offer.index))
             await trio.sleep(FETCH_AGAIN_S)
             return
         if self._driver.alter(lambda replica: replica.install(snapshot, partial(self._load, path))):
             await self._adopt(snapshot)
             await self._in_thread(partial(self._clear, "old"))
-            logger.info("the state of entry %d is installed", snapshot.index, extra=fields(index=snapshot.index))
+            logger.info("installed the snapshot of entry %d", snapshot.index, extra=fields(index=snapshot.index))
         else:
             await self._in_thread(partial(self._folder.discard, snapshot))
             await self._in_thread(partial(self._clear, "incoming"))
@@ -154,7 +155,7 @@ class Snapshotter:
         header = await self._get(member, offer.root)
         wanted = read_header(header)
         if (wanted.index, wanted.term) != (offer.index, offer.index_term):
-            raise _NotToBeHad("it is another than was offered")
+            raise _NotToBeHad("it differs from the snapshot that was offered")
         with SnapshotWriter(self._folder, wanted.index) as writer:
             for start in range(0, len(wanted.blocks), BLOCKS_AHEAD):
                 ids = [block for _, block in wanted.blocks[start : start + BLOCKS_AHEAD]]
@@ -162,7 +163,7 @@ class Snapshotter:
                 await self._in_thread(partial(_add_all, writer, blocks, ids))
             made = await self._in_thread(partial(writer.finish, wanted.term, wanted.configuration, wanted.raw_bytes))
         if made.root != offer.root:
-            raise CorruptFile("the fetched blocks do not make the offered snapshot")
+            raise CorruptFile("the fetched blocks do not match the offered snapshot")
         return made
 
     async def _get_all(self, member: str, ids: list[bytes]) -> list[bytes | bytearray]:
@@ -185,9 +186,9 @@ class Snapshotter:
     async def _get(self, member: str, wanted: bytes) -> bytes | bytearray:
         data = await self._fetch(member, wanted)
         if data is None:
-            raise _NotToBeHad("it has it no more")
+            raise _NotToBeHad("the member no longer has it")
         if digest(data) != wanted:
-            raise _NotToBeHad("what it gave fails its hash")
+            raise _NotToBeHad("the received data does not match its hash")
         return data
 
     async def _in_thread(self, work: Callable[[], T]) -> T:

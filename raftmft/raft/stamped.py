@@ -37,7 +37,7 @@ def is_for_machine(command: bytes) -> bool:
 def stamp_of(command: bytes) -> int:
     """The stamp of an entry for the machine. FrameError if it is none."""
     if len(command) < _HEAD.size:
-        raise FrameError("an entry is cut short")
+        raise FrameError("an entry is truncated")
     kind, stamp_ms = _HEAD.unpack_from(command)
     if kind != 0:
         raise FrameError("unknown kind of entry")

@@ -45,7 +45,7 @@ def read_stretch(stretch: Stretch, end: int) -> list[LogEntry]:
     while stretch.offset + at < end:
         records = segment.batch_at(view, part.salt, at, stretch.offset + at)
         if records is None:
-            raise PromisesLost(f"{part.path} is damaged at byte {stretch.offset + at}: what is there fails its "
+            raise PromisesLost(f"{part.path} is damaged at byte {stretch.offset + at}: the record there fails its "
                                "checksum")
         at += segment.BATCH_SIZE + len(records)
         for kind, body in segment.split(records):

@@ -145,8 +145,8 @@ def parse_segment_header(head: bytes, name: str) -> bytes | None:
     if magic != SEGMENT_MAGIC or crc != zlib.crc32(head[:SEGMENT_HEADER - _CRC.size]):
         return None
     if version != VERSION:
-        raise CorruptFile(f"{name} has segment format {version}, this program knows {VERSION}: "
-                          "start it with the version of raftmft that wrote it")
+        raise CorruptFile(f"{name} has segment format {version}, but this version supports format {VERSION}: run the "
+                          "version of raftmft that wrote it")
     return bytes(salt)
 
 

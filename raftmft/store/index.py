@@ -100,7 +100,7 @@ class ChunkIndex(ChunkTable):
         if hint is None or hint.end > size or salt not in (None, hint.salt):
             return False
         if salt is None:
-            self._found(segment, ["its header is damaged; its chunks are read by the hint file"])
+            self._found(segment, ["its header is damaged; its chunks are located through the hint file"])
         self.load(segment, hint.entries)
         return True
 
@@ -110,7 +110,7 @@ class ChunkIndex(ChunkTable):
         hinted = os.path.exists(os.path.join(self._directory, format.hint_name(segment)))
         if salt is None:
             if hinted or any(files.pread_readable(fd, format.SEGMENT_HEADER, 0)):
-                self._found(segment, ["its header is damaged; its chunks are lost here"])
+                self._found(segment, ["its header is damaged; its chunks are lost on this node"])
                 self.drop(segment)
                 self._on_lost()
                 return
@@ -119,7 +119,7 @@ class ChunkIndex(ChunkTable):
             return
         found: Scan = scan(fd, salt)
         if hinted:
-            self._found(segment, ["its hint file was damaged; it is made anew"])
+            self._found(segment, ["its hint file was damaged and is being rebuilt"])
         self._found(segment, found.problems)
         if found.torn or found.problems:
             self._on_lost()

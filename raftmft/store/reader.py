@@ -65,7 +65,7 @@ class SegmentReader:
         if len(data) != length:
             raise ChunkCorrupt(f"{_at(location)} ends after {len(data)} bytes")
         if chunk_id is not None and blake3(data).digest() != chunk_id:
-            raise ChunkCorrupt(f"{_at(location)} does not have the hash of chunk {chunk_id.hex()[:16]}")
+            raise ChunkCorrupt(f"{_at(location)} does not match the hash of chunk {chunk_id.hex()[:16]}")
         return data
 
     def read_into(self, location: Place, chunk_id: bytes, room: memoryview) -> memoryview:
@@ -76,7 +76,7 @@ class SegmentReader:
         if not format.header_matches(bytes(record[:format.RECORD_HEADER]), chunk_id, length):
             raise ChunkCorrupt(f"{_at(location)} is not the chunk {chunk_id.hex()[:16]}")
         if len(data) != length or blake3(data).digest() != chunk_id:
-            raise ChunkCorrupt(f"{_at(location)} does not have the hash of chunk {chunk_id.hex()[:16]}")
+            raise ChunkCorrupt(f"{_at(location)} does not match the hash of chunk {chunk_id.hex()[:16]}")
         return data
 
     def check(self, location: Place, chunk_id: bytes) -> None:
@@ -116,7 +116,7 @@ class SegmentReader:
                     os.fdatasync(fd)
                 except OSError as error:
                     raise StoreBroken(
-                        f"{segment}: fdatasync failed ({error}); look at the disk, then restart the node") from error
+                        f"{segment}: fdatasync failed ({error}); check the disk, then restart the node") from error
                 if os.path.exists(os.path.join(self._directory, format.hint_name(segment))):
                     os.close(self._synced.pop(segment))  # finished: whoever finished it has synced all of it
 
@@ -142,7 +142,7 @@ class SegmentReader:
 
     def _open_file(self, segment: str) -> int:
         if format.parse_segment_name(segment) is None:
-            raise FileNotFoundError(errno.ENOENT, "no segment's name", segment)
+            raise FileNotFoundError(errno.ENOENT, "not a segment name", segment)
         return os.open(os.path.join(self._directory, segment), os.O_RDONLY)
 
     @overload
@@ -155,7 +155,7 @@ class SegmentReader:
         """
         segment = location.segment
         if location.offset < FIRST_OFFSET or not 0 < location.length <= format.MAX_CHUNK:
-            raise ChunkCorrupt(f"{_at(location)} is no place of a chunk")
+            raise ChunkCorrupt(f"{_at(location)} is not a valid chunk location")
         file: _File | None = None
         try:
             with self._lock:
@@ -171,7 +171,7 @@ class SegmentReader:
                 return files.pread_into(file.fd, room[:length], offset)
             return files.pread_all(file.fd, length, offset)
         except FileNotFoundError:
-            raise ChunkCorrupt(f"{_at(location)}: the segment is gone") from None
+            raise ChunkCorrupt(f"{_at(location)}: the segment does not exist") from None
         except OSError as error:
             if error.errno not in files.UNREADABLE:
                 raise

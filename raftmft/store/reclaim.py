@@ -136,7 +136,7 @@ class Reclaimer:
         try:
             self._reclaim(due[0], pace)
         except (OSError, SegmentBusy) as error:
-            log.error("%s: its space is not reclaimed: %s", due[0], error)
+            log.error("%s: cannot reclaim its space: %s", due[0], error)
             self._space.treated(due[0], self._index.live_bytes(due[0]))
         return True
 

@@ -309,7 +309,7 @@ class ChunkTable:
         if number is None:
             number = len(self._names)
             if number >= MAX_SEGMENTS:
-                raise OverflowError("more segments than the index can number")
+                raise OverflowError("too many segments for the index")
             self._numbers[segment] = number
             self._names.append(segment)
             self._live.append(0)
@@ -318,7 +318,7 @@ class ChunkTable:
     def _place(self, location: Place) -> bytes:
         segment, offset, length = location.segment, location.offset, location.length
         if not (0 <= offset <= format.MAX_SEGMENT and 0 < length <= format.MAX_CHUNK):
-            raise ValueError(f"{location} is no place of a chunk")
+            raise ValueError(f"{location} is not a valid chunk location")
         number = self._numbers.get(segment)
         if number is None:
             number = self._number(segment)

@@ -138,7 +138,8 @@ class SegmentWriter:
                     files.fsync_directory(self._directory)
             except BaseException as error:
                 with self._state:
-                    self._broken = f"{self._directory}: fdatasync failed ({error}); look at the disk, restart the node"
+                    self._broken = (f"{self._directory}: fdatasync failed ({error}); check the disk, then restart the "
+                                    "node")
                     self._full = full + self._full
                 raise StoreBroken(self._broken) from error
             with self._state:
@@ -274,7 +275,7 @@ class SegmentWriter:
         except OSError as error:
             if error.errno in NO_ROOM:
                 raise self._no_room() from None
-            self._broken = f"{self._directory}: a write failed ({error}); look at the disk, restart the node"
+            self._broken = f"{self._directory}: a write failed ({error}); check the disk, then restart the node"
             raise StoreBroken(self._broken) from error
 
     def _finish(self, segment: _Segment) -> None:

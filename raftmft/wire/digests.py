@@ -27,19 +27,19 @@ def decode_claims(body: bytes) -> list[Claim]:
     value = unpack(body)
     if type(value) is list and value and type(value[0]) is int and value[0] > FORMAT:
         return []
-    _need(type(value) is list and len(value) == 2 and type(value[0]) is int and value[0] == FORMAT, "of this format")
-    _need(type(value[1]) is list and len(value[1]) <= KEPT_POINTS, "a short list")
+    _need(type(value) is list and len(value) == 2 and type(value[0]) is int and value[0] == FORMAT, "an unknown format")
+    _need(type(value[1]) is list and len(value[1]) <= KEPT_POINTS, "a malformed or oversized list")
     claims = []
     for item in value[1]:
-        _need(type(item) is list and len(item) == 3, "a list of point, chain and rows")
+        _need(type(item) is list and len(item) == 3, "an item that is not [point, chain, rows]")
         point, chain, rows = item
-        _need(type(point) is int and 0 < point < _MAX_POINT, "about a point in range")
-        _need(type(chain) is bytes and len(chain) == DIGEST_BYTES, "with a whole chain")
-        _need(type(rows) is bytes and len(rows) in (0, DIGEST_BYTES), "with a whole digest or none")
+        _need(type(point) is int and 0 < point < _MAX_POINT, "a point out of range")
+        _need(type(chain) is bytes and len(chain) == DIGEST_BYTES, "a malformed chain digest")
+        _need(type(rows) is bytes and len(rows) in (0, DIGEST_BYTES), "a malformed row digest")
         claims.append(Claim(point, chain, rows))
     return claims
 
 
 def _need(holds: bool, text: str) -> None:
     if not holds:
-        raise FrameError(f"what came as digests is not {text}")
+        raise FrameError(f"a digest message has {text}")

@@ -238,7 +238,7 @@ def _parse(body: bytes) -> _Parsed:
                 Kind(kind)
             return _Parsed(sender, to, boot, to_boot, seq, issued, echo, kind, number, subject,
                            tuple([_rumour_in(rumour) for rumour in rumours]))
-    raise FrameError("no gossip body")
+    raise FrameError("a malformed gossip body")
 
 
 def _rumour_out(rumour: Rumour) -> list[Any]:
@@ -259,7 +259,7 @@ def _rumour_in(value: Any) -> Rumour:
             and _count(incarnation) and incarnation <= MAX_INCARNATION
         ):
             return Rumour(member, State(state), incarnation, load_seq, None if load is None else _load_in(load))
-    raise FrameError("no rumour")
+    raise FrameError("a malformed rumor")
 
 
 def _load_in(value: Any) -> Load:
@@ -272,7 +272,7 @@ def _load_in(value: Any) -> Load:
         ):
             return Load(sessions, rate, float(cpu), disk_free, mode, applied, missing, version, has_quorum, *_space_in(
                 more[:_SPACE_FIELDS]))
-    raise FrameError("no load")
+    raise FrameError("a malformed load report")
 
 
 def _space_in(more: list[Any]) -> tuple[Disk, int, int, int, int, int]:

@@ -154,7 +154,7 @@ def decode_knock(value: Any) -> Knock:
     """The knock in a frame's value."""
     knock: Knock = _fill(Knock, value)
     if len(knock.token) != HASH_CHARS or len(knock.nonce) != NONCE_BYTES:
-        raise FrameError("a malformed Knock")
+        raise FrameError("a malformed join challenge")
     return knock
 
 
@@ -166,8 +166,8 @@ def encode_greeting(greeting: Greeting) -> bytes:
 def decode_greeting(value: Any) -> Greeting:
     """The greeting in a frame's value."""
     if type(value) is dict and type(value.get("version")) is int and value["version"] != VERSION:
-        raise FrameError(f"the member speaks join protocol {value['version']}, this program {VERSION}: run the same "
-                         "version on both")
+        raise FrameError(f"the member speaks join protocol {value['version']}, but this program speaks {VERSION}: run "
+                         "the same version on both")
     return _fill(Greeting, value)
 
 

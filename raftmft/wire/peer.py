@@ -163,7 +163,7 @@ def decode_welcome(value: Any) -> Welcome:
     """A Welcome."""
     fields = _fields(value, "raftmft", "member", "refusal", "chain", "removed")
     if type(fields["removed"]) is not bool:
-        raise FrameError("a welcome that does not say whether the dialler was removed")
+        raise FrameError("a welcome that does not say whether the dialing member was removed")
     return Welcome(_number(fields["raftmft"]), _text(fields["member"], MAX_NAME),
                    _text(fields["refusal"], MAX_TEXT * 4, empty=True), _chain(fields["chain"]), fields["removed"])
 
@@ -262,7 +262,7 @@ def decode_bulk(header: bytes | bytearray | memoryview, body_length: int) -> Bul
         return Passed(seq, _text(detail[0], MAX_NAME), _text(detail[1], MAX_TEXT * 4, empty=True))
     if code not in (*_BULK_CODES.values(), _PASS_ON) and 0 < code <= MAX_BULK_CODE:
         return Unknown(seq)
-    raise FrameError("a bulk header of no kind, or with a body that does not suit it")
+    raise FrameError("a bulk header of an unknown kind, or with a body that does not match its kind")
 
 
 def _fields(value: Any, *names: str) -> dict[str, Any]:
@@ -273,19 +273,19 @@ def _fields(value: Any, *names: str) -> dict[str, Any]:
 
 def _number(value: Any) -> int:
     if type(value) is not int or not 0 <= value < MAX_SEQ:
-        raise FrameError("a number that is none, or out of range")
+        raise FrameError("a number of the wrong type or out of range")
     return value
 
 
 def _text(value: Any, limit: int, *, empty: bool = False) -> str:
     if type(value) is not str or len(value) > limit or not (value or empty):
-        raise FrameError("a text that is none, empty or too long")
+        raise FrameError("a string of the wrong type or length")
     return value
 
 
 def _chain(value: Any) -> Chain:
     if type(value) is not list or len(value) > MAX_ENDORSEMENTS:
-        raise FrameError("a chain that is none, or too long")
+        raise FrameError("a chain of the wrong type or length")
     for link in value:
         if type(link) is not list or len(link) != 2 or not all(type(part) is bytes for part in link) or (
                 len(link[0]) > MAX_CERTIFICATE or len(link[1]) > MAX_SIGNATURE):
@@ -295,7 +295,7 @@ def _chain(value: Any) -> Chain:
 
 def _chunk_id(value: Any) -> bytes:
     if type(value) is not bytes or len(value) != ID_SIZE:
-        raise FrameError("a chunk id that is none")
+        raise FrameError("a malformed chunk id")
     return value
 
 

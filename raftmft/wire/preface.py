@@ -68,18 +68,18 @@ def rest_length(head: bytes | bytearray) -> int:
     """How many bytes follow the first HEAD_SIZE ones. FrameError if they open no preface of this version."""
     magic, version, length = _HEAD.unpack(head)
     if magic != MAGIC:
-        raise FrameError("no relay preface")
+        raise FrameError("not a relay preface")
     if version != VERSION:
         raise FrameError(f"a relay preface of version {version}; this member speaks {VERSION}")
     if not 0 < length <= MAX_BODY:
-        raise FrameError("a relay preface of an impossible length")
+        raise FrameError("a relay preface with an invalid length")
     return int(length) + MAC_SIZE
 
 
 def decode_preface(key: bytes, data: bytes | bytearray) -> Preface:
     """The preface in `data` (all of it, head included). FrameError when it is malformed or not signed with `key`."""
     if len(data) < HEAD_SIZE or len(data) != HEAD_SIZE + rest_length(data[:HEAD_SIZE]):
-        raise FrameError("a relay preface of a wrong length")
+        raise FrameError("a relay preface with the wrong length")
     signed, mac = bytes(data[:-MAC_SIZE]), bytes(data[-MAC_SIZE:])
     if not compare_digest(_mac(key, signed), mac):
         raise FrameError("a forged relay preface")

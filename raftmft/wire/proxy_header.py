@@ -71,7 +71,7 @@ def _end(data: bytes) -> int | None:
     if command not in (_LOCAL, _PROXY):
         raise FrameError(f"a PROXY header of version {command >> 4} with command {command & 15}")
     if _V2_HEAD.size + length > V2_MOST_BYTES:
-        raise FrameError(f"a PROXY header of {_V2_HEAD.size + length} bytes; at most {V2_MOST_BYTES} are taken")
+        raise FrameError(f"a PROXY header of {_V2_HEAD.size + length} bytes; the limit is {V2_MOST_BYTES}")
     return _V2_HEAD.size + int(length)
 
 
@@ -101,7 +101,7 @@ def _v2(data: bytes) -> ProxyHeader:
     if command == _LOCAL or family == 0:
         return ProxyHeader(None)
     if family not in _V2_STREAMS:
-        raise FrameError(f"a PROXY header for transport {family:#04x}; only TCP is passed on to SFTP")
+        raise FrameError(f"a PROXY header for transport {family:#04x}; only TCP is supported")
     address_bytes, block_bytes = _V2_STREAMS[family]
     if length < block_bytes:
         raise FrameError("a PROXY header that is too short for its addresses")

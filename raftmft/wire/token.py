@@ -30,8 +30,8 @@ MAX_CHARS = 4096
 MAX_FOUND = 16
 """How many of the tokens in a text are looked at."""
 _CODED = re.compile(r"[A-Za-z0-9_-]*")
-_BROKEN = ("the join token is cut off or changed; copy the whole line that raftmft token create printed, from rmft1. "
-           "to its end")
+_BROKEN = ("the join token is truncated or altered; copy the whole line that raftmft token create printed, starting "
+           "with rmft1.")
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,9 +87,9 @@ def decode_token(text: str) -> JoinToken:
     text = text.strip()
     if not text.startswith(PREFIX):
         if text.startswith("rmft"):
-            raise ConfigError("the join token is of another version or cut off; make one with raftmft token create of "
-                              "the version that runs here")
-        raise ConfigError("this is no join token: it begins with rmft1.; raftmft token create prints it")
+            raise ConfigError("the join token is truncated or comes from another version; create one with raftmft "
+                              "token create, using the same version as on this host")
+        raise ConfigError("this is not a join token: a token begins with rmft1. and is printed by raftmft token create")
     try:
         if len(text) > MAX_CHARS:
             raise ValueError

@@ -50,7 +50,7 @@ async def test_an_error_is_passed_over_after_a_pause(name: str, autojump_clock: 
     pause_s = accepting.EXHAUSTED_PAUSE_S if name in EXHAUSTED else accepting.PAUSE_S
     assert took_s == pytest.approx(50 * pause_s), "neither a busy loop nor a wait for ever"
     assert address == ("192.0.2.1", 22) and not connection.getblocking()
-    assert log.lines == [f"the port: a connection cannot be accepted: {os.strerror(getattr(errno, name))}"]
+    assert log.lines == [f"the port: cannot accept a connection: {os.strerror(getattr(errno, name))}"]
     connection.send(b"x")
     assert listening.there.recv(1) == b"x"
     connection.close()

@@ -63,7 +63,7 @@ def test_a_key_that_is_not_the_certificates_is_found(tmp_path):
     with pytest.raises(CorruptFile, match="is not the key of"):
         certificates.load_member(files)
     certificates.write_file(files.key, b"junk")
-    with pytest.raises(CorruptFile, match="no PEM"):
+    with pytest.raises(CorruptFile, match="not a PEM file"):
         certificates.load_member(files)
 
 

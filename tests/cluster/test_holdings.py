@@ -114,7 +114,7 @@ async def test_a_failed_sync_fails_all_that_wait_and_stops_the_node():
     refused = []
 
     async def put(seed):
-        with pytest.raises(RaftmftError, match="nothing was promised"):
+        with pytest.raises(RaftmftError, match="the chunk is not durable"):
             await local_chunks.put(*chunk(seed))
         refused.append(seed)
 

@@ -84,7 +84,7 @@ async def test_the_secret_is_not_told_to_another_cluster(tmp_path, change):
         other = JoinToken(**{"cluster_id": token.cluster_id, "ca_fingerprint": token.ca_fingerprint,
                              "secret": token.secret, "expires_ms": 0, "addresses": token.addresses,
                              "proof_key": token.proof_key, **change})
-        with pytest.raises(ConfigError, match="another cluster"):
+        with pytest.raises(ConfigError, match="a different cluster"):
             await ask_to_join(other, request)
     assert asked == []
 
@@ -94,7 +94,7 @@ async def test_the_secret_is_not_told_to_who_was_a_member_once(tmp_path):
     asked = []
     async with door(tmp_path, [ADMITTED], asked) as token:
         newer = replace(token, proof_key=joining.proof_key(b"n" * 32, token.hash))
-        with pytest.raises(ConfigError, match="could not prove that it is a member"):
+        with pytest.raises(ConfigError, match="could not prove that it is a current member"):
             await ask_to_join(newer, request)
     assert asked == []
 
@@ -118,7 +118,7 @@ async def test_a_genuine_authority_shown_by_an_impostor_is_no_proof(tmp_path):
             async def serve():
                 await trio.lowlevel.wait_readable(listening)
                 stream, _ = await false_door.listen(listening.accept()[0])
-            with pytest.raises(ConfigError, match="another cluster"):
+            with pytest.raises(ConfigError, match="a different cluster"):
                 await ask_to_join(token, request, f"127.0.0.1:{listening.getsockname()[1]}")
             nursery.cancel_scope.cancel()
         listening.close()
@@ -129,7 +129,7 @@ async def test_a_genuine_authority_shown_by_an_impostor_is_no_proof(tmp_path):
 async def test_a_wrong_clock_is_called_by_its_name(tmp_path, off_ms):
     asked = []
     async with door(tmp_path, [ADMITTED], asked) as token:
-        with pytest.raises(ConfigError, match="this host's clock differs.*set it \\(NTP\\) and try again"):
+        with pytest.raises(ConfigError, match="this host's clock differs.*synchronize the clocks \\(NTP\\)"):
             await ask_to_join(token, request, clock_ms=lambda: now_ms() + off_ms)
     assert asked == []
 
@@ -161,7 +161,7 @@ async def test_a_member_that_falls_silent_when_asked_may_have_done_it(tmp_path, 
     monkeypatch.setattr(ways, "UNKNOWN_LIMIT_S", 0.5)
     asked = []
     async with door(tmp_path, [None], asked) as token:
-        with pytest.raises(OutcomeUnknown, match="was asked and did not answer"):
+        with pytest.raises(OutcomeUnknown, match="did not answer the request"):
             await ask_to_join(token, request)
     assert asked
 

@@ -36,7 +36,7 @@ def test_the_file_is_private_and_tells_nothing_when_shown(path: Path) -> None:
 
 
 @pytest.mark.parametrize("data, words", [
-    (b"k" * 32, "no file of cluster keys"), (b"", "no file"), (b"RMFTKEYS" + struct.pack(">II", 9, 0), "format 9"),
+    (b"k" * 32, "not a cluster key file"), (b"", "not a"), (b"RMFTKEYS" + struct.pack(">II", 9, 0), "format 9"),
     (b"RMFTKEYS" + struct.pack(">II", 1, 0) + b"x", "damaged")])
 def test_other_files_are_refused_by_name(path: Path, data: bytes, words: str) -> None:
     path.write_bytes(data)
@@ -86,7 +86,7 @@ def test_who_missed_the_offer_has_nothing_until_it_fetched_the_key(path: Path) -
     ring = KeyRing.load(path)
     ring.rotated(FIRST, name_of(K2))
     assert ring.current(name_of(K2)) is None and held(path) == set()
-    with pytest.raises(ValueError, match="of that name"):
+    with pytest.raises(ValueError, match="does not match its name"):
         ring.fetched(name_of(K2), K3)
     ring.fetched(name_of(K2), K2)
     assert KeyRing.load(path).current(name_of(K2)).key == K2

@@ -151,7 +151,7 @@ async def test_who_is_shut_out_hears_so_though_others_were_to_dial_it(tmp_path, 
         for node in (n2, n3):
             node.links.refresh()
         for name in ("n2", "n3"):
-            text = f"{name} refused the link: your certificate is not listed in this cluster"
+            text = f"{name} refused the link: your certificate is not listed in this member's view of the cluster"
             await until(lambda text=text: text in caplog.text)
         assert n1.links.connected() == frozenset() and n2.links.connected() == {"n3"}
         began, failed = trio.current_time(), n1.links.counts["dial_failed"]
@@ -160,7 +160,7 @@ async def test_who_is_shut_out_hears_so_though_others_were_to_dial_it(tmp_path, 
         assert caplog.text.count("your certificate is not listed") == 2, "and are told once"
 
 
-@pytest.mark.parametrize("objection", [WAS_REMOVED, "none that is listed here vouches for it"])
+@pytest.mark.parametrize("objection", [WAS_REMOVED, "no certificate that is listed here endorses it"])
 async def test_who_was_removed_and_missed_that_hears_it_from_whoever_knows(tmp_path, objection):
     """It is cut off by the entry that removes it, so that it may never learn that this was committed."""
     async with cluster_of(tmp_path, "n1", "n2") as cluster:

@@ -94,7 +94,7 @@ async def test_an_unlisted_certificate_of_our_own_ca_is_refused_and_told_why(tmp
     async with cluster_of(tmp_path, "n1") as cluster:
         node = cluster.nodes["n1"]
         guest, _ = make_self(tmp_path / "guest", "n9", cluster.authority)
-        with pytest.raises(PeerRefused, match="not listed in this cluster"):
+        with pytest.raises(PeerRefused, match="not listed in this member's view of the cluster"):
             await hello.dial(guest, "n1", node.address, peer.CONTROL, lambda: cluster.directory)
         assert node.links.connected() == frozenset()
 
@@ -135,7 +135,7 @@ async def test_a_member_of_a_later_version_is_welcomed_and_one_of_too_old_a_vers
         stream = await hello.dial(me, "n1", cluster.nodes["n1"].address, peer.BULK, lambda: cluster.directory)
         stream.close()
         greet(peer.OLDEST - 1)
-        with pytest.raises(PeerRefused, match="you speak peer protocol 0 and this member 1 and later only"):
+        with pytest.raises(PeerRefused, match="you speak peer protocol 0, but this member requires 1 or later"):
             await hello.dial(me, "n1", cluster.nodes["n1"].address, peer.BULK, lambda: cluster.directory)
         monkeypatch.undo()
         welcomed = peer.Welcome(peer.OLDEST - 1, "n1")

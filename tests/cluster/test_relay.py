@@ -274,7 +274,7 @@ async def test_a_target_that_says_nothing_leaves_the_client_unread_for_another(n
     address = await nursery.start(target.run)
     near, far = client_pair()
     await near.send_all(b"SSH-2.0-client\r\n")
-    with trio.fail_after(GUARD_S), pytest.raises(OSError, match=r"said nothing|without a word"):
+    with trio.fail_after(GUARD_S), pytest.raises(OSError, match=r"sent nothing|without sending data"):
         await relay(far, *address, lambda: target.source.make("n2", "198.51.100.9", 4711, 30))
     with far:
         assert far.recv(100) == b"SSH-2.0-client\r\n"

@@ -228,7 +228,7 @@ async def test_damaged_bytes_are_refused_by_the_receiver(tmp_path):
         n1, n2 = cluster.nodes.values()
         for size in (100, MIB):
             chunk_id, data = chunk(size)
-            with pytest.raises(PutRefused, match="does not|do not have its hash"):
+            with pytest.raises(PutRefused, match="does not match its hash"):
                 await n1.pool.put("n2", chunk_id, data[:-1] + bytes([data[-1] ^ 1]))
         assert not n2.storage.chunks
         await n1.pool.put("n2", chunk_id, data)  # the connection serves on
@@ -486,7 +486,7 @@ async def test_a_connection_on_which_nothing_moves_is_given_up(tmp_path, monkeyp
             await trio.sleep_forever()
 
         n2.listener._on_bulk = deaf
-        with pytest.raises(PeerUnreachable, match="nothing moved"):
+        with pytest.raises(PeerUnreachable, match="no progress"):
             await n1.pool.put("n2", *chunk())
 
 

@@ -49,8 +49,8 @@ def test_who_lists_a_predecessor_believes_however_many_renewals_it_missed(missed
 
 
 def test_who_lists_nobody_of_the_line_believes_nobody() -> None:
-    assert "none that is listed" in judge(LINE[3], {OTHER.fingerprint: True})
-    assert "none that is listed" in judge(LINE[0], {OTHER.fingerprint: True}), "the authority's signature alone"
+    assert "no certificate that" in judge(LINE[3], {OTHER.fingerprint: True})
+    assert "no certificate that" in judge(LINE[0], {OTHER.fingerprint: True}), "the authority's signature alone"
 
 
 def test_of_what_is_known_the_newest_decides() -> None:
@@ -69,8 +69,8 @@ def test_a_chain_that_was_forged_cut_or_put_together_convinces_nobody() -> None:
     flipped = bytearray(chain[0][1])
     flipped[-1] ^= 1
     for what, bad, reason in [
-        ("none", (), "none that is listed"),
-        ("without its begin", chain[1:], "none that is listed"),
+        ("none", (), "no certificate that"),
+        ("without its begin", chain[1:], "no certificate that"),
         ("without its end", chain[:-1], "forged"),
         ("without its middle", (chain[0], chain[2]), "forged"),
         ("in another order", (chain[1], chain[0], chain[2]), "forged"),
@@ -83,7 +83,7 @@ def test_a_chain_that_was_forged_cut_or_put_together_convinces_nobody() -> None:
         assert reason in judge(LINE[3], known, chain=bad), what
     thief = after(certs.Issued(LINE[0].certificate, OTHER.key))
     assert "forged" in judge(thief, known), "the listed certificate without its key"
-    assert "none that is listed" in judge(after(OTHER), known), "a key of the authority's that is not this member's"
+    assert "no certificate that" in judge(after(OTHER), known), "a key of the authority's that is not this member's"
 
 
 def test_a_chain_is_of_one_member_of_one_cluster() -> None:
@@ -91,7 +91,7 @@ def test_a_chain_is_of_one_member_of_one_cluster() -> None:
     assert "another member or cluster" in judge(LINE[1], known, member="id-n2")
     assert "another member or cluster" in judge(LINE[1], known, cluster="f00d")
     taken = after(OTHER, MEMBER)  # a member vouches for a certificate in another's name
-    assert "of another member" in judge(taken, {OTHER.fingerprint: False})
+    assert "belongs to another member" in judge(taken, {OTHER.fingerprint: False})
     assert "another member" in judge(taken, {OTHER.fingerprint: True}, member="id-n2")
 
 
@@ -105,7 +105,7 @@ def test_loops_and_too_long_chains_end() -> None:
     chain = chain_of(line[-1].certificate)
     assert len(chain) == MAX_ENDORSEMENTS, "a member keeps the last few"
     assert judge(line[-1], {line[2].fingerprint: True}) == ""
-    assert "none that is listed" in judge(line[-1], {line[1].fingerprint: True})
+    assert "no certificate that" in judge(line[-1], {line[1].fingerprint: True})
     whole = (*chain_of(line[3].certificate)[:1], *chain)
     assert "more than" in judge(line[-1], {line[0].fingerprint: True}, chain=whole)
 

@@ -21,10 +21,10 @@ def facts(modes=("active",) * 3, dead="", full="", **more):
 
 @pytest.mark.parametrize(("given", "why"), [
     (facts(), ""), (facts(("active", "standby", "witness")), ""), (facts(full="a"), ""),
-    (facts(("active",) * 5, dead="e"), "e is dead"), (facts(("active",) * 2), "the others would be no majority"),
-    (facts(("active", "draining", "draining")), "no other member takes sessions"),
-    (facts(full="b"), "too few others could store uploads"),
-    (facts(replicas=1), "some files may have no copy on the others")])
+    (facts(("active",) * 5, dead="e"), "e is dead"), (facts(("active",) * 2), "the others would have no quorum"),
+    (facts(("active", "draining", "draining")), "no other member accepts sessions"),
+    (facts(full="b"), "too few other members could store uploads"),
+    (facts(replicas=1), "some files may have no copy on the other members")])
 def test_when_the_cluster_could_not_bear_it(given, why):
     assert why_not(given, "a") == why
 
@@ -54,4 +54,4 @@ async def test_of_two_that_are_asked_at_once_one_gives_way_and_a_fault_ends_by_i
         await ask(name)
     await trio.sleep(10)
     await ask("b")
-    assert refusals[2:] == ["", "it is in a drill already", "a is in a drill", ""]
+    assert refusals[2:] == ["", "it is already in a drill", "a is in a drill", ""]

@@ -28,7 +28,7 @@ def lost(places: str, replicas: int = 3, dead: Sequence[str] = (), to_copy: int 
     return {zone["name"]: zone["reason"] for zone in found}
 
 
-VOTES = "without it no majority of votes is left"
+VOTES = "the remaining voters would have no quorum"
 
 
 def test_where_no_zone_is_set_there_is_nothing_to_say() -> None:
@@ -48,11 +48,11 @@ def test_a_majority_of_votes_must_be_left() -> None:
 
 
 def test_each_chunk_must_have_a_copy_elsewhere() -> None:
-    copies = "it may have all copies of a chunk"
+    copies = "it may contain all copies of a chunk"
     assert lost("a1 b1 c1", 1) == {"a": copies, "b": copies, "c": copies}
-    assert lost("a1 b1 c1", to_copy=1)["a"] == "1 chunk is still to be copied"
-    assert lost("A1 b1 c1", to_copy=7) == {"a": "", **dict.fromkeys("bc", "7 chunks are still to be copied")}
-    assert lost("a1 b1 b2 c1 c2", 2, dead=["b1"])["a"] == "other copies may lie on b1 alone"
+    assert lost("a1 b1 c1", to_copy=1)["a"] == "1 chunk still needs to be copied"
+    assert lost("A1 b1 c1", to_copy=7) == {"a": "", **dict.fromkeys("bc", "7 chunks still need to be copied")}
+    assert lost("a1 b1 b2 c1 c2", 2, dead=["b1"])["a"] == "the only other copies may be on b1"
 
 
 @pytest.mark.parametrize("replicas", [1, 2, 3, 4])
@@ -74,5 +74,6 @@ def test_the_lines_for_people() -> None:
         rows = members(places)
         return told(zones(rows, [row.id for row in rows], {}, replicas, 0))
 
-    assert lines("a1 b1 c1") == ["any one zone can be lost: a (a1), b (b1), c (c1)"]
-    assert lines("a1 a2 b1") == ["zone b (b1) can be lost", f"zone a (a1, a2) cannot be lost: {VOTES}"]
+    assert lines("a1 b1 c1") == ["tolerates the loss of any one zone: a (a1), b (b1), c (c1)"]
+    assert lines("a1 a2 b1") == ["tolerates the loss of zone b (b1)",
+                                 f"cannot tolerate the loss of zone a (a1, a2): {VOTES}"]

@@ -146,8 +146,9 @@ async def test_the_one_whose_apply_differs_stops_and_says_so(group: Group, caplo
     await odd.ended.wait()
     assert odd.error is not None
     text = str(odd.error)
-    assert f"at entry {2 * EVERY} the outcomes of commands here differ from those of m0, m2, a majority" in text
-    assert "\n" not in text and "this member stops" in text and "let it join anew" in text
+    assert (f"at entry {2 * EVERY} the outcomes of commands here differ from those of m0, m2, which are a majority"
+            in text)
+    assert "\n" not in text and "this member stops" in text and "join it again" in text
     group.apply(EVERY)
     assert not group.hosts["m0"].ended.is_set() and not group.hosts["m2"].ended.is_set()
     while not [r for r in caplog.records if "differ from those of m1; m" in r.getMessage()]:
@@ -173,7 +174,7 @@ async def test_of_two_against_two_all_go_on_and_all_say_so(group: Group, caplog:
 
     def told() -> set[str]:
         return {record.getMessage().split(" differ from those of ")[1].split(";")[0] for record in caplog.records
-                if "Who is right is not known" in record.getMessage() and ", " in record.getMessage().split(";")[0]}
+                if "which state is correct" in record.getMessage() and ", " in record.getMessage().split(";")[0]}
 
     while told() != {"m1, m2", "m0, m3"}:
         await trio.sleep(0.01)

@@ -84,5 +84,5 @@ async def test_all_files_are_checked_if_nothing_can_be_compared(monkeypatch):
     await member.ranges.run()
     assert member.walks == 1
     monkeypatch.setattr(ranges, "MAX_DIFFERENT", 5)
-    with pytest.raises(RaftmftError, match="too many differ"):
+    with pytest.raises(RaftmftError, match="too many chunks differ"):
         await returned(lost=50).ranges.missed()

@@ -70,7 +70,7 @@ def test_who_was_removed_is_told_so_by_whatever_certificate_and_nobody_else_is(w
     assert line.show() not in ("", WAS_REMOVED), "revoked is not removed"
     world.ok(c.MemberRemove(line.member))
     assert line.show(0) == line.show(1) == WAS_REMOVED
-    assert "none that is listed" in world.roster.endorsed("id-n9", certs.der_of_pem(stranger.certificate), ())
+    assert "no certificate that" in world.roster.endorsed("id-n9", certs.der_of_pem(stranger.certificate), ())
 
 
 def test_a_revoked_certificate_is_gone_though_its_member_stays(world: World) -> None:

@@ -42,10 +42,10 @@ def test_a_disk_fills_up_and_is_freed_and_each_change_is_logged_once(
               Disk.FINE]
     assert seen[::3] == wanted and seen[1::3] == wanted
     assert [record.getMessage() for record in caplog.records] == [
-        "n3: disk 96 % full", "n3: disk full, takes no new content; free space there or add members",
-        "n3: disk full to the last, nothing can be written; free space there or add members",
-        "n3: disk full, takes no new content; free space there or add members",
-        "n3: disk takes new content again, it is 97 % full"]
+        "n3: disk 96 % full", "n3: disk full, accepts no new content; free space there or add members",
+        "n3: disk completely full, nothing can be written; free space there or add members",
+        "n3: disk full, accepts no new content; free space there or add members",
+        "n3: disk accepts new content again, it is 97 % full"]
 
 
 def test_a_sync_that_takes_long_is_a_stall(monkeypatch: pytest.MonkeyPatch) -> None:

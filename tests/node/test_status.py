@@ -57,8 +57,8 @@ def test_disks_that_fill_up_are_told_and_full_ones_degrade_the_cluster() -> None
     assert [m["disk"] for m in document["members"]] == ["fine", "fine", "filling"]
     assert document["room_bytes"] == 400 << 20, "30 MiB with three copies, and the rest with two"
     document = disks(well, well, {**filling, "disk": 2})
-    assert document["verdict"] == "degraded" and document["reasons"] == ["n3: disk full, takes no new content"]
-    assert disks(well, {**well, "disk": 3}, well)["reasons"] == ["n2: disk does not answer"]
+    assert document["verdict"] == "degraded" and document["reasons"] == ["n3: disk full, accepts no new content"]
+    assert disks(well, {**well, "disk": 3}, well)["reasons"] == ["n2: disk does not respond"]
 
 
 def test_what_a_full_member_is_owed_is_no_copy_too_few_while_others_stand_in() -> None:

@@ -136,7 +136,7 @@ def signed(request: joining.ReturnRequest, old: bytes, new: bytes) -> joining.Re
 
 
 @pytest.mark.parametrize(("change", "why"), [
-    (lambda world, r, old, new: signed(replace(r, asked="f" * 64), old, new), "made for another member"),
+    (lambda world, r, old, new: signed(replace(r, asked="f" * 64), old, new), "addressed to another member"),
     (lambda world, r, old, new: signed(r, certs.make_key(), new), "not signed by the key of a certificate"),
     (lambda world, r, old, new: signed(r, old, certs.make_key()), "not signed by the new key"),
     (lambda world, r, old, new: replace(signed(r, old, new), host="10.9.9.9"), "not signed by the key of"),

@@ -211,7 +211,7 @@ async def test_of_two_snapshots_the_older_one_stands_in_for_a_damaged_one(cluste
         await leader.stop()
         for file in cluster.directory.glob(f"{Path(leader.snapshots_path).name}.*"):  # it may have made another
             file.write_bytes(file.read_bytes()[:-9])
-        with pytest.raises(CorruptFile, match="no sound snapshot bridges them"):
+        with pytest.raises(CorruptFile, match="no intact snapshot covers the gap"):
             await leader.start()
 
 

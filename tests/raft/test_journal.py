@@ -147,7 +147,7 @@ def test_a_log_that_cuts_off_its_own_beginning_is_refused(tmp_path: Path) -> Non
     entry = segment.ENTRY_HEAD.pack(segment.ENTRY, 17, 2, 1) + b"x"
     cut = segment.INDEX_RECORD.pack(segment.TRUNCATE, 8, 2)
     path.write_bytes(content + segment.batch(salt, len(content), entry + cut))
-    with pytest.raises(CorruptFile, match="makes no sense"):
+    with pytest.raises(CorruptFile, match="is invalid"):
         Journal(str(tmp_path / "j"))
 
 
@@ -505,6 +505,6 @@ def test_behind_a_clean_close_no_tail_is_torn(tmp_path: Path) -> None:
     whole = path.read_bytes()
     Journal(str(tmp_path / "j"), was_closed=True).close()
     path.write_bytes(whole[:-1] + bytes([whole[-1] ^ 1]))
-    with pytest.raises(PromisesLost, match="it was closed whole"):
+    with pytest.raises(PromisesLost, match="it was closed cleanly"):
         Journal(str(tmp_path / "j"), was_closed=True)
     Journal(str(tmp_path / "j")).close()

@@ -187,7 +187,7 @@ def test_a_disk_that_reads_otherwise_than_was_written_is_not_trusted(
         os.pwrite(fd, b"\xff", 500)
 
     monkeypatch.setattr(os, "fsync", lies)
-    with pytest.raises(CorruptFile, match="does not read as it was written"):
+    with pytest.raises(CorruptFile, match="reads back differently than it was written"):
         folder.make(str(state), 77, 5, CONFIGURED)
     assert os.listdir(tmp_path / "raft") == []
 
@@ -197,7 +197,7 @@ def test_a_block_that_unpacks_to_more_than_any_may_is_refused(folder: SnapshotFo
     with SnapshotWriter(folder, 3) as writer:
         writer.add(bomb, digest(bomb))
         made = writer.finish(1, CONFIGURED, 900 << 10)
-    with pytest.raises(CorruptFile, match="larger than any may be"):
+    with pytest.raises(CorruptFile, match="exceeds the maximum size"):
         folder.restore(made, str(tmp_path / "back"))
 
 

@@ -124,7 +124,7 @@ def test_it_would_be_noticed_if_holes_came_before_their_headers_are_durable(tmp_
             return getattr(os, name)
 
     monkeypatch.setattr(reclaim, "os", Hasty())
-    with pytest.raises(Exception, match="does not have the hash"):
+    with pytest.raises(Exception, match="does not match the hash"):
         reclaim_under_cuts(tmp_path, monkeypatch, True)
 
 

@@ -25,7 +25,7 @@ def test_every_truncation_and_every_changed_character_is_refused() -> None:
             decode_token(text[:cut])
         assert "\n" not in str(caught.value) and "token" in str(caught.value)
     for at in range(6, len(text) - 1):
-        with pytest.raises(ConfigError, match="cut off or changed"):
+        with pytest.raises(ConfigError, match="truncated or altered"):
             decode_token(text[:at] + ("A" if text[at] != "A" else "B") + text[at + 1:])
 
 
@@ -48,7 +48,7 @@ def test_a_mail_may_have_folded_and_quoted_it(form: str, folded: str) -> None:
 def test_the_last_of_several_counts_and_a_broken_one_is_told() -> None:
     text, other = encode_token(TOKEN), encode_token(replace(TOKEN, cluster_id="other"))
     assert find_token(f"{other}\n{text}\n") == TOKEN
-    with pytest.raises(ConfigError, match="cut off or changed"):
+    with pytest.raises(ConfigError, match="truncated or altered"):
         find_token(f"the token: {text[:-9]}\nRegards")
-    with pytest.raises(ConfigError, match="no join token"):
+    with pytest.raises(ConfigError, match="not a join token"):
         find_token("hello\n")

@@ -160,7 +160,7 @@ class HomeIndex:
         try:
             await self._add_published(uid, self._homes.setdefault(uid, Home()))
         except (sqlite3.Error, RaftmftError, OSError) as error:
-            log.warning("what a home consists of cannot be read, more than need be is stored: %s", error)
+            log.warning("cannot read the chunk list of a home, so some duplicate content may be stored: %s", error)
         finally:
             self._loading.pop(uid).set()
         while len(self._homes) > 1 and self.chunks > self._most_chunks:

@@ -60,9 +60,9 @@ class Ranges:
             missed = await self.missed()
             if not missed or not await self._is_any_named(missed):
                 return
-            log.info("other members have chunks that belong here, too: all files are checked")
+            log.info("other members store chunks that this member should also have: checking all files")
         except (RaftmftError, OSError) as trouble:
-            log.info("chunks cannot be compared with other members (%s): all files are checked", trouble)
+            log.info("cannot compare chunks with the other members (%s): checking all files", trouble)
         await self._repairer.check_all()
 
     async def missed(self) -> set[bytes]:
@@ -71,7 +71,7 @@ class Ranges:
         if all(member != self._me for member, _, _ in storing):
             return set()
         if replicas < 2:
-            raise RaftmftError("each chunk has one owner")
+            raise RaftmftError("each chunk has only one owner")
         missed: set[bytes] = set()
         step = max(1, FIRST_BYTES * CHUNKS_A_QUESTION // max(CHUNKS_A_QUESTION, len(self._index)))
         for other in [member for member, _, _ in storing if member != self._me]:
@@ -81,20 +81,20 @@ class Ranges:
                 ids = await self._links.request(other, OPERATION, {
                     "first": first, "end": end, "placement": epoch, "digests": digests}, timeout_s=ASK_LIMIT_S)
                 if not isinstance(ids, bytes) or len(ids) % ID_SIZE:
-                    raise RaftmftError(f"{other} answered with no chunk ids")
+                    raise RaftmftError(f"{other} answered with an invalid list of chunk ids")
                 missed.update(chunk_id for chunk_id in split_ids(ids) if self._index.get(chunk_id) is None)
                 if len(missed) > MAX_DIFFERENT:
-                    raise RaftmftError("too many differ")
+                    raise RaftmftError("too many chunks differ")
         return missed
 
     async def _answer(self, member: str, args: dict[str, Any]) -> bytes:
         first, end, digests = args.get("first"), args.get("end"), args.get("digests")
         if not (isinstance(first, int) and isinstance(end, int) and 0 <= first < end <= FIRST_BYTES
                 and isinstance(digests, bytes) and len(digests) % _DIGEST.size == 0):
-            raise ValueError("these are no digests of ranges")
+            raise ValueError("the range digests are malformed")
         epoch, storing, replicas = self._placed()
         if epoch != args.get("placement"):
-            raise RaftmftError("members have changed")
+            raise RaftmftError("the members have changed")
         return await trio.to_thread.run_sync(_different, self._shared(member, first, end, storing, replicas), digests)
 
     def _shared(self, other: str, first: int, end: int, storing: placement.Members,
@@ -127,5 +127,5 @@ def _different(ranges: Iterable[tuple[bytes, list[bytes]]], digests: bytes) -> b
         if theirs.get(name) != _digest(ids):
             found += ids
             if len(found) > MAX_DIFFERENT:
-                raise RaftmftError("too many differ")
+                raise RaftmftError("too many chunks differ")
     return b"".join(found)

@@ -92,7 +92,7 @@ class Reclaimer:
         except StoreBroken:
             raise
         except (RaftmftError, OSError) as trouble:
-            log.error("disk space is not reclaimed: %s", trouble)
+            log.error("cannot reclaim disk space: %s", trouble)
 
     async def _tidy(self, *, is_idle: bool) -> None:
         """Asks the writers of open segments to finish them, or to give back what they allocated ahead, if it is worth
@@ -114,7 +114,7 @@ class Reclaimer:
                     with trio.fail_after(ANSWER_LIMIT_S):
                         await worker.link.request("store.roll", {"finish": wishes[worker.name]})
                 except (RaftmftError, trio.TooSlowError, trio.BrokenResourceError, trio.ClosedResourceError) as trouble:
-                    log.info("worker %d keeps its open segment: %s", worker.number, trouble,
+                    log.info("worker %d did not close its open segment: %s", worker.number, trouble,
                              extra=fields(worker=worker.number))
 
     def _is_settled(self, segment: str) -> bool:

@@ -108,7 +108,8 @@ class MarkFile:
                             [(chunk_id, Location(*place)) for chunk_id, place in bad])
         except (struct.error, *NONSENSE):
             pass
-        log.warning("%s is no mark of this version: the scrub begins anew", self._path, extra=fields(file=self._path))
+        log.warning("%s is not a scrub position that this version can read: restarting the scrub",
+                    self._path, extra=fields(file=self._path))
         return Mark()
 
 
@@ -165,7 +166,7 @@ class Scrubber:
                     await self._end_round()
                 await self._save()
             except (RaftmftError, OSError) as trouble:
-                log.warning("the scrub goes on in a minute: %s", trouble)
+                log.warning("the scrub failed and will continue in a minute: %s", trouble)
                 await trio.sleep(RETRY_S)
 
     async def _save(self) -> None:
@@ -176,7 +177,7 @@ class Scrubber:
             self._is_saved = True
         except OSError as trouble:  # a full disk, most likely, for days: told once
             if self._is_saved:
-                log.warning("how far the scrub is cannot be noted, a restart begins anew: %s", trouble)
+                log.warning("cannot save the scrub position, so a restart will repeat work: %s", trouble)
             self._is_saved = False
 
     async def _look_again(self) -> None:
@@ -278,7 +279,7 @@ class Scrubber:
             return
         names = await self._files_of([chunk_id for chunk_id, _ in bad[:MAX_TOLD]])
         for chunk_id, place in bad[:MAX_TOLD]:
-            log.error("chunk %s of %s at %s:%d was damaged; another member is asked for it",
+            log.error("chunk %s of %s at %s:%d was damaged; fetching it from another member",
                       chunk_id.hex()[:16], names.get(chunk_id, "no file"), place.segment, place.offset,
                       extra=fields(chunk=chunk_id, file=place.segment))
         if len(bad) > MAX_TOLD:
@@ -303,7 +304,7 @@ class Scrubber:
         # A bad copy that is neither here again nor missed was of a removed file: dropping it was all that it needed.
         repaired = max(mark.now.repaired, mark.now.bad - self._repairer.missing)
         last = replace(mark.now, ended_ms=max(self._now_ms(), mark.now.began_ms), repaired=repaired)
-        log.info("scrub: %d copies read, %d were damaged, %d of them are repaired", last.copies, last.bad,
+        log.info("scrub: %d copies read, %d damaged, %d repaired", last.copies, last.bad,
                  last.repaired, extra=fields(count=last.copies))
         self._lost.clear()
         self._mark = Mark(Round(max(self._now_ms(), last.began_ms + self._days() * DAY_S * 1000)), last)

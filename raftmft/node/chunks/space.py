@@ -41,9 +41,9 @@ PACE_S = 20.0
 """So far back goes what is called the present pace."""
 _TOLD = {
     Disk.FILLING: "disk {percent} % full",
-    Disk.FULL: "disk full, takes no new content",
-    Disk.STALLED: "disk does not answer",
-    Disk.STUCK: "disk full to the last, nothing can be written",
+    Disk.FULL: "disk full, accepts no new content",
+    Disk.STALLED: "disk does not respond",
+    Disk.STUCK: "disk completely full, nothing can be written",
 }
 
 
@@ -103,7 +103,7 @@ class DiskSpace:
         try:
             self.now = look_at(self._directory, self._segment_bytes)
         except OSError as error:
-            log.error("the disk of %s cannot be asked for its room: %s", self._directory, error,
+            log.error("cannot determine the free space of %s: %s", self._directory, error,
                       extra=fields(file=self._directory))
             return self.disk
         before, self.disk = self.disk, self._judge()
@@ -164,9 +164,10 @@ class DiskSpace:
         if not self.disk.has_room:
             log.error("%s; free space there or add members", text, extra=more)
         elif not before.has_room:
-            log.warning("%s: disk takes new content again, it is %d %% full", self._name, self.now.percent, extra=more)
+            log.warning("%s: disk accepts new content again, it is %d %% full",
+                        self._name, self.now.percent, extra=more)
         elif before is Disk.STALLED:
-            log.warning("%s: disk answers again", self._name, extra=more)
+            log.warning("%s: disk responds again", self._name, extra=more)
         elif text:
             log.warning("%s", text, extra=more)
 

@@ -168,7 +168,7 @@ class Surplus:
         places = [self._local_chunks.find(chunk_id) for chunk_id in ids]
         await self._local_chunks.durable(*[place for place in places if place is not None])
         if self._placed()[0] != args.get("placement"):
-            raise RaftmftError("members have changed: ask again")
+            raise RaftmftError("the members have changed: try again")
         return [place is not None and self._local_chunks.find(chunk_id) is not None
                 for chunk_id, place in zip(ids, places, strict=True)]
 

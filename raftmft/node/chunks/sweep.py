@@ -155,7 +155,7 @@ class Sweeper:
                     self.trouble = ""
                 except (RaftmftError, OSError) as trouble:
                     if str(trouble) != self.trouble:
-                        log.info("what nobody needs any more is deleted later: %s", trouble)
+                        log.info("garbage collection is postponed: %s", trouble)
                     self.trouble = str(trouble)
                     await trio.sleep(AGAIN_S)
                 took = trio.current_time() - began
@@ -269,7 +269,7 @@ class Sweeper:
                 nursery.start_soon(ask, member, name)
         if silent:
             name, why = next(iter(silent.items()))
-            raise RaftmftError(f"{name} does not say what its clients use ({why})")
+            raise RaftmftError(f"{name} did not report which chunks its clients are using ({why})")
         for key in used.intersection(by_key):
             self._local_chunks.condemned.discard(by_key[key])
 
@@ -282,7 +282,7 @@ class Sweeper:
                     names.keys.update(keys_of(bytes(await self._read_index(names.index_ids[-1]))))
                     names.index_ids.pop()
                 if not names.is_whole:
-                    raise RaftmftError("this member was given a newer state in the middle")
+                    raise RaftmftError("this member installed a snapshot during the sweep")
                 # Nothing may be awaited between the look at the names and the drops.
                 for chunk_id in ids[start : start + SLICE]:
                     if chunk_id in self._local_chunks.condemned and key_of(chunk_id) not in names.keys:
@@ -294,7 +294,7 @@ class Sweeper:
         finally:
             if chunks:
                 self.dropped_chunks, self.dropped_bytes = self.dropped_chunks + chunks, self.dropped_bytes + size
-                log.info("%d chunks that nobody needs any more were deleted here (%d MiB)", chunks, size >> 20,
+                log.info("garbage collection deleted %d unreferenced chunks on this node (%d MiB)", chunks, size >> 20,
                          extra=fields(count=chunks))
         return chunks
 
@@ -302,7 +302,7 @@ class Sweeper:
         """What clients of this node use, of the chunks that another member would delete."""
         keys = unpack_keys(args.get("keys"))
         if not self._epoch.begun.is_set():
-            raise RaftmftError("it has only just begun")  # uploads of its former life may still be published
+            raise RaftmftError("the node has only just started")  # uploads of its former life may still be published
         await self._epoch.barrier()
         return pack_keys(list(await self._in_use.among(keys)))
 

@@ -53,11 +53,11 @@ class Address:
                     await self._epoch.value(MemberSet(row.id, here.advertise, here.peer_port, here.gossip_port,
                                                       here.sftp_port))
                 except RaftmftError as trouble:
-                    log.warning("the new address is not known to the cluster yet: %s", trouble)
+                    log.warning("cannot register the new address with the cluster yet: %s", trouble)
             if has_zone_to_tell and row is not None and self._level() >= SECOND:
                 try:
                     await self._epoch.value(MemberZone(row.id, here.zone, is_first=True))
                     has_zone_to_tell = False
                 except RaftmftError as trouble:
-                    log.info("the zone is not known to the cluster yet: %s", trouble)
+                    log.info("cannot register the zone with the cluster yet: %s", trouble)
             await beat(LOOK_EVERY_S)

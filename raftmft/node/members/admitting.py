@@ -80,8 +80,8 @@ class Admitting:
             if self._is_dead(row.id):
                 return row.id
             if trio.current_time() >= deadline:
-                raise RaftmftError(f"the member {name} is alive, or was a moment ago; --replace takes the place of a "
-                                   "dead one: stop its node and try again, or give another --name")
+                raise RaftmftError(f"the member {name} is alive, or was a moment ago; --replace only replaces a dead "
+                                   "member: stop its node and try again, or use a different --name")
             await trio.sleep(LOOK_EVERY_S)
 
     async def renew(self, table: dict[str, Any]) -> Admitted:
@@ -94,12 +94,12 @@ class Admitting:
         machine, authority = self._state.machine, self._files.authority.read_bytes()
         said = statement(machine.settings.cluster_id, request.member, request.public_key, request.clock_ms)
         if not is_signed_by(request.certificate, authority, said, request.signature):
-            raise RaftmftError("the renewal is not signed by the key of a certificate of this cluster")
+            raise RaftmftError("the renewal request is not signed by the key of a certificate of this cluster")
         listed = machine.certificates.listed().get(fingerprint_of_pem(request.certificate))
         member = machine.members.get(request.member)
         if listed != request.member or member is None:
-            raise RaftmftError("the certificate was revoked or retired, or its member removed: remove the member and "
-                               "let the host join again")
+            raise RaftmftError("the certificate was revoked or retired, or its member was removed: remove the member "
+                               "and join this host again")
         issuer = Issued(authority, unseal(self._cluster_key(), AUTHORITY_KEY, machine.settings.sealed_ca_key))
         certificate = sign_member(issuer, member.id, request.public_key)
         await self._epoch.value(CertAdd(member.id, fingerprint_of_pem(certificate),
@@ -113,12 +113,12 @@ class Admitting:
         request = decode_return(table)
         check_clock(request.clock_ms, self._clock_ms(), "this cluster")
         if request.asked != fingerprint_of_pem(self._files.certificate.read_bytes()):
-            raise RaftmftError("the request was made for another member")
+            raise RaftmftError("the request was addressed to another member")
         await self._epoch.barrier()
         machine, authority = self._state.machine, self._files.authority.read_bytes()
         said = return_statement(machine.settings.cluster_id, request)
         if not is_signed_by(request.certificate, authority, said, request.signature):
-            raise RaftmftError("the return is not signed by the key of a certificate of this cluster")
+            raise RaftmftError("the rejoin request is not signed by the key of a certificate of this cluster")
         member = f"{request.member.partition(HEIR)[0]}{HEIR}{_id_of(request.public_key)}"
         shown = fingerprint_of_pem(request.certificate)
         if machine.members.get(member) is None and machine.certificates.listed().get(shown) != request.member:
@@ -126,7 +126,7 @@ class Admitting:
         issuer = Issued(authority, unseal(self._cluster_key(), AUTHORITY_KEY, machine.settings.sealed_ca_key))
         certificate = sign_member(issuer, member, request.public_key)
         if not is_signed_by(certificate, authority, said, request.proof):
-            raise RaftmftError("the return is not signed by the new key")
+            raise RaftmftError("the rejoin request is not signed by the new key")
         spec = MemberSpec(member, "", request.host, request.peer_port, request.gossip_port, request.sftp_port,
                           fingerprint_of_pem(certificate))
         admitted = await self._epoch.value(MemberReturn(

@@ -119,15 +119,17 @@ class Divergence:
         where = f"at entry {difference.point} {what} here differ from those of {', '.join(difference.differing)}"
         if difference.is_odd:
             raise Diverged(
-                f"{where}, a majority: this member stops, so that it serves nothing wrong. Start it again: its state "
-                "is made anew; should it stop again, remove it from the cluster and let it join anew")
-        log.critical("%s; %s agree with this member. Who is right is not known, or will stop by itself: compare, and "
-                     "make a backup, before anything else", where, ", ".join(difference.agreeing),
+                f"{where}, which are a majority: this member stops to avoid serving wrong data. Start it again to "
+                "rebuild its state; if it stops again, remove it from the cluster and join it again")
+        log.critical("%s; %s agree with this member. A member that differs from a majority stops automatically; "
+                     "otherwise it is unknown which state is correct. Compare the members and take a backup before you "
+                     "do anything else",
+                     where, ", ".join(difference.agreeing),
                      extra=fields(index=difference.point))
 
     @staticmethod
     def _no_digest(point: int, error: Exception) -> None:
-        log.warning("no digest of the state at entry %d: %s", point, error, extra=fields(index=point))
+        log.warning("cannot compute the digest of the state at entry %d: %s", point, error, extra=fields(index=point))
 
     async def _digest_rows(self) -> None:
         while True:

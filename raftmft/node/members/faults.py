@@ -32,7 +32,8 @@ def why_not(facts: Facts, member: str) -> str:
     for one in facts.members:
         if (state := facts.states.get(one.id, "dead")) != "alive" or not one.joined:
             return f"{one.name} is {state if one.joined else 'joining'}"
-    return why_needed(facts, member) or ("" if describe(facts)["can_lose"]["disks"] else "it can lose no disk")
+    return why_needed(facts, member) or ("" if describe(facts)["can_lose"]["disks"] else "it cannot tolerate the loss "
+                                                                                         "of a disk")
 
 
 class Faults:
@@ -72,9 +73,9 @@ class Faults:
     async def _begin(self, _: str, order: dict[str, Any]) -> str:
         kind, seconds = order["kind"], max(0, min(MAX_SECONDS, int(order["seconds"])))
         if kind not in self._harms:
-            return "that is for clusters of raftmft dev alone"
+            return "this fault is only available in clusters started by raftmft dev"
         if self._present:
-            return "it is in a drill already"
+            return "it is already in a drill"
         self._present, refusal = kind, "cancelled"
         try:
             refusal = why_not(self._facts(), self._me) or await self._objection()

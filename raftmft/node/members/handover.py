@@ -69,9 +69,9 @@ class Handover:
                         pass  # whoever leads in a moment is asked next
                 await trio.sleep(LOOK_EVERY_S)
         if self._driver.status().leader is None:
-            raise NoQuorum("no quorum: nobody leads, so that leadership cannot be handed over")
-        raise RaftmftError("the leader did not hand over in time: is the other member alive, and a voter? "
-                           "See raftmft status")
+            raise NoQuorum("no quorum: there is no leader, so leadership cannot be transferred")
+        raise RaftmftError("the leadership transfer timed out: check with raftmft status that the other member is "
+                           "alive and is a voter")
 
     async def lacking(self, placement: int, index: int) -> list[Lacking]:
         """The storing members that do not hold yet, durably, what is theirs under the placement epoch `placement` (or a

@@ -50,7 +50,7 @@ class LeaderDuties:
                 try:
                     await self._act()
                 except RaftmftError as trouble:
-                    log.info("leader's duty put off: %s", trouble)
+                    log.info("a leader task is postponed: %s", trouble)
             await beat(LOOK_EVERY_S)
 
     def level_due(self) -> int:
@@ -71,7 +71,7 @@ class LeaderDuties:
                 continue
             epoch = machine.members.epoch(member)
             if machine.sessions.count(member) or machine.writers.has(member):
-                log.warning("member %s is dead; its sessions end", member, extra=fields(member=member, epoch=epoch))
+                log.warning("member %s is dead; ending its sessions", member, extra=fields(member=member, epoch=epoch))
                 await self._driver.propose(Envelope(ExpireMember(member, epoch)), timeout_s=ATTEMPT_S)
         await self._walk_members()
         await self._raise_level()
@@ -79,7 +79,7 @@ class LeaderDuties:
     async def _raise_level(self) -> None:
         """Puts the highest feature level in force that every listed member knows."""
         if level := self.level_due():
-            log.info("every member knows feature level %d: the cluster goes from level %d to it", level,
+            log.info("every member supports feature level %d: upgrading the cluster from level %d", level,
                      self._state.machine.settings.level)
             await self._driver.propose(Envelope(FeatureRaise(level)), timeout_s=ATTEMPT_S)
 
@@ -97,5 +97,5 @@ class LeaderDuties:
         if status.is_settled:
             for row in rows:
                 if not row.joined and row.id in status.configuration.voters:
-                    log.info("member %s has caught up and votes", row.name, extra=fields(member=row.id))
+                    log.info("member %s has caught up and is now a voter", row.name, extra=fields(member=row.id))
                     await self._driver.propose(Envelope(MemberReady(row.id)), timeout_s=ATTEMPT_S)

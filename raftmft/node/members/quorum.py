@@ -42,7 +42,7 @@ class QuorumWatch:
             elif lost_at is None:
                 lost_at = trio.current_time()
             elif not self.has_given_up and trio.current_time() - lost_at >= WITHOUT_QUORUM_S:
-                log.error("no quorum, or a disk that takes nothing, for %.0f s: all sessions here are ended",
+                log.error("no quorum, or the disk accepts no writes, for %.0f s: ending all sessions on this node",
                           WITHOUT_QUORUM_S)
                 self.has_given_up = True
                 await self._end_sessions("no quorum")
@@ -52,6 +52,6 @@ class QuorumWatch:
         await self._epoch.begun.wait()
         while True:
             await self._epoch.over.wait()
-            log.error("this member was away too long: its sessions are ended and it boots under a new epoch")
+            log.error("the cluster declared this member dead: ending its sessions and starting a new boot epoch")
             await self._end_sessions("the cluster took this member for dead")
             await self._epoch.begin()

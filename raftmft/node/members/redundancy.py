@@ -20,15 +20,15 @@ def why_needed(facts: Facts, member: str) -> str:
     """What the cluster could not do without this member; "" if it would serve on."""
     others = [m for m in facts.members if m.id != member and facts.states.get(m.id) == "alive"]
     if not facts.has_quorum or 2 * sum(m.id in facts.voters for m in others) <= len(facts.voters):
-        return "the others would be no majority"
+        return "the others would have no quorum"
     if all(hindrance(facts, m) for m in others):
-        return "no other member takes sessions"
+        return "no other member accepts sessions"
     storing = sum(m.stores for m in facts.members)
     wanted = min(write_quorum(min(facts.replicas, storing)), least_holders(storing, len(facts.voters)))
     if sum(m.stores and facts.load_of(m).disk.has_room for m in others) < wanted:
-        return "too few others could store uploads"
+        return "too few other members could store uploads"
     away = storing - sum(m.stores for m in others)
-    return "some files may have no copy on the others" if away >= facts.replicas else ""
+    return "some files may have no copy on the other members" if away >= facts.replicas else ""
 
 
 class RedundancyCheck:
@@ -45,7 +45,7 @@ class RedundancyCheck:
         try:
             relays = self._relays() if member.id == self._me else await self._links.request(
                 member.id, RELAYS, timeout_s=ANSWER_LIMIT_S)
-            waiting += [f"{counted(relays, 'connection')} that it passes on"] if relays else []
+            waiting += [f"{counted(relays, 'relayed connection')}"] if relays else []
         except RequestFailed:
             pass  # version 0.1.0 does not tell
         except RaftmftError:

@@ -40,8 +40,8 @@ log = logging.getLogger(__name__)
 
 LOOK_EVERY_S = 60.0
 RETRY_S = 5.0
-EXPIRED_LINE = ("the certificate of this member has expired (%s): links to other members are refused. Is this host's "
-                "clock right? The other members are asked for another one")
+EXPIRED_LINE = ("the certificate of this member has expired (%s), so other members refuse its links. Check this host's "
+                "clock. Requesting a new certificate from the other members")
 
 
 class Renewal:
@@ -67,7 +67,7 @@ class Renewal:
                 async with self._one_at_a_time:  # a renewal under way has one listed that is not in use yet
                     await self._retire_others()
             except (RaftmftError, OSError) as trouble:
-                log.warning("the care of this member's certificate is put off: %s", trouble)
+                log.warning("certificate maintenance is postponed: %s", trouble)
                 pause_s = RETRY_S
             await trio.sleep(pause_s)
 
@@ -88,7 +88,7 @@ class Renewal:
                 await self._renew_by_door(cluster_id, addresses())
                 return
             except (RaftmftError, OSError) as trouble:
-                log.error("the expired certificate is not renewed yet: %s", trouble)
+                log.error("cannot renew the expired certificate yet: %s", trouble)
             await trio.sleep(RETRY_S)
 
     async def _renew_by_door(self, cluster_id: str, addresses: Sequence[str]) -> None:
@@ -107,7 +107,7 @@ class Renewal:
         await trio.to_thread.run_sync(prepare, self._files, issued)
         await trio.to_thread.run_sync(take, self._files)
         self._load()
-        log.info("this member's expired certificate is renewed: %s", issued.fingerprint[:16])
+        log.info("renewed this member's expired certificate: %s", issued.fingerprint[:16])
 
     def _load(self) -> None:
         for context in self._contexts:
@@ -128,7 +128,7 @@ class Renewal:
             await self._add(issued.certificate, issued.fingerprint)
             await trio.to_thread.run_sync(take, self._files)
             self._load()
-            log.info("this member's certificate is renewed: %s until %s", issued.fingerprint[:16],
+            log.info("renewed this member's certificate: %s, valid until %s", issued.fingerprint[:16],
                      expires_at(issued.certificate).isoformat())
             await self._retire_others()
             return issued.fingerprint

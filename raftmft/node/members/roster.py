@@ -125,7 +125,7 @@ class Roster:
         if index <= self._state.applied or index <= self._introduced[0]:
             return
         if set(contacts) - set(self._contacts.values()):
-            log.info("member %s tells of members that are not listed here yet", member,
+            log.info("member %s introduced members that are not listed here yet", member,
                      extra=fields(member=member, index=index))
         self._introduced = (index, contacts)
         self._changed()
@@ -137,7 +137,8 @@ class Roster:
         why_not = self._objection(member, certificate, chain, self._told())
         if why_not:
             return why_not
-        log.info("member %s shows a certificate that is not listed here yet; the one that is listed vouches for it",
+        log.info("member %s presented a certificate that is not listed here yet; accepting it because its listed "
+                 "certificate endorses it",
                  member, extra=fields(member=member))
         self._endorsed[member] = certificate, chain
         self._changed()
@@ -218,7 +219,7 @@ def _decode(body: bytes) -> tuple[int, tuple[Contact, ...]]:
         return 0, ()
     if type(value) is not list or len(value) != 3 or value[0] != FORMAT or type(value[1]) is not int or (
             type(value[2]) is not list or len(value[2]) > MAX_INTRODUCED):
-        raise FrameError("an introduction of no known shape")
+        raise FrameError("a malformed introduction")
     contacts = []
     for item in value[2]:
         match item:

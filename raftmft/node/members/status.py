@@ -83,8 +83,8 @@ def describe(facts: Facts) -> dict[str, Any]:
     reasons = [f"member {m.name} is dead" for m in dead]
     reasons += [f"member {m.name} is suspect" for m in facts.members if facts.states.get(m.id) == "suspect"]
     if missing:
-        reasons.append(f"{counted(missing, 'chunk')} {'is' if missing == 1 else 'are'} still to be copied "
-                       "(raftmft file list --damaged names the files)")
+        reasons.append(f"{counted(missing, 'chunk')} still {'needs' if missing == 1 else 'need'} to be copied (raftmft "
+                       "file list --damaged lists the files)")
     disks_told = {m: _told(facts, m) for m in facts.members if m not in dead}
     is_well = not reasons and all(_disk(facts, m) <= Disk.FILLING for m in disks_told)
     reasons += filter(None, disks_told.values())
@@ -98,7 +98,7 @@ def describe(facts: Facts) -> dict[str, Any]:
     availability = "ok" if is_well else "degraded"
     if not facts.has_quorum or facts.leader is None:
         availability = "no-quorum"
-        reasons.insert(0, "no majority of members answers")
+        reasons.insert(0, "a majority of the members is unreachable")
     lacks_protection = copies.are_too_few or any(rule.affects_inspection for rule in facts.broken_rules)
     verdict = "degraded" if availability == "ok" and lacks_protection else availability
     voting = [m for m in facts.members if m.id in facts.voters]
@@ -146,9 +146,9 @@ def _serving(facts: Facts) -> dict[str, dict[str, Any]]:
         if member.id not in ranks:
             return hindrance(facts, member)
         if ranks[member.id] != best:
-            return "standby" if member.mode == "standby" else "its disk is full or does not answer"
+            return "standby" if member.mode == "standby" else "its disk is full or does not respond"
         if member.mode == "standby":
-            return "standby, and no active member can"
+            return "standby, but no active member can serve"
         return "active" if member.weight == routing.STANDARD_WEIGHT else f"active, weight {member.weight}"
 
     return {m.id: {"serves": m.id in ranks and ranks[m.id] == best, "why": why(m)} for m in facts.members}

@@ -27,16 +27,16 @@ def zones(members: Sequence[MemberRow], voters: Sequence[str], states: Mapping[s
     def reason(zone: str) -> str:
         left = [voter for voter in voters if voter in alive and _zone(members, voter) != zone]
         if len(left) <= len(voters) // 2:
-            return "without it no majority of votes is left"
+            return "the remaining voters would have no quorum"
         if not any(member.zone == zone for member in storing):
             return ""
         elsewhere = replicas - _most_copies(zone, storing, replicas)
         dead = [member.name for member in storing if member.id not in alive and member.zone != zone]
         if elsewhere <= 0:
-            return "it may have all copies of a chunk"
+            return "it may contain all copies of a chunk"
         if to_copy:
-            return f"{counted(to_copy, 'chunk')} {'is' if to_copy == 1 else 'are'} still to be copied"
-        return f"other copies may lie on {' and '.join(dead)} alone" if len(dead) >= elsewhere else ""
+            return f"{counted(to_copy, 'chunk')} still {'needs' if to_copy == 1 else 'need'} to be copied"
+        return f"the only other copies may be on {' and '.join(dead)}" if len(dead) >= elsewhere else ""
 
     found = []
     for zone in sorted({member.zone for member in members} - {""}):
@@ -52,10 +52,11 @@ def told(found: Sequence[Mapping[str, Any]]) -> list[str]:
         return f"{zone['name']} ({', '.join(zone['members'])})"
 
     able = [name(zone) for zone in found if zone["can_lose"]]
-    lines = [f"zone {name(zone)} cannot be lost: {zone['reason']}" for zone in found if not zone["can_lose"]]
+    lines = [f"cannot tolerate the loss of zone {name(zone)}: "
+             f"{zone['reason']}" for zone in found if not zone["can_lose"]]
     if able:
-        lines.insert(0, f"any one zone can be lost: {', '.join(able)}" if len(able) == len(found) > 1 else
-                     f"zone {' or '.join(able)} can be lost")
+        lines.insert(0, f"tolerates the loss of any one zone: {', '.join(able)}" if len(able) == len(found) > 1 else
+                     f"tolerates the loss of zone {' or '.join(able)}")
     return lines
 
 
