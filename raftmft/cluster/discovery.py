@@ -1,12 +1,12 @@
-"""Hosts that share a join secret ask each other whether they belong to a cluster, and for a token to join it.
+"""Lets hosts that share a join secret ask each other whether they belong to a cluster, and obtain a join token.
 
-    asker   MAGIC
-    asked   a nonce
-    asker   a nonce of its own, sealed with the secret under the first
-    asked   a Standing, sealed with the secret under the second; then it closes
+    client  MAGIC
+    server  a nonce
+    client  its own nonce, encrypted with the secret and bound to the server's nonce
+    server  a DiscoveryReply, encrypted with the secret and bound to the client's nonce; then it closes the connection
 
-So only who has the secret gets an answer or can give one, and nothing can be said twice. Whoever listens can try
-secrets at leisure: they must be random.
+Only a host that has the secret can obtain or give a reply, and no message can be replayed. An eavesdropper can test
+guesses offline, so the secret must be random.
 """
 
 from __future__ import annotations
@@ -31,7 +31,9 @@ TROUBLE = (OSError, FrameError, trio.BrokenResourceError, trio.TooSlowError)
 
 @dataclass(frozen=True, slots=True)
 class DiscoveryReply:
-    """`is_blank`: its volume never belonged to a cluster. `token`: a join token, if it can make one now."""
+    """`is_blank` means that the host's volume never belonged to a cluster. `token` is a join token, if it can issue
+    one.
+    """
 
     name: str
     is_blank: bool
@@ -39,13 +41,14 @@ class DiscoveryReply:
 
 
 class Discovery:
-    """Both sides. They raise one of TROUBLE, and take at most LIMIT_S."""
+    """The client and server sides of discovery. Both take at most LIMIT_S and raise one of DISCOVERY_ERRORS on failure.
+    """
 
     def __init__(self, secret: str) -> None:
         self._key = blake3(secret.encode(), derive_key_context="raftmft 2026-12 join secret v1").digest()
 
     async def answer(self, standing: Callable[[], Awaitable[DiscoveryReply]], sock: socket.socket) -> None:
-        """Answers a connection, and closes it."""
+        """Answers one connection and closes it."""
         async with trio.SocketStream(trio.socket.from_stdlib_socket(sock)) as stream:
             with trio.fail_after(LIMIT_S):
                 if await _read(stream, len(MAGIC)) != MAGIC:
@@ -56,7 +59,7 @@ class Discovery:
                 await stream.send_all(seal(self._key, f"answer {theirs.hex()}", said))
 
     async def ask(self, host: str, port: int) -> DiscoveryReply:
-        """What the host at this peer port says of itself."""
+        """Returns the reply of the host at this peer address."""
         mine = secrets.token_bytes(NONCE_BYTES)
         with trio.fail_after(LIMIT_S):
             async with await trio.open_tcp_stream(host, port) as stream:

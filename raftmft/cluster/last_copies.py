@@ -1,8 +1,8 @@
-"""What only one member is left with is copied first: its loss would cost content, that of others a copy.
+"""Repairs the chunks that have only one copy left before all others, because losing that copy would lose content.
 
-Before the repairer goes through all files in their order (members were lost, or came, or copies were), this goes
-through them for what is missing here, asks the others who has it, and has only that fetched at once of which a single
-copy is left.
+This pass runs before the repairer walks through all files in order, which it does after a membership change or a loss
+of copies. It finds the chunks that are missing on this node, asks the other members which of them they store, and
+fetches only those with a single remaining copy.
 """
 
 from __future__ import annotations
@@ -16,19 +16,22 @@ from raftmft.core.manifest import Manifest, distinct_ids
 from raftmft.errors import RaftmftError
 
 PAGE = 64
-"""Manifests per look at the namespace."""
+"""Manifests read per query."""
 MAX_ASKED = 2048
-"""Missing chunks about which the others are asked at once."""
+"""Missing chunks per request to the other members."""
 
 ManifestsSince = Callable[[int, int], Sequence[tuple[int, Manifest]]]
 """(after, limit) -> the next page of a walk; see ContentIndex.manifests_since in core/fs/content_registry.py."""
 Copies = Callable[[list[bytes]], Awaitable[Sequence[int]]]
-"""How many other members hold each of these chunks, of which there are MAX_ASKED at most."""
+"""Returns how many other members store each of the given chunks (at most MAX_ASKED)."""
 
 
 class LastCopyRepair:
-    """`manifests_since` as in Repairer; `is_missing`: whether a chunk should be held here and is not; `read` gives the
-    content of an index chunk; `fetch` has these chunks here as far as they can be had.
+    """Fetches the missing chunks that have a single remaining copy.
+
+    `manifests_since` is the same as in Repairer. `is_missing` returns whether a chunk belongs on this node but is not
+    stored here. `read` returns the content of an index chunk. `fetch` stores those of the given chunks that are
+    available.
     """
 
     def __init__(self, manifests_since: ManifestsSince, is_missing: Callable[[bytes], bool],
@@ -40,7 +43,7 @@ class LastCopyRepair:
         self._slices = TimeSlices()
 
     async def run(self, through: int) -> None:
-        """Goes through what was published up to this Raft index. Cancelled, what was fetched stays."""
+        """Checks the content published up to the Raft index `through`. If cancelled, the fetched chunks are kept."""
         self._missing.clear()
         after = 0
         while after < through and (page := self._manifests_since(after, PAGE)):
@@ -50,7 +53,7 @@ class LastCopyRepair:
                     try:
                         ids = bytes(await self._read(index_id))
                     except (RaftmftError, OSError):
-                        continue  # the repairer tells of it
+                        continue  # the repairer reports this error
                     for some in distinct_ids(ids, LOOK_SLICE):
                         await self._look_at(some)
                 await self._look_at(manifest.data_ids())

@@ -1,4 +1,4 @@
-"""logs/rate_limit.py by trio's clock."""
+"""The rate-limited log of logs/rate_limit.py, using trio's clock."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from raftmft.logs import rate_limit
 
 
 class LimitedLog(rate_limit.LimitedLog):
-    """The same, for what runs in trio."""
+    """A rate-limited log for code that runs in trio."""
 
     def __init__(self, log: logging.Logger, level: int = logging.WARNING) -> None:
         super().__init__(log, level, trio.current_time)

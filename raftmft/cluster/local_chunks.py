@@ -1,14 +1,14 @@
-"""What this node holds: the one place of the node process where chunks come in, become durable, and are read.
+"""The chunks stored on this node. All of the node process's chunk writes, syncs and reads go through this module.
 
-A chunk lies in a segment of this node's own writer or of a worker's: a worker's append is told to the node before the
-worker synced it. So nothing is taken for durable because it is known: *durable* means that a sync of its segment which
-began after the append has ended (`_synced` keeps, per segment, the offset up to which that is so). One sync runs at a
-time, in a thread; everything that asks meanwhile shares the next one (group commit).
+A chunk is in a segment of either the node's own writer or a worker. A worker reports an append before it has synced it,
+so a known chunk is not necessarily durable. A chunk is *durable* once a sync of its segment that began after the append
+has finished. `_synced` records the durable offset of each segment. One sync runs at a time, in a thread, and all
+requests that arrive in the meantime share the next one (group commit).
 
-After a failed sync the page cache can no longer be trusted: `run` raises, and the node stops (fsyncgate).
+After a failed sync, the page cache cannot be trusted, so `run` raises and the node stops.
 
-A chunk that is *condemned* is to be deleted soon (node/chunks/sweep.py). It is held as before; but whoever looks for it
-here saves it, and so does every touch, since both may go on to count on it.
+A *condemned* chunk is about to be deleted by the sweep (node/chunks/sweep.py). It is still stored. Looking it up or
+touching it cancels the deletion, because the caller may then rely on it.
 """
 
 from __future__ import annotations
@@ -23,17 +23,17 @@ from raftmft.errors import RaftmftError
 from raftmft.store.errors import ChunkCorrupt as ChunkDamaged
 
 INLINE_BYTES = 64 << 10
-"""Smaller chunks are hashed and appended on the loop (tens of microseconds); larger ones in a thread."""
+"""Chunks up to this size are hashed and appended on the event loop (tens of microseconds), larger ones in a thread."""
 MAX_READS = 8
-"""How many chunks are read and verified in threads at once, for peers and repair."""
+"""The number of chunks that are read and verified concurrently in threads, for peers and for repair."""
 
 Buffer = bytes | bytearray | memoryview
 WhenDurable = Callable[[str], None]
-"""Called with "" once durable, else with one line that says why it will not be."""
+"""Called with "" once the chunk is durable, or with a one-line reason why it will not become durable."""
 
 
 class Place(Protocol):
-    """Where a chunk lies (store.Location)."""
+    """The location of a chunk (store.Location)."""
 
     @property
     def segment(self) -> str: ...
@@ -44,29 +44,29 @@ class Place(Protocol):
 
 
 class Storage(Protocol):
-    """What the store does for one node (an adapter over SegmentWriter, SegmentReader and ChunkIndex).
+    """The node's interface to the store: an adapter over SegmentWriter, SegmentReader and ChunkIndex.
 
-    All but `find` and `forget` may block; all may be called by any thread.
+    All methods except `find` and `forget` may block. Any thread may call them.
     """
 
     def find(self, chunk_id: bytes) -> Place | None:
-        """Where the chunk lies, as far as the index knows."""
+        """Returns the chunk's location according to the index, or None."""
 
     def append(self, chunk_id: bytes, data: Buffer) -> Place:
-        """Appends to this node's own segments and enters it in the index. OSError or RaftmftError: no space."""
+        """Appends to the node's own segments and updates the index. Raises OSError or RaftmftError if out of space."""
 
     def sync(self, segments: Iterable[str]) -> None:
-        """All that was appended to these segments before the call is on disk, whoever wrote it."""
+        """Syncs everything that any process appended to these segments before the call."""
 
     def read(self, place: Place, chunk_id: bytes) -> bytes:
-        """The chunk, its hash verified; ChunkDamaged (the store's ChunkCorrupt) otherwise."""
+        """Returns the chunk after verifying its hash. Raises ChunkDamaged (the store's ChunkCorrupt) on a mismatch."""
 
     def forget(self, chunk_id: bytes, place: Place) -> None:
-        """The copy at `place` is bad: if the index still names it, it no longer does."""
+        """Removes the damaged copy at `place` from the index, if the index still points to it."""
 
 
 class LocalChunks:
-    """Chunks in and out, with durability said truly. `run` must be running for anything to become durable."""
+    """Stores and reads chunks, and reports when they are durable. Nothing becomes durable unless `run` is running."""
 
     def __init__(self, storage: Storage) -> None:
         self._storage = storage
@@ -81,24 +81,24 @@ class LocalChunks:
         self.syncs = 0
         self.damaged = 0
         self.dropped = 0
-        """How many copies were given up, damaged or not: what was found to be held before may be gone."""
+        """The number of copies dropped for any reason. When it changes, the results of earlier lookups may be stale."""
 
     @property
     def syncing_s(self) -> float:
-        """For how long a sync has been under way; 0.0 if none is."""
+        """The duration of the sync in progress, or 0.0 if there is none."""
         return max(0.0, trio.current_time() - self._sync_began)
 
     def find(self, chunk_id: bytes) -> Place | None:
-        """Where the chunk lies here, durable or not; None when it is not held."""
+        """Returns the location of the local copy, which may not be durable yet, or None if there is none."""
         if self.condemned:
             self.condemned.discard(chunk_id)
         return self._storage.find(chunk_id)
 
     def touch(self, chunk_id: bytes, callback: WhenDurable) -> bool:
-        """A *hit*: somebody counts on the copy that is held here without sending the bytes. False if there is none;
-        else `callback` is called as by `when_durable`, after a sync that began later, as if it had just been appended.
+        """Records a deduplication hit: a caller relies on the local copy instead of sending the data again.
 
-        Every hit goes through here, and through nothing else, so that the sweep can rely on it.
+        Returns False if there is no copy. Otherwise, `callback` is called as in `when_durable`, after a sync that
+        begins later, as if the chunk had just been appended. The sweep depends on every hit going through this method.
         """
         place = self.find(chunk_id)
         if place is None:
@@ -111,21 +111,22 @@ class LocalChunks:
         return True
 
     async def add(self, chunk_id: bytes, data: Buffer, *, again: bool = False) -> Place:
-        """The chunk is held here (not yet durable): it was held already, or its hash was verified and it was appended;
-        if `again`, it is appended although it is held.
+        """Verifies and appends the chunk unless it is already stored, and returns its location. It may not be durable
+        yet. With `again`, the chunk is appended even if it is already stored.
 
-        ChunkDamaged if `data` does not have this id; OSError or RaftmftError if the disk refuses. `data` must not
-        change until this returns. Cancelled, the chunk may be held or not; a thread at work is waited for.
+        Raises ChunkDamaged if `data` does not match the id, and OSError or RaftmftError if the write fails. `data` must
+        not change until this returns. On cancellation, a running thread is awaited, and the chunk may or may not be
+        stored.
         """
         if again:
             return await self._verified(chunk_id, data)
         if (held := self.find(chunk_id)) is not None:
             return held
-        async with self._appending:  # the same chunk twice at once is appended once
+        async with self._appending:  # concurrent adds of the same chunk append it once
             return self.find(chunk_id) or await self._verified(chunk_id, data)
 
     def when_durable(self, place: Place, callback: WhenDurable) -> None:
-        """`callback` is called once what lies at `place` is durable (at once, if it is), from the loop."""
+        """Calls `callback` on the event loop once the data at `place` is durable, or immediately if it already is."""
         if self._broken:
             callback(self._broken)
         elif place.offset + place.length <= self._synced.get(place.segment, 0):
@@ -135,7 +136,7 @@ class LocalChunks:
             self._wake.set()
 
     async def durable(self, *places: Place) -> None:
-        """What lies at all of `places` is durable, or RaftmftError. Cancelled: it may become so later."""
+        """Waits until all `places` are durable, or raises RaftmftError. Cancellation does not stop the sync."""
         left, refusal, done = len(places), "", trio.Event()
 
         def one(text: str) -> None:
@@ -152,30 +153,31 @@ class LocalChunks:
             raise RaftmftError(refusal)
 
     async def put(self, chunk_id: bytes, data: Buffer) -> Place:
-        """The chunk is held here and durable. Errors as of `add` and `durable`."""
+        """Stores the chunk durably. Raises the errors of `add` and `durable`."""
         place = await self.add(chunk_id, data)
         await self.durable(place)
         return place
 
     async def read(self, chunk_id: bytes) -> bytes | None:
-        """The chunk as it lies here, verified; None if it is not held. ChunkDamaged: the copy was bad, is forgotten."""
+        """Returns the verified chunk as it is stored, or None. Drops a damaged copy and raises ChunkDamaged."""
         while (place := self._storage.find(chunk_id)) is not None:
             try:
                 return await trio.to_thread.run_sync(self._storage.read, place, chunk_id, limiter=self._reading)
             except ChunkDamaged:
-                if self._storage.find(chunk_id) == place:  # else it was moved meanwhile
+                if self._storage.find(chunk_id) == place:  # otherwise it was moved in the meantime
                     self.drop(chunk_id, place)
                     raise
         return None
 
     def drop(self, chunk_id: bytes, place: Place) -> None:
-        """The copy at `place` was found to be bad: it is no longer held."""
+        """Drops the damaged copy at `place`."""
         self.damaged += 1
         self.dropped += 1
         self._storage.forget(chunk_id, place)
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Syncs for all who wait, one sync at a time, until cancelled. Raises when a sync fails: the node must stop."""
+        """Runs the requested syncs one at a time until cancelled. Raises if a sync fails, and the node must then stop.
+        """
         task_status.started()
         try:
             while True:

@@ -1,8 +1,9 @@
-"""How much this member still has to fetch: counted ahead of the repairer, which finds out only at each file.
+"""Counts the chunks that this member still has to fetch. The repairer itself finds them only as it reaches each file.
 
-Whenever the repairer goes through all files (the placement changed, copies were lost, the node was away), this counts
-what is missing of them, file by file in the same order. What the repairer has passed is taken off again. So `chunks`
-and `bytes` are what lies before it, as far as was counted. A chunk that several files have counts for each.
+Whenever the repairer walks through all files (after a placement change, a loss of copies or downtime), this module runs
+ahead of it in the same order and counts the missing chunks. Files that the repairer has passed are subtracted again.
+`chunks` and `bytes` are therefore the remaining work, as far as it has been counted. A chunk that several files share
+is counted once per file.
 """
 
 from __future__ import annotations
@@ -19,16 +20,16 @@ from raftmft.core.manifest import Manifest, distinct_ids
 from raftmft.errors import RaftmftError
 
 PAGE = 64
-"""Manifests per look at the namespace."""
+"""Manifests read per query."""
 GROUP_CHUNKS = 1000
-"""Missing chunks that are remembered as one sum, so that millions of them take no memory."""
+"""This many missing chunks are recorded as one sum, so that millions of them need little memory."""
 WORK_SHARE = 0.25
-"""The part of the time that it takes at most: it only informs."""
+"""The maximum fraction of time spent on counting. It is low because the count is only informational."""
 
 
 @dataclass(slots=True)
 class _Group:
-    """What is missing of neighbouring files, the last of which was published at the Raft index `last`."""
+    """The missing chunks of consecutive files, the last of which was published at the Raft index `last`."""
 
     last: int = 0
     chunks: int = 0
@@ -36,8 +37,10 @@ class _Group:
 
 
 class RepairBacklog:
-    """`run` must be running. `manifests_since`, `owned` and `stores` as in Repairer; `is_held` whether a chunk lies
-    here; `read` gives the content of an index chunk, from wherever it lies, and keeps it.
+    """The repairer's remaining work. `run` must be running.
+
+    `manifests_since`, `owned` and `stores` are the same as in Repairer. `is_held` returns whether a chunk is stored on
+    this node. `read` returns the content of an index chunk, which it fetches and stores if necessary.
     """
 
     def __init__(self, manifests_since: ManifestsSince, owned: Callable[[bytes], bool], stores: Callable[[], bool],
@@ -52,14 +55,14 @@ class RepairBacklog:
         self.chunks = self.bytes = 0
 
     def begin(self, index: int, through: int) -> None:
-        """The repairer goes through all that was published after `index`, up to `through`: that is counted anew."""
+        """Restarts the count for a walk through the content published after `index`, up to `through`."""
         self._groups.clear()
         self._at, self._through, self.chunks, self.bytes = index + 1, through, 0, 0
         self._scope.cancel()
         self._begun.set()
 
     def reach(self, index: int) -> None:
-        """The repairer is at what was published at `index`, and done with what was before."""
+        """Records that the repairer has finished all content published before `index`."""
         self._at = index
         while self._groups and self._groups[0].last < index:
             group = self._groups.popleft()
@@ -67,7 +70,7 @@ class RepairBacklog:
             self.bytes -= group.bytes
 
     def fetched(self) -> None:
-        """The repairer got a chunk of what it is at."""
+        """Records that the repairer fetched a chunk at its current position."""
         if self._groups and self._groups[0].chunks:
             group = self._groups[0]
             self._add(group, -1, -group.bytes // group.chunks)
@@ -80,7 +83,7 @@ class RepairBacklog:
             with trio.CancelScope() as self._scope:
                 await self._count_all()
 
-    # --- within ----------------------------------------------------------------------------------------------------
+    # --- counting --------------------------------------------------------------------------------------------------
     async def _count_all(self) -> None:
         after = self._at - 1
         while page := self._manifests_since(after, PAGE):
@@ -97,7 +100,7 @@ class RepairBacklog:
             try:
                 ids = bytes(await self._read(index_id))
             except (RaftmftError, OSError):
-                continue  # the repairer tells of it
+                continue  # the repairer reports this error
             for some in distinct_ids(ids, LOOK_SLICE):
                 await self._look_at(index, some, chunk_bytes)
         await self._look_at(index, list(dict.fromkeys(manifest.data_ids())), chunk_bytes)

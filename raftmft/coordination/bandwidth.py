@@ -1,12 +1,15 @@
-"""How bandwidth is shared out. No part of the replicated state: it lives in the leader's memory, for one term.
+"""Divides limited bandwidth among channels. The state is in the leader's memory for one term, and is not replicated.
 
-Theory. Each limit is a token bucket, and only the leader has buckets. A channel of a limited user says how many bytes
-it wants. In each *round* the leader shares out what the buckets hold, as *leases*: so many bytes, good for LEASE_S from
-when they were asked for. A leased byte is taken from every bucket that covers its user, and what was not used is given
-back. So in any T seconds at most rate * (T + BURST_S) + 1 bytes more are leased than given back, however many sessions
-come and go. Leases are of bytes, not of rates, so that a new leader need not know them: its buckets begin empty.
+Each limit is a token bucket, and only the leader has buckets. Each channel of a limited user requests a number of
+bytes. In each *round*, the leader divides the tokens in the buckets into *leases*. A lease is a number of bytes that is
+valid for LEASE_S from the time of the request. Leased bytes are taken from every bucket that covers the user, and
+unused bytes are returned. In any T seconds, leased minus returned bytes are therefore at most rate * (T + BURST_S) + 1,
+however many sessions start and end.
 
-Shares are max-min fair, by progressive filling: first among users, then among the channels of each.
+Leases grant bytes rather than rates, so a new leader does not need to know about existing leases. Its buckets start
+empty.
+
+Shares are max-min fair and are computed by progressive filling: first among users, then among each user's channels.
 """
 
 from __future__ import annotations
@@ -18,36 +21,38 @@ from typing import NamedTuple
 
 LEASE_S = 1.0
 BURST_S = 0.25
-"""A bucket holds what flows in this time, and one byte, without which the lowest rates never reach a whole one."""
+"""A bucket's capacity in seconds of its rate. One byte is added, or the lowest rates would never reach a whole byte."""
 FULL_AFTER_S = BURST_S + 1
 MIN_ROUND_S, MAX_ROUND_S, ROUND_PER_CHANNEL_S = 0.05, 0.2, 0.0004
 
 Limits = Callable[[str], Mapping[str, int]]
-"""Of a user: bytes a second, by the key of each limit that covers it."""
+"""Maps a user to the limits that cover it: bytes per second, by the key of the limit."""
 
 
 class Claim(NamedTuple):
-    """So many bytes are wanted, and count against each of these limits."""
+    """A request for `size` bytes, which count against each of the limits in `keys`."""
 
     size: int
     keys: tuple[str, ...]
 
 
 def round_s(channels: int) -> float:
-    """The time between two rounds: longer where each is much work."""
+    """Returns the time between two rounds. It grows with the number of channels, because each round takes more work."""
     return min(MAX_ROUND_S, max(MIN_ROUND_S, channels * ROUND_PER_CHANNEL_S))
 
 
 def share(claims: Sequence[Claim], room: Mapping[str, int]) -> list[int]:
-    """What each claim gets of the bytes that the limits have room for. One gets less than it wants only if a limit of
-    its is used up, of which no other got more; but bytes that cannot be divided go to the first.
+    """Returns the bytes granted to each claim, given the bytes available under each limit in `room`.
+
+    A claim gets less than it requested only if one of its limits is exhausted and no other claim under that limit got
+    more. Bytes that cannot be divided evenly go to the first claims.
     """
     left, given = dict(room), [0] * len(claims)
     rising: dict[str, set[int]] = defaultdict(set)
     for number, claim in enumerate(claims):
         for key in claim.keys:
             rising[key].add(number)
-    # All shares rise together. Each stop is a level at which a claim is met, or a limit (-1) may be used up.
+    # All shares rise together. Each stop is a level at which a claim is satisfied or a limit (-1) may be exhausted.
     stops = [(claim.size, number, "") for number, claim in enumerate(claims)]
     stops += [(left[key] // len(numbers), -1, key) for key, numbers in rising.items()]
     heapq.heapify(stops)
@@ -73,14 +78,14 @@ def share(claims: Sequence[Claim], room: Mapping[str, int]) -> list[int]:
 
 
 class Buckets:
-    """Those of all limits in one direction, empty at `began_s`. Times never go back."""
+    """The token buckets of all limits in one direction. They are empty at `began_s`. Time must not move backward."""
 
     def __init__(self, limits: Limits, began_s: float) -> None:
         self._limits, self._began_s = limits, began_s
-        self._levels: dict[str, tuple[float, float]] = {}  # bytes, and when; full ones are forgotten
+        self._levels: dict[str, tuple[float, float]] = {}  # (bytes, time); full buckets are dropped
 
     def lease(self, wants: Sequence[tuple[str, int]], now_s: float) -> list[int]:
-        """One round: the bytes for each channel, which is given as its user and the bytes that it wants."""
+        """Runs one round and returns the bytes leased to each channel. `wants` has each channel's user and request."""
         channels: dict[str, list[int]] = defaultdict(list)
         for number, (user, _) in enumerate(wants):
             channels[user].append(number)
@@ -100,7 +105,7 @@ class Buckets:
         return leases
 
     def take_back(self, user: str, size: int) -> None:
-        """So many leased bytes will never be used."""
+        """Returns `size` unused leased bytes to the user's buckets."""
         for key in self._limits(user):
             if key in self._levels:
                 level, at_s = self._levels[key]

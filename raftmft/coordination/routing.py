@@ -1,9 +1,9 @@
-"""Which member a new session goes to. Pure: everything it looks at is an argument.
+"""Chooses the member that serves a new session. Pure: all inputs are arguments.
 
-The score is what a member does per unit of weight: its sessions, those routed to it since its last report (so that a
-burst does not herd onto a stale minimum), and more for a member that is short of CPU or moves much data. Sessions
-dominate, so that on an idle, equal cluster they come out even; a busy member counts as if it had up to BUSY_SESSIONS
-and BUSY_SHARE more of them.
+A member's score is its load per unit of weight. The load counts its sessions and the sessions routed to it since its
+last report, so that a burst of connections does not all go to a member whose report is outdated. Sessions dominate the
+score, so an idle cluster of equal members shares them evenly. A member that is short of CPU or transfers a lot of data
+is charged up to BUSY_SESSIONS additional sessions, plus BUSY_SHARE of its session count.
 """
 
 from __future__ import annotations
@@ -16,23 +16,22 @@ from raftmft.coordination.swim import Disk, Load
 
 SERVING = ("active", "standby")
 LOCAL_SLACK_SESSIONS = 0.5
-"""The local member is taken unless another is less loaded by more than this: a relay costs CPU on two hosts."""
+"""The local member is preferred unless another's score is lower by more than this. A relay costs CPU on two hosts."""
 LIKE_MINDED_SHARE = 1 / 3
-"""Other doors see the same reports: this share of them is taken to have routed as this one did (bench/chooser.py)."""
+"""The other listeners see the same reports. This fraction of them is assumed to have routed as this one did."""
 BUSY_SESSIONS, BUSY_SHARE = 2.0, 0.25
 CPU_IDLE = 0.5
-"""CPU use up to here says nothing: there is enough left."""
+"""CPU use up to this fraction does not affect the score."""
 FULL_RATE_BYTES_PER_S = 500e6
 LOW_DISK_BYTES = 64 << 20
-"""A member with less free space, or whose disk is full or stalled, can take no uploads to speak of: only if all are so.
-"""
+"""A member with less free space, or with a full or stalled disk, is chosen only if there is no better one."""
 STANDARD_WEIGHT = 100
 SETTLE_S = 1.5
-"""How long a routed session may take to show in the reports: the relay, the report's period, and the gossip."""
+"""How long a routed session may take to appear in the reports: relaying, the report interval and gossip."""
 
 
 class Candidate(Protocol):
-    """A member as Raft lists it (core.commands.MemberSpec)."""
+    """A member in the replicated member list (MemberSpec)."""
 
     @property
     def id(self) -> str: ...
@@ -44,11 +43,11 @@ class Candidate(Protocol):
 
 def choose(members: Sequence[Candidate], loads: Mapping[str, Load], routed_since_report: Mapping[str, int],
            self_id: str) -> str | None:
-    """The member id for a new session; None if no member can serve one.
+    """Returns the id of the member for a new session, or None if no member can serve one.
 
-    `loads`: the last load of each member that is alive, this one's own included; a member that is not in it is no
-    candidate, nor is one without a quorum. An active member whose disk answers is taken before any standby; witnesses
-    and draining members never.
+    `loads` has the last load of each live member, including this one. Members that are not in it or have no quorum are
+    not considered. An active member whose disk responds is preferred to any standby. Witnesses and draining members are
+    never chosen.
     """
     order = sorted(member.id for member in members)
     after_self = {member: (at - order.index(self_id)) % len(order) if self_id in order else at
@@ -62,7 +61,7 @@ def choose(members: Sequence[Candidate], loads: Mapping[str, Load], routed_since
         value = score(load, doors * routed_since_report.get(member.id, 0), member.weight)
         if member.id == self_id:
             value -= LOCAL_SLACK_SESSIONS * STANDARD_WEIGHT / max(1, member.weight)
-        # Of equals each front door begins with its own next neighbour, so that many doors do not pick the same one.
+        # Each listener breaks ties starting from its own position, so that they do not all pick the same member.
         key = (rank(member, load), value, after_self[member.id], member.id)
         if best is None or key < best:
             best = key
@@ -70,7 +69,7 @@ def choose(members: Sequence[Candidate], loads: Mapping[str, Load], routed_since
 
 
 def hindrance(member: Candidate, load: Load) -> str:
-    """Why a living member can take no session at all; "" if it can."""
+    """Returns why a live member cannot accept any session, or "" if it can."""
     if member.mode not in SERVING:
         return "drained" if member.mode == "draining" else member.mode or "unknown mode"
     if load.mode not in SERVING:
@@ -79,19 +78,19 @@ def hindrance(member: Candidate, load: Load) -> str:
 
 
 def rank(member: Candidate, load: Load) -> tuple[bool, bool, Disk]:
-    """Of the members that can take sessions, those of the lowest rank get them all."""
+    """Returns a member's rank. All new sessions go to the available members with the lowest rank."""
     return load.disk >= Disk.STALLED, "standby" in (member.mode, load.mode), _disk_trouble(load)
 
 
 def _disk_trouble(load: Load) -> Disk:
-    """Greater is worse; a disk that is only filling up is none."""
+    """Returns the disk state that counts for routing. Greater is worse, and a disk that is only filling up is fine."""
     if load.disk < Disk.FULL:
         return Disk.FULL if load.disk_free < LOW_DISK_BYTES else Disk.FINE
     return load.disk
 
 
 def score(load: Load, routed: float, weight: int) -> float:
-    """How loaded a member is, in sessions of a member of standard weight. Lower is better."""
+    """Returns a member's load, in sessions of a member of standard weight. Lower is better."""
     sessions = load.sessions + routed
     short_of_cpu = max(0.0, min(1.0, load.cpu) - CPU_IDLE) / (1 - CPU_IDLE)
     busy = max(short_of_cpu, min(1.0, load.bytes_per_s / FULL_RATE_BYTES_PER_S))
@@ -99,12 +98,12 @@ def score(load: Load, routed: float, weight: int) -> float:
 
 
 class Routed:
-    """What this front door knows better than the reports: the sessions it routed a moment ago.
+    """Tracks the sessions that this listener routed recently and that the load reports may not include yet.
 
-    A report may or may not count a session that is on its way, so adding those to it counts some twice, and dropping
-    them with each report forgets some. Instead, each routing sets a floor: what was reported then, and one for it and
-    for every one since. The highest floor of the last SETTLE_S holds until reports have caught up. Times are any steady
-    clock's, in s.
+    A report may or may not count a session that is still being set up. Adding all recent sessions to it would count
+    some twice, and forgetting them at each new report would miss some. Instead, each routed session sets a lower bound:
+    the count reported at that time, plus one for this session and one for each later session. The highest bound of the
+    last SETTLE_S applies until the reports catch up. Times are in seconds of any monotonic clock.
     """
 
     def __init__(self) -> None:
@@ -112,16 +111,16 @@ class Routed:
         self._count: dict[str, int] = {}
 
     def note(self, member: str, reported_sessions: int, now: float) -> None:
-        """A session was just routed to `member`, whose last report says `reported_sessions`."""
+        """Records that a session was routed to `member`, whose last report counted `reported_sessions`."""
         floors, count = self._floors.setdefault(member, deque()), self._count.get(member, 0)
-        floor = reported_sessions - count  # less what was routed by then: so later ones raise it by themselves
+        floor = reported_sessions - count  # relative to the count, so that later sessions raise it
         while floors and floors[-1][1] <= floor:
             floors.pop()
         floors.append((now, floor))
         self._count[member] = count + 1
 
     def counts(self, loads: Mapping[str, Load], now: float) -> dict[str, int]:
-        """The argument `routed_since_report` of `choose` that fits `loads`."""
+        """Returns the `routed_since_report` argument of `choose` for these `loads`."""
         missing = {}
         for member, floors in list(self._floors.items()):
             while floors and floors[0][0] < now - SETTLE_S:

@@ -1,24 +1,28 @@
-"""Who is alive, and how loaded: SWIM, without sockets, clocks or randomness of its own.
+"""Failure detection and load reports with SWIM (Das, Gupta, Motivala 2002). The caller supplies I/O, time and
+randomness.
 
-Every probe_interval_s a member pings the next other one, in a random order that comes round to each. Without an answer
-it pings again and asks `helpers` others to; without any answer by the end of the interval the target is *suspect*, and
-*dead* if it does not refute that within suspicion_s. What changes travels as rumours on pings and answers. A member's
-word about itself carries its *incarnation*, which only itself raises, to refute what is said of it: alive beats suspect
-and dead only at a higher incarnation; suspect beats alive, and dead beats both, at the same. (Das, Gupta, Motivala
-2002.)
+Every `probe_interval_s`, a member pings one other member, in a shuffled round-robin order. If there is no answer, it
+pings again and asks `helpers` other members to ping the target too. If there is still no answer at the end of the
+interval, the target becomes *suspect*. It becomes *dead* unless it refutes the suspicion within `suspicion_s`.
 
-Where this departs from the paper:
-- Members come from Raft, never from gossip. Every message carries its sender's own record with its Load.
-- A suspicion is not passed on: where datagrams get lost, suspicions grow with the cluster and would crowd out all else.
-  Who suspects pings at every tick, and the ping tells its target so: a refutation takes one round trip. Only
-  if none comes is a helper told, one each interval.
-- In a large cluster every third probe is of the next member by id: by chance alone nobody might look for seconds.
-- Who finds a member dead tells all others at once. As rumours, deaths and returns go before loads.
-- The dead are still probed, so that a healed partition shows.
-- A pause of our own is not counted as the silence of others (the local clock advances at most MAX_STEP_S a tick).
+State changes spread as rumors, piggybacked on pings and acks. Each rumor carries the *incarnation* of the member that
+it describes. Only that member raises its incarnation, to refute a rumor. A higher incarnation always wins. At the same
+incarnation, suspect overrides alive, and dead overrides both.
 
-A driver calls `tick` at least every MAX_STEP_S and `receive` for each message that is authentic, fresh and addressed to
-this member, sends what they return, and then looks at `take_events`.
+Differences from the paper:
+- The member list comes from Raft, never from gossip. Every message carries the sender's own record with its Load.
+- Suspicions are not spread. With packet loss, their number would grow with the cluster and crowd out other rumors.
+  Instead, a member pings its suspects at every tick and includes the suspicion, so a refutation takes one round trip.
+  If none arrives, it informs one helper per interval.
+- In a large cluster, every third probe goes to the next member by id. With random probes alone, a member might not be
+  probed for seconds.
+- A member that declares another dead notifies all others immediately. Rumors of deaths and recoveries take priority
+  over load reports.
+- Dead members are still probed, so that a healed partition is noticed.
+- A pause of this process does not count against other members: the local clock advances by at most MAX_STEP_S per tick.
+
+The driver calls `tick` at least every MAX_STEP_S, and `receive` for each message that is authentic, fresh and addressed
+to this member. It sends the messages that they return and then calls `take_events`.
 """
 
 from __future__ import annotations
@@ -31,19 +35,19 @@ from typing import Protocol
 
 MAX_STEP_S = 0.25
 MAX_RUMOURS = 5
-"""Records in one message, the sender's own included: as many as surely fit a datagram (wire/gossip.py)."""
+"""The number of records that always fit in one datagram (wire/gossip.py), including the sender's own."""
 RUMOUR_FACTOR = 3
-"""A rumour is sent RUMOUR_FACTOR * ceil(log2(members + 1)) times by each member."""
+"""Each member sends a rumor RUMOUR_FACTOR * ceil(log2(members + 1)) times."""
 NEIGHBOUR_EVERY, SMALL_CLUSTER = 3, 5
 MAX_RELAYS = 256
-"""Pings made for others that wait for an answer; the oldest goes first."""
+"""The limit on unanswered pings sent on behalf of other members. The oldest is dropped first."""
 STARTING_GRACE_S = 3.0
-"""How long a member of which nothing was heard since our start is suspect before it is held for dead."""
+"""How long a member that has never been heard from stays suspect before it is declared dead."""
 MAX_INCARNATION = (1 << 62) - 1
 
 
 class State(IntEnum):
-    """What is held of a member. Greater beats smaller at one incarnation."""
+    """A member's liveness. At the same incarnation, the greater value wins."""
 
     ALIVE = 0
     SUSPECT = 1
@@ -51,7 +55,7 @@ class State(IntEnum):
 
 
 class Kind(IntEnum):
-    """What a message is."""
+    """The type of a message."""
 
     PING = 0
     PING_REQUEST = 1
@@ -59,8 +63,10 @@ class Kind(IntEnum):
 
 
 class Disk(IntEnum):
-    """How the disk below a member's data is; greater is worse for whoever uploads there. FULL: it takes no new content,
-    and others do that for it. STALLED: it does not answer. STUCK: not even the journal has room.
+    """The state of a member's data disk. Greater values are worse for uploads to that member.
+
+    FULL: the member accepts no new content, and other members store it instead. STALLED: the disk does not respond.
+    STUCK: there is no space even for the journal.
     """
 
     FINE = 0
@@ -71,19 +77,21 @@ class Disk(IntEnum):
 
     @property
     def has_room(self) -> bool:
-        """Whether the member takes new content."""
+        """Whether the member accepts new content."""
         return self not in (Disk.FULL, Disk.STUCK)
 
 
 @dataclass(frozen=True, slots=True)
 class Load:
-    """What a member says of itself. cpu: 0..1 of all it may use; disk_free in bytes; mode as in MemberSpec, or what it
-    is about to be ("draining"); missing_chunks: copies that it
-    knows to lack, or of which it knows that others do; has_quorum: it can serve sessions.
+    """A member's report about itself.
 
-    Members of version 0.1.0 say nothing of what follows. In MiB: the size of the disk, what content may still take of
-    it, the chunks that are held here, and what of their segments can be given back. copied_per_min: chunks that came
-    here lately to make up for missing copies.
+    `cpu` is the used fraction (0 to 1) of the available CPU. `disk_free` is in bytes. `mode` is the mode in MemberSpec,
+    or the one that the member is about to enter ("draining"). `missing_chunks` counts the copies that it knows to be
+    missing, locally or on other members. `has_quorum` means that it can serve sessions.
+
+    Version 0.1.0 does not report the fields from `disk` onward. The `_mib` fields are the size of the disk, the space
+    left for content, the size of the stored chunks, and the reclaimable space in segments. `copied_per_min` is the
+    recent rate at which the member received missing chunks.
     """
 
     sessions: int = 0
@@ -105,8 +113,8 @@ class Load:
 
 @dataclass(frozen=True, slots=True)
 class Rumour:
-    """What is held of `member` as of `incarnation`. Its load counts if (incarnation, load_seq) is newer than the
-    known.
+    """The state of `member` at `incarnation`. The load is used only if (incarnation, load_seq) is newer than the known
+    one.
     """
 
     member: str
@@ -118,8 +126,10 @@ class Rumour:
 
 @dataclass(frozen=True, slots=True)
 class Message:
-    """PING: answer with an ACK of the same number. PING_REQUEST: ping `subject`, and pass on its answer. ACK: `subject`
-    answered the ping of this number.
+    """A SWIM message.
+
+    PING asks for an ACK with the same number. PING_REQUEST asks the receiver to ping `subject` and forward its ACK. ACK
+    reports that `subject` answered the ping with this number.
     """
 
     kind: Kind
@@ -130,7 +140,7 @@ class Message:
 
 @dataclass(frozen=True, slots=True)
 class Timing:
-    """In seconds. With the defaults a dead member of a small cluster is held for dead within about 2 s."""
+    """Timeouts in seconds. With the defaults, a small cluster detects a dead member within about 2 s."""
 
     probe_interval_s: float = 0.3
     ack_timeout_s: float = 0.12
@@ -140,7 +150,7 @@ class Timing:
 
 @dataclass(frozen=True, slots=True)
 class MemberView:
-    """What is held of a member now. load_age_s: since its load came in."""
+    """The current view of a member. `load_age_s` is the time since its last load report arrived."""
 
     state: str
     incarnation: int
@@ -150,22 +160,25 @@ class MemberView:
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """`what` is the state a member came to have ("alive", "suspect", "dead"), or "load": a new report of it came in."""
+    """A change in the view. `what` is the member's new state ("alive", "suspect", "dead"), or "load" for a new report.
+    """
 
     member: str
     what: str
 
 
 class Chance(Protocol):
-    """random.Random, or what a simulation replays."""
+    """A source of randomness: random.Random, or a replayable one in a simulation."""
 
     def shuffle(self, x: list[str], /) -> None: ...
 
 
 @dataclass(slots=True)
 class _Peer:
-    """The mutable record of another member. `behind`: it spoke of itself at a lower incarnation than the known, so
-    it was restarted with its clock set back, and has to be told.
+    """The mutable record of another member.
+
+    `behind` means that it reported a lower incarnation than the known one. It was restarted with its clock set back,
+    and must be sent the known incarnation.
     """
 
     state: State
@@ -179,7 +192,7 @@ class _Peer:
 
 @dataclass(slots=True)
 class _Probe:
-    """The probe of this interval."""
+    """The probe of the current interval."""
 
     target: str
     number: int
@@ -190,15 +203,15 @@ class _Probe:
 
 
 Outgoing = list[tuple[str, Message]]
-"""(member id, message) each, to be sent at once. Any may be lost."""
+"""Pairs of member id and message, to be sent immediately. Any of them may be lost."""
 
 
 class Membership:
-    """One member's opinion of the others. Not thread-safe; nothing here waits."""
+    """One member's view of the others. It is not thread-safe, and no method blocks."""
 
     def __init__(self, me: str, *, incarnation: int, chance: Chance, timing: Timing | None = None) -> None:
-        """`incarnation` should be greater than in any earlier life (milliseconds since the epoch at boot, say): then a
-        restart shows at once. If it is not, the first contact corrects it.
+        """`incarnation` should be greater than in any earlier run, for example the boot time in milliseconds, so that
+        the others notice a restart immediately. If it is not, the first contact corrects it.
         """
         self.me = me
         self.incarnation = max(1, min(incarnation, MAX_INCARNATION - (1 << 32)))
@@ -208,7 +221,7 @@ class Membership:
         self._peers: dict[str, _Peer] = {}
         self._urgent: dict[str, int] = {}
         self._reports: dict[str, int] = {}
-        """Whose state and whose load is still to be passed on, and how often that was done; the next one first."""
+        """The members whose state or load still has to be spread, in sending order, with the number of times sent."""
         self._suspects: dict[str, _Peer] = {}
         self._round: list[str] = []
         self._clock = 0.0
@@ -220,9 +233,9 @@ class Membership:
         self._relays: dict[int, tuple[str, int, str]] = {}
         self._events: list[Event] = []
 
-    # --- what the driver tells --------------------------------------------------------------------
+    # --- input from the driver --------------------------------------------------------------------
     def set_members(self, members: Collection[str]) -> None:
-        """The members as Raft lists them. New ones are suspect until heard of; others than these are ignored."""
+        """Sets the member list from Raft. New members are suspect until heard from. Unlisted senders are ignored."""
         for member in members:
             if member != self.me and member not in self._peers:
                 self._peers[member] = self._suspects[member] = _Peer(State.SUSPECT, self._clock + STARTING_GRACE_S)
@@ -232,39 +245,39 @@ class Membership:
         self._neighbour = min(self._peers, key=lambda member: (member < self.me, member), default=None)
 
     def set_load(self, load: Load) -> None:
-        """What this member says of itself from now on."""
+        """Sets the load that this member reports."""
         self._load, self._load_seq = load, self._load_seq + 1
         self._events.append(Event(self.me, "load"))
 
-    # --- what the driver asks ---------------------------------------------------------------------
+    # --- queries and protocol steps ---------------------------------------------------------------
     def view(self) -> Mapping[str, MemberView]:
-        """What is held of every member, this one included (which is always alive to itself)."""
+        """Returns the view of every member, including this one, which always considers itself alive."""
         views = {self.me: MemberView("alive", self.incarnation, self._load, 0.0)}
         for member, peer in self._peers.items():
             views[member] = MemberView(peer.state.name.lower(), peer.incarnation, peer.load, self._clock - peer.load_at)
         return views
 
     def state_of(self, member: str) -> str | None:
-        """Whether the member is held to be alive, suspect or dead; None if it is not known. As in `view`."""
+        """Returns "alive", "suspect" or "dead" as in `view`, or None for an unknown member."""
         if member == self.me:
             return "alive"
         peer = self._peers.get(member)
         return None if peer is None else peer.state.name.lower()
 
     def load_of(self, member: str) -> Load | None:
-        """The member's last load, this one's own included; None if none came yet."""
+        """Returns the last load of a member, which may be this one, or None if it has not reported yet."""
         if member == self.me:
             return self._load
         peer = self._peers.get(member)
         return None if peer is None else peer.load
 
     def take_events(self) -> list[Event]:
-        """What happened since the last call, in order."""
+        """Returns the events since the last call, in order."""
         events, self._events = self._events, []
         return events
 
     def tick(self, now: float) -> Outgoing:
-        """What is due by `now` (any steady clock, in s)."""
+        """Returns the messages that are due at `now`, in seconds of any monotonic clock."""
         self._advance(now)
         out: Outgoing = []
         died = {member: peer for member, peer in self._suspects.items() if self._clock >= peer.deadline}
@@ -284,7 +297,9 @@ class Membership:
         return out
 
     def receive(self, sender: str, message: Message, now: float) -> Outgoing:
-        """Takes a message that `sender` surely wrote for this member in its present life; returns the answers."""
+        """Handles a message and returns the replies. The caller has verified that `sender` wrote it for the current run
+        of this member.
+        """
         self._advance(now)
         if sender not in self._peers:
             return []
@@ -301,7 +316,7 @@ class Membership:
                 return self._answered(sender, message)
 
     def ping(self, target: str, news: Sequence[Rumour] = ()) -> Message:
-        """A ping out of turn: nothing follows from its staying unanswered."""
+        """Returns an extra ping. Unlike a probe, it has no consequences if it is not answered."""
         self._number += 1
         return self._say(target, Kind.PING, self._number, target, news)
 
@@ -373,11 +388,11 @@ class Membership:
         news = [self._rumour(target, self._peers[target])]
         return [(origin, self._say(origin, Kind.ACK, number, target, news))] if origin in self._peers else []
 
-    # --- rumours ----------------------------------------------------------------------------------
+    # --- rumors -----------------------------------------------------------------------------------
     def _hear(self, rumour: Rumour) -> None:
         if rumour.member == self.me:
             worse = rumour.state is not State.ALIVE and rumour.incarnation >= self.incarnation
-            if worse or rumour.incarnation > self.incarnation:  # the latter is said of an earlier life of ours
+            if worse or rumour.incarnation > self.incarnation:  # the latter refers to an earlier run of this member
                 self.incarnation = min(rumour.incarnation + 1, MAX_INCARNATION)
             return
         peer = self._peers.get(rumour.member)
@@ -385,9 +400,9 @@ class Membership:
             return
         if (rumour.incarnation, rumour.state) > (peer.incarnation, peer.state):
             if rumour.incarnation > peer.incarnation:
-                peer.load, peer.load_version = None, (rumour.incarnation, -1)  # it was of an earlier life
+                peer.load, peer.load_version = None, (rumour.incarnation, -1)  # the load was from an earlier run
                 if self._probe is not None and self._probe.target == rumour.member:
-                    self._probe.answered = True  # an earlier life was asked; this one has just spoken
+                    self._probe.answered = True  # the probe went to an earlier run; the new one is alive
             self._become(rumour.member, peer, rumour.state, rumour.incarnation)
         version = (rumour.incarnation, rumour.load_seq)
         if rumour.load is not None and version > peer.load_version:
@@ -408,8 +423,8 @@ class Membership:
             self._events.append(Event(member, state.name.lower()))
 
     def _say(self, to: str, kind: Kind, number: int, subject: str, news: Sequence[Rumour] = ()) -> Message:
-        """A message with this member's own record, what is held of the addressee if that is bad, and the newest
-        rumours.
+        """Builds a message with this member's own record, the recipient's record if it must refute it, and the newest
+        rumors.
         """
         rumours = [Rumour(self.me, State.ALIVE, self.incarnation, self._load_seq, self._load)]
         addressee = self._peers.get(to)

@@ -1,4 +1,4 @@
-"""Log lines: one event a line, whatever strangers call their files and users."""
+"""Formats log records as exactly one line each, even if file or user names contain control characters."""
 
 from __future__ import annotations
 
@@ -17,19 +17,22 @@ log = logging.getLogger(__name__)
 MAX_EVENT_CHARS = 8192
 MAX_USER_CHARS = 80
 CHUNK_CHARS = 16
-"""So much of a chunk's id tells it from all others that a log will ever name."""
+"""This many hex digits of a chunk id are enough to identify the chunk in a log."""
 
 
 def fields(*, op: str = "", session: int | None = None, user: str = "", address: str = "", member: str = "",
            upload: int | None = None, index: int | None = None, epoch: int | None = None, worker: int | None = None,
            chunk: bytes = b"", file: object = None, request: str = "", actor: str = "", reason: str = "",
            count: int | None = None) -> dict[str, dict[str, Any]]:
-    """logging's `extra` with these values; what is not known is left out. One thing has one name in every line.
+    """Returns logging's `extra` for these fields, omitting unknown values. It keeps field names the same in all lines.
 
-    `op` is the SFTP operation's id; `session`, `user` and `address` (HOST:PORT; or of a host that knocks) tell of a
-    client, `member` is a member's id, `index` a Raft index, `epoch` a member's, `worker` a worker's number, `chunk` a
-    chunk's id, `file` one of this host's; `request` is what a worker, a peer or an administrator (`actor`) asked for.
-    Operation lines (node/oplog.py) have some more.
+    - `op` is the id of the SFTP operation.
+    - `session`, `user` and `address` (HOST:PORT) describe a client. `address` can also be that of a connecting host.
+    - `member` is a member id, `index` a Raft index, `epoch` a boot epoch, and `worker` a worker's number.
+    - `chunk` is a chunk id, and `file` is a file on this host.
+    - `request` is what a worker, a peer or an administrator (`actor`) asked for.
+
+    Operation lines (node/oplog.py) have additional fields.
     """
     given = {"op": op, "session": session, "user": clipped(user, MAX_USER_CHARS), "address": address,
              "member": member, "upload": upload, "index": index, "epoch": epoch, "worker": worker,
@@ -39,8 +42,9 @@ def fields(*, op: str = "", session: int | None = None, user: str = "", address:
 
 
 def log_what_nobody_catches() -> None:
-    """From now on warnings, and exceptions that end the process or a thread or are lost in a finalizer, are log lines
-    too, and not many raw ones on standard error.
+    """Sends warnings and uncaught exceptions to the log instead of printing them on standard error.
+
+    This covers exceptions that end the process or a thread, and exceptions that are ignored in a finalizer.
     """
     logging.captureWarnings(True)
 
@@ -60,9 +64,11 @@ def log_what_nobody_catches() -> None:
 
 
 class LineFormatter(logging.Formatter):
-    """Text, or one JSON object, of exactly one line without raw control characters; `process` says who logs.
+    """Formats a record as one line of text or JSON, without raw control characters. `process` names the logging
+    process.
 
-    A record's `fields` (logging's `extra={"fields": {...}}`) become the object's members, or key=value after the event.
+    A record's `fields` (logging's `extra={"fields": {...}}`) become members of the JSON object, or key=value pairs
+    after the message.
     """
 
     def __init__(self, process: str, *, as_json: bool = False) -> None:
@@ -70,7 +76,7 @@ class LineFormatter(logging.Formatter):
         self._process, self._as_json = process, as_json
 
     def format(self, record: logging.LogRecord) -> str:
-        """The line, without its end."""
+        """Returns the line without a trailing newline."""
         time = datetime.fromtimestamp(record.created, UTC).strftime("%Y-%m-%dT%H:%M:%S.%f")[:-3] + "Z"
         level, event = record.levelname.lower(), _safe(record.getMessage())
         more = {key: _field(value) for key, value in getattr(record, "fields", {}).items()}
@@ -88,7 +94,7 @@ def _field(value: Any) -> int | float | str:
 
 
 def _quoted(value: float | str) -> str:
-    """As it is if it could not be taken for more than one value, else as JSON has a string."""
+    """Returns the value as a JSON string if it could be mistaken for several values, and unchanged otherwise."""
     is_plain = not isinstance(value, str) or (value and not any(c in value for c in ' "='))
     return str(value) if is_plain else json.dumps(value, ensure_ascii=False)
 

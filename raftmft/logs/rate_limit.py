@@ -1,4 +1,4 @@
-"""Log lines about what strangers do, of which there may be any number: at most one each PERIOD_S and kind."""
+"""Rate limiting for log lines that unauthenticated clients can trigger: at most one line per kind every PERIOD_S."""
 
 from __future__ import annotations
 
@@ -10,9 +10,7 @@ PERIOD_S = 10.0
 
 
 class LimitedLog:
-    """Logs one kind of event, sparsely; what was left out is counted in the next line. One line costs no memory more
-    than the last.
-    """
+    """Logs one kind of event at a limited rate, in constant memory. The next line reports how many were suppressed."""
 
     def __init__(self, log: logging.Logger, level: int = logging.WARNING,
                  clock: Callable[[], float] = time.monotonic) -> None:
@@ -20,7 +18,7 @@ class LimitedLog:
         self._logged_at, self._unlogged = float("-inf"), 0
 
     def say(self, text: str, *values: object, extra: Mapping[str, object] | None = None) -> None:
-        """Logs `text % values` with logging's `extra`, or counts it. Nothing is formatted unless it is logged."""
+        """Logs `text % values` with logging's `extra`, or only counts it. Suppressed lines are not formatted."""
         now = self._clock()
         if now - self._logged_at < PERIOD_S:
             self._unlogged += 1

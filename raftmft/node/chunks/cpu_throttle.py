@@ -1,22 +1,22 @@
-"""Long work in a thread that leaves most of a core, and the interpreter, to the clients."""
+"""Throttles long-running work in a thread, so that most of the CPU and the interpreter lock are left to clients."""
 
 from __future__ import annotations
 
 import time
 
 WORK_SHARE = 0.2
-"""The part of the time that such work may take."""
+"""The fraction of time that the work may use."""
 LEAST_SLEEP_S, LONGEST_SLEEP_S = 0.01, 1.0
 
 
 class CpuThrottle:
-    """Keeps a thread's work to WORK_SHARE of the time."""
+    """Limits a thread's CPU time to WORK_SHARE of the elapsed time."""
 
     def __init__(self) -> None:
         self._worked_s, self._began_s = time.thread_time(), time.monotonic()
 
     def rest(self) -> None:
-        """Sleeps as long as the thread has worked too much for the time that has passed."""
+        """Sleeps if the thread has used more than its share so far."""
         worked = time.thread_time() - self._worked_s
         ahead = worked / WORK_SHARE - (time.monotonic() - self._began_s)
         if ahead > LEAST_SLEEP_S:

@@ -1,14 +1,15 @@
-"""Deduplication: which chunks of an upload are stored already, so that they are neither appended nor sent.
+"""Deduplication: finds the chunks of an upload that are already stored, so that they are neither appended nor sent.
 
-A worker offers a chunk (`chunk.offer`) before it appends it. It is a *hit* if the user may know that it is there, and a
-write quorum of its owners says, each after a sync that began after it was asked (Holdings.touch), that it holds it
-durably: the same waits and as many answers as for bytes. Else it is a miss, and the worker stores and puts it as any.
+A worker offers each chunk (`chunk.offer`) before it appends it. The offer is a *hit* if the user is allowed to know
+that the chunk exists, and a write quorum of its owners confirms a durable copy. Each owner answers after a sync that
+began after the request (LocalChunks.touch), so a hit needs the same syncs and as many answers as a real write.
+Otherwise the offer is a miss, and the worker stores and replicates the chunk as usual. A hit therefore never relies on
+a lost copy.
 
-With dedup.scope home, a user may know of a chunk if the user's own home has a published file with it now
-(home_index.py); for others no owner is asked. So nothing of another home can be told by time, and since what is put is
-appended even where it is held (bulk_server.py), nor by room on the disks. With dedup.scope cluster, everybody may.
-
-Should too few owners have it, or not say so, the bytes are stored anew; so a hit never counts on a copy that is lost.
+With `dedup.scope` set to home, a user may know about a chunk only if a published file in the user's own home currently
+contains it (home_index.py). For other chunks, no owner is asked, so timing reveals nothing about other homes. Disk
+usage reveals nothing either, because a replicated chunk is appended even if it is already stored
+(cluster/bulk_server.py). With `dedup.scope` set to cluster, every user may know about every chunk.
 """
 
 from __future__ import annotations
@@ -28,13 +29,14 @@ from raftmft.node.state import ReplicatedState
 
 OPERATION = "chunks.touch"
 MAX_IDS = 1024
-"""Ids in one request."""
+"""The maximum number of ids in one request."""
 ASK_LIMIT_S = 2.0
 
 
 class Deduplicator:
-    """Answers for this member, and asks for `hit`. `run` must be running for homes to be known; `read_index` gives the
-    content of an index chunk.
+    """Checks offered chunks with their owners, and answers the same requests from other members.
+
+    `run` must be running for homes to be indexed. `read_index` returns the content of an index chunk.
     """
 
     def __init__(self, me: str, links: PeerLinks, local_chunks: LocalChunks, read_index: ReadIndex,
@@ -46,12 +48,12 @@ class Deduplicator:
         links.handle(OPERATION, self._answer)
 
     def shares(self) -> bool:
-        """Whether all may know of each other's content."""
+        """Returns whether deduplication applies across all users."""
         machine = self._state.machine
         return machine.is_bootstrapped and machine.options.get("dedup.scope") == "cluster"
 
     async def begin(self, upload: int) -> int:
-        """Looks at what the home of a live upload consists of now; gives its uid."""
+        """Refreshes the index of the home that an upload goes to. Returns its uid, or 0 if the upload has ended."""
         live = self._state.machine.uploads.get(upload)
         if live is None:
             return 0
@@ -59,9 +61,12 @@ class Deduplicator:
         return live.uid
 
     async def hit(self, uid: int, chunk_id: bytes, owners: Collection[str], quorum: int) -> bool:
-        """Whether `quorum` of the owners hold the chunk durably, if the user may know. Cancelled: some touched it."""
+        """Returns whether the user may know about the chunk and `quorum` of its owners store it durably.
+
+        If cancelled, some owners may already have touched the chunk.
+        """
         if self._me in owners and self._local_chunks.find(chunk_id) is None:
-            return False  # not worth a question
+            return False  # a hit is unlikely, so the others are not asked
         if not (self._homes.refers(uid, chunk_id) or self.shares()):
             return False
         held: set[str] = set()
@@ -86,7 +91,7 @@ class Deduplicator:
         return answer == [True]
 
     async def _touch(self, ids: list[bytes]) -> list[bool]:
-        """Which of the chunks are held here, durably, as of a sync that began after this was asked."""
+        """Returns which of the chunks are durable on this node, after a sync that begins after this call."""
         left, failure, done = 1, "", trio.Event()
 
         def one(refusal: str) -> None:

@@ -1,16 +1,17 @@
-"""Which chunks the published files of a home consist of, as far as memory allows: what deduplication may tell its user.
+"""An in-memory index of the chunks in each home's published files. It limits what deduplication reveals to a user.
 
-Theory. Chunk ids are plain BLAKE3, and Raft carries O(1) bytes a file, so nothing replicated leads from a chunk to the
-files that refer to it. A node therefore makes a set of a home's chunks when somebody uploads to the home, out of the
-manifests, the latest first, and adds what was published since each time an upload begins. An entry is PREFIX bytes of
-the id and the number of a file version; that the file still has that version is asked of the state at each hit. So the
-set need not follow what is removed or replaced, and what it says is true at that moment; what it does not know only
-costs room.
+Chunk ids are plain BLAKE3 hashes, and Raft replicates only a constant number of bytes per file, so the replicated state
+has no mapping from a chunk to its files. A node therefore builds the set of a home's chunks from the manifests, newest
+first, when someone uploads to that home. At the start of each later upload, it adds the files published since.
 
-Entries lie sorted in a few runs, 16 bytes each, where a dict would take over 100; a file takes 16 more. Bounds:
-HOME_CHUNKS of one home, and MAX_CHUNKS of all together; the home that was used least recently is forgotten first.
-Manifests are read PAGE at a time. Files of less than LEAST_OFFERED (core/fs/home_content.py) are left out: none of
-their chunks is ever asked for.
+An entry consists of the first PREFIX bytes of the chunk id and the number of a file version. Each hit checks in the
+replicated state that this version is still current. The set therefore does not need to track deleted or replaced files,
+and a positive answer is always correct. A missing entry only costs disk space.
+
+Entries are stored in a few sorted runs at 16 bytes each, where a dict would need over 100. Each file needs another 16
+bytes. A home is limited to HOME_CHUNKS entries and all homes together to MAX_CHUNKS. The least recently used home is
+evicted first. Manifests are read PAGE at a time. Files smaller than LEAST_OFFERED (core/fs/home_content.py) are
+skipped, because their chunks are never offered.
 """
 
 from __future__ import annotations
@@ -31,18 +32,18 @@ from raftmft.core.manifest import distinct_ids
 from raftmft.errors import RaftmftError
 
 HOME_CHUNKS = 1 << 19
-"""A set that is made anew has half of it, so that it seldom must be."""
+"""A rebuilt set is filled to half of this limit, so that rebuilds are rare."""
 MAX_CHUNKS = 1 << 20
-"""At 16 bytes each."""
+"""Each entry takes 16 bytes."""
 PREFIX, NUMBER = 12, 4
 ENTRY = PREFIX + NUMBER
-"""Somebody who wants to be told of another home's chunk would have to find 96 bits of its id by chance."""
+"""To learn about another home's chunk, an attacker would have to match 96 bits of its id."""
 SLICE, RUN = 1 << 13, 1 << 16
-"""Entries sorted at once (a few milliseconds in which no other thread runs), and the longest run."""
+"""Entries sorted in one step (which blocks other threads for a few milliseconds), and the length of the longest run."""
 PAGE = 1 << 10
-"""Manifests in memory at once; with up to 2 KiB of ids each."""
+"""Manifests in memory at a time. Each has up to 2 KiB of ids."""
 LOAD_LIMIT_S = 2.0
-"""How long an upload waits for its home's set; its first chunks are then stored, whether they are there or not."""
+"""How long an upload waits for its home's set. After that, its first chunks are stored even if they are duplicates."""
 READERS = 2
 
 log = logging.getLogger(__name__)
@@ -50,7 +51,7 @@ ReadIndex = Callable[[bytes], Awaitable[bytes | bytearray]]
 
 
 class Home:
-    """The set of one home."""
+    """The chunk set of one home."""
 
     def __init__(self) -> None:
         self.files, self.versions = array("Q"), array("Q")
@@ -61,17 +62,17 @@ class Home:
         return sum(map(len, self.runs)) // ENTRY
 
     def clear(self) -> None:
-        """Nothing is known."""
+        """Removes all entries."""
         self.files, self.versions, self.runs = array("Q"), array("Q"), []
 
     def number(self, file: int, version: int) -> bytes:
-        """A file's version is known from now on, by this number."""
+        """Registers a file version and returns its encoded number."""
         self.files.append(file)
         self.versions.append(version)
         return (len(self.files) - 1).to_bytes(NUMBER, "big")
 
     def add(self, entries: list[bytes]) -> None:
-        """At most SLICE more entries. For a thread: it takes milliseconds."""
+        """Adds at most SLICE entries. It takes milliseconds, so call it in a thread."""
         run = b"".join(sorted(entries))
         while self.runs and len(self.runs[-1]) <= 2 * len(run) and len(self.runs[-1]) + len(run) <= RUN * ENTRY:
             run = b"".join(sorted(_cut(self.runs.pop(), ENTRY, ENTRY) + _cut(run, ENTRY, ENTRY)))
@@ -79,7 +80,7 @@ class Home:
             self.runs.append(run)
 
     def files_with(self, chunk_id: bytes) -> Iterator[tuple[int, int]]:
-        """(file, version) of the versions that had the chunk when they were looked at."""
+        """Yields (file, version) for each indexed version that contains the chunk."""
         key = chunk_id[:PREFIX]
         for run in self.runs:
             keys = _Keys(run)
@@ -91,7 +92,7 @@ class Home:
 
 
 class _Keys(Sequence[bytes]):
-    """The prefixes in a run."""
+    """The id prefixes in a run, as a sequence for binary search."""
 
     def __init__(self, run: bytes) -> None:
         self._run = run
@@ -104,8 +105,10 @@ class _Keys(Sequence[bytes]):
 
 
 class HomeIndex:
-    """The sets of the homes that were lately uploaded to; `run` must be running. `references()` answers for now;
-    `state_path` is the file that a thread reads; `read_index` gives the content of an index chunk.
+    """The chunk sets of the homes with recent uploads. `run` must be running.
+
+    `references()` queries the current state. `state_path` is the state's file, which a thread reads. `read_index`
+    returns the content of an index chunk.
     """
 
     def __init__(self, references: Callable[[], HomeContent], state_path: str, read_index: ReadIndex, *,
@@ -118,7 +121,7 @@ class HomeIndex:
         self._nursery: trio.Nursery | None = None
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Carries what is being read until cancelled."""
+        """Runs the background loads until cancelled."""
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
             task_status.started()
@@ -129,11 +132,11 @@ class HomeIndex:
 
     @property
     def chunks(self) -> int:
-        """How many entries there are."""
+        """The total number of entries."""
         return sum(map(len, self._homes.values()))
 
     def refers(self, uid: int, chunk_id: bytes) -> bool:
-        """Whether a published file of the home consists of this chunk, among others, now. False may be wrong."""
+        """Returns whether a published file in the home currently contains the chunk. False negatives are possible."""
         home = self._homes.get(uid)
         if home is None:
             return False
@@ -142,8 +145,9 @@ class HomeIndex:
         return any(references.is_current(uid, *found) for found in home.files_with(chunk_id))
 
     async def refresh(self, uid: int) -> None:
-        """What is published in the home now is in its set, as far as the bounds allow; not all of it if that takes
-        more than LOAD_LIMIT_S. Cancelled, or after that, it goes on.
+        """Adds the home's newly published files to its set, within the size limits.
+
+        Waits for at most LOAD_LIMIT_S. After that time, or if cancelled, loading continues in the background.
         """
         if self._nursery is None:
             return
@@ -169,7 +173,7 @@ class HomeIndex:
     async def _add_published(self, uid: int, home: Home) -> None:
         newest, after = self._references().newest(uid), home.through
         if len(home) and len(home) + self._references().chunks_since(uid, after) > self._home_chunks:
-            # Most of what stands in it is of versions long gone, or of old files.
+            # Most entries belong to replaced versions or old files.
             home.clear()
             after = 0
         chunks, before, entries = 0, newest + 1, list[bytes]()
@@ -186,7 +190,7 @@ class HomeIndex:
         home.through = newest
 
     async def _add_ids(self, home: Home, found: Published, entries: list[bytes]) -> None:
-        """A version's chunks are in `entries`, or already in the home's set, as far as its bound allows."""
+        """Adds a version's chunks to `entries`, flushing them to the home's set until it reaches its limit."""
         number = home.number(found.file, found.version)
         index_ids = dict.fromkeys(found.manifest.index_ids())
         for ids in index_ids if found.manifest.depth else [found.manifest.ids]:
@@ -194,7 +198,7 @@ class HomeIndex:
                 try:
                     ids = bytes(await self._read_index(ids))
                 except (RaftmftError, OSError):
-                    continue  # what it names is stored again
+                    continue  # the chunks that it lists will not be deduplicated
             for some in distinct_ids(ids, SLICE):
                 entries += [chunk_id[:PREFIX] + number for chunk_id in some]
                 if len(entries) >= SLICE:

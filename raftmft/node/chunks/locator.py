@@ -1,6 +1,6 @@
-"""Which members hold which chunks: each is asked over its control link; this member looks for itself.
+"""Finds out which members store which chunks, by asking them over the control links.
 
-"Held" means that the member's index has a place for the chunk, not that its bytes were read again: that is scrub's.
+A member reports a chunk if it is in its chunk index. It does not read the data, which only the scrub verifies.
 """
 
 from __future__ import annotations
@@ -16,19 +16,19 @@ from raftmft.errors import RaftmftError
 
 OPERATION = "chunks.held"
 MAX_IDS = 2048
-"""Ids in one request."""
+"""The maximum number of ids in one request."""
 ASK_LIMIT_S = 3.0
 
 
 class ChunkLocator:
-    """Asks, and answers for this member. `is_here` tells whether a chunk lies here."""
+    """Asks other members, and answers their requests. `is_here` returns whether a chunk is stored on this node."""
 
     def __init__(self, me: str, links: PeerLinks, is_here: Callable[[bytes], bool]) -> None:
         self._me, self._links, self._is_here = me, links, is_here
         links.handle(OPERATION, self._answer)
 
     async def who_holds(self, ids: Sequence[bytes], members: Collection[str]) -> dict[str, list[bool] | None]:
-        """Member id -> for each of `ids` whether it holds the chunk; None for a member that did not answer in time."""
+        """Returns, by member id, whether the member stores each of `ids`, or None if it did not answer in time."""
         assert len(ids) <= MAX_IDS
         found: dict[str, list[bool] | None] = dict.fromkeys(members)
 
@@ -49,7 +49,7 @@ class ChunkLocator:
         return found
 
     async def copies(self, ids: Sequence[bytes], members: Collection[str]) -> list[int]:
-        """How many of the members said that they hold each of `ids`."""
+        """Returns, for each of `ids`, how many of the members reported a copy."""
         answers = [answer for answer in (await self.who_holds(ids, members)).values() if answer is not None]
         return [sum(answer[number] for answer in answers) for number in range(len(ids))]
 

@@ -38,7 +38,7 @@ async def files_of(ids: Sequence[bytes], state: ReplicatedState, read_index: Rea
 
 
 async def is_any_named(ids: set[bytes], state: ReplicatedState, read_index: ReadIndex) -> bool:
-    """Whether the state names one of these chunks, which may be many. RaftmftError, OSError: that cannot be told."""
+    """Returns whether the state references any of these chunks. Raises RaftmftError or OSError if it cannot check."""
     keys, index_ids = set(map(key_of, ids)), set[bytes]()
     if await trio.to_thread.run_sync(_is_in_manifests, state.machine.path, keys, index_ids, abandon_on_cancel=True):
         return True
@@ -49,7 +49,7 @@ async def is_any_named(ids: set[bytes], state: ReplicatedState, read_index: Read
 
 
 def _is_in_manifests(path: str, keys: set[int], index_ids: set[bytes]) -> bool:
-    """For a thread. Adds the index chunks that it passes to `index_ids`."""
+    """Returns whether a manifest lists one of `keys`, and collects index chunks in `index_ids`. Runs in a thread."""
     restraint = CpuThrottle()
     try:
         with closing(open_reader(path)) as reader:
@@ -64,14 +64,15 @@ def _is_in_manifests(path: str, keys: set[int], index_ids: set[bytes]) -> bool:
 
 
 def _search(path: str, ids: Sequence[bytes], found: dict[bytes, Positioned]) -> dict[bytes, Positioned]:
-    """For a thread: adds those that the manifests name to `found`. Gives the index chunks, which name the others, and
-    the position and manifest of a reference to each.
+    """Adds the chunks that manifests list directly to `found`. Runs in a thread.
+
+    Returns the index chunks, which list the remaining chunks, each with the position and manifest of one reference.
     """
     index_ids: dict[bytes, Positioned] = {}
     try:
         reader = open_reader(path)
     except (RaftmftError, sqlite3.Error):
-        return {}  # a snapshot is just taking the state's place
+        return {}  # a snapshot is replacing the state
     try:
         for page in all_positions(reader):
             for position, content in page:

@@ -1,4 +1,4 @@
-"""Whether the cluster can spare a member now: what `member drain --wait`, a drill and a pod that leaves ask first."""
+"""Checks whether the cluster can tolerate stopping a member. Used by `member drain --wait`, drills and `pre-stop`."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ ANSWER_LIMIT_S = 2.0
 
 
 def why_needed(facts: Facts, member: str) -> str:
-    """What the cluster could not do without this member; "" if it would serve on."""
+    """Returns why the cluster needs this member, or "" if it would keep serving without it."""
     others = [m for m in facts.members if m.id != member and facts.states.get(m.id) == "alive"]
     if not facts.has_quorum or 2 * sum(m.id in facts.voters for m in others) <= len(facts.voters):
         return "the others would have no quorum"
@@ -32,14 +32,19 @@ def why_needed(facts: Facts, member: str) -> str:
 
 
 class RedundancyCheck:
-    """`relays()`: how many lasting connections this member passes on to others."""
+    """Reports what prevents a member from stopping. `relays()` counts the established connections that this node
+    relays.
+    """
 
     def __init__(self, me: str, links: PeerLinks, facts: Callable[[], Facts], relays: Callable[[], int]) -> None:
         self._me, self._links, self._facts, self._relays = me, links, facts, relays
         links.handle(RELAYS, self._tell)
 
     async def obstacles(self, member: MemberRow) -> dict[str, Any]:
-        """`needed`: as `why_needed`. `waiting_for`: what a stop would cut."""
+        """Returns `needed`, the result of `why_needed`, and `waiting_for`, what stopping the member would interrupt.
+
+        cli/pre_stop.py recognizes an unresponsive member by the item "its answer", so that text must not change.
+        """
         facts = self._facts()
         waiting = [counted(sessions, "session")] if (sessions := facts.recorded_sessions.get(member.id)) else []
         try:
@@ -47,7 +52,7 @@ class RedundancyCheck:
                 member.id, RELAYS, timeout_s=ANSWER_LIMIT_S)
             waiting += [f"{counted(relays, 'relayed connection')}"] if relays else []
         except RequestFailed:
-            pass  # version 0.1.0 does not tell
+            pass  # version 0.1.0 does not support this request
         except RaftmftError:
             waiting += [] if facts.states.get(member.id) == "dead" else ["its answer"]
         return {"needed": why_needed(facts, member.id), "waiting_for": waiting}

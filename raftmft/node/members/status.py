@@ -1,10 +1,10 @@
-"""The cluster as one member sees it, and what it can lose now (docs/surface.md, "JSON"). Pure: facts in, a dict out.
+"""Builds the status document: one member's view of the cluster and the failures that it can tolerate. Pure functions.
 
-What is *missing* on a member is not always under-replicated: while its disk is full others stand in for it, if there
-are enough of them, and there are as many copies as there should be.
+A chunk that is *missing* on a member is not always under-replicated. While that member's disk is full, other members
+store its copies if there are enough of them, so the number of copies is still correct.
 
-`availability` judges the members and their disks. The `verdict` also judges the configuration: too few storing members
-for the configured copies, or a broken inspection rule. Waiting does not fix those, so whatever waits for a node or a
+`availability` covers the members and their disks. `verdict` also covers the configuration: too few storing members for
+the configured copies, or a broken inspection rule. Waiting does not fix those, so code that waits for a node or a
 restart must use `availability`.
 """
 
@@ -25,12 +25,12 @@ from raftmft.node.members.copies import count_copies
 from raftmft.text.display import counted
 
 MAX_RULES_NAMED = 5
-"""Among the reasons; `broken_rules` lists all."""
+"""The number of broken rules named in `reasons`. `broken_rules` lists all of them."""
 
 
 @dataclass(frozen=True, slots=True)
 class BrokenRule:
-    """An enabled rule that cannot do all that it says (node/rules/problems.py)."""
+    """An enabled rule that cannot run as configured (node/rules/problems.py)."""
 
     name: str
     problems: list[str]
@@ -39,10 +39,15 @@ class BrokenRule:
 
 @dataclass(frozen=True, slots=True)
 class Facts:
-    """What status is made of. `loads`: the gossiped load of a member as a dict, {} if none came yet. `states`:
-    alive, suspect or dead. `recorded_sessions`: live sessions a member has in the replicated state. `level`: the
-    feature level in force. `content_bytes`: what all files have together, in `chunk_count` chunks. `without_udp`:
-    members with which this one can gossip only over TCP. `is_replicas_set`: `replicas` is not just the default.
+    """The input of the status document.
+
+    - `loads` has each member's gossiped load as a dict, which is empty until its first report.
+    - `states` has each member's liveness: alive, suspect or dead.
+    - `recorded_sessions` counts each member's sessions in the replicated state.
+    - `level` is the current feature level.
+    - `content_bytes` is the total size of all files, which consist of `chunk_count` chunks.
+    - `without_udp` lists the members with which this one can gossip only over TCP.
+    - `is_replicas_set` is false while `replicas` has its default.
     """
 
     cluster: str
@@ -64,12 +69,12 @@ class Facts:
     broken_rules: Sequence[BrokenRule] = ()
 
     def load_of(self, member: MemberRow) -> Load:
-        """What it last said of itself."""
+        """Returns the member's last reported load."""
         return Load(**self.loads.get(member.id, {}))
 
 
 def describe(facts: Facts) -> dict[str, Any]:
-    """The status document."""
+    """Returns the status document."""
     storing = [m for m in facts.members if m.stores]
     dead = [m for m in facts.members if facts.states.get(m.id) == "dead"]
     dead_storing = [m for m in dead if m.stores]
@@ -78,7 +83,7 @@ def describe(facts: Facts) -> dict[str, Any]:
     here = [m for m in storing if m not in dead]
     roomy = [m for m in here if _disk(facts, m).has_room]
     missing = sum(_load(facts, m, "missing_chunks") for m in (roomy if len(roomy) >= replicas else here))
-    # What lay on a dead member has a copy less; it may come back with all it had, so this is the worst case.
+    # Assume the worst case: with a dead member, every chunk may have one copy fewer, although it may come back.
     under_replicated = max(missing, facts.chunk_count if dead_storing else 0)
     reasons = [f"member {m.name} is dead" for m in dead]
     reasons += [f"member {m.name} is suspect" for m in facts.members if facts.states.get(m.id) == "suspect"]
@@ -88,6 +93,7 @@ def describe(facts: Facts) -> dict[str, Any]:
     disks_told = {m: _told(facts, m) for m in facts.members if m not in dead}
     is_well = not reasons and all(_disk(facts, m) <= Disk.FILLING for m in disks_told)
     reasons += filter(None, disks_told.values())
+    # The panel (web/pages/cluster.js) selects these reasons by the word "firewall?".
     reasons += [f"member {m.name} answers by TCP but not by UDP: firewall? (raftmft doctor)"
                 for m in facts.members if m.id in facts.without_udp and m not in dead]
     serving = _serving(facts)
@@ -123,7 +129,7 @@ def describe(facts: Facts) -> dict[str, Any]:
 
 
 def hindrance(facts: Facts, member: MemberRow) -> str:
-    """Why it can take no session; "" if it can."""
+    """Returns why the member cannot accept sessions, or "" if it can."""
     if (state := facts.states.get(member.id, "dead")) != "alive":
         return state
     return routing.hindrance(member, facts.load_of(member)) if member.joined else "joining"
@@ -138,7 +144,7 @@ def _rule_warnings(rules: Sequence[BrokenRule]) -> list[str]:
 
 
 def _serving(facts: Facts) -> dict[str, dict[str, Any]]:
-    """Member id -> whether new sessions go there, and why or why not."""
+    """Returns, by member id, whether the member receives new sessions and why."""
     ranks = {m.id: routing.rank(m, facts.load_of(m)) for m in facts.members if not hindrance(facts, m)}
     best = min(ranks.values(), default=None)
 
@@ -159,7 +165,7 @@ def _load(facts: Facts, member: MemberRow, what: str) -> int:
 
 
 def _room(facts: Facts, member: MemberRow) -> int:
-    """Version 0.1.0 tells only what is free."""
+    """Returns the bytes available for content. Version 0.1.0 reports only the free space."""
     return _load(facts, member, "room_mib") << 20 if _load(facts, member, "disk_mib") else _load(
         facts, member, "disk_free")
 
@@ -174,7 +180,7 @@ def _told(facts: Facts, member: MemberRow) -> str:
 
 
 def _to_copy(facts: Facts, members: Sequence[MemberRow]) -> dict[str, Any]:
-    """What these members lack, and how long the slowest of them will take at its present pace; None if nothing moves.
+    """Returns what these members lack and how long the slowest will take at its current rate (None without progress).
     """
     missing = {m: _load(facts, m, "missing_chunks") for m in members}
     chunks = sum(missing.values())

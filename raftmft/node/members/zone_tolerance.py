@@ -1,8 +1,8 @@
-"""Which zone the cluster could lose now, its votes and its content, and why another not. Pure, as status.py is.
+"""Determines which zones the cluster could lose without losing its quorum or any content. Pure functions.
 
-Content survives the loss of a zone if each chunk has a copy elsewhere. The placement (core/members/placement.py) says
-how many copies of a chunk a zone has at most. The others are elsewhere, unless they are still to be made, or lie on a
-member that is dead.
+Content survives the loss of a zone if every chunk has a copy in another zone. The placement (core/members/placement.py)
+limits how many copies of a chunk are in one zone. The remaining copies are in other zones, unless they have not been
+created yet or are on a dead member.
 """
 
 from __future__ import annotations
@@ -17,9 +17,10 @@ from raftmft.text.display import counted
 
 def zones(members: Sequence[MemberRow], voters: Sequence[str], states: Mapping[str, str], replicas: int,
           to_copy: int) -> list[dict[str, Any]]:
-    """Each zone by name, with "members", "can_lose" and "reason" ("" if it can be lost); none where none is set.
+    """Returns each zone, sorted by name, with "members", "can_lose" and "reason" ("" if the zone can be lost).
 
-    `replicas` is the effective R, `to_copy` how many chunks the living members still lack.
+    The list is empty if no member has a zone. `replicas` is the effective number of copies, and `to_copy` is the number
+    of chunks that the live members still lack.
     """
     alive = {member.id for member in members if states.get(member.id) != "dead"}
     storing = [member for member in members if member.stores]
@@ -47,7 +48,7 @@ def zones(members: Sequence[MemberRow], voters: Sequence[str], states: Mapping[s
 
 
 def told(found: Sequence[Mapping[str, Any]]) -> list[str]:
-    """The same in lines for people."""
+    """Returns the result of `zones` as human-readable lines."""
     def name(zone: Mapping[str, Any]) -> str:
         return f"{zone['name']} ({', '.join(zone['members'])})"
 
@@ -65,7 +66,7 @@ def _zone(members: Sequence[MemberRow], member_id: str) -> str:
 
 
 def _most_copies(zone: str, storing: Sequence[MemberRow], replicas: int) -> int:
-    """How many copies of one chunk lie in the zone at most."""
+    """Returns the maximum number of copies of one chunk in the zone."""
     room = Counter(member.zone or f"\0{member.id}" for member in storing if member.weight)
     rounds, left = 0, replicas
     while left > 0 and (taking := sum(size > rounds for size in room.values())):
