@@ -1,1 +1,1 @@
-"""trio: mutual-TLS links between members, gossip, replication and repair of chunks, certificates."""
+"""Communication between members, on trio: mutual TLS links, gossip, chunk replication and repair, certificates."""

@@ -1,9 +1,8 @@
-"""Taking connections from a listening socket, which goes on whatever befalls single ones.
+"""Accepts connections from a listening socket, and keeps going when individual connections fail.
 
-accept(2) tells of three things alike: an error of the one connection that was next (Linux passes on whatever the
-network reported of it: ENETUNREACH, EHOSTDOWN, EPROTO and more), a want of descriptors or memory, and a listening
-socket that is none. Only the last ends the caller. After any other error there is a pause: the next attempt may meet
-the same.
+accept(2) reports three kinds of errors in the same way: a network error of the pending connection (Linux passes on
+ENETUNREACH, EHOSTDOWN, EPROTO and others), a shortage of descriptors or memory, and an invalid listening socket. Only
+the last kind is raised to the caller. The others are followed by a pause, because an immediate retry may fail again.
 """
 
 from __future__ import annotations

@@ -1,13 +1,14 @@
-"""Bulk links, asking side: chunks to and from other members, on connections apart from the control link.
+"""The client side of bulk connections, which transfer chunks between members separately from the control link.
 
-A put may name members that the asked one passes the chunk on to (a chain): each is answered for by itself, as soon as
-it holds the chunk or is known not to. What is unanswered by the first one counts in its budget, no longer than that.
+A put can name further members to which the receiver forwards the chunk (a chain). Each member's result is reported
+separately, as soon as that member has stored the chunk or is known to have failed. The put counts against the first
+member's budget only until that member has answered.
 
-Each peer has up to CONNECTIONS_PER_PEER connections, dialled when needed; many requests are under way on each, matched
-by number. MAX_IN_FLIGHT_BYTES bounds what may be unanswered per peer: over it, callers wait their turn. A request
-belongs to its connection, not to its caller: a caller that is cancelled just no longer waits.
+Up to CONNECTIONS_PER_PEER connections are opened to each peer on demand. Each carries many concurrent requests, which
+are matched to their responses by number. MAX_IN_FLIGHT_BYTES limits the unanswered data per peer, and further callers
+wait in order. A request belongs to its connection rather than its caller, so cancelling the caller only ends the wait.
 
-A connection is retired after RETIRE_BYTES: then other keys are due.
+A connection is replaced after RETIRE_BYTES, to renew its TLS keys.
 """
 
 from __future__ import annotations

@@ -1,15 +1,15 @@
-"""Bulk links, answering side: keeps the chunks that peers put here and gives them those they ask for.
+"""The server side of bulk connections: stores the chunks that peers send, and serves the chunks that they request.
 
-A Put is read into one of a few reusable buffers, verified, appended, and acknowledged when its segment was synced after
-that: one sync serves all that arrived meanwhile, and their acknowledgements leave in one write. While a thread hashes
-and appends one large chunk, the next is decrypted. All is bounded: RECEIVE_BUFFERS chunks being stored and MAX_GETS
-being read per connection; beyond that the connection is not read, and TCP holds the peer back.
+A Put is read into one of a few reusable buffers, verified and appended. It is acknowledged after the next sync of its
+segment. One sync covers all chunks that arrived in the meantime, and their acknowledgments are sent in one write. While
+a thread hashes and appends one large chunk, the next one is decrypted. Each connection stores at most RECEIVE_BUFFERS
+chunks and reads at most MAX_GETS chunks at a time. Beyond that, it is not read, so TCP applies backpressure.
 
-What is held already is appended again, unless content may be shared by all users (`shares`): else whoever uploads could
-tell by the time and by the room on the disk what others have. A put of what its own user has is not even sent
-(node/chunks/dedup.py).
+A chunk that is already stored is appended again, unless deduplication applies across all users (`shares`). Otherwise,
+an uploader could infer other users' content from timing and disk usage. Chunks that the same user already has are not
+sent at all (node/chunks/dedup.py).
 
-A put that names further members is passed on to them at the same time (forwarding.py).
+A put that names further members is forwarded to them concurrently (forwarding.py).
 """
 
 from __future__ import annotations

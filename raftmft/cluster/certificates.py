@@ -1,11 +1,12 @@
 """The cluster's certificates, key files and sealed secrets.
 
-One authority (CA) per cluster signs one certificate per member. A member's identity is its certificate's
-*fingerprint*, as Raft lists it: the CA's signature alone admits nobody, and names in certificates are for people. Keys
-are P-256: Ed25519 is as fast, but P-256 is what every TLS 1.3 stack speaks.
+Each cluster has one certificate authority (CA), which signs one certificate per member. A member is identified by the
+*fingerprint* of its certificate in the replicated member list. The CA's signature alone does not admit a host, and the
+names in certificates are only informational. Keys are P-256 because every TLS 1.3 implementation supports it. Ed25519
+would be equally fast.
 
-Secrets that stand in the replicated state are *sealed* with a key derived from the cluster key, under the secret's
-name, so that one sealed secret cannot be passed off as another.
+Secrets in the replicated state are *sealed*: encrypted with a key that is derived from the cluster key, and bound to
+the secret's name, so that one sealed secret cannot be substituted for another.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
-"""Whose turn it is to dial: pure, time is given.
+"""Decides which member of a pair opens the link. Pure: the caller supplies the time.
 
-Of two members the one with the greater id dials. That is not enough for a member that the others do not list any more
-(it was removed, or its certificate revoked, while it was away): those whose turn it was never come, and it would see
-silence where it ought to hear "not listed". So a member that lacks links to a majority for ALONE_S dials all that it
-knows. A majority, and not just any link: two members that were shut out may still be linked to each other.
+Normally, the member with the greater id dials. That is not enough for a member that was removed, or whose certificate
+was revoked, while it was offline. The others never dial it, so it would never learn that it is not listed. A member
+that has had no links to a majority for ALONE_S therefore dials all members that it knows. The condition is a majority
+rather than any link, because two excluded members may still be linked to each other.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Whether a host that asks to join is where it says: it tells a random word to whoever connects there."""
+"""Verifies a joining host's advertised address: the host sends a random value to anyone who connects to it."""
 
 from __future__ import annotations
 

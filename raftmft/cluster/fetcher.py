@@ -1,7 +1,7 @@
-"""Gets chunks that are not held here from members that hold them, verified, and keeps them.
+"""Fetches chunks that are not stored on this node from other members, verifies them, and stores them.
 
-Members are asked one after the other in rendezvous order, so that owners come first and, before a chunk is called lost,
-every member was asked. What a member gives is hashed here: a wrong answer counts as none, and is reported.
+Members are asked one at a time in rendezvous order, so the owners come first and every member is asked before a chunk
+is reported as lost. The received data is hashed on this node. Wrong data is logged and treated as no answer.
 """
 
 from __future__ import annotations

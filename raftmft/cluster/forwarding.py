@@ -1,12 +1,11 @@
-"""Forwarding chunks on: what the receiver of a put does for the members that stand behind it in a chain.
+"""Forwards a received chunk to the remaining members of its replication chain.
 
-A chunk is passed on out of the buffer that it was received in, while it is appended here: neither waits for the other,
-so that a slow next member does not hold up what can be acknowledged by this one. What is being passed on is bounded
-over all connections (MAX_PASSING_BYTES); what comes beyond it is not passed on, and the peer is told so: it then sends
-its copies itself. A list that names this member, the peer, or somebody who is no member is not followed at all. Each
-member takes itself off the list, so that none can go round.
+The chunk is forwarded from its receive buffer while it is appended locally. Neither step waits for the other, so a slow
+next member does not delay this member's acknowledgment. MAX_PASSING_BYTES limits the data being forwarded across all
+connections. Beyond that limit, forwarding is refused, and the peer sends the copies itself. A chain that names this
+member, the peer or an unknown member is refused too. Each member removes itself from the chain, so a chain cannot loop.
 
-Nothing is verified here: each receiver does that for itself.
+This module does not verify chunks. Each receiver verifies its own copy.
 """
 
 from __future__ import annotations

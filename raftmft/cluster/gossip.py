@@ -1,12 +1,12 @@
-"""The UDP socket and the clock around coordination/swim.py (what is held of whom) and wire/gossip.py (what is
-believed).
+"""The UDP socket and the clock that drive coordination/swim.py (liveness) and wire/gossip.py (authentication).
 
-Nothing here waits for the network: a datagram that cannot be sent at once is lost, as any datagram may be. Names of
-hosts are resolved in threads, at start, again while they fail, and every RESOLVE_EVERY_S, so that a member whose
-address changed is found again.
+Sending never blocks. A datagram that cannot be sent immediately is dropped, which SWIM tolerates. Host names are
+resolved in threads: at startup, again after a failure, and every RESOLVE_EVERY_S, so that a member is found after its
+address changes.
 
-A ping to a member that has not answered the last one also goes over the link to it, and is answered the same way. So
-where a firewall stops UDP nobody is held for dead, loads still arrive, and `without_udp` tells of it.
+If a member did not answer the last ping, the next one is also sent over the control link and is answered the same way.
+When a firewall blocks UDP, no member is declared dead, load reports still arrive, and `without_udp` reports the
+problem.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
-"""How two members greet each other: TCP, mutual TLS, then Hello and Welcome. Both halves stand here side by side.
+"""Both sides of the handshake between two members: TCP, mutual TLS, and then a Hello and a Welcome.
 
-Who the peer is, is decided by its certificate's fingerprint in the *directory* (fingerprint -> member id, from Raft),
-never by what it says: a Hello must only not contradict it. A certificate that is not there may be one that a listed one
-vouches for (succession.py): the peer renewed it while this member was away. That opens control links; once one stands,
-the rest is learned over it.
+A peer is identified by looking up its certificate's fingerprint in the *directory*, a mapping from fingerprint to
+member id that comes from Raft. Its Hello must agree with that identity, but is never the source of it. An unlisted
+certificate is accepted if a listed one endorses it (succession.py), which happens when the peer renewed its certificate
+while this member was offline. Endorsements open only control links, over which the member then catches up.
 """
 
 from __future__ import annotations

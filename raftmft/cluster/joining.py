@@ -1,8 +1,8 @@
-"""The door for hosts that are no members yet, and the way in: both sides of wire/joining.py.
+"""The server and client sides of the join protocol (wire/joining.py), for hosts that are not members yet.
 
-The member proves itself by TLS with a certificate of the CA whose fingerprint the host's token names; the host proves
-itself by the token's secret, which it tells to nobody else. Certificates' times are judged apart from signatures, and
-after the clocks were compared, so that a wrong clock is called by its name.
+The member authenticates with a TLS certificate from the CA whose fingerprint is in the host's token. The host
+authenticates with the token's secret, which it reveals only to such a member. Validity periods are checked separately
+from signatures, and only after the clocks have been compared, so that a wrong clock is reported as such.
 """
 
 from __future__ import annotations

@@ -1,11 +1,11 @@
-"""A member's cluster keys in one file under a passphrase, to be kept off the hosts for the day when all are lost.
+"""Exports a member's cluster keys to a passphrase-protected file, for recovery after the loss of all hosts.
 
-    file   "RMFTKEXP" | u32 version | u32 crc32 of the rest | 16 B salt | 12 B nonce | sealed msgpack body
-    body   [cluster, cluster id, when made (ms), [[name, base, key], ...]]
+    file   "RMFTKEXP" | u32 version | u32 crc32 of the rest | 16 B salt | 12 B nonce | encrypted msgpack body
+    body   [cluster, cluster id, creation time (ms), [[name, base, key], ...]]
 
-The key of the seal (ChaCha20-Poly1305) is scrypt's of the passphrase; its cost belongs to the version, so that no file
-can ask for more memory than that. All before the sealed body is authenticated with it. The checksum tells damage from a
-wrong passphrase and proves nothing else.
+The body is encrypted with ChaCha20-Poly1305, under a key that scrypt derives from the passphrase. The format version
+fixes scrypt's cost, so a file cannot demand more memory. Everything before the body is authenticated as associated
+data. The checksum serves only to distinguish a damaged file from a wrong passphrase.
 """
 
 from __future__ import annotations

@@ -1,12 +1,12 @@
-"""A member's cluster keys: the one in force, and those that are offered to take its place.
+"""A member's cluster keys: the current key, and the keys that have been offered to replace it.
 
-Each key knows the *base* that it is to replace, so that the ring alone tells which key is in force: the one whose base
-is not here. A rotation erases the base and its other offers. So the same rotation twice, or old ones once more while
-the journal is replayed, change nothing: they erase what is not here any more.
+Each key records its *base*, the key that it is meant to replace. The current key is therefore the one whose base is not
+in the ring. A rotation erases the base and the other keys offered for it. This makes rotations idempotent: repeating
+one, for example while the journal is replayed, erases only keys that are already gone.
 
     file   "RMFTKEYS" | u32 version | u32 crc32 of the body | msgpack body: [[name, base, key], ...]
 
-A ring may be empty: the key in force was replaced while this member was away, and it must fetch the new one.
+The ring is empty if the current key was replaced while this member was offline. The member must then fetch the new key.
 """
 
 from __future__ import annotations

@@ -1,22 +1,24 @@
-"""Control links: one TLS connection per pair of members, for small messages that must not wait.
+"""Control links: one TLS connection per pair of members, for small, latency-sensitive messages.
 
-Of two members the one with the greater id dials; a newer connection replaces an older one (which is then surely dead or
-dying). A member that is left alone dials out of turn (dialling.py); when two dial each other at once both keep the link
-that was dialled in turn.
+The member with the greater id dials. A newer connection replaces an older one, which must then be dead or dying. An
+isolated member also dials out of turn (dialling.py). If two members dial each other at the same time, both keep the
+link that was dialed in turn.
 
-`send` never blocks: a message goes straight to the kernel when the link is idle, and those within `with together` in
-one write for each member. What the kernel does not take waits for the link's writer. A link that lags by more than
-MAX_BUFFER_BYTES is dropped: Raft and requests know how to lose messages, memory does not know how to lose bytes.
+`send` never blocks. On an idle link, a message goes directly to the kernel, and messages sent inside `with together`
+are combined into one write per member. Data that the kernel does not accept is queued for the link's writer. A link
+whose queue exceeds MAX_BUFFER_BYTES is dropped, because Raft and requests tolerate lost messages and memory must stay
+bounded.
 
-A peer that says nothing for SILENCE_LIMIT_S is taken for dead; both sides ping. Should this process itself have been
-stopped meanwhile, the peer is given another chance, as its pings lie unread in the socket.
+Both sides send pings, and a link that is silent for SILENCE_LIMIT_S is dropped. If this process was itself paused, the
+peer gets more time, because its pings may be waiting unread in the socket.
 
-Requests (`request`, `handle`) ride on the same link; each link runs at most MAX_REQUESTS of the peer's at once.
+Requests (`request`, `handle`) use the same link. Each link handles at most MAX_REQUESTS of the peer's requests at a
+time.
 
-After RETIRE_BYTES other keys are due: who dialled a link announces a successor over it (SUCCEED), and dials. What is
-sent from then on goes over the new link, which is read once the old one has said its LAST word. That one stays for
-LINGER_S, for answers that are still to come. So nothing is lost or overtaken, and nobody is told of a link that went
-down.
+After RETIRE_BYTES, a link is replaced to renew its TLS keys. The member that dialed it announces a successor (SUCCEED)
+and dials again. Later messages use the new link, which is read only after LAST has arrived on the old one. The old link
+stays open for LINGER_S to receive outstanding responses. No message is lost or reordered, and no link failure is
+reported.
 """
 
 from __future__ import annotations

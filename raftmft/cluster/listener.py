@@ -1,8 +1,9 @@
-"""The door on the peer port: it tells members, relayed clients and strangers apart, and lets no stranger cost much.
+"""The listener on the peer port. It separates members from relayed clients, and limits unauthenticated connections.
 
-The first byte decides, looked at without taking it: a TLS ClientHello goes on to mutual TLS and Hello, a relay preface
-to `on_relay` with the raw socket, anything else is closed, counted, and now and then logged. At most MAX_HANDSHAKES
-connections may be undecided; over that the oldest is closed: members decide in milliseconds, only strangers linger.
+The listener peeks at the first byte. A TLS ClientHello continues with mutual TLS and the Hello. A relay preface is
+passed to `on_relay` with the raw socket. Any other connection is closed, counted and occasionally logged. At most
+MAX_HANDSHAKES connections may be unidentified at a time. Beyond that, the oldest is closed, because real members
+identify themselves within milliseconds.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
-"""Passes a client's SFTP connection to the member that shall serve it.
+"""Relays a client's SFTP connection to the member that will serve it.
 
-The member that took the connection dials the target's peer port, says in a signed preface who the client is, and then
-moves bytes both ways inside the kernel (os.splice through pipes), falling back to copying where that is not to be had.
-SSH encrypts from end to end, so TLS around it would only cost.
+The member that accepted the connection dials the target's peer port and identifies the client in a signed preface. It
+then moves bytes in both directions inside the kernel (os.splice through pipes), or copies them where splice is
+unavailable. SSH encrypts end to end, so TLS would only add cost.
 
-The target checks the preface: signed with the cluster key, meant for itself, fresh, and never seen before.
+The target checks that the preface is signed with the cluster key, is addressed to it, is recent, and is not a replay.
 """
 
 from __future__ import annotations

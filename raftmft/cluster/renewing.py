@@ -1,10 +1,10 @@
-"""A new key and certificate on disk in place of the old ones, so that a crash at any point leaves a pair that fits.
+"""Replaces the member's key and certificate on disk, so that a crash at any point leaves a matching pair.
 
-    1. the new pair is written beside the old one (node.next.key, node.next.crt), and listed by the cluster
-    2. node.next.key becomes node.key, then node.next.crt becomes node.crt
+1. The new pair is written next to the old one (node.next.key, node.next.crt), and the cluster lists it.
+2. node.next.key is renamed to node.key, and then node.next.crt to node.crt.
 
-A crash in 1 leaves the old pair, and the new one is forgotten. A crash in 2 leaves a key whose certificate still stands
-beside it: `settle` finishes that. There is no moment at which neither pair is whole.
+After a crash in step 1, the old pair remains and the new one is discarded. After a crash in step 2, the new key's
+certificate is still in node.next.crt, and `settle` completes the renaming. One complete pair exists at every moment.
 """
 
 from __future__ import annotations

@@ -1,24 +1,26 @@
-"""Fetches what this member should hold: the chunks it owns, and every index chunk, of all referenced content.
+"""Fetches the chunks that this member should store: those that it owns, and all index chunks, of all referenced
+content.
 
-It walks the references of every kind in the order of their position, a Raft index (core/fs/content_registry.py). The
-*marker*, a small file, records through which position everything is durably held, and under which placement. A member
-that was away continues from there. It starts over when the placement has changed, or the store has lost copies; then
-chunks with a single remaining copy are fetched first (last_copies.py).
+The repairer walks through references of every kind in the order of their position, which is a Raft index
+(core/fs/content_registry.py). The *marker*, a small file, records the position up to which everything is stored
+durably, and under which placement. After downtime, the walk continues from there. It starts over when the placement has
+changed or the store has lost copies. In that case, chunks with a single remaining copy are fetched first
+(last_copies.py).
 
 A pass normally ends at a *horizon*, the index that had been applied SETTLE_S earlier, because newer copies are still on
-their way from the node that took the upload. But old content can move beyond the horizon before the walk has reached
-it, as when a rule copies the file of an event. So a walk that catches up continues to the last reference, and the
-marker, for which the removal of a member waits, advances only then.
+their way from the node that received the upload. But old content can move beyond the horizon before the walk has
+reached it, as when a rule copies the file of an event. A walk that catches up therefore continues to the last
+reference, and only then advances the marker, for which the removal of a member waits.
 
-A chunk that nobody has now does not hold up the rest: its manifest is kept in `_owed` and tried again, at most MAX_OWED
-of them (then the walk waits). The marker stays below the first manifest that is owed.
+A chunk that is currently unavailable does not block the walk. Its manifest is kept in `_owed` and retried. The walk
+waits only when MAX_OWED manifests are owed. The marker stays below the first owed manifest.
 
-Copies that were found to be bad are fetched first. What nobody gives then, no file may name any more: so all is walked
-once more from the start, and owed is what a manifest names. Once in each round of the scrub all is walked anyway, since
-nothing else would notice a copy that is simply gone.
+Copies that were found to be damaged are fetched first. If no member can supply one, it may simply be unreferenced by
+now, so the walk starts over and only what a manifest references is owed. A full walk also runs once per scrub round,
+because nothing else would notice a copy that has disappeared.
 
-A huge file that grows, or is changed in part, keeps nearly all its index chunks. Those that were found to name nothing
-that is missing are remembered while the placement stands and nothing is dropped, and not looked through again.
+A huge file that grows or is partly overwritten keeps nearly all of its index chunks. Index chunks that reference no
+missing chunk are remembered and skipped, until the placement changes or a copy is dropped.
 """
 
 from __future__ import annotations

@@ -1,24 +1,24 @@
-"""Puts each chunk where it belongs: to its other owners, and to stand-ins for those that do not answer.
+"""Replicates each chunk to its other owners, and to *stand-ins* (the next members in rank) for owners that do not
+answer.
 
-`put` returns as soon as `need` other members hold the chunk durably; the remaining owner's copy goes on in the
-background. What the background may hold in memory is bounded per member (MAX_BACKGROUND_BYTES). When that is full, a
-member that is slow but gets on holds up the put: so a slow replica slows the client. One that does not, or not for
-ROOM_WAIT_S, is left to itself: the copy is abandoned, and that owner's repairer fetches the chunk later, as it does for
-all that was published while it was away. A stand-in's copy counts like an owner's; what is then owed to the owner, its
-repairer fetches in the same way.
+`put` returns as soon as `need` other members store the chunk durably. The remaining copies continue in the background,
+within MAX_BACKGROUND_BYTES of memory per member. At that limit, a member that is slow but makes progress delays the
+put, so a slow replica slows the client. If the member makes no progress, or the wait exceeds ROOM_WAIT_S, its copy is
+abandoned. Its repairer fetches the chunk later, as it does for content published during downtime. A stand-in's copy
+counts like an owner's, and the owner's repairer fetches the chunk in the same way.
 
-Two questions are kept apart. Whether a member is *worth trying* now, gossip says, quickly and sometimes wrongly; and a
-bulk connection may not come up in its time because a machine is busy. Whether it is *reachable* its control link says:
-it talks, or it does not. Only if too few members are reachable is there no quorum; slowness is waited for.
+The replicator distinguishes two conditions. Whether a member is *worth trying* comes from gossip, which is fast but
+sometimes wrong. A bulk connection can also time out merely because a machine is busy. Whether a member is *reachable*
+depends only on its control link. A put reports no quorum only if too few members are reachable. It waits for slow ones.
 
-An owner that says that its disk is full is sent nothing. That may last for days, so the next in rank stands in for it
-from the beginning, and there are as many copies as ever. Where too few members have room, the put fails.
+An owner that reports a full disk is sent nothing. That can last for days, so a stand-in is used from the start and the
+number of copies stays the same. The put fails if too few members have space.
 
-Ways out. A full chunk for two owners or more goes along a *chain*: it leaves this member once, and each owner passes it
-on to the next while it stores it. Everything smaller fans out: there latency counts, and the bytes are few. Each member
-of a chain is answered for by itself, so that one behind a slow one costs no more than with fan-out; one that cannot be
-reached through the chain, for whatever reason, is sent its copy from here, and a chain whose first member is silent for
-CHAIN_PATIENCE_S is no longer waited for. What is decided here is the same for both ways.
+A full chunk for two or more owners is sent along a *chain*: it leaves this member once, and each owner forwards it to
+the next while storing it. Smaller chunks are sent to all owners directly, because latency matters more than their few
+bytes. Each member of a chain is acknowledged separately, so a member after a slow one costs no more than with direct
+sends. A member that cannot be reached through the chain, for any reason, is sent its copy directly. A chain is
+abandoned if its first member is silent for CHAIN_PATIENCE_S. All other decisions are the same for both methods.
 """
 
 from __future__ import annotations

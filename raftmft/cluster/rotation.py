@@ -1,11 +1,12 @@
-"""Changing the cluster key after somebody who knew it was cut off: what the leader does, as a plan.
+"""The leader's plan for rotating the cluster key after a host that knew it has been excluded.
 
-A new key is given, over links that only listed members have, to all that can be reached; each stores it durably before
-it answers. Once a majority of the members has it, so that no quorum can be without it, the rotation is committed; a
-member that was away fetches the key later. If the leader dies in the middle the next one begins anew with a key of its
-own, and what was offered before is erased by the commit. A key is only ever committed for the cut-offs that it was made
-after: a member that is removed while a rotation is under way may have been given the new key, and so makes another one
-owed.
+The leader sends a new key to all reachable members over the links, which only listed members have. Each member stores
+the key durably before it answers. Once a majority has the key, every quorum includes a member that has it, and the
+rotation is committed. A member that was offline fetches the key later. If the leader dies during a rotation, the next
+leader starts again with its own key, and the commit erases earlier offers.
+
+A key covers only the exclusions that happened before it was generated. A member that is removed during a rotation may
+have received the new key, so its removal requires another rotation.
 """
 
 from __future__ import annotations

@@ -1,24 +1,25 @@
-"""A member vouches for its next certificate with the key of its last one, so that members that were away know it again.
+"""Endorsements: a member signs its next certificate with its previous key, so that members that were offline accept it.
 
-Who may link stands in the replicated list, by certificate. A member that is away while the others renew comes back with
-a list that knows none of their certificates, and only they could bring it up to date. So each certificate that a member
-makes is signed with the key of the one before, and carries the last few such *endorsements*: its *chain*, shown to
-members that do not list it. Each is a predecessor's certificate and its signature on its successor's fingerprint.
+The replicated member list names the certificates that may open a link. A member that is offline while the others renew
+comes back with a list that contains none of their certificates, and only they could update it. Each new certificate is
+therefore signed with the previous certificate's key. An *endorsement* is the previous certificate together with its
+signature on the successor's fingerprint. A certificate's last few endorsements form its *chain*, which is presented to
+members that do not list it.
 
-`objection` follows a chain backwards, and the first certificate that is known decides: if it lets the member link, so
-does its successor. That gives nobody more than they had:
+`objection` follows a chain backward to the first known certificate. If that certificate may open a link, so may its
+successor. This grants no additional access:
 
-- A chain ends at a listed certificate that has not expired, whose key made the endorsement. Whoever can make one could
-  have shown that certificate itself, to the same member, until the same day.
-- A member that knows of a revocation, retirement or removal lets nobody in by what is revoked, retired or gone: the
-  newest known certificate decides, not the oldest. One that does not know of it yet believes the stolen host as it
-  would have if that host had not renewed; it hears of it by the log, as of any revocation.
-- The authority's signature counts for nothing here: every member can make one, a stolen one too.
-- An identity never changes on the way: the signature says of which member of which cluster it is, and the one that is
-  believed is that of the listed certificate.
+- A chain must end at a listed, unexpired certificate whose key made the endorsement. Anyone who can make one could have
+  presented that certificate itself, to the same member, until the same date.
+- A member that knows of a revocation, retirement or removal accepts no chain through that certificate, because the
+  newest known certificate decides. A member that does not know yet trusts a stolen host exactly as it would without the
+  renewal, and learns of the revocation from the log as usual.
+- The CA's signature is not sufficient, because every member can produce one, including a stolen one.
+- A chain cannot change the identity. Each signature covers the member and the cluster, and the accepted identity is
+  that of the listed certificate.
 
-The chain stands in the certificate's own file, behind it, as PEM blocks of their own, which others pass over: so there
-is no moment at which the two do not fit.
+The chain is stored in the certificate's file, after the certificate, as PEM blocks that other readers ignore. The
+certificate and its chain are therefore always replaced together.
 """
 
 from __future__ import annotations

@@ -1,12 +1,15 @@
-"""TLS over a non-blocking TCP socket, driven by hand: `ssl.SSLObject` between two MemoryBIOs with large buffers.
+"""TLS over a non-blocking TCP socket, using `ssl.SSLObject` directly with two MemoryBIOs and large buffers.
 
-About twice as fast as trio.SSLStream, because ciphertext moves in pieces of up to a megabyte and is decrypted straight
-into the caller's buffer. One task may send while another receives: the TLS object is only ever touched between awaits,
-and ciphertext leaves in the order in which it was made. What TLS itself wants to send while receiving (the answer to a
-key update) waits in the outgoing BIO for the next send, so that a receiver never waits for a peer to read.
+This is about twice as fast as trio.SSLStream, because ciphertext moves in pieces of up to a megabyte and is decrypted
+directly into the caller's buffer. One task may send while another receives: the TLS object is used only between awaits,
+and ciphertext is sent in the order in which it was produced. Data that TLS generates while receiving (the response to a
+key update) stays in the outgoing BIO until the next send, so a receiver never waits for the peer to read.
 
-Errors: trio.BrokenResourceError when the connection is of no more use (closed by the peer halfway, bad TLS, cancelled
-send); trio.ClosedResourceError when it was closed here; trio.BusyResourceError for a second sender or receiver.
+Errors:
+- trio.BrokenResourceError: the connection is unusable (closed by the peer in mid-message, invalid TLS, or a cancelled
+  send).
+- trio.ClosedResourceError: the stream was closed locally.
+- trio.BusyResourceError: another task is already sending or receiving.
 """
 
 from __future__ import annotations

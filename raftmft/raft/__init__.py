@@ -1,1 +1,1 @@
-"""The only place that imports pysyncobj: journal, snapshots, engine, replica, and the trio tasks that drive them."""
+"""Raft: the journal, snapshots, engine, replica, and the trio tasks that drive them. Only it imports pysyncobj."""

@@ -1,9 +1,10 @@
-"""Reads that wait until the local state holds all that was acknowledged anywhere before they came.
+"""Read barriers: a read waits until the local state includes everything that was acknowledged anywhere before it
+arrived.
 
-A read may go on once a round that began *after it came* has passed: a question to the leader (readindex.py), or a no-op
-in the log that is applied here: whatever was acknowledged before stands in front of it. One round serves every read
-that came before it began; a later one waits for the next. Synchronous: the driver and the simulation make the rounds,
-and say here what became of them.
+A read may proceed once a round that began *after it arrived* has completed. A round is either a ReadIndex request to
+the leader (readindex.py), or a no-op entry that has been applied locally and therefore follows all earlier acknowledged
+entries. One round serves all reads that arrived before it began. Later reads wait for the next round. This module is
+synchronous: the driver or the simulation runs the rounds and reports their results.
 """
 
 from __future__ import annotations

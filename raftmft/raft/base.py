@@ -1,6 +1,6 @@
-"""pysyncobj's SyncObj under names of our own: what it knows, its members, and its tick. engine.py adds the messages.
+"""Wraps the state, members and tick of pysyncobj's SyncObj in our own names. engine.py adds the message handling.
 
-Which of its private names are overridden or read, and that they exist, is checked in patches.py.
+patches.py checks that the private names which are overridden or read here exist.
 """
 
 from __future__ import annotations

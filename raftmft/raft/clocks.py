@@ -1,8 +1,9 @@
-"""What time the leader writes into entries: the median of the voters' clocks, so that no single clock moves the state.
+"""The timestamp that the leader writes into entries: the median of the voters' clocks, so that no single clock decides.
 
-Followers say their clock in each acknowledgement. The leader remembers how far each is ahead of its own monotonic
-clock. Of an even number the lower middle counts: a clock that is ahead never wins a tie, one that is behind makes time
-stand still at worst, since entries are applied with the greatest stamp yet. How long a message takes is neglected.
+Followers report their clock in each acknowledgment, and the leader records each offset from its own monotonic clock.
+With an even number of voters, the lower median is used, so a clock that is ahead never wins a tie. A clock that is
+behind can at worst make time stand still, because entries are applied with the greatest stamp so far. Message latency
+is ignored.
 """
 
 from __future__ import annotations

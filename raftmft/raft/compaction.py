@@ -1,6 +1,6 @@
-"""When a snapshot is due, what log it makes superfluous, and beginning anew behind one that came from another member.
+"""Decides when a snapshot is due and how much log it replaces, and restarts the log after an installed snapshot.
 
-Synchronous, as the replica, whose part it is. Making, sending and fetching snapshots is snapshotter.py's.
+This module is part of the replica and is synchronous. snapshotter.py creates, sends and fetches the snapshots.
 """
 
 from __future__ import annotations

@@ -1,12 +1,12 @@
-"""Who votes and who only learns, as an entry of the log (Ongaro's thesis, chapter 4: changes of one member at a time).
+"""The voters and learners, stored as a log entry and changed one member at a time (Ongaro's dissertation, chapter 4).
 
-The latest configuration in a member's log counts for it as soon as it is there, committed or not; if that entry is cut
-off, the one before counts again. So two configurations in force at once differ by one voter, and any majority of one
-meets any majority of the other. A leader appends a further one only when the last is committed and an entry of its own
-term is too (the thesis' known error, mended on raft-dev in 2015).
+A member uses the latest configuration in its log, whether or not it is committed. If that entry is truncated, the
+previous configuration applies again. Two configurations that are in use at the same time differ by one voter, so their
+majorities always overlap. A leader appends a new configuration only after the previous one and an entry of its own term
+are committed. The second condition fixes a known bug in the dissertation, published on raft-dev in 2015.
 
-A *learner* is sent the log and counts in no majority. Which hosts are members is not decided here: the state machine's
-list says it, and the leader walks towards it with `next_step`.
+A *learner* receives the log but does not count toward any majority. The state machine's member list decides which hosts
+are members, and the leader moves the configuration toward that list with `next_step`.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
-"""Compresses in a process of its own that goes behind everything else on the host.
+"""Compresses blocks in a separate process with the lowest priority.
 
-A thread will not do: it shares the interpreter's lock with the loop, and one of low priority that is put off while it
-holds that lock puts off the loop. The process holds nothing of ours: blocks come in on its standard input, compressed
-ones go out, and it ends when that input does, so it cannot outlive the node. It needs no more than this file.
+A low-priority thread would not work: if it is descheduled while it holds the interpreter lock, it stalls the event
+loop. The process has no access to the node's resources. It reads blocks from standard input, writes compressed blocks
+to standard output, and exits when its input closes, so it cannot outlive the node. It depends only on this file.
 
-    either way = length(u32, little-endian) bytes
+    frame in either direction = length(u32, little-endian) bytes
 """
 
 from __future__ import annotations

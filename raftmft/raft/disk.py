@@ -1,6 +1,6 @@
-"""The few things the journal asks of a disk, as a port: the real one here, one that loses power in tests/sim/disk.py.
+"""The disk interface that the journal uses, and its real implementation. tests/sim/disk.py simulates power failures.
 
-Only `create` and `sync` promise durability. Every method may raise OSError; nothing may be assumed of a file after one.
+Only `create` and `sync` guarantee durability. Every method may raise OSError, after which the file's state is unknown.
 """
 
 from __future__ import annotations

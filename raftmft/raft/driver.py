@@ -1,14 +1,15 @@
-"""Drives a Replica with trio: ticks, the journal's sync in a thread, links, proposals with deadlines, read barriers.
+"""Drives a Replica with trio: ticks, journal syncs in a thread, links, proposals with deadlines, and read barriers.
 
-One *round* is: tick, send what may leave at once, begin one sync for all that was written, and send the rest when that
-has ended. Everything that comes in while a sync is under way is handled by the next round as one batch: group commit by
-itself. Reads are answered, and entries applied, between rounds and beside a sync.
+In one *round*, the driver ticks, sends the messages that need no sync, starts one sync for everything that was written,
+and sends the remaining messages when the sync has finished. Everything that arrives during a sync is handled as one
+batch in the next round, which results in group commit. Reads are answered and entries are applied both between rounds
+and during a sync.
 
-A turn of trio's loop costs as much as a round, and a timeout more. So a message is handled in the call that brings it,
-the end of a sync where it is noticed, and one clock sees to all deadlines. Only proposals wait for the next turn, so
-that those of one turn share a round.
+An iteration of trio's event loop costs as much as a round, and a timeout costs more. A message is therefore handled in
+the call that delivers it, the end of a sync is handled where it is detected, and a single timer serves all deadlines.
+Only proposals wait for the next iteration, so that those of one iteration share a round.
 
-After a failed write, fsync or apply the driver raises and nothing is acknowledged any more: the node must stop.
+After a failed write, fsync or apply, the driver raises and acknowledges nothing further. The node must then stop.
 """
 
 from __future__ import annotations

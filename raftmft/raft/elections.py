@@ -1,16 +1,17 @@
-"""Elections: who may stand, who votes for whom, and how leadership is handed over. engine.py adds the log.
+"""Elections: pre-votes, votes and leadership transfer. engine.py adds log replication.
 
-A member that hears no leader *asks before it stands* (pre-vote, Ongaro's thesis 9.6): "would you vote for me in the
-next term?" Asking changes nothing, here or there. Only when a majority of the voters say yes within one round does it
-raise its term and stand. A member that was cut off for minutes, or was removed unawares, asks in vain and disturbs
-nobody.
+A member that has not heard from a leader first runs a *pre-vote* (Ongaro's dissertation, 9.6): it asks whether the
+others would vote for it in the next term. This changes no state on either side. It raises its term and becomes a
+candidate only if a majority of the voters agrees within one round. A member that was partitioned for minutes, or
+removed without knowing it, therefore cannot disrupt the cluster.
 
-A member that heard its leader within `election_min_s` says no to both questions and does not even take a candidate's
-term (*stickiness*, 4.2.3); so does a leader whom a majority answered in that time. An election that the leader itself
-asked for (TimeoutNow) says so and is exempt.
+A member that has heard from its leader within `election_min_s` rejects both pre-votes and votes, and does not adopt the
+candidate's term (*leader stickiness*, 4.2.3). So does a leader that a majority has answered within that time. An
+election that the leader requested (TimeoutNow) is marked as such and is exempt.
 
-A member whose own term is the higher one cannot get a vote, but it answers the leader's entries with its term; then the
-leader steps down, and one election puts all on one term: without that it could never come back.
+A member whose term is higher than the leader's cannot win a vote either, but it answers the leader's entries with its
+term. The leader then steps down, and one election brings all members to the same term. Without this, the member could
+never rejoin.
 """
 
 from __future__ import annotations

@@ -1,17 +1,17 @@
-"""pysyncobj's SyncObj, made trustworthy: elections, terms, commit rule and step-down are its own; the rest is here.
+"""A safe subclass of pysyncobj's SyncObj. The library keeps its elections, terms, commit rule and step-down logic.
 
-What is replaced, and why (each has a test in tests/raft that shows the stock library fail):
+The following behavior is replaced. For each item, a test in tests/raft shows the unmodified library failing.
 
-- Appending compares first and truncates only from the first real conflict, never below the commit index; it commits and
-  acknowledges no further than the last entry that the message itself verified. Stock truncates on any late message.
-- A member asks before it stands, and does not hear candidates while it hears its leader: elections.py.
-- Acknowledgements and votes count only in their own term, votes once per voter, and a higher term in any message makes
-  a leader or candidate step down. Stock acknowledgements carry no term.
-- A leader's tick runs only when its whole log is on disk, since the stock commit rule counts the leader's own copy.
-- Applying is not done in the tick (replica.py does it, in slices). Compaction and pickle are off.
-- Membership is configuration.py's: the latest configuration in the log. Stock applies changes without a guard.
-- Entries are streamed within a window, by Progress. Stock sends everything again after each acknowledgement.
-- A tick that comes late (the process was stopped) puts the election off, so that a live leader is not disturbed.
+- Appending compares entries and truncates only from the first real conflict, never below the commit index. It commits
+  and acknowledges only up to the last entry that the message verified. The library truncates on any delayed message.
+- Elections use pre-votes and leader stickiness (elections.py).
+- Acknowledgments and votes count only in their own term, and each voter counts once. A higher term in any message makes
+  a leader or candidate step down. The library's acknowledgments carry no term.
+- A leader ticks only when its whole log is on disk, because the library's commit rule counts the leader's own copy.
+- Entries are applied in slices by replica.py, not in the tick. The library's compaction and pickling are disabled.
+- Membership is the latest configuration in the log (configuration.py). The library applies changes without safeguards.
+- Progress streams entries within a window. The library resends everything after each acknowledgment.
+- A late tick, after the process was paused, postpones the election so that a live leader is not disrupted.
 """
 
 from __future__ import annotations

@@ -1,14 +1,14 @@
-"""The Raft log, the term and the vote in append-only *segments* (segment.py), behind pysyncobj's Journal interface.
+"""Stores the Raft log, term and vote in append-only *segments* (segment.py), behind pysyncobj's Journal interface.
 
-Changes are made in memory and collect as records; `take()` wraps what has collected into one *batch*, `put()` writes
-and fdatasyncs it (in a thread: it touches nothing but the file), `settle()` marks it durable. One batch is under way at
-a time, so after a crash only the last batch of the last segment can be torn. That is the whole recovery rule: a bad
-batch with nothing valid behind it was never acknowledged and is cut off; all else is damage, and refused untouched.
+Changes accumulate in memory as records. `take()` packs them into one *batch*, `put()` writes and fdatasyncs it (in a
+thread, touching only the file), and `settle()` marks it durable. One batch is written at a time, so a crash can tear
+only the last batch of the last segment. Recovery follows from this: a bad batch with nothing valid after it was never
+acknowledged and is truncated. Anything else is damage, and the journal is refused without being modified.
 
-A batch that finds its segment over SEGMENT_BYTES begins the next one. `compact` drops whole segments from the front
-once a snapshot holds what they say; then the log begins at `base_index`, whose term is known and whose command is not.
-`reset_to` makes the log begin behind an installed snapshot. Memory holds the last MEMORY_BYTES of entries and what is
-not committed; older ones are read from the segments (*stretches*: runs of batches, indexed by their first entry).
+A new segment starts once the current one exceeds SEGMENT_BYTES. `compact` deletes the oldest segments once a snapshot
+covers them. The log then begins at `base_index`, of which only the term is known. `reset_to` restarts the log after an
+installed snapshot. Uncommitted entries and the last MEMORY_BYTES stay in memory. Older ones are read from the segments
+(*stretches*: runs of batches, indexed by their first entry).
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""The messages that members' Raft replicas exchange, as values and as bytes.
+"""The messages that Raft replicas exchange, and their encoding.
 
-A body is one msgpack array: [format, kind, term, fields...]. Every message carries its sender's term; who the sender is
-stands in its certificate and never in the message. Bodies come from the network: `decode` takes exactly what `encode`
-makes, bounded in every dimension, and raises FrameError for all else.
+A body is one msgpack array: [format, kind, term, fields...]. Every message carries its sender's term. The sender's
+identity comes from its certificate, never from the message. Bodies come from the network, so `decode` accepts only what
+`encode` produces, limits every size, and raises FrameError for anything else.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""A stopped member's part in Raft: what its log says, and making it the only voter. For recover and restore.
+"""Reads the log of a stopped member and makes it the only voter. Used by `raftmft recover` and `restore`.
 
-One batch of the journal holds the new configuration, the command that makes the cluster anew, and the term in which
-both stand: a crash leaves all of it or nothing. At its next start the member finds itself the only voter, is elected,
-and so commits what its log holds, what it had not heard to be committed included: that may have been acknowledged.
+The new configuration, the command that re-creates the cluster, and their term are written in one journal batch, so a
+crash leaves all of them or none. At its next start, the member is the only voter and elects itself. It then commits its
+whole log, including entries that it did not know to be committed, because those may have been acknowledged.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""What must be true of pysyncobj before a node trusts it with anything.
+"""Checks and patches pysyncobj before a node uses it.
 
-pysyncobj is the engine, pinned to one version, because `engine.py` overrides names that are private to it. This module
-checks the version and the names, takes pickle out of the library, lets a Journal object be handed in, and lets a
-simulation replace its clock. All of it happens once, at import of `engine`, and is idempotent.
+pysyncobj is pinned to one version because `engine.py` overrides its private names. This module checks the version and
+those names, disables pickle in the library, allows a Journal object to be passed in, and lets a simulation replace the
+library's clock. It runs once, when `engine` is imported, and is idempotent.
 """
 
 from __future__ import annotations

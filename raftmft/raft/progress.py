@@ -1,7 +1,8 @@
-"""What a leader knows of one follower's log, and what it may send next (after etcd's tracker/progress.go).
+"""Tracks what a leader knows about one follower's log and what it may send next (modeled on etcd's
+tracker/progress.go).
 
-A follower is *streamed* to (entries leave before the earlier ones are acknowledged, within a window) until something
-was lost or refused; then it is *probed*: one message at a time, until it acknowledges one.
+The leader *streams* entries, sending them within a window before earlier ones are acknowledged. After a loss or a
+rejection, it *probes* with one message at a time until the follower acknowledges one.
 """
 
 from __future__ import annotations

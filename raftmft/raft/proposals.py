@@ -1,8 +1,9 @@
-"""What this member proposed and does not know the outcome of yet. Says at every moment what giving up would mean.
+"""Tracks this member's pending proposals, and whether each one may have been applied if it is abandoned.
 
-A proposal is *queued* (nobody has it: giving up is NotApplied), *forwarded* (the leader may have it), or *placed* (it
-stands in a log at an index and term). Once it left the queue, giving up is OutcomeUnknown. Each proposal ends exactly
-once: by its entry's outcome, by an error, by its deadline, or by its proposer's withdrawal; then no table holds it.
+A proposal is *queued* (not sent yet, so abandoning it yields NotApplied), *forwarded* (the leader may have it), or
+*placed* (it is in a log at a known index and term). Once it has left the queue, abandoning it yields OutcomeUnknown.
+Each proposal ends exactly once, with its entry's outcome, an error, its deadline or its withdrawal, and is then removed
+from all tables.
 """
 
 from __future__ import annotations

@@ -1,4 +1,5 @@
-"""Proposes commands under ids, so that one asked for twice is applied once (docs/contract.md, promise 4)."""
+"""Proposes commands with unique ids, so that a retried command is applied exactly once (docs/contract.md, promise 4).
+"""
 
 from __future__ import annotations
 

@@ -1,20 +1,21 @@
-"""Reads without a log entry: ReadIndex (Ongaro's thesis, 6.4).
+"""Linearizable reads without a log entry: ReadIndex (Ongaro's dissertation, 6.4).
 
-A member asks the leader how far it must have applied to show all that was acknowledged before it asked. The leader
-notes how far it has committed, and has a majority of the voters confirm that its term is still theirs: then nobody else
-had committed more when the question came. The member that asked goes on when it has applied that far. One round of
-confirmations serves all that asked before it began; a later question waits for the next. Nothing of it touches a disk,
-so that users who list a directory every second wear none.
+A member asks the leader which index it must apply to see everything that was acknowledged before the request. The
+leader records its commit index and has a majority of the voters confirm its term. This proves that no other leader had
+committed more when the request arrived. The member proceeds once it has applied that index. One round of confirmations
+serves all requests that arrived before it began, and later requests wait for the next round. Nothing is written, so
+clients that poll a directory cause no disk writes.
 
-A question is itself a confirmation: it bears the term that its sender had after the read came. Where the two are a
-majority, as in a cluster of three, the leader answers at once.
+A request is itself a confirmation, because it carries the term that its sender had after the read arrived. If the
+sender and the leader form a majority, as in a cluster of three, the leader answers immediately.
 
-Why no answer has to wait for a sync: a leader of a later term had a majority's votes, which are on disks before they
-leave, and one of those voters is in every majority that could confirm. What a member that crashes forgets of a term in
-which it did not vote changes nothing of that. A leader answers only once an entry of its own term is committed, since
-before that it does not know how far its predecessors were.
+No confirmation has to wait for a sync. A leader of a later term received votes from a majority, each of which was on
+disk before it was sent, and every confirming majority includes one of those voters. It does not matter if a crashed
+member forgets a term in which it did not vote. A leader answers only after an entry of its own term is committed,
+because until then it does not know how much its predecessors committed.
 
-Lost messages: the leader asks again after a heartbeat; the member's driver gives a question up and asks another.
+If messages are lost, the leader repeats its request after a heartbeat, and the member's driver abandons its request and
+sends a new one.
 """
 
 from __future__ import annotations

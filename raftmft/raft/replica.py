@@ -1,14 +1,14 @@
-"""This member's part in Raft: messages, proposals and ticks in; messages, journal batches and outcomes out.
+"""This member's Raft replica. It consumes messages, proposals and ticks, and produces messages, batches and outcomes.
 
-Synchronous, without a loop, thread or real clock of its own, so that a simulation can drive it step by step. Whoever
-drives it (driver.py, tests/sim) keeps this order, which is the outbox barrier:
+It is synchronous and has no event loop, thread or real clock, so a simulation can drive it step by step. Its driver
+(driver.py, tests/sim) must keep this order, which is called the outbox barrier:
 
     tick() -> work = collect() -> send work.early -> persist(work.batch), in a thread -> persisted() -> send work.late
-    apply() at any time between; receive() and hurry() at any time, also while the batch is being persisted; no tick()
-    meanwhile, but beat() about every tick_s, so that a disk that takes its time silences nobody.
+    apply() may be called between any of these steps, and receive() and hurry() at any time. While a batch is being
+    persisted, call beat() about every tick_s instead of tick(), so that a slow disk does not stop the heartbeats.
 
-So no vote, term or acknowledgement leaves before what it promises is on disk. Entries leave before the leader's own
-sync, and the engine counts the leader's copy only after it. Only entries that are on this disk are ever applied.
+As a result, no vote, term or acknowledgment is sent before it is on disk. Entries are sent before the leader's own
+sync, but the engine counts the leader's copy only after it. Only entries that are on the local disk are applied.
 """
 
 from __future__ import annotations

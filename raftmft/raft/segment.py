@@ -1,15 +1,15 @@
-"""The format of the journal's files, its *segments*, as bytes: heads, batches, records. See journal.py for their life.
+"""The on-disk format of the journal's files (*segments*): headers, batches and records. journal.py manages the files.
 
     segment = MAGIC(16) version(u32) salt(u64) crc32(u32) batch+
     batch   = "RMFB" length(u32) offset(u64) crc32(u32, over salt, length, offset, records) records
     record  = kind(u8) length(u32) body;  all integers little-endian
-    kind 1  entry: index(u64) term(u64) command         kind 2  truncate: every entry from index(u64) on is void
-    kind 3  hard state: term(u64) voted-for(utf-8)      kind 4  commit: index(u64), a hint that saves work at start
-    kind 5  base: index(u64) term(u64) configuration    kind 6  the same, and all before it is void: a snapshot is there
+    kind 1  entry: index(u64) term(u64) command         kind 2  truncate: discards every entry from index(u64) on
+    kind 3  hard state: term(u64) voted-for(utf-8)      kind 4  commit: index(u64), a hint that speeds up the start
+    kind 5  base: index(u64) term(u64) configuration    kind 6  reset: a base where a snapshot replaces all before it
 
-A segment's first record is its base: where the log ended when it was begun, and the configuration in force there
-(empty: the founders'). So whole segments can be dropped from the front of a log. A batch is valid only at its own
-offset and under its segment's own random salt, so that bytes inside a command can never be taken for one.
+A segment's first record is its base: the end of the log when the segment was created, and the configuration at that
+point (empty for the initial one). This allows whole segments to be deleted from the front of the log. A batch is valid
+only at its own offset and with its segment's random salt, so bytes inside a command cannot be mistaken for a batch.
 """
 
 from __future__ import annotations

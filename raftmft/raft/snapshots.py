@@ -1,13 +1,14 @@
-"""Snapshots on disk: the state as of one Raft index, compressed, in blocks that are named by their own hash.
+"""Snapshot files: the state at one Raft index, compressed in blocks that are identified by their hashes.
 
     file   = MAGIC(16) version(u32) block* header footer
     block  = zlib of up to BLOCK_BYTES of the state file
     header = msgpack [index, term, configuration command, bytes of the state file, block sizes (u32 each), block ids]
     footer = offset(u64) length(u32) crc32(u32) of the header, crc32(u32) of these 16 bytes;  integers little-endian
 
-A block's id is its BLAKE2b-256 hash, the *root* that of the header: a member that knows the root can take header and
-blocks from anybody, in any order, and trust them. A file gets its name only when it is fsynced and was read again and
-found good. The last two are kept: the older one is still being sent, and stands in should the newer one be damaged.
+A block's id is its BLAKE2b-256 hash, and the *root* is the hash of the header. A member that knows the root can fetch
+the header and the blocks from any member, in any order, and verify them. A file gets its final name only after it has
+been fsynced, read back and verified. The last two snapshots are kept, because the older one may still be in transfer
+and is the fallback if the newer one is damaged.
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
-"""Makes snapshots of this member's state when they are due, and fetches and installs those that a leader offers.
+"""Creates snapshots of this member's state when they are due, and fetches and installs the snapshots that a leader
+offers.
 
-What takes long happens in threads: copying the state (pinned by a read transaction, batches go on), syncing and
-re-reading it, freeing what is superseded; compressing in a process of its own (deflate.py). The loop decides when, and
-swaps the state in one step.
+Slow work runs in threads: copying the state (pinned by a read transaction while entries continue to be applied),
+syncing the file, reading it back, and deleting superseded files. Compression runs in a separate process (deflate.py).
+The event loop schedules the work and replaces the state in a single step.
 """
 
 from __future__ import annotations

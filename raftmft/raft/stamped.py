@@ -1,6 +1,8 @@
-"""Commands as they stand in the log: a kind, the leader's stamp, the envelope.
+"""The encoding of a command in the log: a kind, the leader's timestamp, and the envelope.
 
-    entry = kind(u8) stamp in ms(u64, big-endian) envelope;  kind 1 alone: a leader's no-op;  2: configuration.py
+    entry = kind(u8) stamp in ms(u64, big-endian) envelope
+
+Kind 1, without further fields, is a leader's no-op. Kind 2 is a configuration (configuration.py).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Where the journal's entries lie on disk, and reading old ones back. See journal.py."""
+"""Locates the journal's entries on disk and reads old ones back. See journal.py."""
 
 from __future__ import annotations
 

@@ -1,11 +1,11 @@
-"""A thread of its own for the journal's syncs, with as little between it and the loop as there can be.
+"""A dedicated thread for the journal's syncs, with minimal overhead between it and the event loop.
 
-Every commit waits for a sync on a majority, so what a hand-over costs is paid in each of them. A pool thread is started
-from the loop in half a dozen steps and comes back through two turns of it; here each direction is one write to an
-eventfd. The thread runs one step at a time and touches nothing but what the step touches.
+Every commit waits for a sync on a majority, so each one pays for the handoff to the thread. Using trio's thread pool
+takes half a dozen steps to start and two event loop iterations to return. Here, each direction is one write to an
+eventfd. The thread runs one step at a time and touches only what that step touches.
 
-The eventfds are read and written by os.read and os.write: these go on after a signal (PEP 475), os.eventfd_read and
-os.eventfd_write raise InterruptedError.
+The eventfds are accessed with os.read and os.write, which retry after a signal (PEP 475). os.eventfd_read and
+os.eventfd_write would raise InterruptedError.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""How often a member ticks, how long it waits. The defaults of a node; tests and the simulation use their own."""
+"""Raft's tick interval and timeouts. These are a node's defaults. Tests and the simulation use their own values."""
 
 from __future__ import annotations
 

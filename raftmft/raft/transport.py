@@ -1,7 +1,7 @@
-"""pysyncobj's Transport, which sends nothing: messages collect in an outbox until what they promise is on disk.
+"""A pysyncobj Transport that collects messages in an outbox instead of sending them.
 
-Two kinds leave at different times. What promises nothing about this disk (entries to append, forwarded commands and
-where they were placed) leaves at once. Votes, candidacies and acknowledgements wait for the journal's next sync.
+Messages that do not depend on the local disk (entries to append, forwarded commands and their log positions) may be
+sent immediately. Votes, vote requests and acknowledgments wait for the journal's next sync.
 """
 
 from __future__ import annotations

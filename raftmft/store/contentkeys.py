@@ -1,17 +1,18 @@
-"""Encryption at rest: what disks and other members get of a file's content, and how a worker reads it again.
+"""Encryption at rest: how a worker encrypts and decrypts the chunks that are stored on disk and sent to other members.
 
-A worker encrypts each chunk of a file before it is hashed and stored, and decrypts it after it was read and verified.
-So a chunk's id is the hash of encrypted bytes: without the keys nobody can tell which content it stands for. And all
-below the worker (store, copies, repair, scrub, sweep) handles bytes as they are, and needs no key for it.
+A worker encrypts each chunk before it is hashed and stored, and decrypts it after it has been read and verified. A
+chunk's id is therefore the hash of its ciphertext, and reveals nothing about the content without the keys. Everything
+below the worker (store, replication, repair, scrub, sweep) handles opaque bytes and needs no key.
 
     encrypted chunk    8 B name of the key | 12 B nonce | AES-256-GCM of the content, with its 16 B tag
 
-The nonce is a keyed hash of the content, so no two contents share one; and equal content gives equal bytes under one
-key, so that it is still stored once. A stored chunk is encrypted if it is longer by just that than the file says.
+The nonce is a keyed hash of the content. Different contents therefore get different nonces, while equal contents give
+equal ciphertext under the same key and can be deduplicated. A stored chunk is encrypted if it is exactly this overhead
+longer than its length in the file.
 
-The node gives the keys, made of those in the vault (node/keys/vault.py). The newest one encrypts, all decrypt: a change
-of the cluster key brings a new one, and nothing has to be written anew. Index chunks hold no content but ids, and the
-node reads them: they stay as they are.
+The node supplies the keys, which it derives from those in the vault (node/keys/vault.py). The newest key encrypts, and
+all keys decrypt. Rotating the cluster key adds a new one, and no content has to be rewritten. Index chunks contain only
+ids and are read by the node, so they are not encrypted.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Open files are few where `ulimit -n` says so, and strangers' connections are open files, too.
+"""Reserves file descriptors, so that unauthenticated connections cannot use up the `ulimit -n` limit.
 
-Whoever takes connections leaves the last KEPT to the store, the journal, snapshots and links to other members: a node
-whose journal cannot begin a segment stops.
+Listeners leave the last KEPT descriptors to the store, the journal, snapshots and links to other members, because a
+node stops if its journal cannot open a new segment.
 """
 
 from __future__ import annotations

@@ -1,5 +1,4 @@
-"""One process's whole chunk store on disk: its own writer, a reader, the index of the directory, and what gives space
-back (reclaim.py).
+"""One process's complete chunk store: its writer, a reader, the directory's index, and space reclamation (reclaim.py).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Trouble of the chunk store. Each text is one line: what was wrong and what to do."""
+"""Errors of the chunk store. Each message is one line that names the cause and the next step."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Files of the store's directory: made, locked, finished and fsynced in the order that a power cut cannot undo."""
+"""Creates, locks, finishes and fsyncs the store's files in an order that is safe against power failures."""
 
 from __future__ import annotations
 

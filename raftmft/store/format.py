@@ -1,4 +1,4 @@
-"""What stands on disk: segments of chunk records, and the hint file beside each finished one. All integers big-endian.
+"""The on-disk format: segments of chunk records, and a hint file for each finished segment. Integers are big-endian.
 
     segment  <writer>-<n>.seg    magic "RMFTSEGM" | u32 version | 16 B salt | u32 CRC of the 28 before   (32 B)
                                  then records, each at a multiple of 8
@@ -6,15 +6,15 @@
     hint     <writer>-<n>.hint   magic "RMFTHINT" | u32 version | u32 count | u64 end | 16 B salt        (40 B)
                                  count x (32 B chunk id | u32 offset of the data | u24 length) | u32 CRC of all before
 
-A record's CRC covers its header, the segment's random salt and the record's own place. So content that happens to look
-like a record (a stored copy of a segment, say) is not taken for one when a scan has to search for the next record.
+A record's CRC covers its header, the segment's random salt and the record's offset. When a scan searches for the next
+record, it therefore cannot be misled by content that looks like one, such as an uploaded copy of a segment.
 
-A record whose chunk id is 32 zero bytes is a *gap*: chunks that were given up lay there, one or many, and its data may
-be a hole in the file (reclaim.py). Scans follow it and leave it out.
+A record whose chunk id is 32 zero bytes is a *gap*. It replaces one or more discarded chunks, and its data may be a
+hole in the file (reclaim.py). Scans skip it.
 
-`synced` says through which offset the segment was durable when the record was written. A scan after a crash takes what
-lies below the highest mark it finds as having been durable, and hashes only what lies beyond it: there, a header may
-have reached the disk without its data, in any order. The data of every record are checked against its BLAKE3 id when
+`synced` is the offset up to which the segment was durable when the record was written. A scan after a crash treats
+everything below the highest such mark as durable, and hashes only the records beyond it, where a header may have
+reached the disk without its data, in any order. The data of every record is checked against its BLAKE3 id when it is
 read.
 """
 

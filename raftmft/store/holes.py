@@ -1,4 +1,4 @@
-"""Holes in files: space given back in the middle of one, which keeps its size (fallocate(2); os has no such call)."""
+"""Punches holes in files with fallocate(2), which `os` does not expose. This frees space but keeps the file's size."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""Which chunks lie in a directory of segments, and where. Owned by the node process.
+"""The index of the chunks in a directory of segments. The node process owns it.
 
-Opening reads the hint file of every finished segment. A segment without one was left by a process that died: it is
-fdatasynced, scanned (scan.py) and finished, so that everything the index names after opening is durable. Chunks that
-are appended later are added as their writers tell of them, before they are durable: see SegmentReader.sync.
+Opening the index reads the hint file of every finished segment. A segment without a hint file was left by a process
+that died. It is fdatasynced, scanned (scan.py) and finished, so every chunk in the newly opened index is durable. Later
+chunks are added when their writers report them, before they are durable. See SegmentReader.sync.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The way out of segments: pread, by any number of threads, in any process."""
+"""Reads chunks from segments with pread, from any number of threads in any process."""
 
 from __future__ import annotations
 

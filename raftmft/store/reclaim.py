@@ -1,27 +1,29 @@
-"""Gives the bytes of chunks that were given up back to the disk. Only finished segments are touched.
+"""Frees the disk space of discarded chunks. Only finished segments are modified.
 
-A segment in which nothing lives is removed. In others holes are punched; where that would leave too much (many small
-chunks, a file system without holes) the live chunks are moved out, and the segment goes as one in which nothing lives.
+A segment without live chunks is deleted. In other segments, holes are punched. Where that would leave too much waste
+(many small chunks, or a file system without holes), the live chunks are moved out and the segment is deleted.
 
-**Holes.** Each step is durable before the next begins:
+**Punching holes.** Each step is durable before the next begins:
 
-1. The hint file is written anew without the chunks that were given up. What lies behind the last live one is cut off.
-2. Neighbours that were given up become *gaps* (format.py): one valid header for up to 1 MiB of them.
-3. The data of the gaps are punched out.
+1. The hint file is rewritten without the discarded chunks, and the segment is truncated after the last live chunk.
+2. Adjacent discarded chunks become *gaps* (format.py), with one valid header for up to 1 MiB of them.
+3. The data of the gaps is punched out.
 
-So an opening by the hint finds what lives, whatever step was reached. One that has to scan, since the hint is damaged,
-comes upon a chunk that was given up only while its data are whole. A chunk without data that looked held would be
-believed by the next upload of the same content, and be lost. What was left undone is done after the next start: Space
-sees that the segment takes more than lives in it, and all steps can be repeated.
+After a crash at any step, opening the segment with its hint file finds all live chunks. If the hint file is damaged, a
+scan finds a discarded chunk only while its data is intact. This matters because a chunk that appeared to be stored
+without its data would be relied on by the next upload of the same content, which would then be lost. Unfinished work is
+completed after the next start: Space notices that the segment is larger than its live data, and every step can be
+repeated.
 
-**Moving.** Live chunks are read, verified and appended to segments of a writer of their own, which alone may use the
-room that all writers leave free. They are synced before the index names their new places, and named there before the
-old segment goes. A crash between leaves two copies, of which the sweep drops one. Whoever read the old place in the
-meantime gets an error, never other bytes, and asks the index again.
+**Moving chunks.** Live chunks are read, verified and appended by a dedicated writer, the only one that may use the disk
+reserve. They are synced before the index points to their new locations, and the index is updated before the old segment
+is deleted. A crash in between leaves two copies, and the sweep drops one. A concurrent reader of the old location gets
+an error, never wrong data, and looks the chunk up again.
 
-**What is not named is not garbage.** A worker's chunk is on disk before the node hears of it. So a chunk goes only if
-it was given up by name (ChunkTable.give_up), and a segment with others that the index does not name is not moved. What
-an upload appended and never told of, since it was cut off, goes once nobody can tell of it any more (`is_settled`).
+**A chunk that is not in the index is not necessarily garbage.** A worker's chunk is on disk before the node learns of
+it. A chunk is therefore freed only if it was explicitly discarded (ChunkTable.give_up), and a segment with other
+unindexed chunks is not moved. Chunks that an interrupted upload appended but never reported are freed once no report
+can arrive any more (`is_settled`).
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
-"""What the chunk store leaves free of its disk, and what for.
+"""The free space that the chunk store leaves on its disk, and what each part is for.
 
-    0 .. floor          nothing of this node is written: the journal waits, as for a disk that does not answer
-    floor .. reserve    the journal, the state and its snapshots grow, and compaction makes room; no new content
+    0 .. floor          the node writes nothing: the journal waits, as it does for a stalled disk
+    floor .. reserve    for the journal, the state, snapshots and compaction; no new content
     above the reserve   content
 
-The disk is shared with whatever else lies on it, so each part looks at what is free now, and not at what it has taken.
+Other programs may share the disk, so each component checks the current free space rather than its own usage.
 """
 
 from __future__ import annotations

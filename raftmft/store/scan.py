@@ -1,12 +1,13 @@
-"""Finding the chunks of a segment that has no hint file: its writer died, the power was cut, or the hint is damaged.
+"""Finds the chunks in a segment without a usable hint file, after a crash, a power failure or damage to the hint file.
 
-Headers are followed from record to record. Where no valid header stands, the next one is searched for, so that one
-damaged header hides no chunk behind it. What the disk cannot read counts as damaged.
+The scan follows the headers from record to record. If a header is invalid, it searches for the next valid one, so one
+damaged header does not hide the chunks after it. Unreadable data counts as damaged.
 
-A record is believed without hashing only if it lies below a *synced* mark (format.py) and was reached by following all
-the way from the start; every other one is read again from the disk and hashed. So a damaged gap (format.py) brings
-back no chunk whose data are gone. Damage below the last mark is reported. Behind it, damage looks like a write that the
-power cut short, and is called *torn*. That may still have been promised: no record tells of the last sync.
+A record is trusted without hashing only if it is below a *synced* mark (format.py) and was reached by an unbroken chain
+of headers from the start. Every other record is read again from the disk and hashed, so a damaged gap (format.py)
+cannot resurrect a chunk whose data is gone. Damage below the last mark is reported. Damage beyond it looks like a write
+interrupted by a power failure, and is called *torn*. A torn record may still have been acknowledged, because the last
+sync is not recorded anywhere.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Segments of chunks: `SegmentWriter` appends, `SegmentReader` reads, `Location` says where. Layout: format.py."""
+"""Exports SegmentWriter, SegmentReader and Location. format.py describes the layout of a segment."""
 
 from raftmft.store.format import Location
 from raftmft.store.reader import SegmentReader

@@ -1,8 +1,8 @@
-"""What the segments take on disk, what of it is live, and which of them are worth reclaiming.
+"""Tracks the disk usage and live data of each segment, and selects the segments that are worth reclaiming.
 
-*Live* are the records that the index names. What a segment takes beyond them is *waste*: chunks that were given up,
-chunks that nobody told the index of, and what is allocated ahead. Reclaiming may leave some waste in a segment (parts
-of pages); it is looked at again once there is clearly more, and at the first look after a start.
+*Live* records are those in the index. The rest of a segment is *waste*: discarded chunks, chunks that were never
+reported to the index, and preallocated space. Reclaiming can leave some waste, such as partial pages. Such a segment is
+considered again when its waste has grown significantly, and once after each start.
 """
 
 from __future__ import annotations

@@ -1,21 +1,22 @@
-"""Chunk id -> locations in less than 64 bytes a chunk (54 to 60 at 1M, 53 to 55 at 10M), where a dict takes over 200.
+"""Maps chunk ids to locations in less than 64 bytes per chunk, where a dict would need over 200.
 
-Chunk ids are evenly spread, so their first 14 bits are a perfect hash: 16,384 buckets, each one bytearray of packed
-41-byte entries (31 B rest of the id | u32 offset | u24 length | u24 segment number), searched with `bytearray.find`. At
-a million chunks a bucket has 61 entries and a look-up takes about a microsecond, at ten million 3 to 6. A bucket grows
-by an eighth, alone, so nothing is ever held twice. Empty, the table takes 1.5 MiB.
+Chunk ids are uniformly distributed, so their first 14 bits serve as a hash into 16,384 buckets. Each bucket is one
+bytearray of packed 41-byte entries (31 B rest of the id | u32 offset | u24 length | u24 segment number), which is
+searched with `bytearray.find`. With a million chunks, a bucket has 61 entries and a lookup takes about a microsecond.
+With ten million, it takes 3 to 6. Each bucket grows on its own, by an eighth, so the table is never copied as a whole.
+The empty table takes 1.5 MiB. A chunk takes 54 to 60 bytes at a million chunks, and 53 to 55 at ten million.
 
-More buckets would be smaller than 512 bytes at a million chunks, where Python's own allocator keeps them: what they
-leave behind as they grow made 71 bytes of 50. `bench/index_memory.py` tells the figures.
+With more buckets, each would be smaller than 512 bytes at a million chunks and would use Python's small-object
+allocator. The memory left behind as they grow would raise the cost from 50 to 71 bytes per chunk.
 
-What is loaded from hint files goes to the buckets in two steps, since a million entries strewn over 16,384 growing
-buckets miss every cache: first to one of 256 heaps, by the first byte of the id, and from there, when somebody first
-asks for such an id, to the heap's 64 buckets. Both steps are loops in C (`_scatter`) and take a third of a microsecond
-for each entry; MAX_HEAPED bounds what a look-up may find left to do.
+Entries from hint files are loaded in two steps, because scattering a million entries over 16,384 growing buckets misses
+every CPU cache. They first go to one of 256 heaps, by the first byte of the id. The first lookup in a heap distributes
+it to its 64 buckets. Both steps loop in C (`_scatter`) and take a third of a microsecond per entry. MAX_HEAPED limits
+the work that is left for one lookup.
 
-A copy that is *given up* is garbage: its place is remembered until its bytes are given back (reclaim.py). That a place
-is not named does not make it garbage, since a worker's chunk is on disk before the node hears of it. Both change under
-one lock, so that a segment that is loaded again brings back nothing that was given up.
+A copy that is *given up* is garbage, and its location is remembered until its space is freed (reclaim.py). A location
+that is merely absent from the table is not garbage, because a worker's chunk is on disk before the node learns of it.
+The table and the garbage list change under one lock, so reloading a segment does not resurrect a discarded copy.
 """
 
 from __future__ import annotations

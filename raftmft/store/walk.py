@@ -1,11 +1,11 @@
-"""Goes through the copies that an index names, in the order in which they lie, and tells which are bad.
+"""Reads the copies in an index in their order on disk, and reports the damaged ones.
 
-What counts is what the *disk* has. So a segment is read around the page cache (O_DIRECT): a page that clients keep in
-memory would hide what became of the bytes below it, and 10 TB that nobody asked for would drive out what clients need.
-Where a file system knows no such reads, pages are dropped again after an ordinary one.
+The scrub must check the disk rather than memory, so segments are read with O_DIRECT. A cached page would hide damage to
+the data on disk, and reading the whole store through the page cache would evict what clients need. On a file system
+without O_DIRECT, the pages are dropped after an ordinary read.
 
-A copy is bad if its record does not name it, its bytes do not have its hash, its disk cannot read them, or its segment
-is gone. The index may change meanwhile: whoever is told of a bad copy has to look whether the index still names it.
+A copy is damaged if its record has another id, its data does not match its hash, it cannot be read, or its segment is
+missing. The index may change concurrently, so the caller must check that a reported copy is still in the index.
 """
 
 from __future__ import annotations

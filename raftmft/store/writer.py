@@ -1,13 +1,13 @@
-"""The only way into a segment: append to the page cache, then one fdatasync for all that was appended.
+"""Writes segments: chunks are appended to the page cache, and one fdatasync covers all of them.
 
-Theory. `append` never waits for the disk: it makes the next segment when the present one is full, but the directory's
-fsync, and the finishing of the full one, are left to the next `sync`, which runs in a thread. What a successful `sync`
-covers is durable together with its directory entry; nothing may be acknowledged before. Syncs that wait for one another
-are merged: a sync that began after an append covers it.
+`append` never waits for the disk. It creates the next segment when the current one is full, but leaves the directory's
+fsync and the finishing of the full segment to the next `sync`, which runs in a thread. After a successful `sync`, the
+data and its directory entry are durable. Nothing may be acknowledged before that. Concurrent syncs are merged: an
+append is covered by any sync that began after it.
 
-After a failed write or fdatasync nobody knows what the page cache and the disk hold (fsyncgate), so the writer refuses
-everything from then on. The segment stays unfinished; the process that adopts it reads again from the disk what is not
-known to be durable. A full disk is different: nothing of the refused chunk is visible, and the next append tries again.
+After a failed write or fdatasync, the contents of the page cache and the disk are unknown, so the writer refuses all
+further work. The segment stays unfinished, and the process that adopts it rereads from the disk whatever is not known
+to be durable. A full disk is not fatal: the refused chunk leaves no visible trace, and the next append tries again.
 """
 
 from __future__ import annotations

@@ -1,4 +1,5 @@
-"""Claims about the state's digests, as members send them over control links: msgpack, strict, bounded."""
+"""The encoding of the state digests that members exchange over control links: msgpack, with strict shapes and limits.
+"""
 
 from __future__ import annotations
 

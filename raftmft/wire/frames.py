@@ -1,7 +1,7 @@
-"""Length-prefixed msgpack frames: u32 big-endian length, then one msgpack value.
+"""Length-prefixed msgpack frames: a big-endian u32 length, followed by one msgpack value.
 
-Sans-IO: feed bytes in, take values out. A frame longer than the limit, or bytes that are no msgpack, raise FrameError;
-after that the connection must be dropped, since its boundaries are lost.
+The module does no I/O: the caller feeds in bytes and takes out values. An oversized frame or invalid msgpack raises
+FrameError. The connection must then be dropped, because the frame boundaries are lost.
 """
 
 from __future__ import annotations

@@ -1,21 +1,22 @@
-"""Gossip datagrams: SWIM messages under a keyed BLAKE3 MAC, believed only if they are fresh. Sans-IO.
+"""Gossip datagrams: SWIM messages with a keyed BLAKE3 MAC and replay protection. The module does no I/O.
 
-    datagram   "RMG" | u8 version | 16 B MAC of all else | msgpack body, at most 1400 B in all
+    datagram   "RMG" | u8 version | 16 B MAC of the rest | msgpack body, at most 1400 B in total
     body       [sender, to, boot, to_boot, seq, issued, echo, kind, number, subject, rumours]
 
-Freshness needs no clocks. Each process has a random *boot* id. To each boot of a peer that it hears of, a receiver
-issues a random *token*; the peer echoes it in all it sends. A message is taken only if it echoes the token issued to
-its boot, and its `seq` was not seen under that token. So it was written in the receiver's present life, by the peer's
-present life, for this receiver, and is taken once: a datagram captured before a restart of either side proves nothing.
-`issued` is bound to the boot it was issued to (`to_boot`), and learnt by no other.
+Replay protection needs no clocks. Each process has a random *boot* id. A receiver issues a random *token* to each peer
+boot that it hears from, and the peer echoes that token in every message. A message is accepted only if it echoes the
+token issued to its boot and its `seq` has not been seen with that token. This proves that the peer's current process
+wrote it for the receiver's current process, and it is accepted only once. A datagram that was captured before either
+side restarted is useless. `issued` is bound to the boot that it was issued to (`to_boot`), and other boots ignore it.
 
-What echoes no valid token is answered with a HELLO that issues one, to the member's own address and at a bounded rate;
-a HELLO that echoes a valid one is answered with a WELCOME. Four datagrams make two members known to each other:
+A message without a valid token is answered with a HELLO that issues one. HELLOs are rate-limited and are sent only to
+the member's known address. A HELLO that echoes a valid token is answered with a WELCOME. The handshake takes four
+datagrams:
 
-    A: PING, no echo        -> B: HELLO, issues b to A's boot
-    A: HELLO, issues a, echoes b  -> B believes A: WELCOME, echoes a  -> A believes B
+    A: PING, no echo              -> B: HELLO, issues b to A's boot
+    A: HELLO, issues a, echoes b  -> B accepts A: WELCOME, echoes a  -> A accepts B
 
-A token becomes the current one when it is first echoed, and then the one before it is void for ever.
+A token becomes current when it is first echoed, which permanently invalidates the previous one.
 """
 
 from __future__ import annotations

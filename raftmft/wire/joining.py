@@ -1,17 +1,18 @@
-"""What a host that is no member yet and a member say to each other behind MAGIC, inside server-authenticated TLS.
+"""The messages between a joining host and a member. They follow MAGIC, inside server-authenticated TLS.
 
-    host    Knock      the hash of its token's secret, a nonce
-    member  Greeting   protocol, cluster id, the CA's certificate (PEM), the member's clock, a proof
-    host    request    [kind, {...}]: "join"; or "renew" by a member whose certificate has expired; or "return" by one
-                       that is damaged and forgot what it had promised
-    member  answer     [status, value]: OK with what the kind gives, or a line with REFUSED, NO_QUORUM, UNKNOWN
+    host    Challenge  the hash of its token's secret, and a nonce
+    member  Greeting   protocol, cluster id, the CA's certificate (PEM), the member's clock, and a proof
+    host    request    [kind, {...}]: "join"; "renew" from a member whose certificate has expired; or "return" from a
+                       member that has lost its Raft state
+    member  answer     [status, value]: OK with the result, or REFUSED, NO_QUORUM or UNKNOWN with a one-line reason
 
-The proof is a MAC over the nonce and the member's certificate, with a key that the token carries and a member derives
-from the cluster key in force. A host that was removed or whose certificate was revoked cannot make it: the cluster key
-was changed. Nor can it pass on another member's proof, which is of another certificate.
+The proof is a MAC over the nonce and the member's certificate. The token carries the MAC key, and a member derives it
+from the current cluster key. A host that was removed, or whose certificate was revoked, cannot produce the proof,
+because the cluster key has been rotated. It cannot forward another member's proof either, because that covers a
+different certificate.
 
-Each is one frame of at most MAX_MESSAGE_BYTES bytes. Decoders raise FrameError on whatever does not fit, and quote
-nothing.
+Each message is one frame of at most MAX_MESSAGE_BYTES bytes. Decoders raise FrameError on invalid input and never quote
+it.
 """
 
 from __future__ import annotations

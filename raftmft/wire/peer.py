@@ -1,20 +1,20 @@
-"""What members say to each other on a peer link, inside mutual TLS. Sans-IO: values to bytes and back, strictly.
+"""The messages that members exchange inside mutual TLS, with strict encoders and decoders. The module does no I/O.
 
-Every connection opens with a Hello from the dialler and a Welcome in answer, each one frame of wire/frames.py of at
-most MAX_HELLO bytes. A dialler that does not list the other's certificate says its first Hello for the channel
-*lineage*: the Welcome to that carries the chain of endorsements (cluster/succession.py), and if that convinces, a Hello
-for what it came for follows, once. Then the channel decides:
+Every connection starts with a Hello from the dialing side and a Welcome in response. Each is one frame (wire/frames.py)
+of at most MAX_HELLO bytes. If the dialing side does not list the other's certificate, it first sends a Hello for the
+*lineage* channel. The Welcome then carries the chain of endorsements (cluster/succession.py). If the chain is valid,
+exactly one more Hello follows, for the intended channel:
 
-- *control*: frames of wire/frames.py, each `[kind, body]`: kind a short text, body bytes that the kind's owner decodes.
-  The kinds PING, ASK and ANSWER are the link's own (heartbeats; a request and its reply).
-- *bulk*: `u32 header length, u32 body length, header, body`. The header is msgpack, the body the chunk's bare bytes:
-  it stays outside msgpack so that it is neither copied nor searched. The dialler asks (Put, Get), the other side
-  answers (Ack, Found) in any order, matched by `seq`. A Put that is to be passed on is answered by one Ack, and in
-  any order with it by one Passed for each further member.
+- *control*: frames of the form `[kind, body]`, where kind is a short string and body is bytes that the kind's handler
+  decodes. The link itself handles PING (heartbeats), ASK (requests) and ANSWER (responses).
+- *bulk*: `u32 header length, u32 body length, header, body`. The header is msgpack. The body is the raw chunk, which
+  stays outside msgpack so that it is neither copied nor parsed. The dialing side sends requests (Put, Get), and the
+  other side responds (Ack, Found) in any order, matched by `seq`. A Put that is to be forwarded gets one Ack and, in
+  any order, one Passed for each further member.
 
-All decoders raise FrameError on anything that does not fit; the connection must then be dropped. What a later version
-may say does fit: further fields of a greeting, kinds of control messages, requests, bulk messages, statuses of answers.
-It is passed over or refused, and the connection goes on.
+Decoders raise FrameError on invalid input, and the connection must then be dropped. Extensions from later versions are
+not invalid: additional greeting fields and unknown control messages, requests, bulk messages and response statuses are
+ignored or refused, and the connection stays open.
 """
 
 from __future__ import annotations

@@ -1,12 +1,12 @@
-"""The preface of a relayed SFTP connection: who the client is, said by a member in a way that strangers cannot forge.
+"""The preface of a relayed SFTP connection, in which a member identifies the client in a way that cannot be forged.
 
-It stands in front of the SSH stream on the peer port, in plain TCP (SSH encrypts by itself):
+It precedes the SSH stream on the peer port, in plain TCP, because SSH provides its own encryption:
 
     magic (8) | version u8 | body length u16 | body (msgpack, at most MAX_BODY) | BLAKE3 MAC over all before it (32)
 
-The key is derived from the cluster key. The magic's first byte is neither a TLS record's nor any text's. The length is
-known after HEAD_SIZE bytes, so a reader takes exactly the preface and no byte of what follows. Freshness and replay are
-judged by cluster/relay.py: this module has no clock and no memory.
+The MAC key is derived from the cluster key. The first byte of the magic cannot start a TLS record or a text. The length
+is known after HEAD_SIZE bytes, so a reader can consume exactly the preface and nothing after it. This module has no
+clock and no state. cluster/relay.py checks for stale and replayed prefaces.
 """
 
 from __future__ import annotations

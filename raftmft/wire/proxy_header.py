@@ -1,8 +1,9 @@
-"""The PROXY protocol, versions 1 and 2 (haproxy's proxy-protocol.txt): a balancer says whose connection it passes on.
+"""The PROXY protocol, versions 1 and 2 (HAProxy's proxy-protocol.txt), with which a load balancer identifies the
+client.
 
-The header stands in front of the stream that the client speaks. `HeaderReader` takes exactly the header: it may be
-shown bytes that reach beyond it (by MSG_PEEK), and says how many of them are the header's. It has no clock and no
-socket; who may send a header at all, and how long one may take, is judged by node/listener/client_listener.py.
+The header precedes the client's stream. `HeaderReader` consumes exactly the header: it can be given bytes beyond the
+header (from MSG_PEEK), and reports how many belong to it. This module has no clock and no socket.
+node/listener/client_listener.py decides who may send a header and how long that may take.
 """
 
 from __future__ import annotations

@@ -1,4 +1,6 @@
-"""An SSH disconnect before key exchange (RFC 4253, 4.2 and 11.1): the one SSH message that we make ourselves."""
+"""An SSH disconnect before key exchange (RFC 4253, 4.2 and 11.1). It is the only SSH message that raftmft encodes
+itself.
+"""
 
 from __future__ import annotations
 

@@ -1,10 +1,10 @@
-"""The text of a join token: what a new host must know of a cluster before it can trust anybody there.
+"""The text form of a join token, which contains what a new host needs to authenticate the cluster and itself.
 
     "rmft1." + base64url( body + checksum (4) )
     body = msgpack [cluster id, CA fingerprint, secret, expiry ms, [address, ...], proof key]
 
-The checksum tells a slip of the hand from a forgery; that the token is genuine, only the cluster can tell by the hash
-of its secret.
+The checksum only detects copying mistakes. Only the cluster can verify that a token is genuine, by the hash of its
+secret.
 """
 
 from __future__ import annotations

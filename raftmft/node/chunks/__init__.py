@@ -1,1 +1,1 @@
-"""Content: where chunks lie, how many members hold them, what need not be stored again."""
+"""The node's management of content: chunk locations, copies, deduplication, scrubbing and garbage collection."""

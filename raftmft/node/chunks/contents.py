@@ -1,8 +1,9 @@
-"""Content that the node itself reads and stores: for inspectors, actions and packed audit records.
+"""Content that the node itself reads and stores, for inspection, actions and audit packs.
 
-What is stored is kept from the sweep as an upload's chunks are. Before the first chunk, the state knows that this
-member must be asked (core/members/writers.py); each chunk is in use here before anybody stores it; and the command that
-names the content has it in a field of type Manifest, where the sweep sees it.
+Stored content is protected from the sweep in the same way as the chunks of an upload. Before the first chunk is stored,
+the replicated state records that the sweep must ask this member (core/members/writers.py). Each chunk is marked as in
+use before any member stores it. The command that references the content carries it in a field of type Manifest, where
+the sweep finds it.
 """
 
 from __future__ import annotations

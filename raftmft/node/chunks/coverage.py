@@ -1,9 +1,9 @@
-"""Has content acknowledged again under the present placement: a file's chunks count under *one* placement epoch
-(docs/contract.md, promise 1).
+"""Confirms the copies of content again under the current placement.
 
-When members come and go, chunks of a running upload, or those that it continues from, were acknowledged by the owners
-of an earlier placement. Here the present owners are asked which of the chunks they hold durably, in batches of ids;
-only chunks that too few of them hold are copied.
+All chunks of a file must be acknowledged under a single placement epoch (docs/contract.md, promise 1). After a
+membership change, the chunks of a running upload, or of the version that it continues, were acknowledged by the owners
+of an earlier placement. This module asks the current owners, in batches of ids, which of the chunks they store durably.
+Only chunks with too few copies are sent again.
 """
 
 from __future__ import annotations

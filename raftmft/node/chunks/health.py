@@ -1,10 +1,11 @@
-"""How well content is kept: each chunk is asked for at each member, MAX_IDS at a time, those of many files together.
+"""Checks whether content has all of its copies, by asking every member about its chunks in batches of MAX_IDS.
 
-A chunk is well if each member that should hold it does: its owners, and of an index chunk every member that stores. So
-`status`, where each member counts what it lacks itself, says the same. Owners whose disk is full are excused while
-others stand in for them.
+A chunk is healthy if every member that should store it does: its owners or, for an index chunk, every storing member.
+This agrees with `status`, for which each member counts the chunks that it lacks. An owner with a full disk is not
+required to have the chunk while another member stores it instead.
 
-A file of 1 TiB takes 512 questions, a few seconds; a chunk of zeros counts once, however often the file has it.
+A batch can span many files. A file of 1 TiB takes 512 requests, or a few seconds. A chunk of zeros is checked once,
+however often it occurs in the file.
 """
 
 from __future__ import annotations

@@ -1,16 +1,16 @@
-"""What the clients of this node have in hand: content that a member may still need although no name leads to it.
+"""Tracks the content that this node's clients are using, which must be kept even though no file references it.
 
-That is a version that was opened to read and then replaced or removed, what an upload continues from, and what it has
-stored and not yet published. Before a member deletes its copies of chunks that the replicated state does not name, it
-asks every member with live sessions about them (sweep.py). Here is the answer.
+This includes a version that was opened for reading and then replaced or deleted, the version that an upload continues,
+and the chunks that an upload has stored but not yet published. Before a member deletes chunks that the replicated state
+does not reference, it asks every member with live sessions about them (sweep.py). This module answers that request.
 
-A worker is given content only by its node, and tells it of each chunk before anybody stores it. So the node knows all
-that its clients use without asking the workers, and a little more: what an upload wrote over counts until it ends, or
-is published and goes on.
+A worker receives content only from its node, and reports each chunk to the node before any member stores it. The node
+therefore knows what its clients use without asking the workers. It overestimates slightly: chunks that an upload has
+overwritten count until the upload ends, or is published and continues.
 
-*Lingering*: an upload that ended here counts until the state does not list it any more. Its publish may have been given
-up here and be committed all the same; once the upload is gone from the state, it can be neither. After a restart nobody
-is answered until this member has a new epoch, for the same reason.
+An upload that has ended on this node *lingers*: it counts until the replicated state no longer lists it. The node may
+have given up on its publish command, which could still be committed. That is impossible once the upload is gone from
+the state. For the same reason, a restarted node answers no requests until it has a new boot epoch.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Which of many million chunk ids were seen, in eight bytes a chunk and a tenth of a microsecond each.
+"""An approximate set for millions of chunk ids, at eight bytes and a tenth of a microsecond per id.
 
-Ids are evenly spread, so a few of their bits are a hash: each seen id sets one byte of a table. An id that was not seen
-shares its byte with another one in an eighth of all cases, and counts as seen. Each *turn* uses other bits of the ids,
-so that what one turn takes for seen by mistake, the next ones do not.
+Ids are uniformly distributed, so a few of their bits serve as a hash: each marked id sets one byte in a table. An
+unmarked id shares its byte with a marked one in about one case out of eight, and is then a false positive. Each *turn*
+uses different bits of the ids, so a false positive of one turn is unlikely to recur in the next.
 """
 
 from __future__ import annotations

@@ -1,12 +1,12 @@
-"""A member that was away compares what it holds with the others, by digests of ranges of chunk ids.
+"""Lets a member that was offline compare its chunks with those of the others, using digests of ranges of chunk ids.
 
-The repairer looks only at what was published since the member left. That the older copies are still here is shown this
-way: segments may have been deleted meanwhile, or the disk put back from an older image.
+The repairer checks only what was published since the member went offline. This comparison verifies that the older
+copies are still present, because segments may have been deleted or the disk restored from an older image.
 
-Two members look at the chunks that both own. A *range* is all ids with the same first two bytes; its digest is the XOR
-of eight further bytes of each. The member sends its digests, and the other one answers with its ids in the ranges that
-differ. Equal stores exchange no id at all. What only the other one has is often refuse that it has not deleted yet, so
-the state decides: only if a file names such a chunk does the repairer go through all files.
+Two members compare the chunks that both own. A *range* consists of all ids with the same first two bytes, and its
+digest is the XOR of eight further bytes of each id. This member sends its digests, and the other returns its ids in the
+ranges that differ, so identical stores exchange no ids. A chunk that only the other member has is often garbage that it
+has not deleted yet. The repairer therefore walks through all files only if the state references such a chunk.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
-"""Gives the disk space of dropped chunks back while clients are served. How it is done: store/reclaim.py.
+"""Schedules the reclaiming of disk space while clients are being served. store/reclaim.py does the actual work.
 
-It sleeps until chunks are dropped, which are reclaimed at a bounded rate, and slower while clients move much. Segments
-that are still open cannot be reclaimed: their writer is asked to finish one that holds much garbage. Once nothing was
-stored for IDLE_S, one that holds some is finished, too, and writers give back what they allocated ahead. After that it
-sleeps until something is stored or dropped.
+The task sleeps until chunks are dropped. It then reclaims their space at a limited rate, and more slowly while client
+traffic is high. An open segment cannot be reclaimed, so its writer is asked to finish it if it contains a lot of
+garbage. Once nothing has been stored for IDLE_S, segments with less garbage are finished too, and writers release their
+preallocated space. The task then sleeps until something is stored or dropped.
 """
 
 from __future__ import annotations

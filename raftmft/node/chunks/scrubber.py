@@ -1,13 +1,13 @@
-"""Reads every copy that this member's index names once in `scrub.days`, and has those that are bad repaired.
+"""Verifies every copy in this member's chunk index once every `scrub.days`, and has damaged copies repaired.
 
-A *round* goes through the segments in the order of their names, as the disk has them (store/walk.py). It ends with a
-walk of the repairer over all that is published: that finds what is missing without a trace. Where a round is stands in
-a small file, so that it goes on after a restart.
+A *round* reads the segments from the disk in the order of their names (store/walk.py). It ends with a full walk by the
+repairer, which finds copies that are missing entirely. The position in the round is saved in a small file, so that the
+round continues after a restart.
 
-Pace. A round works in *bursts* of BURST_BYTES. One is due when as large a part of the round's time has passed as will
-then have been read; so a node with little content sleeps for days. Between two reads it rests for REST times what the
-last one took: a disk that clients keep busy is left to them. A round that was asked for has no pauses between bursts,
-and rests less.
+A round reads in *bursts* of BURST_BYTES, which are spread evenly over the round's duration. A node with little content
+therefore sleeps for days. After each read, the scrubber pauses for REST times the duration of that read, so it yields a
+busy disk to clients. A round that an administrator starts has no pauses between bursts and shorter pauses between
+reads.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The scrubs of all members: each is asked over its control link, and this member answers for its own."""
+"""Queries and starts the scrubs of all members over the control links, and answers those requests for this member."""
 
 from __future__ import annotations
 

@@ -1,12 +1,13 @@
-"""How this member's disk is, whether it takes new content, and what the members together can take.
+"""Monitors this member's disk, decides whether it accepts new content, and computes the cluster's capacity.
 
-Theory. A disk runs full in steps (store/reserve.py). Below the reserve a member takes no new chunks: others stand in
-for it, its own clients' uploads go to them as well, and what it lacks by then its repairer fetches once there is room.
-Below the floor not even the journal grows: the member falls silent, as one whose disk does not answer, and goes on by
-itself. Each member tells the others how it is in its gossip, so that nobody has to be refused to find out.
+A disk fills up in stages (store/reserve.py). When free space falls below the reserve, the member accepts no new chunks.
+Other members store its share, including the uploads of its own clients, and its repairer fetches the missing chunks
+once there is space again. Below the floor, not even the journal grows. The member then stops responding, as if its disk
+were stalled, and resumes automatically. Each member gossips the state of its disk, so that the others do not have to
+find out from a refused request.
 
-What is told once is told again only when the disk has been well for a while: RESUME_SHARE of it must be free beyond the
-reserve before content comes again, so that a disk on the edge does not change its mind with each chunk.
+A full disk accepts content again only when a further 1/RESUME_SHARE of its size is free beyond the reserve. This keeps
+a disk near the limit from changing state with every chunk.
 """
 
 from __future__ import annotations

@@ -1,9 +1,10 @@
-"""Keeps copies in place of members that stay dead, so that the next loss costs no content either.
+"""Restores the number of copies while a member stays dead, so that a further failure does not lose content.
 
-What is stored while a member is dead goes to stand-ins anyway (cluster/replicator.py). Once it has been dead for
-`repair.after_s`, its share of what was there before is copied, too: to those who would own it if the dead were no
-members. Each member judges by itself who is dead, and fetches its part; if two judge differently, there is a copy too
-many. When the dead one is back and has its copies, the others are strays, and go (surplus.py).
+New content goes to stand-ins as soon as a member is dead (cluster/replicator.py). After the member has been dead for
+`repair.after_s`, its share of the older content is copied too, to the members that would own it if the dead members
+were removed. Each member decides independently which members are dead and fetches its own part. If two members
+disagree, the result is an extra copy. When the dead member is back and has its copies, the extra ones are deleted
+(surplus.py).
 """
 
 from __future__ import annotations

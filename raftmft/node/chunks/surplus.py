@@ -1,13 +1,13 @@
-"""Deletes copies of chunks that are needed, where more of them lie than should.
+"""Deletes surplus copies of chunks that are still referenced.
 
-*Repeats*: a member that holds a chunk twice keeps one copy, after reading it. Where homes may not know of each other's
-content (dedup.scope home) it keeps one for each home that names the chunk: else the room on the disks would tell a user
-what others have.
+*Repeats*: a member that stores a chunk more than once verifies one copy and deletes the rest. With `dedup.scope` set to
+home, it keeps one copy for each home that references the chunk. Otherwise, disk usage would reveal other users'
+content.
 
-*Strays*: a member that is no owner of a chunk has it because it took the upload, stood in for an owner, fetched it for
-a reader, or owned it before members changed. It lets go once all owners say, under one placement epoch, that they hold
-theirs durably. An owner answers only a member that is in the same epoch: otherwise a former owner and a new one, each
-taking the other for the owner, could both let go.
+*Strays*: a member can store a chunk that it does not own because it received the upload, stood in for an owner, fetched
+the chunk for a reader, or owned it before a membership change. It deletes its copy once all owners confirm, under the
+same placement epoch, that they store the chunk durably. An owner answers only a member that is in the same epoch.
+Otherwise, a former owner and a new one could each consider the other the owner, and both delete their copies.
 """
 
 from __future__ import annotations

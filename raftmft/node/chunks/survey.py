@@ -1,11 +1,11 @@
 """Finds the content that lacks copies, and everything that references it (core/fs/content_registry.py).
 
-The answer comes in pages, because a person is waiting: each takes PAGE_S and says where the next one continues, even in
-the middle of a huge file. A missing copy may only be in transit, so members are told what they lack and are asked again
-before the content is reported.
+The result comes in pages, because a person is waiting. Each page takes PAGE_S and says where the next one continues,
+even in the middle of a huge file. A missing copy may only be in transit, so members are notified of what they lack and
+are asked again before the content is reported.
 
 To explain what `status` counts, it is enough to check the positions for which a member owes copies
-(cluster/repairer.py). If a member does not answer that question, all content is checked.
+(cluster/repairer.py). If a member does not report those positions, all content is checked.
 """
 
 from __future__ import annotations

@@ -1,26 +1,28 @@
-"""Deletes the copies on this member that nobody needs any more. Each member decides alone, about its own copies.
+"""Garbage collection: deletes this member's copies of chunks that are no longer needed. Each member sweeps
+independently.
 
-A *pass* takes these steps. Time is never a reason.
+A *pass* has five steps, none of which depends on elapsed time:
 
-1. From now on, what entries of the log name is noted (`Names`).
-2. All ids that the replicated state names as of one moment are marked: files, partials, sources of copies.
-3. Copies here that are not marked are *condemned*: whoever looks such a chunk up here saves it
-(cluster/local_chunks.py).
-4. Behind a barrier, every member with live sessions is asked which of them its clients have in hand (inuse.py):
-   versions that are open and were replaced, and what uploads have stored so far. Those are saved. No answer ends the
-   pass.
-5. Behind another barrier, what is still condemned, and was not named since step 1, is dropped.
+1. Start recording the chunks that new log entries reference (`Names`).
+2. Mark all chunks that the replicated state references at one moment: files, partial uploads and sources of copies.
+3. *Condemn* the unmarked local copies. Any lookup of a condemned chunk on this node spares it
+   (cluster/local_chunks.py).
+4. After a read barrier, ask every member with live sessions which of these chunks its clients are using (inuse.py), and
+   spare those. They belong to open versions that were replaced, or to uploads in progress. If a member does not answer,
+   the pass is aborted.
+5. After another barrier, drop the chunks that are still condemned and have not been referenced since step 1.
 
-**Why nothing is lost.** Suppose somebody counts on a copy that was dropped. Then a file names the chunk now, or a
-client has it in hand. The state did not name it at step 2, nor did any entry until the end. So an upload brought it,
-and the member of that upload knew of the chunk before anybody stored it. If that was before the member was asked, it
-said so. If it was later, then the bytes were sent here again, and that copy is none of those that were condemned; or
-the upload was told that this member has the chunk, and the look-up saved it. A publish that was under way while its
-member was asked is no gap: an upload counts as in hand until the state does not list it any more, and the second
-barrier shows what became of it. A member without sessions can have no such upload, and one that is taken for dead has
-lost them. A member that stores content of its own counts as one with sessions (core/members/writers.py).
+**Why nothing is lost.** Suppose that something relies on a dropped copy. Then a file references the chunk, or a client
+is using it. The state did not reference it in step 2, and no entry did before the pass ended. So the chunk came from an
+upload, whose member knew of it before any member stored it. If it knew before it was asked in step 4, it reported the
+chunk. If it learned later, there are two cases. Either the data was sent to this node again, and the new copy is not
+condemned. Or the upload was deduplicated against this node's copy, and that lookup spared it.
 
-Only members that know this rule answer, and no pass is made below the second feature level.
+A publish that was in progress during step 4 is covered too: an upload counts as in use until the state no longer lists
+it, and the second barrier reveals its outcome. A member without sessions has no uploads, and a member that was declared
+dead has lost them. A member that stores content of its own counts as having sessions (core/members/writers.py).
+
+Only members that implement this protocol answer, and no pass runs below feature level 2.
 """
 
 from __future__ import annotations

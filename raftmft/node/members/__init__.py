@@ -1,1 +1,1 @@
-"""This member among the others: who they are, who leads, who comes, leaves or differs."""
+"""This node's view of the membership, and the tasks that admit, promote, monitor and remove members."""

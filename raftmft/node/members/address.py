@@ -1,9 +1,9 @@
-"""Keeps the member list true about where this member is: a host that comes back under another address is found again.
+"""Keeps this member's address in the member list up to date, so that a host can come back with a different address.
 
-Its id and certificate are what make it a member; the address is a setting of the host. Until the list has the present
-one the others dial the old, so that meanwhile this member dials everybody itself.
+A member is identified by its id and certificate. Its address is only a setting of the host. Until the list has the
+current address, the other members dial the old one, so this member dials all of them in the meantime.
 
-The zone in the settings is what the host says as it joins. It counts until somebody sets another
+The zone in the settings is the one that the host reports when it joins. It applies until an administrator sets another
 (core/members/registry.py).
 """
 

@@ -1,4 +1,4 @@
-"""A member admits hosts: it signs their key, has Raft list them, and only then hands out what a member must know."""
+"""Admits a joining host: signs its key, commits it to the member list, and only then sends it the cluster's secrets."""
 
 from __future__ import annotations
 

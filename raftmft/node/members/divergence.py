@@ -1,7 +1,8 @@
-"""Compares this member's state with the others' while all serve, and stops this node if it is the odd one.
+"""Compares this member's state with the others' at run time, and stops this node if it differs from a majority.
 
-What is compared, and who is believed, stands in core/machine/divergence.py. Here: the claims go out over the control
-links when there is a new one, when a link comes up and every REPEAT_S; digests of every row are made in a thread.
+core/machine/divergence.py defines what is compared and how the result is decided. This module sends the digests over
+the control links whenever there is a new one, when a link comes up, and every REPEAT_S. It computes the digests of all
+rows in a thread.
 """
 
 from __future__ import annotations

@@ -1,7 +1,9 @@
-"""What a member does to itself in a drill. Every fault ends by itself, whatever becomes of whoever asked for it.
+"""The faults that a member injects into itself during a drill. Each fault ends automatically, even if its requester
+dies.
 
-The member decides, not the command. It marks itself, and then asks all others whether they are marked: of two that
-begin at once at least one gives way, and one that is dead or paused does not answer.
+The member, not the command, decides whether a fault is safe. It first marks itself as being in a drill and then asks
+all other members whether they are. If two members begin at the same time, at least one backs off. A dead or paused
+member does not answer, which also prevents the fault.
 """
 
 from __future__ import annotations

@@ -1,5 +1,7 @@
-"""What steering members takes beside commands: handing leadership over, and waiting until a leaving member's chunks lie
-elsewhere. Each member answers for itself over the control links; the one that was asked by a person puts it together.
+"""Member operations that need more than a command: transferring leadership, and tracking a leaving member's chunks.
+
+Each member answers for itself over the control links. The node that received the administrator's request combines the
+answers.
 """
 
 from __future__ import annotations

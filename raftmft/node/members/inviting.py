@@ -1,4 +1,4 @@
-"""Makes join tokens: for `raftmft token create`, and for containers that show the join secret."""
+"""Creates join tokens, for `raftmft token create` and for containers that present the join secret."""
 
 from __future__ import annotations
 

@@ -1,12 +1,12 @@
-"""What the leader does for all: makes the cluster once, ends the sessions of members that died, and gives listed
-members their vote.
+"""The leader's tasks: bootstrapping the cluster, ending the sessions of dead members, and promoting listed members.
 
-A listed host is made a learner, and a voter once it runs and has nearly the whole log; then MemberReady has it count in
-the placement. A member that is not listed any more is taken out. Every step is looked at anew each time, so that a
-leader's death between two steps is mended by the next one. The feature level is raised likewise.
+A listed host first becomes a learner. It becomes a voter once it is running and has nearly the whole log, and
+MemberReady then adds it to the placement. A member that is no longer listed is removed from the Raft configuration.
+Each step is derived from the current state, so if the leader dies between two steps, the next leader continues. The
+feature level is raised in the same way.
 
-A member is expired only if gossip holds it for dead *and* it gave no Raft acknowledgement for 3 s (docs/contract.md,
-"Identity, time, epochs").
+A member's sessions expire only if gossip reports it as dead *and* it has sent no Raft acknowledgment for 3 s
+(docs/contract.md, "Identity, time, epochs").
 """
 
 from __future__ import annotations

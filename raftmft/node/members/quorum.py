@@ -1,5 +1,7 @@
-"""What this node does about its own standing: without a quorum for 5 s, or taken for dead by the leader, it ends its
-sessions and boots anew (docs/contract.md, promise 7 and "Identity, time, epochs").
+"""Ends this node's sessions when it has had no quorum for 5 s, or when the leader has declared it dead.
+
+A node that was declared dead also starts a new boot epoch. See docs/contract.md, promise 7 and "Identity, time,
+epochs".
 """
 
 from __future__ import annotations

@@ -1,9 +1,11 @@
-"""This member's own certificate: told to the cluster, renewed at two thirds of its life, the old one retired.
+"""Registers this member's certificate with the cluster, renews it at two thirds of its lifetime, and retires the old
+one.
 
-Every member can sign for itself, since the authority's key is sealed with the cluster key; that a signature alone lets
-nobody in (only what is listed is believed) makes that safe. A renewal is committed before the new pair is used, and the
-old certificate is retired after: at every moment this member has one that is listed. To members that are away meanwhile
-the old key vouches for the new one (cluster/succession.py); that of an expired one would convince nobody.
+Every member can sign its own certificate, because the CA's key is sealed with the cluster key. This is safe because a
+signature alone admits no host: only listed certificates are trusted. A renewal is committed before the new pair is
+used, and the old certificate is retired afterward, so the member always has a listed certificate. For members that are
+offline in the meantime, the old key endorses the new certificate (cluster/succession.py). An endorsement by an expired
+certificate is not accepted.
 """
 
 from __future__ import annotations

@@ -1,14 +1,14 @@
-"""Whom this node knows: who may link with it, and where they are found. Follows the replicated list as it changes.
+"""The members that this node may link with, and their addresses. It follows changes to the replicated member list.
 
-What must be agreed (placement, routing, votes) goes by the replicated list alone. But a member whose state is old, or
-that has just joined and has none, cannot be helped by a list it does not have yet: the leader may be one that it lists
-only later. So what others tell is believed for *contact*, until the own state has caught up with what they tell:
+Decisions that need agreement (placement, routing, votes) use only the replicated list. But a member whose state is
+outdated, or that has just joined and has no state, may not list the current leader yet. To make contact, it therefore
+also uses these sources until its own state has caught up:
 
-- the seed, while the own state does not list this member itself (it was admitted after what is applied here);
-- *introductions*: each peer says on a fresh link whom it lists and as of which Raft index. They count while that index
-  is beyond the own, and only add: nobody is cut off by hearsay;
-- *endorsements* (cluster/succession.py): a certificate that is not listed here counts as that of the member whose
-  listed one vouches for it, as long as that one is listed and the own state does not know better.
+- The seed, while the local state does not list this member, because it was admitted after the last applied entry.
+- *Introductions*: on each new link, the peer sends its member list and the Raft index of that list. An introduction
+  applies while its index is ahead of the local state. It can only add members, never disconnect one.
+- *Endorsements* (cluster/succession.py): an unlisted certificate is attributed to the member whose listed certificate
+  endorses it, as long as that certificate stays listed and the local state does not contradict it.
 """
 
 from __future__ import annotations

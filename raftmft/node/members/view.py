@@ -1,4 +1,5 @@
-"""The cluster as this node sees it: members from Raft, liveness and load from gossip, standing from Raft's driver."""
+"""This node's view of the cluster: members from Raft, liveness and load from gossip, and quorum from the Raft driver.
+"""
 
 from __future__ import annotations
 
