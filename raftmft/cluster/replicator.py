@@ -169,13 +169,13 @@ class Replicator:
                     self._start(job, (member,))
                     hopeful += 1
             if alone_s > UNREACHABLE_DEADLINE_S:
-                raise NotEnoughHolders(f"no quorum: only {len(job.held_by)} of {job.need} other members stored the "
+                raise NotEnoughHolders(f"no quorum: {len(job.held_by)} of {job.need} other members stored the "
                                        f"chunk; check `raftmft status`{job.complaints()}")
             if full_s > NO_ROOM_S:
-                raise NoSpaceLeft(f"No space left: only {len(job.held_by)} of {job.need} other members could store a "
+                raise NoSpaceLeft(f"No space left: {len(job.held_by)} of {job.need} other members could store a "
                                   "chunk, and the disks of the rest are full")
             if now - started > PUT_DEADLINE_S:
-                raise NotEnoughHolders(f"only {len(job.held_by)} of {job.need} other members stored the chunk within "
+                raise NotEnoughHolders(f"{len(job.held_by)} of {job.need} other members stored the chunk within "
                                        f"{PUT_DEADLINE_S:g} s; check their disks{job.complaints()}")
             if self._nursery is None:
                 raise NotEnoughHolders("this member is stopping; upload again through another member")

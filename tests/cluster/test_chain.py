@@ -174,7 +174,7 @@ async def test_a_member_that_was_removed_gets_nothing_passed_on(tmp_path):
         del cluster.directory[n3.fingerprint]
         told = {}
         await n1.pool.chain(("n2", "n3"), *chunk(), told.__setitem__)
-        assert told["n2"] == "" and "no member" in told["n3"] and not n3.storage.chunks
+        assert told["n2"] == "" and "unknown member" in told["n3"] and not n3.storage.chunks
 
 
 async def test_what_is_passed_on_is_bounded_and_the_rest_is_sent_from_where_it_came(tmp_path, monkeypatch):

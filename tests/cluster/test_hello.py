@@ -156,7 +156,7 @@ async def test_who_convinces_nobody_is_told_so(
     elif how == "never listed":
         del old.directory[first.fingerprint]
     reason = ("refused the link: your certificate is not listed" if dialler == "new" else
-              "its certificate is not listed: .*(vouches|retired|forged|expired)")
+              "its certificate is not listed: .*(endorses|retired|forged|expired)")
     with pytest.raises(PeerRefused, match=reason):
         await link(pair[dialler], new if dialler == "old" else old)
     assert new.issued.fingerprint not in old.directory and not old.welcomed and not new.welcomed

@@ -98,9 +98,9 @@ def test_a_chain_is_of_one_member_of_one_cluster() -> None:
 def test_loops_and_too_long_chains_end() -> None:
     one, two = (certs.issue_member(AUTHORITY, MEMBER, now=NOW) for _ in range(2))
     (forth,), (back,) = chain_of(after(one, new=two).certificate), chain_of(after(two, new=one).certificate)
-    assert "circle" in judge(two, {}, chain=(forth, back, forth))
+    assert "cycle" in judge(two, {}, chain=(forth, back, forth))
     myself = chain_of(after(one, new=one).certificate)
-    assert "circle" in judge(one, {LINE[0].fingerprint: True}, chain=myself)
+    assert "cycle" in judge(one, {LINE[0].fingerprint: True}, chain=myself)
     line = line_of(MAX_ENDORSEMENTS + 3)
     chain = chain_of(line[-1].certificate)
     assert len(chain) == MAX_ENDORSEMENTS, "a member keeps the last few"

@@ -133,7 +133,7 @@ def test_bytes_of_a_command_are_never_taken_for_a_batch(tmp_path: Path) -> None:
 
 def test_an_empty_or_foreign_file_is_refused(tmp_path: Path) -> None:
     path = tmp_path / f"j{FIRST}"
-    for content, text in ((b"", "is empty"), (b"PYSYNCOBJ" + bytes(100), "does not begin")):
+    for content, text in ((b"", "is empty"), (b"PYSYNCOBJ" + bytes(100), "is not a raftmft journal")):
         path.write_bytes(content)
         with pytest.raises(CorruptFile, match=text):
             Journal(str(tmp_path / "j"))
@@ -158,7 +158,7 @@ def test_an_unknown_version_is_refused_with_both_versions_named(tmp_path: Path) 
     struct.pack_into("<I", content, 16, 9)
     struct.pack_into("<I", content, 28, zlib.crc32(content[:28]))
     path.write_bytes(content)
-    with pytest.raises(CorruptFile, match="format 9 .* format 2"):
+    with pytest.raises(CorruptFile, match="format 9, .* format 2"):
         Journal(str(tmp_path / "j"))
 
 

@@ -174,7 +174,7 @@ def test_a_pickle_bomb_does_nothing(tmp_path: Any) -> None:
     assert replica.engine.applied() == 4 and replica.status().dropped_messages == 2
     path = tmp_path / "journal"
     path.write_bytes(bomb)
-    with pytest.raises(Exception, match="does not begin"):
+    with pytest.raises(Exception, match="is not a raftmft journal"):
         Journal(str(path))
     assert not (tmp_path / "ran").exists()
     pickle.loads(bomb)

@@ -93,7 +93,7 @@ def test_another_version_is_refused_and_named(state: Path, folder: SnapshotFolde
     content = bytearray(path.read_bytes())
     struct.pack_into("<I", content, 16, 9)
     path.write_bytes(content)
-    with pytest.raises(CorruptFile, match="format 9 .* format 1"):
+    with pytest.raises(CorruptFile, match="format 9, .* format 1"):
         reopened(folder)
 
 

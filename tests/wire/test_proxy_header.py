@@ -116,7 +116,7 @@ def test_what_is_no_header_is_refused(data):
 
 
 def test_an_over_long_header_is_refused_by_its_head_alone():
-    with pytest.raises(FrameError, match="at most"):
+    with pytest.raises(FrameError, match="the limit is"):
         HeaderReader().feed(V2_SIGNATURE + struct.pack(">BBH", 0x21, 0x11, 65535))
 
 
