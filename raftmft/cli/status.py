@@ -127,7 +127,7 @@ def _lines(document: dict[str, Any]) -> list[str]:
         f"leader {document['leader'] or '(none)'}, term {document['term']}, commit index {document['commit_index']}; "
         f"can lose {counted(lose['members'], 'member')}, {counted(lose['disks'], 'disk')}; "
         f"{counted(document['under_replicated'], 'copy', 'copies')} missing; {_level(document)}",
-        *_serving(members), *zone_tolerance.told(document.get("zones", [])),
+        *_serving(members), *zone_tolerance.describe_zones(document.get("zones", [])),
         *([_space(document)] if "live_bytes" in document else [])]
     roles = table_lines(("name", "mode", "role", "state", "applied", "sessions", "load", "disk free", "version"), [
         (m["name"], m["mode"], m["role"], m["state"], m["applied_index"], m["sessions"], f"{m['load']:.2f}",

@@ -47,7 +47,7 @@ PROGRESS_LOOK_S = 1.0
 
 log = logging.getLogger(__name__)
 Buffer = bytes | bytearray | memoryview
-Told = Callable[[str, str], None]
+OnResult = Callable[[str, str], None]
 """(member, "" if the chunk is durable there, else one line that says why not)"""
 
 
@@ -84,14 +84,15 @@ class BulkPool:
         if refusals != [""]:
             raise PutRefused(f"{member}: {''.join(refusals)}")
 
-    async def chain(self, members: Sequence[str], chunk_id: bytes, data: Buffer, told: Told) -> None:
-        """Puts the chunk to the first of `members`, which passes it on to the second, and so on. `told` is called once
-        for each of them, as they answer or are given up by those before them; returns when it was for all.
-        PeerUnreachable: it was not for some, and never will be. `data` as in `put`; cancelled, `told` may be called
-        later.
+    async def chain(self, members: Sequence[str], chunk_id: bytes, data: Buffer, on_result: OnResult) -> None:
+        """Sends the chunk to the first of `members`, which forwards it to the second, and so on.
+
+        Calls `on_result` once per member, when it answers or an earlier member gives up on it, and returns after the
+        last call. Raises PeerUnreachable if some results will never arrive. `data` is as in `put`. After cancellation,
+        `on_result` may still be called.
         """
         first, *then = members
-        await self._ask(first, peer.Put(0, chunk_id, tuple(then)), data, len(data), told)
+        await self._ask(first, peer.Put(0, chunk_id, tuple(then)), data, len(data), on_result)
 
     async def get(self, member: str, chunk_id: bytes) -> bytearray | None:
         """The bytes that `member` says are the chunk (unverified!), None if it has none. PeerUnreachable as of `put`.
@@ -112,13 +113,13 @@ class BulkPool:
         return known.budget.used if known else 0
 
     async def _ask(self, member: str, message: peer.Put | peer.Get, body: Buffer, cost: int,
-                   told: Told = lambda member, refusal: None) -> bytearray:
+                   on_result: OnResult = lambda member, refusal: None) -> bytearray:
         known = self._peers.setdefault(member, _Peer())
         cost += REQUEST_COST_BYTES
         await known.budget.take(cost)
         try:
             connection = await self._connection(member, known)
-            request = connection.start(message, body, lambda: known.budget.give(cost), told)
+            request = connection.start(message, body, lambda: known.budget.give(cost), on_result)
         except BaseException:
             known.budget.give(cost)
             raise
@@ -179,11 +180,11 @@ class _Peer:
 class _Request:
     """One request, until the asked member and all that it passes the chunk on to have answered."""
 
-    __slots__ = ("body", "done", "error", "release", "size", "told", "waits_for", "wants_body")
+    __slots__ = ("body", "done", "error", "on_result", "release", "size", "waits_for", "wants_body")
 
     def __init__(self, member: str, message: peer.Put | peer.Get, size: int, release: Callable[[], None],
-                 told: Told) -> None:
-        self.size, self.release, self.told = size, release, told
+                 on_result: OnResult) -> None:
+        self.size, self.release, self.on_result = size, release, on_result
         self.wants_body = isinstance(message, peer.Get)
         self.waits_for = {member} if isinstance(message, peer.Get) else {member, *message.then}
         self.done, self.body = trio.Event(), bytearray()
@@ -194,7 +195,7 @@ class _Request:
         self.waits_for.remove(member)
         if member == first:
             self.release()
-        self.told(member, refusal)
+        self.on_result(member, refusal)
         if not self.waits_for:
             self.done.set()
         return not self.waits_for
@@ -225,11 +226,12 @@ class _Connection:
     def usable(self) -> bool:
         return not self._failed and self._stream.moved_bytes < RETIRE_BYTES
 
-    def start(self, message: peer.Put | peer.Get, body: Buffer, release: Callable[[], None], told: Told) -> _Request:
+    def start(self, message: peer.Put | peer.Get, body: Buffer, release: Callable[[], None],
+              on_result: OnResult) -> _Request:
         if self._failed:
             raise PeerUnreachable(f"the connection to {self.member} broke")
         seq, self._next_seq = self._next_seq, self._next_seq + 1
-        request = _Request(self.member, message, len(body), release, told)
+        request = _Request(self.member, message, len(body), release, on_result)
         self._requests[seq] = request
         self._unanswered += 1
         self.waiting_bytes += request.size

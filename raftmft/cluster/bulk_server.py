@@ -37,11 +37,11 @@ log = logging.getLogger(__name__)
 
 
 class BulkServer:
-    """Serves bulk connections of peers out of `holdings`; `serve` is the listener's `on_bulk`.
+    """Serves peers' bulk connections from the local chunks. `serve` is the listener's `on_bulk`.
 
-    on_damaged(chunk_id) is told of chunks whose copy here turned out to be bad: repair them. `other` is asked for what
-    is no chunk: the parts of snapshots. `shares()`: whether a put of what is held here is a hit (dedup.scope).
-    Without `passing` nothing is passed on.
+    `on_damaged(chunk_id)` is called for a damaged local copy, so that it can be repaired. `other` supplies data that is
+    not a chunk, namely the parts of snapshots. `shares()` returns whether a put of an already stored chunk is
+    deduplicated (`dedup.scope`). Without `forwarding`, chunks are not forwarded.
     """
 
     def __init__(self, local_chunks: LocalChunks, *, on_damaged: Callable[[bytes], None] = lambda chunk_id: None,

@@ -41,7 +41,7 @@ class DiscoveryReply:
 
 
 class Discovery:
-    """The client and server sides of discovery. Both take at most LIMIT_S and raise one of DISCOVERY_ERRORS on failure.
+    """The client and server sides of discovery. Both take at most LIMIT_S and raise one of TROUBLE on failure.
     """
 
     def __init__(self, secret: str) -> None:

@@ -26,17 +26,17 @@ async def say(listening: socket.socket, word: bytes) -> NoReturn:
 
 async def check(host: str, port: int, word: bytes) -> None:
     """The member's side: it only listens. RaftmftError unless it hears the word."""
-    trouble = "no answer"
+    problem = "no answer"
     with trio.move_on_after(LIMIT_S):
         try:
             async with await trio.open_tcp_stream(host, port) as stream:
-                trouble = "a different service answered"
+                problem = "a different service answered"
                 if await stream.receive_some(WORD_BYTES) == word:
                     return
         except (socket.gaierror, UnicodeError):
-            trouble = "unknown host name"
+            problem = "unknown host name"
         except (OSError, OverflowError, trio.BrokenResourceError):
-            trouble = "no connection"
-    raise RaftmftError(f"the cluster cannot reach this host at {address_text(host, port)} ({trouble}): check "
+            problem = "no connection"
+    raise RaftmftError(f"the cluster cannot reach this host at {address_text(host, port)} ({problem}): check "
                        "--advertise, --listen and the firewall; the token is still valid. If the address will only "
                        "work later, add --no-check")

@@ -37,9 +37,11 @@ class ChunkUnavailable(RaftmftError):
 
 
 class Fetcher:
-    """`get_from(member, id)` gives unverified bytes or None (BulkPool.get); `alive` is that of the Replicator;
-    `ranking` gives all who may have a chunk, in the order in which they are asked; on_damaged(member, id) is told of a
-    member that gave wrong bytes. While not `has_room()`, nothing is fetched to be kept here.
+    """Fetches chunks from other members.
+
+    `get_from(member, id)` returns unverified bytes or None (BulkPool.get). `alive` is the same as in Replicator.
+    `ranking` returns the members that may have a chunk, in the order in which they are asked. `on_damaged(member, id)`
+    is called when a member sends wrong data. While `has_room()` is false, no fetched chunk is stored.
     """
 
     def __init__(self, me: str, get_from: GetFrom, local_chunks: LocalChunks, alive: Callable[[str], bool],
@@ -53,11 +55,11 @@ class Fetcher:
         self.counts: Counter[str] = Counter()
 
     async def fetch(self, chunk_id: bytes) -> Place:
-        """The chunk is held here (not yet durable: see Holdings.durable), fetched if it was not. ChunkUnavailable if
-        nobody has it; StoreFull if there is no room for it here; OSError or RaftmftError if the disk refuses.
+        """Returns the location of the chunk, fetching it if necessary. It may not be durable yet (LocalChunks.durable).
 
-        Fetches of the same chunk at the same time share one transfer and its failure. Should the one that began it be
-        cancelled, another begins anew.
+        Raises ChunkUnavailable if no member has it, StoreFull if there is no space, and OSError or RaftmftError if the
+        write fails. Concurrent fetches of a chunk share one transfer and its failure. If the caller that started the
+        transfer is cancelled, another caller starts it again.
         """
         while (place := self._local_chunks.find(chunk_id)) is None:
             if not self._has_room():
@@ -75,7 +77,7 @@ class Fetcher:
         try:
             data = await self._local_chunks.read(chunk_id)
         except ChunkDamaged:
-            data = None  # Holdings has forgotten the bad copy
+            data = None  # LocalChunks has dropped the damaged copy
         if data is None:
             try:
                 await self.fetch(chunk_id)

@@ -13,14 +13,14 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 
-from raftmft.cluster.bulk import Told
+from raftmft.cluster.bulk import OnResult
 from raftmft.errors import RaftmftError
 from raftmft.wire import peer
 
 MAX_PASSING_BYTES = 32 << 20
 """Buffers that are held until the next members have answered for the chunks in them."""
 
-Along = Callable[[Sequence[str], bytes, memoryview, Told], Awaitable[None]]
+Along = Callable[[Sequence[str], bytes, memoryview, OnResult], Awaitable[None]]
 
 
 class Forwarding:
@@ -44,16 +44,16 @@ class Forwarding:
         self.held_bytes += peer.MAX_BULK_BODY  # a whole buffer, whatever is in it
         return ""
 
-    async def run(self, put: peer.Put, data: memoryview, told: Told) -> None:
-        """Puts the chunk to `put.then`, and calls `told` once for each. `data` is not used any more when this returns.
+    async def run(self, put: peer.Put, data: memoryview, on_result: OnResult) -> None:
+        """Sends the chunk to `put.then` and calls `on_result` once per member. `data` is free once this returns.
 
-        Cancelled, `told` may not have been called for some, and the chunk may still be sent: `data` must not change.
+        After cancellation, some results may be missing and the chunk may still be sent, so `data` must not change.
         """
         left, why = set(put.then), ""
 
         def one(member: str, refusal: str) -> None:
             left.discard(member)
-            told(member, refusal)
+            on_result(member, refusal)
 
         try:
             await self._chain(put.then, put.chunk_id, data, one)
@@ -63,4 +63,4 @@ class Forwarding:
         finally:
             self.held_bytes -= peer.MAX_BULK_BODY
         for member in tuple(left):
-            told(member, why or "the chunk could not be forwarded")
+            on_result(member, why or "the chunk could not be forwarded")

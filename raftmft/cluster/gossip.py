@@ -90,7 +90,7 @@ class Gossip:
         self._publish()
 
     def announce(self, load: Load) -> None:
-        """The same, and every member is told at once."""
+        """Sets this member's load and sends it to every member immediately."""
         self.set_load(load)
         self._send([(member, self._membership.ping(member)) for member in self._addresses])
 

@@ -116,9 +116,10 @@ async def dial(me: LocalIdentity, member: str, address: tuple[str, int], channel
 
 
 async def answer(me: LocalIdentity, stream: TlsStream, directory: Directory) -> tuple[str, str]:
-    """(member, channel) of the peer that dialled us and was welcomed; the caller limits the time.
+    """Completes the handshake with a peer that dialed this member, and returns (member, channel).
 
-    PeerRefused (the peer was told why) or trio.BrokenResourceError or FrameError otherwise: close the stream.
+    The caller sets the timeout. On PeerRefused (the peer was sent the reason), trio.BrokenResourceError or FrameError,
+    it must close the stream.
     """
     await stream.handshake(HANDSHAKE_TIMEOUT_S)
     member, hello = await _identify(me, stream, directory)

@@ -29,7 +29,7 @@ from raftmft.errors import ConfigError, NodeUnreachable, NoQuorum, NotApplied, O
 from raftmft.text.addresses import address_of
 from raftmft.wire import frames, joining
 from raftmft.wire.frames import FrameError
-from raftmft.wire.joining import Admitted, Greeting, JoinRequest, Knock, RenewRequest
+from raftmft.wire.joining import Admitted, Challenge, Greeting, JoinRequest, RenewRequest
 from raftmft.wire.token import JoinToken
 
 MAX_ANSWERING = 8
@@ -51,7 +51,7 @@ Handler = Callable[[dict[str, Any]], Awaitable[Admitted]]
 
 
 class JoinServer:
-    """The member's side. `handlers`: kind -> what answers it; a RaftmftError it raises is told to the host."""
+    """The member's side. `handlers` maps a request's kind to its handler. A RaftmftError is sent to the host."""
 
     def __init__(self, cluster_id: str, files: CertificateFiles, handlers: Mapping[str, Handler],
                  cluster_key: Callable[[], bytes]) -> None:
@@ -74,17 +74,17 @@ class JoinServer:
         await _take_magic(sock)
         stream = TlsStream(sock, self._context, server_side=True)
         await stream.handshake(HANDSHAKE_TIMEOUT_S)
-        knock = joining.decode_knock(await _read_frame(stream))
+        challenge = joining.decode_challenge(await _read_frame(stream))
         await stream.send_all(joining.encode_greeting(
-            Greeting(joining.VERSION, self._cluster_id, self._authority, _now_ms(), self._proof(knock))))
+            Greeting(joining.VERSION, self._cluster_id, self._authority, _now_ms(), self._proof(challenge))))
         return stream, joining.decode_request(await _read_frame(stream))
 
-    def _proof(self, knock: Knock) -> bytes:
+    def _proof(self, challenge: Challenge) -> bytes:
         try:
-            key = joining.proof_key(self._cluster_key(), knock.token)
+            key = joining.proof_key(self._cluster_key(), challenge.token)
         except RaftmftError:
             return b""  # the key in force is not here yet: another member is asked
-        return joining.proof(key, knock.nonce, der_of_pem(self._certificate.read_bytes()))
+        return joining.proof(key, challenge.nonce, der_of_pem(self._certificate.read_bytes()))
 
     async def answer(self, stream: TlsStream, request: Request) -> None:
         """Answers within ANSWER_LIMIT_S, or closes without a word."""
@@ -105,12 +105,12 @@ class JoinServer:
             return joining.REFUSED, f"{joining.UNKNOWN_KIND}: run the same version on both"
         try:
             return joining.OK, await handler(table)
-        except OutcomeUnknown as trouble:
-            return joining.UNKNOWN, str(trouble)
-        except NotApplied as trouble:
-            return joining.NO_QUORUM, str(trouble)
-        except (RaftmftError, FrameError) as trouble:
-            return joining.REFUSED, str(trouble)
+        except OutcomeUnknown as error:
+            return joining.UNKNOWN, str(error)
+        except NotApplied as error:
+            return joining.NO_QUORUM, str(error)
+        except (RaftmftError, FrameError) as error:
+            return joining.REFUSED, str(error)
 
 
 async def ask_to_join(token: JoinToken, request: Callable[[], JoinRequest | RenewRequest], first: str | None = None, *,
@@ -130,7 +130,7 @@ async def ask_to_join(token: JoinToken, request: Callable[[], JoinRequest | Rene
 
     addresses = list(dict.fromkeys(([first] if first else []) + list(token.addresses)))
     began = trio.current_time()
-    unknown, lacking, trouble = "", "", ""
+    unknown, lacking, unreachable = "", "", ""
     while True:
         reached = False
         for address in addresses:
@@ -140,7 +140,7 @@ async def ask_to_join(token: JoinToken, request: Callable[[], JoinRequest | Rene
                 if isinstance(error, Lost):
                     unknown, reached = f"{address} did not answer the request", True
                 else:
-                    trouble = f"{address}: {getattr(error, 'strerror', None) or error or 'no answer in time'}"
+                    unreachable = f"{address}: {getattr(error, 'strerror', None) or error or 'no answer in time'}"
                 continue
             except FrameError as error:
                 raise RaftmftError(f"{address} does not speak the raftmft join protocol: {error}") from None
@@ -152,8 +152,8 @@ async def ask_to_join(token: JoinToken, request: Callable[[], JoinRequest | Rene
             unknown = value if status == joining.UNKNOWN else unknown
             lacking = f"{address}: {value}"
         if not (reached or unknown or lacking):
-            raise NodeUnreachable(f"no member answers ({trouble}); check that the members are running and that this "
-                                  "host can reach their peer port")
+            raise NodeUnreachable(f"no member answers ({unreachable}); check that the members are running and that "
+                                  "this host can reach their peer port")
         if trio.current_time() >= began + (UNKNOWN_LIMIT_S if unknown else NO_QUORUM_LIMIT_S):
             if unknown:
                 raise OutcomeUnknown(f"outcome unknown: this host may have been admitted ({unknown}); if raftmft "
@@ -185,7 +185,7 @@ async def ask(token: JoinToken, address: str, request: Callable[[bytes, Callable
         with trio.fail_after(HANDSHAKE_TIMEOUT_S):
             await stream.handshake(HANDSHAKE_TIMEOUT_S)
             nonce = secrets.token_bytes(joining.NONCE_BYTES)
-            await stream.send_all(joining.encode_knock(Knock(token.hash, nonce)))
+            await stream.send_all(joining.encode_challenge(Challenge(token.hash, nonce)))
             greeting = joining.decode_greeting(await _read_frame(stream))
         check_member(token, greeting, stream.peer_certificate(), address, clock_ms())
         leaf = stream.peer_certificate()

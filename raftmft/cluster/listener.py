@@ -64,15 +64,17 @@ def open_port(host: str, port: int, kind: socket.SocketKind = socket.SOCK_STREAM
 
 
 class PeerListener:
-    """Serves the peer port. `on_control` and `on_bulk` get (member, stream) and run as long as the connection does;
-    `on_relay` gets a raw socket that it owns, with the preface unread, and must be done with it (passed on or closed)
-    within HANDSHAKE_TIMEOUT_S. `directory` is asked anew for each connection. `join_door` answers hosts that are no
-    members yet, `on_secret` those that come with a join secret.
+    """Serves the peer port.
+
+    `on_control` and `on_bulk` receive (member, stream) and run for the lifetime of the connection. `on_relay` takes
+    ownership of a raw socket with the preface unread, and must hand it over or close it within HANDSHAKE_TIMEOUT_S.
+    `directory` is called for each connection. `join_door` answers joining hosts, and `on_secret` answers hosts that
+    present a join secret.
     """
 
     def __init__(self, me: LocalIdentity, directory: Directory, *, on_control: Serve, on_bulk: Serve,
                  on_relay: TakeRelay, join_door: JoinServer | None = None, on_secret: TakeRelay | None = None) -> None:
-        self._join_door, self._on_secret = join_door, on_secret
+        self._join_server, self._on_secret = join_door, on_secret
         self._me, self._directory = me, directory
         self._on_control, self._on_bulk, self._on_relay = on_control, on_bulk, on_relay
         self._undecided: dict[int, trio.CancelScope] = {}
@@ -125,9 +127,9 @@ class PeerListener:
                 if first == discovery.MAGIC[:1] and self._on_secret is not None:
                     await self._on_secret(sock)
                     return
-                if first == joining.MAGIC[:1] and self._join_door is not None:
+                if first == joining.MAGIC[:1] and self._join_server is not None:
                     self.counts["join"] += 1
-                    stream, request = await self._join_door.listen(sock)
+                    stream, request = await self._join_server.listen(sock)
                 elif first != _TLS_RECORD:
                     self._refused("stranger", address, "spoke neither TLS nor the relay preface" if first else
                                   "closed the connection without sending data")
@@ -137,8 +139,8 @@ class PeerListener:
                     member, channel = await hello.answer(self._me, stream, self._directory)
             if scope.cancelled_caught:
                 self._refused("slow", address, "did not identify itself in time")
-            elif request is not None and self._join_door is not None:
-                await self._join_door.answer(stream, request)
+            elif request is not None and self._join_server is not None:
+                await self._join_server.answer(stream, request)
             else:
                 await self._serve_member(member, channel, stream, address)
         except (PeerRefused, FrameError, OSError, trio.BrokenResourceError, trio.TooSlowError) as error:

@@ -125,10 +125,14 @@ class Marker:
 
 
 class Repairer:
-    """`run` must be running. `owned(id)` says whether this member is an owner of a data chunk now; `applied()` gives
-    the Raft index that the local state has reached; `placement()` a number that changes whenever `owned` may answer
-    otherwise (the placement epoch; constant while membership is). `stores()`: whether this member holds chunks at all;
-    `copies` as in Rescue, which is left out without it; `is_busy()`: whether clients need the disks and the network.
+    """Fetches missing chunks. `run` must be running.
+
+    - `owned(id)` returns whether this member currently owns a data chunk.
+    - `applied()` returns the Raft index of the local state.
+    - `placement()` returns the placement epoch, which changes whenever the result of `owned` may change.
+    - `stores()` returns whether this member stores chunks at all.
+    - `copies` is passed to LastCopyRepair, which is skipped without it.
+    - `is_busy()` returns whether clients need the disks and the network.
     """
 
     def __init__(self, manifests_since: ManifestsSince, owned: Callable[[bytes], bool], applied: Callable[[], int],
@@ -161,7 +165,7 @@ class Repairer:
         self.shortfall = RepairBacklog(manifests_since, owned, stores,
                                    lambda chunk_id: local_chunks.find(chunk_id) is not None, fetcher.read)
         """How much a walk has still to fetch. Its own `run` must be running for that."""
-        self._rescue = None if copies is None else LastCopyRepair(
+        self._last_copies = None if copies is None else LastCopyRepair(
             manifests_since, lambda chunk_id: owned(chunk_id) and local_chunks.find(chunk_id) is None, fetcher.read,
             copies, self._hold)
         self.caught_up = False
@@ -277,8 +281,8 @@ class Repairer:
         self._must_reach_end |= not self._position
         if not self._position or not self.caught_up:
             self.shortfall.begin(self._position, horizon)
-        if not self._position and self._rescue is not None and self._stores():
-            await self._rescue.run(horizon)
+        if not self._position and self._last_copies is not None and self._stores():
+            await self._last_copies.run(horizon)
         while self._position < horizon and len(self._owed) < MAX_OWED:
             page = [found for found in self._manifests_since(self._position, PAGE) if found[0] <= horizon]
             await self._settle_page(page)
@@ -326,7 +330,7 @@ class Repairer:
             self._position = position
 
     async def _replace_damaged(self) -> list[bytes]:
-        """Fetches anew what was found to be bad; returns what nobody gives now."""
+        """Fetches damaged chunks again, and returns those that no member can currently supply."""
         nowhere: list[bytes] = []
         damaged = list(self._damaged)
         for at in range(0, len(damaged), LOOK_SLICE):

@@ -29,7 +29,7 @@ from itertools import islice
 
 import trio
 
-from raftmft.cluster.bulk import Told
+from raftmft.cluster.bulk import OnResult
 from raftmft.cluster.hello import PeerRefused, PeerUnreachable
 from raftmft.core.manifest import CHUNK_SIZE
 from raftmft.errors import RaftmftError
@@ -60,7 +60,7 @@ TOLD_S, MAX_TOLD = 10.0, 10_000
 """For how long, and how many, copies left to others' repairers count as `owed`. Then those count them by themselves."""
 
 Buffer = bytes | bytearray | memoryview
-Chain = Callable[[Sequence[str], bytes, Buffer, Told], Awaitable[None]]
+Chain = Callable[[Sequence[str], bytes, Buffer, OnResult], Awaitable[None]]
 
 
 class NotEnoughHolders(RaftmftError):
@@ -76,12 +76,14 @@ class NoSpaceLeft(RaftmftError):
 
 
 class Replicator:
-    """Copies of chunks on other members. `run` must be running.
+    """Creates copies of chunks on other members. `run` must be running.
 
-    `chain(members, id, data, told)` puts a chunk to one member or along several (BulkPool.chain); `alive(member)` says
-    whether it is worth trying, `reachable(member)` whether anything was heard from it just now (PeerLinks.hears);
-    `ranking(id)` gives all members that store, in rendezvous order (the owners first); `has_room(member)` whether it
-    takes new content. Nothing is chained unless `chains`.
+    - `chain(members, id, data, on_result)` sends a chunk to one member or along several (BulkPool.chain).
+    - `alive(member)` returns whether the member is worth trying.
+    - `reachable(member)` returns whether it was heard from recently (PeerLinks.hears).
+    - `ranking(id)` returns all storing members in rendezvous order, owners first.
+    - `has_room(member)` returns whether the member accepts new content.
+    - `chains` enables chain replication.
     """
 
     def __init__(self, me: str, chain: Chain, alive: Callable[[str], bool],
@@ -225,7 +227,7 @@ class Replicator:
         try:
             with route.scope:
                 await self._chain(route.members, job.chunk_id, job.data,
-                                  lambda member, refusal: self._told(job, route, member, refusal))
+                                  lambda member, refusal: self._on_result(job, route, member, refusal))
         except (PeerUnreachable, PeerRefused) as error:
             first = route.members[0]
             for member in sorted(route.left):
@@ -237,7 +239,7 @@ class Replicator:
             for member in sorted(route.left):
                 self._over(job, route, member, is_own=True)
 
-    def _told(self, job: _Job, route: _Route, member: str, refusal: str) -> None:
+    def _on_result(self, job: _Job, route: _Route, member: str, refusal: str) -> None:
         """A member of a route answered, or another for it."""
         if not refusal:
             self.counts["copies"] += 1

@@ -43,7 +43,7 @@ from raftmft.wire.peer import MAX_CERTIFICATE, MAX_ENDORSEMENTS, MAX_SIGNATURE, 
 LONG_AWAY = ("one of its predecessors has expired, so this member was offline for too long: remove the member and join "
              "this host again with a new data directory")
 WAS_REMOVED = "its member was removed from this cluster"
-"""The objection of which the peer is told in a way that it acts upon (hello.py)."""
+"""The only objection that makes the refused peer act: it stops (hello.py)."""
 _CONTEXT = b"raftmft certificate succession v1\0"
 _LABEL = "RAFTMFT ENDORSEMENT"
 _BLOCK = re.compile(f"-----BEGIN {_LABEL}-----\n(.*?)-----END {_LABEL}-----".encode(), re.DOTALL)

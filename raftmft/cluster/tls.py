@@ -136,7 +136,7 @@ class TlsStream:
         self._flush_now()
 
     def try_send(self, data: Buffer) -> bool:
-        """As `send_now`; False, with nothing sent, unless `idle`. Trouble shows at the next `send_all`."""
+        """Like `send_now`, but sends nothing and returns False unless `idle`. The next `send_all` raises any error."""
         if self._closed or not self.idle:
             return False
         with suppress(trio.BrokenResourceError):

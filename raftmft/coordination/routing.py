@@ -52,13 +52,13 @@ def choose(members: Sequence[Candidate], loads: Mapping[str, Load], routed_since
     order = sorted(member.id for member in members)
     after_self = {member: (at - order.index(self_id)) % len(order) if self_id in order else at
                   for at, member in enumerate(order)}
-    doors = max(1.0, len(members) * LIKE_MINDED_SHARE)
+    listeners = max(1.0, len(members) * LIKE_MINDED_SHARE)
     best: tuple[tuple[bool, bool, Disk], float, int, str] | None = None
     for member in members:
         load = loads.get(member.id)
         if load is None or hindrance(member, load):
             continue
-        value = score(load, doors * routed_since_report.get(member.id, 0), member.weight)
+        value = score(load, listeners * routed_since_report.get(member.id, 0), member.weight)
         if member.id == self_id:
             value -= LOCAL_SLACK_SESSIONS * STANDARD_WEIGHT / max(1, member.weight)
         # Each listener breaks ties starting from its own position, so that they do not all pick the same member.
@@ -79,10 +79,10 @@ def hindrance(member: Candidate, load: Load) -> str:
 
 def rank(member: Candidate, load: Load) -> tuple[bool, bool, Disk]:
     """Returns a member's rank. All new sessions go to the available members with the lowest rank."""
-    return load.disk >= Disk.STALLED, "standby" in (member.mode, load.mode), _disk_trouble(load)
+    return load.disk >= Disk.STALLED, "standby" in (member.mode, load.mode), _disk_state(load)
 
 
-def _disk_trouble(load: Load) -> Disk:
+def _disk_state(load: Load) -> Disk:
     """Returns the disk state that counts for routing. Greater is worse, and a disk that is only filling up is fine."""
     if load.disk < Disk.FULL:
         return Disk.FULL if load.disk_free < LOW_DISK_BYTES else Disk.FINE

@@ -114,7 +114,7 @@ class BaseEngine(SyncObj):
         return next(value for at, value in reversed(self._configurations) if at <= index)
 
     def begin_behind(self, index: int, term: int, configured: bytes) -> None:
-        """The state machine holds all up to (index, term), of which this log knew nothing: it begins there anew."""
+        """Restarts the log after (index, term), which the state machine has reached but this log does not contain."""
         assert self.state() == FOLLOWER and index > self.commit_index()
         self.journal.reset_to(index, term, configured)
         self._configurations = [self._configurations[0], *_configurations_in(self.journal)]

@@ -88,7 +88,7 @@ class Attempts:
         return None
 
     def given_up(self) -> RaftmftError:
-        """What the caller is told when there is no time for another attempt."""
+        """Returns the error for the caller when there is no time for another attempt."""
         if self._maybe_applied:
             return OutcomeUnknown("outcome unknown: no majority confirmed the change in time; it may have been applied")
         return NoQuorum("no quorum: the change was not applied; try again later")
@@ -143,8 +143,8 @@ class Proposer:
             pause_s = attempts.pause_s
             try:
                 end = attempts.judge(await self._driver.propose(envelope, timeout_s=min(left_s, ATTEMPT_S)))
-            except RaftmftError as trouble:
-                end = attempts.judge(trouble)
+            except RaftmftError as error:
+                end = attempts.judge(error)
             if end is not None:
                 return end
             await trio.sleep(min(pause_s, max(0.0, deadline - trio.current_time())))

@@ -87,7 +87,7 @@ class ReadIndex:
         leads = engine.state() == LEADER
         if not leads:
             self._refuse_all()
-        elif self._term != engine.term():  # leads anew: what was confirmed of an earlier term is worth nothing
+        elif self._term != engine.term():  # leader again: confirmations of an earlier term do not count
             self._term, self._waiting, self._under_way = engine.term(), self._under_way | self._waiting, {}
         leader = engine.leader()
         if self._open and not self._sent and leader is not None and (leads or engine.connected_to(leader)):

@@ -169,19 +169,19 @@ class Snapshotter:
 
     async def _get_all(self, member: str, ids: list[bytes]) -> list[bytes | bytearray]:
         got: dict[int, bytes | bytearray] = {}
-        trouble: list[RaftmftError] = []
+        errors: list[RaftmftError] = []
 
         async def one(at: int, wanted: bytes) -> None:
             try:
                 got[at] = await self._get(member, wanted)
             except RaftmftError as error:
-                trouble.append(error)
+                errors.append(error)
 
         async with trio.open_nursery() as nursery:
             for at, wanted in enumerate(ids):
                 nursery.start_soon(one, at, wanted)
-        if trouble:
-            raise trouble[0]
+        if errors:
+            raise errors[0]
         return [got[at] for at in range(len(ids))]
 
     async def _get(self, member: str, wanted: bytes) -> bytes | bytearray:

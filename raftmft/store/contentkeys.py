@@ -37,7 +37,7 @@ _CONTEXT = "raftmft 2026-12 {} of stored content v1"
 
 
 class KeyUnknown(RaftmftError):
-    """The chunk is encrypted with a key that this worker was not told of, or that the cluster has lost."""
+    """The chunk is encrypted with a key that this worker has not received, or that the cluster has lost."""
 
 
 class _Key:

@@ -64,8 +64,9 @@ def pread_into(fd: int, room: memoryview, offset: int) -> memoryview:
 
 
 def pread_readable(fd: int, length: int, offset: int) -> bytes:
-    """As `pread_all`, but pages that the disk has lost read as 0xFF, which is no valid header and has no right hash.
-    OSError for other trouble.
+    """Like `pread_all`, but unreadable pages are returned as 0xFF bytes, which match no header and no hash.
+
+    Raises OSError for other errors.
     """
     try:
         return pread_all(fd, length, offset)
@@ -137,7 +138,7 @@ def clear_orphans(directory: str) -> None:
 
 
 def read_hint(directory: str, segment: str) -> Hint | None:
-    """The segment's hint; None if there is none or it is damaged. OSError for other trouble."""
+    """Returns the segment's hint, or None if it is missing or damaged. Raises OSError for other errors."""
     try:
         with open(os.path.join(directory, format.hint_name(segment)), "rb") as file:
             return format.parse_hint(file.read())

@@ -123,7 +123,7 @@ class ChunkIndex(ChunkTable):
         self._found(segment, found.problems)
         if found.torn or found.problems:
             self._on_lost()
-            self.drop(segment)  # what its writer told us of and did not bring to the disk
+            self.drop(segment)  # chunks that its writer reported but did not make durable
         if found.hint.entries:
             files.finish(self._directory, segment, fd, found.hint)
             self.load(segment, found.hint.entries)

@@ -46,10 +46,10 @@ class SegmentReader:
         self._syncing = threading.Lock()
 
     def read(self, location: Place, chunk_id: bytes | None = None) -> bytes:
-        """The data at `location`; with `chunk_id`, certainly that chunk's: header and hash are checked.
+        """Returns the data at `location`. With `chunk_id`, the header and the hash are verified.
 
-        ChunkCorrupt: damaged, gone or unreadable; take another copy. OSError: the trouble lies elsewhere (no
-        descriptors).
+        Raises ChunkCorrupt if the copy is damaged, missing or unreadable, in which case another copy should be used.
+        Raises OSError for errors that are unrelated to the copy, such as a shortage of descriptors.
         """
         length, start = location.length, location.offset - format.RECORD_HEADER
         if chunk_id is None:

@@ -92,12 +92,12 @@ class Layout(NamedTuple):
 
 
 class Reclaimer:
-    """Works on one segment at a time. `step` and `close` block and are called by one thread at a time.
+    """Reclaims one segment at a time. `step` and `close` block, and only one thread at a time may call them.
 
-    `forgotten`: copies that were found to be bad, and their chunk ids. Each is kept until the chunk lies elsewhere.
-    `on_damaged` is told of each chunk that could not be moved: its bytes are not its own any more. `is_settled` says of
-    a finished segment whether all of it that the index may ever hear of was told; what is not named is garbage then.
-    Both are called from the thread.
+    `forgotten` has the copies that were found to be damaged, with their chunk ids. Each is kept until the chunk is
+    stored elsewhere. `on_damaged` is called for each chunk that could not be moved because it does not match its hash.
+    `is_settled` returns whether no further chunk of a finished segment can be reported to the index, so that its
+    unindexed chunks are garbage. Both are called from the thread.
     """
 
     def __init__(self, directory: str, index: ChunkIndex, reader: SegmentReader, space: Space,
@@ -112,8 +112,10 @@ class Reclaimer:
         self._writer: SegmentWriter | None = None
 
     def step(self, pace: Pace) -> bool:
-        """Reclaims the segment that gives most; False if none is worth it. StoreBroken: the node must stop. Raises what
-        `pace` raises. Trouble with one segment is logged, and it is left as it is.
+        """Reclaims the segment that frees the most space. Returns False if none is worth reclaiming.
+
+        Raises StoreBroken, after which the node must stop, and anything that `pace` raises. An error in one segment is
+        logged, and that segment is left as it is.
         """
         for location, chunk_id in list(self._forgotten.items()):
             if chunk_id in self._index:

@@ -113,7 +113,7 @@ class Space:
             self._postponed.add(segment)
 
     def again(self, segment: str) -> None:
-        """The segment is looked at anew."""
+        """Makes the segment a candidate for reclaiming again."""
         with self._lock:
             self._left.pop(segment, None)
 

@@ -86,7 +86,7 @@ class SegmentWalk:
             self._fd = -1
 
     def step(self) -> Step:
-        """Reads the next copies, SPAN bytes at most. OSError for trouble that says nothing of the copies."""
+        """Reads the next copies, at most SPAN bytes. Raises OSError for errors that are unrelated to the copies."""
         run: list[Copy] = []
         while (copy := self._next) is not None and (not run or _are_near(run, copy)):
             run.append(copy)

@@ -39,7 +39,7 @@ _TYPES = {"str": str, "int": int, "bool": bool, "bytes": bytes, "list[dict[str, 
 
 
 @dataclass(frozen=True, slots=True)
-class Knock:
+class Challenge:
     """A host's first words; they tell nothing that is secret."""
 
     token: str
@@ -93,10 +93,11 @@ class RenewRequest:
 
 @dataclass(frozen=True, slots=True)
 class ReturnRequest:
-    """A member whose log is damaged asks to be admitted anew, for a new public key (PEM), in place of itself: `member`
-    and `certificate` (PEM) are who it was. `asked`: the fingerprint of the member's certificate that is asked, so that
-    nobody can pass the request on and read the answer. `signature` is of `return_statement` by the old key, `proof` by
-    the new one.
+    """A request from a member with a damaged log to be admitted in its own place, with a new public key (PEM).
+
+    `member` and `certificate` (PEM) are its old identity. `asked` is the fingerprint of the addressed member's
+    certificate, so that nobody can forward the request and read the response. `signature` signs `return_statement` with
+    the old key, and `proof` with the new one.
     """
 
     member: str
@@ -146,17 +147,17 @@ def proof(key: bytes, nonce: bytes, certificate_der: bytes) -> bytes:
     return blake3(nonce + certificate_der, key=key).digest()
 
 
-def encode_knock(knock: Knock) -> bytes:
+def encode_challenge(challenge: Challenge) -> bytes:
     """One frame."""
-    return frames.encode(asdict(knock))
+    return frames.encode(asdict(challenge))
 
 
-def decode_knock(value: Any) -> Knock:
-    """The knock in a frame's value."""
-    knock: Knock = _fill(Knock, value)
-    if len(knock.token) != HASH_CHARS or len(knock.nonce) != NONCE_BYTES:
+def decode_challenge(value: Any) -> Challenge:
+    """Decodes a Challenge from a frame's value."""
+    challenge: Challenge = _fill(Challenge, value)
+    if len(challenge.token) != HASH_CHARS or len(challenge.nonce) != NONCE_BYTES:
         raise FrameError("a malformed join challenge")
-    return knock
+    return challenge
 
 
 def encode_greeting(greeting: Greeting) -> bytes:

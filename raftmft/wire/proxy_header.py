@@ -58,7 +58,7 @@ class HeaderReader:
 
 
 def _end(data: bytes) -> int | None:
-    """Where the header ends, None if that cannot be told yet. FrameError if none begins here."""
+    """Returns where the header ends, or None if more data is needed. Raises FrameError if it is not a header."""
     if data[: len(V1_PREFIX)] == V1_PREFIX[: len(data)]:
         found = data.find(b"\r\n", 0, V1_MOST_BYTES)
         if found < 0 and len(data) >= V1_MOST_BYTES:

@@ -9,7 +9,7 @@ import pytest
 
 from raftmft.core.members.placement import StorageMember, owners
 from raftmft.core.members.registry import MemberRow
-from raftmft.node.members.zone_tolerance import told, zones
+from raftmft.node.members.zone_tolerance import describe_zones, zones
 
 
 def members(places: str) -> list[MemberRow]:
@@ -32,7 +32,7 @@ VOTES = "the remaining voters would have no quorum"
 
 
 def test_where_no_zone_is_set_there_is_nothing_to_say() -> None:
-    assert lost("-1 -2 -3") == {} and told([]) == []
+    assert lost("-1 -2 -3") == {} and describe_zones([]) == []
 
 
 def test_any_one_of_three_zones_can_be_lost() -> None:
@@ -72,7 +72,7 @@ def test_what_is_said_of_content_is_what_the_placement_does(replicas: int) -> No
 def test_the_lines_for_people() -> None:
     def lines(places: str, replicas: int = 3) -> list[str]:
         rows = members(places)
-        return told(zones(rows, [row.id for row in rows], {}, replicas, 0))
+        return describe_zones(zones(rows, [row.id for row in rows], {}, replicas, 0))
 
     assert lines("a1 b1 c1") == ["tolerates the loss of any one zone: a (a1), b (b1), c (c1)"]
     assert lines("a1 a2 b1") == ["tolerates the loss of zone b (b1)",

@@ -114,8 +114,9 @@ class Coverage:
                 await self._local_chunks.durable(place)
                 need -= 1 if self._me in owners else 0
             await self._replicator.put(chunk_id, lambda: data, owners, need)
-        except RaftmftError as trouble:
-            failures.append(trouble)  # told by the caller: raised here it would come as a group that nobody expects
+        except RaftmftError as error:
+            # the caller raises it; raising it here would produce an unexpected exception group
+            failures.append(error)
         finally:
             limit.release_on_behalf_of(chunk_id)
 

@@ -78,7 +78,7 @@ class InUse:
 
     @contextmanager
     def asking(self) -> Iterator[None]:
-        """A worker's request is in work that may give it content: who asks meanwhile waits until that is told here."""
+        """Marks a worker's request that may return content. Queries wait until that content is recorded as in use."""
         over = trio.Event()
         self._asking[over] = None
         try:
@@ -152,8 +152,9 @@ class InUse:
 
     # --- the question ----------------------------------------------------------------------------
     async def among(self, keys: set[int]) -> set[int]:
-        """Which of these keys are those of chunks in use. What cannot be told counts as in use. The caller has passed a
-        barrier, so that nothing which is committed is still to be told to this node.
+        """Returns the keys whose chunks are in use, or may be.
+
+        The caller must have passed a read barrier, so that this node has applied everything that is committed.
         """
         for request in list(self._asking):
             await request.wait()

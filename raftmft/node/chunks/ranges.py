@@ -61,12 +61,12 @@ class Ranges:
             if not missed or not await self._is_any_named(missed):
                 return
             log.info("other members store chunks that this member should also have: checking all files")
-        except (RaftmftError, OSError) as trouble:
-            log.info("cannot compare chunks with the other members (%s): checking all files", trouble)
+        except (RaftmftError, OSError) as error:
+            log.info("cannot compare chunks with the other members (%s): checking all files", error)
         await self._repairer.check_all()
 
     async def missed(self) -> set[bytes]:
-        """What other owners hold of this member's chunks, and it does not. RaftmftError if that cannot be told."""
+        """Returns this member's chunks that only other owners store. Raises RaftmftError if it cannot compare."""
         epoch, storing, replicas = self._placed()
         if all(member != self._me for member, _, _ in storing):
             return set()
@@ -100,14 +100,14 @@ class Ranges:
     def _shared(self, other: str, first: int, end: int, storing: placement.Members,
                 replicas: int) -> Iterator[tuple[bytes, list[bytes]]]:
         """For a thread: the ranges with first bytes from `first` to before `end`, each with what both own here."""
-        both, restraint = {self._me, other}, CpuThrottle()
+        both, throttle = {self._me, other}, CpuThrottle()
         within = takewhile(lambda chunk_id: first <= chunk_id[0] < end, self._index.ids(first))
         for _, some in groupby(within, lambda chunk_id: chunk_id[0]):
             for name, ids in groupby(sorted(some), lambda chunk_id: chunk_id[:2]):
                 if shared := [chunk_id for chunk_id in ids if len(storing) <= replicas
                               or both.issubset(placement.owners(chunk_id, storing, replicas))]:
                     yield name, shared
-                restraint.rest()
+                throttle.rest()
 
 
 def _digest(ids: Iterable[bytes]) -> int:

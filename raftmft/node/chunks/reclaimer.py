@@ -43,8 +43,10 @@ ANSWER_LIMIT_S = 10.0
 
 
 class Reclaimer:
-    """`run` must be running. `workers` gives those that live, `uploads_of` the running uploads of a writer by its name;
-    `client_bytes_s` is what clients move; `damaged` is told of chunks whose copy here turned out to be bad.
+    """Reclaims disk space in the background. `run` must be running.
+
+    `workers` returns the live workers, and `uploads_of` the running uploads of a writer, by its name. `client_bytes_s`
+    returns the clients' transfer rate. `damaged` is called for each damaged local copy.
     """
 
     def __init__(self, storage: SegmentStore, workers: Callable[[], list[Worker]],
@@ -91,8 +93,8 @@ class Reclaimer:
                 pass
         except StoreBroken:
             raise
-        except (RaftmftError, OSError) as trouble:
-            log.error("cannot reclaim disk space: %s", trouble)
+        except (RaftmftError, OSError) as error:
+            log.error("cannot reclaim disk space: %s", error)
 
     async def _tidy(self, *, is_idle: bool) -> None:
         """Asks the writers of open segments to finish them, or to give back what they allocated ahead, if it is worth
@@ -113,8 +115,8 @@ class Reclaimer:
                 try:
                     with trio.fail_after(ANSWER_LIMIT_S):
                         await worker.link.request("store.roll", {"finish": wishes[worker.name]})
-                except (RaftmftError, trio.TooSlowError, trio.BrokenResourceError, trio.ClosedResourceError) as trouble:
-                    log.info("worker %d did not close its open segment: %s", worker.number, trouble,
+                except (RaftmftError, trio.TooSlowError, trio.BrokenResourceError, trio.ClosedResourceError) as error:
+                    log.info("worker %d did not close its open segment: %s", worker.number, error,
                              extra=fields(worker=worker.number))
 
     def _is_settled(self, segment: str) -> bool:

@@ -50,14 +50,14 @@ async def is_any_named(ids: set[bytes], state: ReplicatedState, read_index: Read
 
 def _is_in_manifests(path: str, keys: set[int], index_ids: set[bytes]) -> bool:
     """Returns whether a manifest lists one of `keys`, and collects index chunks in `index_ids`. Runs in a thread."""
-    restraint = CpuThrottle()
+    throttle = CpuThrottle()
     try:
         with closing(open_reader(path)) as reader:
             for page in all_contents(reader):
                 if not keys.isdisjoint(keys_of(b"".join([content.ids for _, content in page]))):
                     return True
                 index_ids.update(index_id for _, content in page for index_id in content.index_ids())
-                restraint.rest()
+                throttle.rest()
     except sqlite3.Error as error:
         raise RaftmftError(f"the state cannot be read now: {error}") from None
     return False

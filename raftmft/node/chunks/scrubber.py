@@ -95,7 +95,7 @@ class MarkFile:
         write_file(self._path, body + struct.pack(">I", crc32(body)))
 
     def read(self) -> Mark:
-        """What was written last; a new mark if there is none of this version: then a round begins anew."""
+        """Returns the last saved mark. If there is none that this version can read, a new mark restarts the round."""
         try:
             data = self._path.read_bytes()
         except FileNotFoundError:
@@ -165,8 +165,8 @@ class Scrubber:
                 if is_last:
                     await self._end_round()
                 await self._save()
-            except (RaftmftError, OSError) as trouble:
-                log.warning("the scrub failed and will continue in a minute: %s", trouble)
+            except (RaftmftError, OSError) as error:
+                log.warning("the scrub failed and will continue in a minute: %s", error)
                 await trio.sleep(RETRY_S)
 
     async def _save(self) -> None:
@@ -175,14 +175,15 @@ class Scrubber:
         try:
             await trio.to_thread.run_sync(self._file.write, self._mark)
             self._is_saved = True
-        except OSError as trouble:  # a full disk, most likely, for days: told once
+        except OSError as error:  # probably a full disk, which can last for days, so log it once
             if self._is_saved:
-                log.warning("cannot save the scrub position, so a restart will repeat work: %s", trouble)
+                log.warning("cannot save the scrub position, so a restart will repeat work: %s", error)
             self._is_saved = False
 
     async def _look_again(self) -> None:
-        """The store has forgotten at its start which copies were bad. Those that still are must not count as held: what
-        was told to be lost would seem to be there again.
+        """Checks the known damaged copies again after a restart, which makes the store forget that they are damaged.
+
+        Otherwise, content that was reported as lost would appear to be back.
         """
         for _, place in self._mark.bad:
             try:
@@ -190,8 +191,8 @@ class Scrubber:
                     SegmentWalk, self._storage.index, self._storage.directory, place.segment, place.offset)
                 step = await trio.to_thread.run_sync(walker.step)
                 walker.close()
-            except OSError as trouble:
-                log.warning("%s cannot be read now: %s", place.segment, trouble, extra=fields(file=place.segment))
+            except OSError as error:
+                log.warning("%s cannot be read now: %s", place.segment, error, extra=fields(file=place.segment))
                 continue
             for copy in step.bad:
                 self._is_dropped(copy)

@@ -29,18 +29,18 @@ from raftmft.store.space import Usage
 log = logging.getLogger(__name__)
 
 FILLING_SHARE = 20
-"""A disk is told to fill up when less than this part of it (5 %) is left for content."""
+"""A disk is reported as filling up when less than 1/FILLING_SHARE of it (5 %) is left for content."""
 LEAST_ROOM_BYTES = 4 * CHUNK_SIZE
 """With less room the disk is full: there are several writers, and each may take a chunk before the next look."""
 RESUME_SHARE, MOST_RESUME_BYTES = 100, 256 << 20
 STALLED_S = 2.0
-"""A sync that takes longer is told to the others, who then send new sessions elsewhere."""
+"""A longer sync is reported to the other members, which then route new sessions elsewhere."""
 ANSWERS_S = 0.5
 """One that takes longer may be the beginning of that."""
 
 PACE_S = 20.0
 """So far back goes what is called the present pace."""
-_TOLD = {
+_DESCRIPTIONS = {
     Disk.FILLING: "disk {percent} % full",
     Disk.FULL: "disk full, accepts no new content",
     Disk.STALLED: "disk does not respond",
@@ -48,9 +48,9 @@ _TOLD = {
 }
 
 
-def told(name: str, disk: Disk, percent: int) -> str:
+def describe_disk(name: str, disk: Disk, percent: int) -> str:
     """One line about a member's disk, the same in `status` and in the log; "" if all is well."""
-    text = _TOLD.get(disk, "")
+    text = _DESCRIPTIONS.get(disk, "")
     return f"{name}: {text.format(percent=percent)}" if text else ""
 
 
@@ -109,7 +109,7 @@ class DiskSpace:
             return self.disk
         before, self.disk = self.disk, self._judge()
         if self.disk is not before:
-            self._tell(before)
+            self._log_change(before)
         return self.disk
 
     def report(self) -> dict[str, Any]:
@@ -160,8 +160,8 @@ class DiskSpace:
             return Disk.FULL
         return Disk.FILLING if now.room < now.size // FILLING_SHARE else Disk.FINE
 
-    def _tell(self, before: Disk) -> None:
-        text, more = told(self._name, self.disk, self.now.percent), fields(file=self._directory)
+    def _log_change(self, before: Disk) -> None:
+        text, more = describe_disk(self._name, self.disk, self.now.percent), fields(file=self._directory)
         if not self.disk.has_room:
             log.error("%s; free space there or add members", text, extra=more)
         elif not before.has_room:

@@ -83,10 +83,10 @@ class Surplus:
         return dropped
 
     def _repeated(self) -> list[bytes]:
-        found, restraint = list[bytes](), CpuThrottle()
+        found, throttle = list[bytes](), CpuThrottle()
         for chunk_id in self._storage.index.repeated():
             found.append(chunk_id)
-            restraint.rest()
+            throttle.rest()
             if len(found) == MAX_AT_ONCE:
                 break
         return found
@@ -103,7 +103,7 @@ class Surplus:
     def _look_in_state(self, keys: set[int], homes: dict[int, set[int]]) -> dict[bytes, set[int]]:
         """For a thread: fills `homes` with what the state names itself; gives index chunk -> homes that name it."""
         indexed: dict[bytes, set[int]] = {}
-        reader, restraint = open_reader(self._state_path), CpuThrottle()
+        reader, throttle = open_reader(self._state_path), CpuThrottle()
         try:
             for page in all_contents(reader):
                 for uid, content in page:
@@ -111,7 +111,7 @@ class Surplus:
                         homes.setdefault(key, set()).add(uid)
                     for index_id in _index_ids(content):
                         indexed.setdefault(index_id, set()).add(uid)
-                restraint.rest()
+                throttle.rest()
         finally:
             reader.close()
         return indexed
@@ -175,12 +175,12 @@ class Surplus:
     def _strays(self, storing: placement.Members, replicas: int) -> tuple[list[bytes], list[bytes]]:
         """For a thread: data chunks that others own, and index chunks if this member stores nothing: all others do."""
         index_ids: dict[bytes, None] = {}
-        reader, restraint = open_reader(self._state_path), CpuThrottle()
+        reader, throttle = open_reader(self._state_path), CpuThrottle()
         try:
             for page in all_contents(reader):
                 for _, content in page:
                     index_ids.update(dict.fromkeys(_index_ids(content)))
-                restraint.rest()
+                throttle.rest()
         finally:
             reader.close()
         stores = any(member == self._me for member, _, _ in storing)
@@ -193,7 +193,7 @@ class Surplus:
             elif self._me not in placement.owners(chunk_id, storing, replicas):
                 strays.append(chunk_id)
             if number % SLICE == SLICE - 1:
-                restraint.rest()
+                throttle.rest()
                 if len(strays) >= MAX_AT_ONCE:
                     break
         return strays, everywhere

@@ -144,7 +144,7 @@ class Survey:
 
     async def _after_repair(self, placing: Placing, bad: dict[_Part, Health], inquiry: HealthQuery) -> dict[_Part,
                                                                                                             Health]:
-        """Members are told what they lack; what is still bad after a while is returned."""
+        """Notifies members of what they lack, waits, and returns the content that is still unhealthy."""
         for member, ids in inquiry.wanted.items():
             await self._tell(member, ids[:MAX_IDS])
         until, pause_s = trio.current_time() + self._patience_s, LOOK_AGAIN_S

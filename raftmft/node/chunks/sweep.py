@@ -127,7 +127,7 @@ class Sweeper:
         """Whether the last pass kept copies that the state does not name."""
         self.dropped_chunks = self.dropped_bytes = 0
         """Since this node runs."""
-        self.trouble = ""
+        self.last_error = ""
         """Why the last pass could not be ended; "" if it was."""
         state.subscribe(self._applied)
         state.on_installed(self._installed)
@@ -154,11 +154,11 @@ class Sweeper:
                         held = len(self._storage)
                         has_surplus = bool(await self._surplus.look())
                     quiet = 0 if found or has_surplus else quiet + 1
-                    self.trouble = ""
-                except (RaftmftError, OSError) as trouble:
-                    if str(trouble) != self.trouble:
-                        log.info("garbage collection is postponed: %s", trouble)
-                    self.trouble = str(trouble)
+                    self.last_error = ""
+                except (RaftmftError, OSError) as error:
+                    if str(error) != self.last_error:
+                        log.info("garbage collection is postponed: %s", error)
+                    self.last_error = str(error)
                     await trio.sleep(AGAIN_S)
                 took = trio.current_time() - began
                 await trio.sleep(max(PAUSE_S, took / WORK_SHARE - took))
@@ -206,14 +206,14 @@ class Sweeper:
     def _mark_contents(self, marks: Marks) -> list[bytes]:
         """For a thread: marks what the state names itself, and gives the index chunks, which name the rest."""
         index_ids: dict[bytes, None] = {}
-        reader, restraint = open_reader(self._state.machine.path), CpuThrottle()
+        reader, throttle = open_reader(self._state.machine.path), CpuThrottle()
         try:
             for page in all_contents(reader):
                 marks.add(b"".join([content.ids for _, content in page]))
                 for _, content in page:
                     if content.depth:
                         index_ids.update(dict.fromkeys(content.index_ids()))
-                restraint.rest()
+                throttle.rest()
         finally:
             reader.close()
         return list(index_ids)
@@ -224,13 +224,13 @@ class Sweeper:
         """
         found: list[bytes] = []
         some: list[bytes] = []
-        restraint = CpuThrottle()
+        throttle = CpuThrottle()
         for chunk_id in self._storage.index.ids(self._turn * STRIDE):
             some.append(chunk_id)
             if len(some) == SLICE * 4:
                 found += marks.unmarked(some)
                 some.clear()
-                restraint.rest()
+                throttle.rest()
                 if len(found) > MAX_CONDEMNED:
                     break
         return (found + marks.unmarked(some))[:MAX_CONDEMNED]
@@ -261,8 +261,8 @@ class Sweeper:
                     answer = (await self._answer(member, question) if member == self._me else
                               await self._links.request(member, OPERATION, question, timeout_s=ASK_LIMIT_S))
                     used.update(unpack_keys(answer))
-                except (RaftmftError, ValueError) as trouble:
-                    silent[name] = str(trouble)
+                except (RaftmftError, ValueError) as error:
+                    silent[name] = str(error)
                     return
 
         silent: dict[str, str] = {}

@@ -52,12 +52,12 @@ class Address:
                     # Asked for again after "unknown": the same values once more change nothing.
                     await self._epoch.value(MemberSet(row.id, here.advertise, here.peer_port, here.gossip_port,
                                                       here.sftp_port))
-                except RaftmftError as trouble:
-                    log.warning("cannot register the new address with the cluster yet: %s", trouble)
+                except RaftmftError as error:
+                    log.warning("cannot register the new address with the cluster yet: %s", error)
             if has_zone_to_tell and row is not None and self._level() >= SECOND:
                 try:
                     await self._epoch.value(MemberZone(row.id, here.zone, is_first=True))
                     has_zone_to_tell = False
-                except RaftmftError as trouble:
-                    log.info("cannot register the zone with the cluster yet: %s", trouble)
+                except RaftmftError as error:
+                    log.info("cannot register the zone with the cluster yet: %s", error)
             await beat(LOOK_EVERY_S)

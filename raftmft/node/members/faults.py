@@ -91,9 +91,9 @@ class Faults:
     async def _objection(self) -> str:
         for other in (member for member in self._facts().members if member.id != self._me):
             try:
-                told = await self.standing(other.id)
+                reply = await self.standing(other.id)
             except RaftmftError:
                 return f"{other.name} does not answer, or runs a version without drills"
-            if told["fault"] or told["not_ready"]:
-                return f"{other.name} is {'in a drill' if told['fault'] else 'not ready'}"
+            if reply["fault"] or reply["not_ready"]:
+                return f"{other.name} is {'in a drill' if reply['fault'] else 'not ready'}"
         return ""

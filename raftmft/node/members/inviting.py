@@ -42,7 +42,7 @@ class Inviting:
         return replace(token, expires_ms=int(made["expires_ms"]))
 
     async def standing(self) -> DiscoveryReply:
-        """What is told to whoever has shown the join secret."""
+        """Returns the reply for a host that has proved that it knows the join secret."""
         token = ""
         if self._view.has_quorum():
             with trio.move_on_after(LIMIT_S / 2), suppress(RaftmftError):

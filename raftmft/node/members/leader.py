@@ -49,8 +49,8 @@ class LeaderDuties:
             if self._driver.status().role == "leader":
                 try:
                     await self._act()
-                except RaftmftError as trouble:
-                    log.info("a leader task is postponed: %s", trouble)
+                except RaftmftError as error:
+                    log.info("a leader task is postponed: %s", error)
             await beat(LOOK_EVERY_S)
 
     def level_due(self) -> int:

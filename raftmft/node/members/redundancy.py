@@ -38,7 +38,7 @@ class RedundancyCheck:
 
     def __init__(self, me: str, links: PeerLinks, facts: Callable[[], Facts], relays: Callable[[], int]) -> None:
         self._me, self._links, self._facts, self._relays = me, links, facts, relays
-        links.handle(RELAYS, self._tell)
+        links.handle(RELAYS, self._answer)
 
     async def obstacles(self, member: MemberRow) -> dict[str, Any]:
         """Returns `needed`, the result of `why_needed`, and `waiting_for`, what stopping the member would interrupt.
@@ -57,5 +57,5 @@ class RedundancyCheck:
             waiting += [] if facts.states.get(member.id) == "dead" else ["its answer"]
         return {"needed": why_needed(facts, member.id), "waiting_for": waiting}
 
-    async def _tell(self, _: str, __: dict[str, Any]) -> int:
+    async def _answer(self, _: str, __: dict[str, Any]) -> int:
         return self._relays()

@@ -68,8 +68,8 @@ class Renewal:
                     await self.renew()
                 async with self._one_at_a_time:  # a renewal under way has one listed that is not in use yet
                     await self._retire_others()
-            except (RaftmftError, OSError) as trouble:
-                log.warning("certificate maintenance is postponed: %s", trouble)
+            except (RaftmftError, OSError) as error:
+                log.warning("certificate maintenance is postponed: %s", error)
                 pause_s = RETRY_S
             await trio.sleep(pause_s)
 
@@ -82,15 +82,16 @@ class Renewal:
         return True
 
     async def run_expired(self, cluster_id: str, addresses: Callable[[], Sequence[str]]) -> None:
-        """If the certificate is over, has it renewed through the door for hosts that cannot link, however long that
-        takes; returns when there is nothing to do. `addresses` gives the other members' HOST:PEERPORT.
+        """Renews an expired certificate through another member's JoinServer, retrying until it succeeds.
+
+        Returns immediately if the certificate has not expired. `addresses` returns the other members' HOST:PEERPORT.
         """
         while self.warn_if_expired():
             try:
                 await self._renew_by_door(cluster_id, addresses())
                 return
-            except (RaftmftError, OSError) as trouble:
-                log.error("cannot renew the expired certificate yet: %s", trouble)
+            except (RaftmftError, OSError) as error:
+                log.error("cannot renew the expired certificate yet: %s", error)
             await trio.sleep(RETRY_S)
 
     async def _renew_by_door(self, cluster_id: str, addresses: Sequence[str]) -> None:

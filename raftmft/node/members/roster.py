@@ -120,7 +120,7 @@ class Roster:
         return bytes(msgpack.packb([FORMAT, self._state.applied, known[:MAX_INTRODUCED]]))
 
     def introduced(self, member: str, body: bytes) -> None:
-        """A linked member told whom it lists. FrameError if it is malformed; one of a later format is passed over."""
+        """Handles a linked member's introduction. Raises FrameError if it is malformed, and ignores a later format."""
         index, contacts = _decode(body)
         if index <= self._state.applied or index <= self._introduced[0]:
             return
@@ -134,7 +134,7 @@ class Roster:
         """A peer shows a certificate (DER) that the directory lacks, as that of `member`. "": it is in the directory
         from now on, in place of one that was there by the same right. Else why not, in one line.
         """
-        why_not = self._objection(member, certificate, chain, self._told())
+        why_not = self._objection(member, certificate, chain, self._known_contacts())
         if why_not:
             return why_not
         log.info("member %s presented a certificate that is not listed here yet; accepting it because its listed "
@@ -145,7 +145,7 @@ class Roster:
         return ""
 
     # --- within ---------------------------------------------------------------------------------------
-    def _objection(self, member: str, certificate: bytes, chain: Chain, told: dict[str, Contact]) -> str:
+    def _objection(self, member: str, certificate: bytes, chain: Chain, known: dict[str, Contact]) -> str:
         machine = self._state.machine
         if machine.members.get(member) is None and any(row.member == member for row in machine.certificates.list()):
             return WAS_REMOVED
@@ -154,7 +154,7 @@ class Roster:
             row = machine.certificates.get(fingerprint)
             if row is not None:
                 return row.state == LISTED and row.member == member and machine.members.get(member) is not None
-            contact = told.get(fingerprint)
+            contact = known.get(fingerprint)
             return None if contact is None else contact.member == member
 
         return objection(self._seed.cluster_id, member, certificate, chain, standing, utc(self._clock_ms()))
@@ -165,20 +165,20 @@ class Roster:
         return [Contact(fingerprint, member, rows[member].host, rows[member].peer_port, rows[member].gossip_port)
                 for fingerprint, member in certificates.items() if member in rows]
 
-    def _told(self) -> dict[str, Contact]:
-        """By fingerprint: what is agreed, and what was told."""
+    def _known_contacts(self) -> dict[str, Contact]:
+        """Returns the listed and the introduced contacts, by fingerprint."""
         known: dict[str, Contact] = {}
         if self.mine() is None or not self._state.machine.is_bootstrapped:
             known |= {m.fingerprint: Contact(m.fingerprint, m.id, m.host, m.peer_port, m.gossip_port)
                       for m in self._seed.members}
         if self._introduced[0] > self._state.applied:
             known |= {contact.fingerprint: contact for contact in self._introduced[1]}
-        for contact in self._listed():  # last: what is agreed overrides what is told
+        for contact in self._listed():  # last, so that the replicated list overrides introductions
             known[contact.fingerprint] = contact
         return known
 
     def _gather(self) -> dict[str, Contact]:
-        known = self._told()
+        known = self._known_contacts()
         found = {contact.member: contact for contact in known.values()}
         for member, (certificate, chain) in list(self._endorsed.items()):
             fingerprint = fingerprint_of(certificate)

@@ -19,7 +19,7 @@ from raftmft.coordination import routing
 from raftmft.coordination.swim import Disk, Load
 from raftmft.core.features import FIRST
 from raftmft.core.members.registry import MemberRow
-from raftmft.node.chunks.space import files_bytes, percent_full, told
+from raftmft.node.chunks.space import describe_disk, files_bytes, percent_full
 from raftmft.node.members import zone_tolerance
 from raftmft.node.members.copies import count_copies
 from raftmft.text.display import counted
@@ -90,9 +90,9 @@ def describe(facts: Facts) -> dict[str, Any]:
     if missing:
         reasons.append(f"{counted(missing, 'chunk')} still {'needs' if missing == 1 else 'need'} to be copied (raftmft "
                        "file list --damaged lists the files)")
-    disks_told = {m: _told(facts, m) for m in facts.members if m not in dead}
-    is_well = not reasons and all(_disk(facts, m) <= Disk.FILLING for m in disks_told)
-    reasons += filter(None, disks_told.values())
+    disk_reasons = {m: _disk_reason(facts, m) for m in facts.members if m not in dead}
+    is_well = not reasons and all(_disk(facts, m) <= Disk.FILLING for m in disk_reasons)
+    reasons += filter(None, disk_reasons.values())
     # The panel (web/pages/cluster.js) selects these reasons by the word "firewall?".
     reasons += [f"member {m.name} answers by TCP but not by UDP: firewall? (raftmft doctor)"
                 for m in facts.members if m.id in facts.without_udp and m not in dead]
@@ -174,9 +174,9 @@ def _disk(facts: Facts, member: MemberRow) -> Disk:
     return Disk(_load(facts, member, "disk"))
 
 
-def _told(facts: Facts, member: MemberRow) -> str:
+def _disk_reason(facts: Facts, member: MemberRow) -> str:
     size = _load(facts, member, "disk_mib") << 20
-    return told(member.name, _disk(facts, member), percent_full(size, _load(facts, member, "disk_free")))
+    return describe_disk(member.name, _disk(facts, member), percent_full(size, _load(facts, member, "disk_free")))
 
 
 def _to_copy(facts: Facts, members: Sequence[MemberRow]) -> dict[str, Any]:

@@ -70,9 +70,11 @@ class ClusterView:
         return max(1, min(self._wanted_replicas(), len(self.storing())))
 
     def write_quorum(self) -> int:
-        """How many members must hold a chunk before it counts: the write quorum of the effective R. Less only where so
-        few store (two and a witness) that a minority's loss would stop all writes: then those that are left, as long as
-        the others are away and there is a quorum. What is told of losses (status) goes by that, too.
+        """Returns how many members must store a chunk before it is acknowledged: the write quorum of the effective R.
+
+        It is lower only if so few members store content (two and a witness) that the failure of a minority would stop
+        all writes. The remaining members are then sufficient, while the others are down and there is a Raft quorum. The
+        failure tolerance in the status follows the same rule.
         """
         storing = self.storing()
         wanted = placement.write_quorum(self.replicas())

@@ -47,7 +47,7 @@ def zones(members: Sequence[MemberRow], voters: Sequence[str], states: Mapping[s
     return found
 
 
-def told(found: Sequence[Mapping[str, Any]]) -> list[str]:
+def describe_zones(found: Sequence[Mapping[str, Any]]) -> list[str]:
     """Returns the result of `zones` as human-readable lines."""
     def name(zone: Mapping[str, Any]) -> str:
         return f"{zone['name']} ({', '.join(zone['members'])})"
