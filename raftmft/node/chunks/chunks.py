@@ -1,10 +1,12 @@
-"""The node's side of chunk content: where chunks lie here, how many others hold those of a running upload, fetching.
+"""The node's side of chunk I/O: locating and fetching chunks for workers, and replicating the chunks of uploads.
 
-A worker appends a chunk to its own segment and says so (`chunk.put`) before its fdatasync; the node copies it to the
-other owners meanwhile and answers when enough of them hold it durably. The worker's own copy counts through the fact
-that it sends publish or checkpoint only after its fdatasync. Before it appends a chunk it may offer it: dedup.py.
+A worker appends a chunk to its own segment and reports it (`chunk.put`) before its fdatasync. Meanwhile, the node
+copies the chunk to the other owners, and answers when enough of them store it durably. The worker's own copy counts
+because the worker requests a publish or checkpoint only after its fdatasync. Before appending a chunk, a worker may
+offer it for deduplication (dedup.py).
 
-While this disk is full, chunks come and go over the worker's link instead, and others keep them (`pass_on`, `fetch`).
+While the local disk is full, chunk data travels over the worker's link instead, and other members store it (`pass_on`,
+`fetch`).
 """
 
 from __future__ import annotations
@@ -43,7 +45,7 @@ FETCH_LIMIT_S = 30.0
 
 @dataclass(slots=True)
 class Upload:
-    """What the node knows of a running upload: who writes it, and which puts are under way or failed."""
+    """A running upload: the worker that writes it, and its pending and failed puts."""
 
     worker: Worker
     pending: int = 0
@@ -51,20 +53,21 @@ class Upload:
     oldest: int = 0
     """The oldest placement epoch under which any of its content was acknowledged."""
     has_old_rest: bool = False
-    """Only a prefix was acknowledged again: chunks that lay behind it then may be older than `oldest`."""
+    """Only a prefix was confirmed again, so the chunks after it may be older than `oldest`."""
     under_way: Counter[int] = field(default_factory=Counter)
-    """Puts under way, by the placement epoch in which they began."""
+    """The number of puts in progress, by the placement epoch in which they began."""
     ended: bool = field(default=False)
     uid: int | None = None
-    """Whose home it goes to, once that home was looked at."""
+    """The uid of the target home, once that home has been indexed for deduplication."""
     source: Manifest = EMPTY
     """The file that it last copied from, which has been checked for missing chunks."""
 
 
 class Chunks:
-    """Serves the chunk.* requests. `members` gives those that store; `replicas` is R; `write_quorum`
-    how many must hold a chunk at this moment (ClusterView.write_quorum); `disk_bytes` the size of what
-    all members can keep together, and what is free of it.
+    """Serves the workers' chunk.* requests.
+
+    `members` returns the storing members, and `replicas` the number of copies. `write_quorum` returns how many members
+    must currently store a chunk (ClusterView.write_quorum). `disk_bytes` returns the cluster's total and free capacity.
     """
 
     def __init__(self, me: str, storage: SegmentStore, replicator: Replicator, fetcher: Fetcher, repairer: Repairer,
@@ -84,14 +87,14 @@ class Chunks:
         return [None if location is None else list(location) for location in found]
 
     def begin(self, upload: int, worker: Worker, placement: int, content: Manifest = EMPTY) -> None:
-        """An upload was begun by this worker. `content` is what it continues from, and `placement` the epoch under
-        which that was acknowledged; 0 if that is not known.
+        """Registers an upload of this worker. `content` is the version that it continues, and `placement` is the epoch
+        under which that was acknowledged, or 0 if unknown.
         """
         self._uploads[upload] = Upload(worker, oldest=placement)
         self.in_use.begun(upload, content)
 
     def inherits(self, upload: int, placement: int = 0, content: Manifest = EMPTY) -> None:
-        """The upload takes over content that was acknowledged under this placement epoch; 0 if that is not known."""
+        """Records that the upload reuses content that was acknowledged under this placement epoch (0 if unknown)."""
         if (known := self._uploads.get(upload)) is not None:
             known.oldest = min(known.oldest, placement)
             self.in_use.inherits(upload, content)
@@ -106,8 +109,10 @@ class Chunks:
         known.source = source
 
     async def covered(self, upload: int, manifest: Manifest, is_prefix: bool = False) -> int:
-        """The placement epoch under which a write quorum of the owners holds all of `manifest`, which is the upload's
-        content or a prefix of it: its chunks are acknowledged again if any was under an earlier one.
+        """Returns a placement epoch under which a write quorum of the owners stores every chunk of `manifest`.
+
+        `manifest` is the upload's content or a prefix of it. Its chunks are confirmed again if any of them was
+        acknowledged under an earlier epoch.
         """
         known = self._uploads.get(upload)
         if known is None:
@@ -115,13 +120,13 @@ class Chunks:
         if known.oldest != self._coverage.epoch() or (known.has_old_rest and not is_prefix):
             began = list(known.under_way)
             epoch = await self._coverage.ensure(manifest)
-            # A put that was under way when this began may end with the owners of its own time.
+            # A put that was already in progress may complete with the owners of its own epoch.
             known.oldest = min([epoch, *began, *known.under_way])
             known.has_old_rest = is_prefix
         return known.oldest
 
     def worker_of(self, upload: int) -> Worker | None:
-        """The worker that writes an upload on this node; None if nobody does."""
+        """Returns the worker that writes the upload on this node, or None."""
         known = self._uploads.get(upload)
         return None if known is None else known.worker
 
@@ -130,14 +135,14 @@ class Chunks:
         return {upload for upload, known in self._uploads.copy().items() if known.worker.name == writer}
 
     def end(self, upload: int) -> None:
-        """The upload is published or given up."""
+        """Forgets an upload that was published or aborted."""
         known = self._uploads.pop(upload, None)
         if known is not None:
             known.ended = True
             self.in_use.ended(upload)
 
     def forget(self, worker: Worker) -> None:
-        """The worker is gone, and with it its uploads."""
+        """Ends the uploads of a worker that has exited."""
         for upload in [u for u, known in self._uploads.items() if known.worker is worker]:
             self.end(upload)
 
@@ -228,16 +233,16 @@ class Chunks:
         return upload
 
     def _quorum(self, upload: Upload) -> int:
-        """How many owners must hold a chunk of it at this moment."""
+        """Returns how many owners must currently store a chunk of the upload."""
         full = placement.write_quorum(min(self._replicas(), len(self._members())))
         quorum = min(full, self._write_quorum())
         if quorum < full:
-            upload.oldest = 0  # those who are away may be back when it is published: then they are asked again
+            upload.oldest = 0  # absent owners may be back when it is published, and are then asked again
         return quorum
 
     @contextmanager
     def _under_way(self, upload: Upload) -> Iterator[None]:
-        """A chunk is being acknowledged under the present placement."""
+        """Tracks a chunk while it is being acknowledged under the current placement."""
         epoch = self._coverage.epoch()
         upload.pending += 1
         upload.under_way[epoch] += 1
