@@ -34,7 +34,7 @@ REQUEST_COST_BYTES = 1 << 10
 """What a request counts beside its body, so that tiny chunks are bounded in number too (32,768 a peer)."""
 SECOND_CONNECTION_BYTES = 12 << 20
 """A further connection is dialled when the least busy one has more than this under way: more than one upload's window.
-Two that take turns cost a tenth more CPU than one (bench/links.py: their buffers do not stay in the caches)."""
+Two that take turns cost a tenth more CPU than one (bench/cluster/links.py: their buffers do not stay in the caches)."""
 DIAL_PAUSE_S = 0.25
 """After a failed dial, requests fail at once for this long instead of dialling again."""
 MAX_WRITE_BYTES = 1 << 20

@@ -59,7 +59,7 @@ MAX_FETCHES = 4
 """Chunks fetched at once for repair: less than Fetcher's bound, so that readers come through."""
 BUSY_REST, LONGEST_REST_S = 5.0, 0.5
 """While clients are busy each fetch is followed by a rest of so many times its length: they keep three quarters of
-their speed where all share two cores (bench/heal.py).
+their speed where all share two cores (bench/cluster/repair.py).
 """
 MAX_OWED = 10_000
 MAX_DAMAGED = 10_000

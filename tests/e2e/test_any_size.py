@@ -9,7 +9,7 @@ import random
 from pathlib import Path
 
 import pytest
-from bench.anysize import GIB, MIB, connect, life
+from bench.transfer.huge_file import GIB, MIB, connect, life
 
 from tests import tiers
 from tests.e2e.harness import Cluster

@@ -1,4 +1,4 @@
-"""Limits of bandwidth hold for the sum through all nodes. How closely they are reached is for bench/bandwidth.py."""
+"""Limits of bandwidth hold for the sum through all nodes. How closely they are reached is for transfer/bandwidth.py."""
 
 from __future__ import annotations
 

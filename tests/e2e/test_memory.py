@@ -1,11 +1,11 @@
-"""What one worker takes while eight large files go in at once, and then come back: under 150 MiB (bench/memory.py)."""
+"""What one worker takes while eight large files go in at once, and then come back: under 150 MiB (`bench memory`)."""
 
 from __future__ import annotations
 
 from pathlib import Path
 
 import pytest
-from bench.memory import measure
+from bench.transfer.memory import measure
 
 from tests import tiers
 

@@ -5,7 +5,7 @@ others the node is asked (`ChunkWriter.offer`, node/chunks/dedup.py), before the
 loops, so it is asked only where it pays: not for small chunks, and once it was in vain for a while, only now and then,
 until it is not. Most uploads are of new bytes, and what differs from what is there mostly does so in long runs.
 
-What is measured (bench/reuploads.py): an upload of new bytes pays for one offer in PROBE_EVERY chunks.
+What is measured (bench/transfer/deduplication.py): an upload of new bytes pays for one offer in PROBE_EVERY chunks.
 """
 
 from __future__ import annotations

@@ -37,7 +37,7 @@ _WARNINGS = ("-W", "ignore:DSA is deprecated")
 _ALLOCATOR = {"MALLOC_ARENA_MAX": "1", "MALLOC_MMAP_THRESHOLD_": "262144"}
 """For glibc in workers, which handle MiBs: each has pages of its own, that go back to the system with it. Otherwise the
 first that is freed raises glibc's threshold, and what later ones leave behind in the heap is never given back: 40 MiB
-and more of a worker with eight sessions (bench/memory.py).
+and more of a worker with eight sessions (bench/transfer/memory.py).
 """
 Handler = Callable[["Worker", str, dict[str, Any]], Awaitable[Any]]
 
