@@ -92,10 +92,10 @@ class Oidc:
         try:
             begun = json.loads(unseal(self._cluster_key(), _BEGUN, base64.b16decode(request.cookies[self._cookie])))
         except (KeyError, ValueError, SealBroken):
-            raise Rejected(Code.INVALID, "the sign-in was not begun in this browser") from None
+            raise Rejected(Code.INVALID, "the sign-in was not started in this browser") from None
         provider = await self._provider()
         if (begun["state"], begun["provider"]) != (query.get("state"), provider.since) or begun["until_ms"] < now_ms():
-            raise Rejected(Code.INVALID, "the answer is for another sign-in, or too late")
+            raise Rejected(Code.INVALID, "the response is for another sign-in, or has expired")
         if "code" not in query:
             raise Rejected(Code.INVALID, f"identity provider: {clipped(query.get('error', 'no code'), 64)}")
         claims = await self._ask("finish", provider, begun, query["code"])

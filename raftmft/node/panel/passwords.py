@@ -79,7 +79,7 @@ class Passwords:
         try:
             return self._vault.open(actor_of(row.name), row.sealed)
         except SealBroken:
-            raise Rejected(Code.INVALID, "its seed cannot be opened; run raftmft admin reset") from None
+            raise Rejected(Code.INVALID, "the one-time code secret cannot be decrypted; run raftmft admin reset") from None
 
     async def _step(self, row: AdminRow, seed: bytes, code: str) -> int:
         tried = await self._epoch.value(AdminTry(row.name, row.credential))
@@ -93,7 +93,7 @@ class Passwords:
         row = machine.admins.invited(await self._tokens.confirmed(
             call.body["token"].encode(), machine.admins.invited, machine.settings.cluster_id))
         if row is None or row.invited_until_ms <= now_ms():
-            raise Rejected(Code.PERMISSION, "this link was used or has ended; ask for another (raftmft admin invite)")
+            raise Rejected(Code.PERMISSION, "this link was already used or has expired; run raftmft admin invite")
         return row
 
     async def _offer(self, call: Call) -> Any:

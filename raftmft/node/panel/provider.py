@@ -53,7 +53,7 @@ def finish(provider: Provider, secret: str, begun: dict[str, Any], code: str) ->
         token = app.fetch_access_token(begun["redirect_uri"], code=code, code_verifier=begun["code_verifier"])
         claims = app.parse_id_token(token, begun["nonce"])
         if not claims:
-            raise ValueError("it gave no ID token")
+            raise ValueError("it returned no ID token")
         has_userinfo = bool(app.server_metadata.get("userinfo_endpoint"))
         if values_in(claims, provider) is not None or is_overage(claims, provider) or not has_userinfo:
             return dict(claims)
@@ -85,9 +85,9 @@ def _asking(provider: Provider, secret: str) -> Iterator[_App]:
     try:
         about = app.load_server_metadata()
         if about["issuer"].rstrip("/") != issuer:
-            raise ValueError(f"it calls itself {about['issuer']}")
+            raise ValueError(f"it reports a different issuer, {about['issuer']}")
         if not all(is_private_way(about[key]) for key in ("authorization_endpoint", "token_endpoint", "jwks_uri")):
-            raise ValueError("it names an address without https")
+            raise ValueError("it lists an endpoint that does not use https")
         yield app
     except _FAILURES as error:
         raise Rejected(Code.INVALID, f"identity provider: {clipped(str(error))}") from None
