@@ -109,8 +109,8 @@ def test_verify_tells_an_export_that_is_out_of_date_or_of_another_cluster(
     line = refused(run("verify", out, "--passphrase-file", passphrase, "--against", member.path))
     assert "the key was rotated after" in line
     wrong = write_passphrase(tmp_path / "wrong", "wrong horse battery\n")
-    assert "does not open with this passphrase" in refused(run("verify", out, "--passphrase-file", wrong))
-    assert "is no key export" in refused(run("verify", member.path / "seed.json", "--passphrase-file", passphrase))
+    assert "cannot be decrypted with this" in refused(run("verify", out, "--passphrase-file", wrong))
+    assert "not a key export" in refused(run("verify", member.path / "seed.json", "--passphrase-file", passphrase))
 
 
 def test_every_flipped_bit_and_every_cut_is_found(monkeypatch: pytest.MonkeyPatch) -> None:

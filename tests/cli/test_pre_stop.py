@@ -85,7 +85,7 @@ def pod(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Pod:
     ("dead up", 3, "no quorum; waiting for files-1"), ("up stopping", 3, "no quorum; waiting for files-2"),
     ("starting up", 3, "no quorum; waiting for files-1"), ("dead up up", 3, "no quorum"),
     ("silent up", 3, "no quorum; waiting for files-1"),
-    ("dead up up up", 2, "no copy on the others"), ("fetching witness", 3, "still being copied on files-1"),
+    ("dead up up up", 2, "no copy on the other members"), ("fetching witness", 3, "still being copied on files-1"),
     ("dead fetching up up", 3, "still being copied on files-2")])
 def test_a_needed_member_waits_until_the_timeout(pod: Pod, others: str, copies: int, reason: str) -> None:
     pod.others, pod.copies, pod.wanted.replicas = others, copies, len(others.split()) + 1

@@ -57,7 +57,7 @@ def test_who_was_away_while_all_others_renewed_comes_back(cluster: Cluster, time
     renew(cluster, *(leader, other) * times)
     cluster.restart(away)
     assert_well(cluster, *cluster.names)
-    assert "the one that is listed vouches for it" in log_of(cluster, away), "the test shows what it is for"
+    assert "its listed certificate endorses it" in log_of(cluster, away), "the test shows what it is for"
     renew(cluster, away)
     cluster.kill(away)
     cluster.restart(away)
@@ -79,7 +79,7 @@ def test_the_cluster_key_was_changed_too_meanwhile(clusters: Clusters) -> None:
     cluster.restart(away)
     assert_well(cluster, *stay, away)
     assert keys(cluster, away) == keys(cluster, leader) != first
-    assert "the one that is listed vouches for it" in log_of(cluster, away)
+    assert "its listed certificate endorses it" in log_of(cluster, away)
 
 
 def test_a_power_cut_right_after_all_renewed_at_once_locks_nobody_out(cluster: Cluster) -> None:

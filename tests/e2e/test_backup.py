@@ -78,7 +78,7 @@ def test_a_backup_becomes_a_cluster_of_another_size(hosts: Hosts, tmp_path: Path
     assert hosts.json(restored, "file", "show", "/ann/kept")["health"] == "lost"
     status = hosts.json(restored, "status")
     assert status["verdict"] == "degraded", status
-    assert "raftmft file list --damaged names the files" in " ".join(status["reasons"])
+    assert "raftmft file list --damaged lists the files" in " ".join(status["reasons"])
     put(restored, "kept", b"uploaded again")
     with pytest.raises(asyncssh.SFTPNoSuchFile):
         get(restored, "after the backup")

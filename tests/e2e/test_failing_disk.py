@@ -99,7 +99,7 @@ def test_a_failed_sync_ends_the_node_and_others_go_on(cluster: PoweredCluster, t
         files["new"] = sha256(content).hexdigest()
     assert cluster.nodes[three].wait(60) == 1
     last = cluster.log(three).splitlines()[-1]
-    assert "look at the disk" in last and "Traceback" not in cluster.log(three)
+    assert "check the disk" in last and "Traceback" not in cluster.log(three)
     files |= put(cluster, two, tmp_path, "last")
     flag.unlink()
     cluster.restart(three)

@@ -122,7 +122,7 @@ def test_a_disk_is_filled_by_somebody_else_and_freed_again(
     disk.fill(leave_bytes=20 * MIB)  # below the reserve, and the journal still has room
     wait_for("a full disk to be told", lambda: all(state_of(cluster, three, asked) == "full" for asked in (one, two)))
     document = cluster.status(two)
-    assert document["verdict"] == "degraded" and f"{three}: disk full, takes no new content" in document["reasons"]
+    assert document["verdict"] == "degraded" and f"{three}: disk full, accepts no new content" in document["reasons"]
     for load in uploads:
         load.more(3)
 

@@ -89,7 +89,7 @@ def test_a_forged_an_expired_and_a_foreign_token_are_told_apart(hosts: Hosts, fi
 
     wait_for("the token to expire", lambda: "has expired" in expired())
     foreign = encode_token(JoinToken(good.cluster_id, "00" * 32, good.secret, good.expires_ms, good.addresses))
-    assert "another cluster" in refused(hosts.run_join("c", foreign))
+    assert "different cluster" in refused(hosts.run_join("c", foreign))
     assert "cut off" in refused(hosts.run_join("c", encode_token(good)[:-5]))
     assert not (hosts.folder / "c").exists()
 
@@ -153,7 +153,7 @@ def test_a_clock_that_is_a_year_off_is_called_by_its_name(hosts: Hosts, token: s
                                                           shift_s: int) -> None:
     (tmp_path / "sitecustomize.py").write_text(CLOCK.format(shift_s=shift_s))
     done = hosts.run(*hosts.join_words("c", token), env={**os.environ, "PYTHONPATH": str(tmp_path)})
-    off_s = re.search(r"clock differs from that of \S+ by (\d+) s; set it \(NTP\) and try again", refused(done))
+    off_s = re.search(r"clock differs from that of \S+ by (\d+) s; synchronize the clocks \(NTP\)", refused(done))
     assert off_s and abs(int(off_s[1]) - YEAR_S) < 60
     assert not (hosts.folder / "c").exists() and is_good(hosts, token)
 

@@ -129,7 +129,8 @@ def test_one_survivor_goes_on_and_nobody_of_before_is_believed(hosts: Hosts) -> 
     token = hosts.token(b)
     seed = json.loads((a.data_dir / "seed.json").read_text())
     assert seed["cluster_id"] == done["cluster_id"]
-    assert "another cluster" in refused(hosts.run(*hosts.join_words("d", token, "--name", "d"), f"127.0.0.1:{port(a)}"))
+    assert "different cluster" in refused(hosts.run(*hosts.join_words("d", token, "--name", "d"),
+                                                    f"127.0.0.1:{port(a)}"))
 
 
 def port(host: Host) -> int:

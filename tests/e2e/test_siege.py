@@ -1,4 +1,4 @@
-"""A node besieged: hundreds that begin to log in and stop, and hardly any open files left. An honest client gets in."""
+"""A node besieged: hundreds that begin to log in and stop, and out of file descriptors. An honest client gets in."""
 
 from __future__ import annotations
 
@@ -146,7 +146,7 @@ def test_with_256_open_files_it_refuses_politely_and_lives(lone: Cluster) -> Non
         wait_for("an honest login", lambda: lone.sftp("n1", "pwd\n", check=False).returncode == 0)
         assert processes(lone) == pids, "somebody died"
         lines = log.read_bytes()[said:].decode()
-        assert 1 <= lines.count("hardly any open files left") <= 6 and "Traceback" not in lines, lines[-3000:]
+        assert 1 <= lines.count("out of file descriptors") <= 6 and "Traceback" not in lines, lines[-3000:]
     finally:
         for connection in open_now:
             connection.close()

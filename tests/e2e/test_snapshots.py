@@ -59,7 +59,7 @@ def test_the_log_is_dropped_and_nobody_loses_anything(cluster: Cluster, tmp_path
     term = cluster.status(leader)["term"]
     cluster.restart(away)
     cluster.wait_ready(away)
-    wait_for("the installed state", lambda: "the state of entry" in log_of(cluster, away))
+    wait_for("the installed state", lambda: "installed the snapshot" in log_of(cluster, away))
     assert names_seen(cluster, away) == wanted and cluster.status(leader)["term"] == term
     cluster.sftp(away, f"get f{count - 1} {tmp_path}/back\n")
     assert (tmp_path / "back").read_bytes() == source.read_bytes()
@@ -118,7 +118,7 @@ def test_damaged_snapshots(hosts: Hosts) -> None:
     hosts.start(c)
     assert c.process is not None and c.process.wait(60) == 1
     line = c.log.read_text().splitlines()[-1]
-    assert "no sound snapshot bridges them" in line and "raftmft join --replace" in line
+    assert "no intact snapshot covers the gap" in line and "raftmft join --replace" in line
     hosts.start(b)
     hosts.wait_ready(a, b)
     token = hosts.folder / "again.token"

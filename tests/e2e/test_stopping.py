@@ -62,7 +62,7 @@ def test_a_relayed_upload_is_waited_for_by_drain_and_by_the_stop(cluster):
         api(cluster, "n1").get("/servingz")
     with connected(cluster, "n1") as transport, log_in(cluster, transport).open("relayed", "w") as file:
         file.write(b"before ")
-        wait_for("it to tell of the relay", lambda: b"1 connection that it passes on" in cluster.run(
+        wait_for("it to tell of the relay", lambda: b"1 relayed connection" in cluster.run(
             "member", "drain", "n1", "--wait", "--timeout=0", node="n2", check=False).stderr)
         pid = stop(cluster, "n1")
         file.write(b"after")
@@ -70,7 +70,7 @@ def test_a_relayed_upload_is_waited_for_by_drain_and_by_the_stop(cluster):
     with connected(cluster, "n2") as transport:
         assert log_in(cluster, transport).open("relayed").read() == b"before after"
     cluster.settle()
-    assert "no majority. Nothing was" in refused(cluster.run("member", "drain", "n2", "--wait", node="n2", check=False))
+    assert "no quorum. Nothing was" in refused(cluster.run("member", "drain", "n2", "--wait", node="n2", check=False))
     with pytest.raises(Conflict, match="n1 is dead"):
         api(cluster, "n2").call("POST", "/api/v1/members/n2/fault", {"kind": "kill", "seconds": 1})
     told = cluster.run("doctor", check=False)
@@ -93,7 +93,7 @@ def test_a_standby_steps_in_and_back_and_a_second_signal_ends_a_stop(cluster):
         with connected(cluster, "n2") as other:
             log_in(cluster, other)
             assert newest_session(cluster, "n2") != "n1"
-        wait_for("status to say why", lambda: b"n2, n3 (standby, and no active member can); not to n1 (stopping)"
+        wait_for("status to say why", lambda: b"n2, n3 (standby, but no active member can serve); not to n1 (stopping)"
                  in cluster.run("status", node="n2").stdout)
         held.write(b"x")
         os.kill(pid, signal.SIGTERM)
@@ -130,11 +130,11 @@ def test_a_real_cluster_refuses_unasked_drills_and_a_mistyped_address(hosts):
     where = f"--data-dir={a.data_dir}"
     assert "add --yes" in refused(hosts.run("drill", "pause", where))
     assert "only runs on a raftmft dev cluster" in refused(hosts.run("drill", "partition", "--yes", where))
-    for kind, why in {"partition": "dev alone", "kill": "no majority"}.items():
+    for kind, why in {"partition": "by raftmft dev", "kill": "no quorum"}.items():
         with pytest.raises(Conflict, match=why):
             Client(str(a.data_dir), None).call("POST", "/api/v1/members/a/fault", {"kind": kind, "seconds": 1})
     token = hosts.token(a)
-    assert "does not find this host at 127.0.0.9" in refused(hosts.run_join("b", token, "--advertise", "127.0.0.9"))
+    assert "cannot reach this host at 127.0.0.9" in refused(hosts.run_join("b", token, "--advertise", "127.0.0.9"))
     assert len(hosts.members(a)) == 1 and not (hosts.folder / "b").exists()
     hosts.join("b", token, "--advertise", "127.0.0.9", "--no-check")
     assert len(hosts.members(a)) == 2

@@ -154,7 +154,7 @@ def test_three_hosts_by_the_page(machines: Machines, tmp_path: Path) -> None:
     assert "was removed from its cluster" in c.log
     join = c.run("raftmft join --token-file c.token --name c2 --advertise $C --data-dir /var/lib/again", check=False)
     # Which of the two it is told depends on whether the cluster key was changed by then.
-    assert join.returncode == 1 and re.search(rb"already used|before the cluster key was changed", join.stderr), join
+    assert join.returncode == 1 and re.search(rb"already used|before the cluster key was rotated", join.stderr), join
     assert not (c.home.parent / "var/lib/again").exists()
 
     # Run again from the copied disk, which knows nothing of the removal, it is still nobody.

@@ -46,7 +46,7 @@ def test_a_zone_is_killed_and_every_file_can_be_read_and_written(five: Cluster, 
     five.settle()
     assert five.status("n5")["can_lose"]["members"] == 0
     reasons = {zone["name"]: zone["reason"] for zone in five.status("n5")["zones"]}
-    assert reasons["a"] == "" and "no majority" in reasons["b"] and "no majority" in reasons["c"]
+    assert reasons["a"] == "" and "no quorum" in reasons["b"] and "no quorum" in reasons["c"]
     for through in ("n3", "n5"):
         for name, data in content.items():
             five.sftp(through, f"get {name} {tmp_path}/back")
