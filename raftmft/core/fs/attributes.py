@@ -1,4 +1,4 @@
-"""SFTP attributes set on an inode: what a client may change, and within which bounds."""
+"""Validates the SFTP attributes that a client sets, and converts them to inode columns."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse
 
 MAX_TIME_S = 1 << 40
-"""Far beyond SFTP v3's 32 bits, far below what SQLite's integers hold."""
+"""The exclusive upper bound of timestamps: far above SFTP v3's 32 bits, and far below SQLite's integer limit."""
 
 
 def check_attrs(attrs: Attrs, *, uid: int, gid: int) -> None:
-    """Raises Refuse: INVALID for values out of range, PERMISSION for another owner than the present one."""
+    """Raises Refuse(INVALID) if a value is out of range, or Refuse(PERMISSION) if the owner or group would change."""
     for what in ("atime", "mtime"):
         value = getattr(attrs, what)
         if value is not None and not 0 <= value < MAX_TIME_S:
@@ -26,7 +26,7 @@ def check_attrs(attrs: Attrs, *, uid: int, gid: int) -> None:
 
 
 def columns_of(attrs: Attrs) -> dict[str, Any]:
-    """The inode columns that the attributes set; size and owner are not among them."""
+    """Returns the inode columns that the attributes set. The size and the owner are not included."""
     columns: dict[str, Any] = {}
     if attrs.mode is not None:
         columns["mode"] = attrs.mode & PERMISSION_BITS

@@ -1,6 +1,7 @@
-"""What an operator may know of files, whoever they belong to. Reads only.
+"""Read-only access for administrators to the files of all users and folders.
 
-A tree is called "/USER" or "/:FOLDER", and is seen by itself, without mounts.
+A path begins with its tree: "/USER" for a home or "/:FOLDER" for a shared folder. Each tree is shown on its own,
+without the folders that are mounted in it.
 """
 
 from __future__ import annotations
@@ -23,13 +24,15 @@ from raftmft.core.outcome import Code, Rejection
 from raftmft.core.state import Refuse, State
 
 _NO_TREE = ".removed"
-"""Takes the place of the tree in the path of something that is in none."""
+"""Replaces the tree's name in the path of something that does not belong to any tree."""
 _STRAY_BACKSLASH = Rejection(Code.INVALID, r"a backslash in a path is written \\, a byte that is no text \xNN")
 
 
 @dataclass(frozen=True, slots=True)
 class FileRow:
-    """A published file, or a user's partial (file 0). `path` is as the audit log writes it, seen from the home."""
+    """A published file, or a user's partial upload (`file` is 0). `path` is relative to the tree, and is escaped as in
+    the audit log.
+    """
 
     user: str
     path: str
@@ -44,8 +47,8 @@ class FileRow:
 
 @dataclass(frozen=True, slots=True)
 class PartialRow:
-    """A partial in a listing. `id` is that of the last upload that wrote to it, and `path` begins with the tree.
-    `expires_ms` is None while that upload is in progress.
+    """A partial upload in a listing. `id` is the ID of the last upload that wrote to it, and `path` begins with the
+    tree. `expires_ms` is None while that upload is in progress.
     """
 
     id: int
@@ -58,7 +61,7 @@ class PartialRow:
 
 @dataclass(frozen=True, slots=True)
 class Label:
-    """How a reference to content is shown: the tree and path that it has or had, and `what` it is, in words."""
+    """Describes a reference to content for display: its current or former tree and path, and its kind (`what`)."""
 
     user: str
     path: str
@@ -70,14 +73,14 @@ class Label:
 
 
 class FileBrowser:
-    """Answers for `raftmft file` and `raftmft check`."""
+    """Answers the queries of `raftmft file` and `raftmft check`."""
 
     def __init__(self, state: State, namespace: Namespace) -> None:
         self._state, self._namespace = state, namespace
         self.contents = ContentIndex(state)
 
     def file(self, where: str) -> FileRow | Rejection:
-        """The file at "/USER/path/in/the/home", the path written as the audit log writes it. Links are followed."""
+        """Returns the file at "/USER/path", following symbolic links. The path is escaped as in the audit log."""
         user, _, text = where.removeprefix("/").partition("/")
         if not user or not text.strip("/"):
             return Rejection(Code.INVALID, "a path is /USER/path, like /acme/reports/may.csv")
@@ -105,7 +108,9 @@ class FileBrowser:
                        Manifest(size, depth, ids), bool(entry.get("partial")))
 
     def folder(self, where: str, after: str, limit: int) -> Entries | Rejection:
-        """What is published in the directory "/USER/path", after the name `after`; both are written as for `file`."""
+        """Lists the published entries of the directory "/USER/path" that sort after the name `after`. Both arguments
+        are escaped as for `file`.
+        """
         user, _, text = where.removeprefix("/").partition("/")
         if not user:
             return Rejection(Code.INVALID, "a folder is /USER or /USER/path; see raftmft user list")
@@ -117,7 +122,7 @@ class FileBrowser:
         return view if isinstance(view, Rejection) else self._namespace.list(view, names, last, limit)
 
     def partials(self, where: str, after: int, limit: int) -> list[PartialRow] | Rejection:
-        """Returns all users' partials in and below the directory `where`, ordered by id, starting after `after`."""
+        """Returns all users' partial uploads in and below the directory `where`, in ID order after the ID `after`."""
         try:
             tree, view, names = self.locate(where)
             spot = self._namespace.find(view, names)
@@ -126,7 +131,7 @@ class FileBrowser:
         if spot.kind != DIRECTORY:
             code = Code.NOT_FOUND if spot.kind is None else Code.NOT_A_DIRECTORY
             return Rejection(code, f"{tree} has no directory {path_text(names)}")
-        # Walks up from the few directories that have partials, not down through a tree of any size.
+        # Few directories have partial uploads, so walking up from them is cheaper than walking down a large tree.
         rows = self._state.db.execute(
             "WITH RECURSIVE above (origin, directory) AS (SELECT DISTINCT parent, parent FROM partials UNION ALL "
             "SELECT origin, d.parent FROM above JOIN dentries d ON d.inode = directory WHERE directory != :top) "
@@ -139,7 +144,9 @@ class FileBrowser:
                 for begun, uploader, parent, name, size, touched_ms, upload in rows]
 
     def locate(self, where: str) -> tuple[str, View, Path]:
-        """The tree of a path as it is called ("/:inbox") and seen, and the names in it. Raises Refuse."""
+        """Splits a path into the name of its tree (such as "/:inbox"), a view of that tree, and the path within it.
+        Raises Refuse if the tree does not exist or the path is malformed.
+        """
         tree, _, text = where.removeprefix("/").partition("/")
         if isinstance(view := self._view(tree), Rejection):
             raise Refuse(view.code, f"{view.text}; a path begins with /USER or /:FOLDER")
@@ -149,7 +156,9 @@ class FileBrowser:
             raise Refuse(Code.INVALID, _STRAY_BACKSLASH.text) from None
 
     def uploads(self, after: int, limit: int) -> list[dict[str, Any]]:
-        """Those under way, oldest first. "saved_bytes" is the checkpoint; only an upload to a new name has any."""
+        """Returns the uploads in progress, oldest first, starting after the ID `after`. "saved_bytes" is the size of
+        the checkpoint, which only an upload to a new name can have.
+        """
         rows = self._state.db.execute(
             "SELECT u.id, users.name, u.parent, u.name, u.file, u.session, "
             "(SELECT size FROM partials WHERE upload = u.id AND upload > 0) "
@@ -162,7 +171,7 @@ class FileBrowser:
         return found
 
     def kept_content(self, version: int) -> Manifest:
-        """The content of a version or trashed file that exists."""
+        """Returns the manifest of a previous version or a file in the trash. The version must exist."""
         return Manifest(*self._state.db.execute("SELECT size, depth, ids FROM kept WHERE version = ?",
                                                 (version,)).fetchone())
 
@@ -200,7 +209,7 @@ class FileBrowser:
         return Label(_NO_TREE, f"/{key}", position, what)
 
     def _place(self, where: tuple[int, bytes] | None) -> tuple[str, str]:
-        """As `_named`, but the directory may have been removed."""
+        """Like `_named`, but also accepts a directory that has been removed."""
         if where is None:
             return _NO_TREE, "/"
         if self._state.db.execute("SELECT 1 FROM inodes WHERE id = ?", where[:1]).fetchone() is None:
@@ -215,7 +224,7 @@ class FileBrowser:
         return View(*row) if row else Rejection(Code.NO_USER, "there is no such user")
 
     def _named(self, parent: int, name: bytes) -> tuple[str, str]:
-        """The tree, and the path in it."""
+        """Returns the name of the tree that contains a directory entry, and the entry's path in that tree."""
         tree = self._namespace.tree_of(parent)
         called, root = self._state.db.execute("SELECT name, home FROM users WHERE uid = ?" if tree > 0 else
                                               "SELECT ':' || name, id FROM folders WHERE id = ?", (tree,)).fetchone()

@@ -10,8 +10,10 @@ from raftmft.core.manifest import Manifest
 
 @command(30, FIRST)
 class OpenRead(Command):
-    """Resolves and audits an open to read. Value: {"open": int, "file": int, "version": int, "size": int,
-    "depth": int, "ids": bytes, "digest": str, "attrs": {...as namespace.Entry...}}.
+    """Opens a file for reading and records that in the audit log.
+
+    Value: {"open": int, "file": int, "version": int, "size": int, "depth": int, "ids": bytes, "digest": str, "attrs": a
+    namespace.Entry}.
     """
 
     session: int
@@ -20,10 +22,11 @@ class OpenRead(Command):
 
 @command(36, FIRST)
 class RecordOpens(Command):
-    """Opens to read that `member` answered before they were committed (audit.opens relaxed), oldest first: (number,
-    session, user, address, file, version, path, size, digest, at) each. `number` counts the member's such opens and
-    makes them recorded once; `at` is the Raft index of the state that was read. `reads_from`: those that are still to
-    come read no older state than this. Value: {}.
+    """Records opens for reading that `member` has already answered, because `audit.opens` is relaxed. Value: {}.
+
+    Each item of `opens` is (number, session, user, address, file, version, path, size, digest, at), oldest first.
+    `number` is the member's sequence number for such opens, and ensures that each is recorded only once. `at` is the
+    Raft index of the state that was read. No open that is recorded later reads a state older than `reads_from`.
     """
 
     member: str
@@ -33,15 +36,17 @@ class RecordOpens(Command):
 
 @command(31, FIRST)
 class ReadEnd(Command):
-    """Ends of reads, in a batch: (session, open, bytes_read, digest_ok) each. Audited. Value: {}."""
+    """Records a batch of finished reads in the audit log. Each is (session, open, bytes_read, digest_ok). Value: {}."""
 
     ends: tuple[tuple[int, int, int, bool], ...]
 
 
 @command(172, SIXTH)
 class ReadReport(Command):
-    """Ends of reads, in a batch: (session, open, bytes sent, file size, ending, byte ranges sent) each. Endings and
-    ranges are as in downloads.py. Audited. Value: {}.
+    """Records a batch of finished reads in the audit log, with the details that identify complete downloads.
+
+    Each is (session, open, bytes sent, file size, ending, byte ranges sent). downloads.py defines the endings. Value:
+    {}.
     """
 
     ends: tuple[tuple[int, int, int, int, str, tuple[tuple[int, int], ...]], ...]
@@ -49,10 +54,19 @@ class ReadReport(Command):
 
 @command(32, FIRST)
 class BeginUpload(Command):
-    """Opens a name to write (docs/contract.md, "What each session sees of a name"). Value: {"upload": int, "file": int
-    (0 if new), "version": int (base, 0 if none), "size", "depth", "ids" (the content to continue from: base version or
-    partial; empty after truncate), "partial": bool, "digest": str, "placement": int, "mode": int}, and "revoked": the
-    live upload that a partial was taken over from, if there was one; "most": its largest size, if it has one.
+    """Opens a name for writing; see "What each session sees of a name" in docs/contract.md.
+
+    The value has these keys:
+
+    - "upload": the upload's ID.
+    - "file" and "version": the file and its base version, or 0 for a new file.
+    - "size", "depth", "ids" and "digest": the content to continue from. This is the base version or the partial upload,
+      and is empty after truncation.
+    - "partial": whether the upload resumes a partial upload.
+    - "placement" and "mode": the placement epoch and the file's mode.
+    - "mtime", only for an existing file: its modification time, or None after truncation.
+    - "revoked", only if a partial upload was taken over from a live upload: the ID of that upload.
+    - "most", only if the user has a file size limit: that limit in bytes.
     """
 
     session: int
@@ -66,7 +80,8 @@ class BeginUpload(Command):
 
 @command(33, FIRST)
 class Checkpoint(Command):
-    """The upload's durable prefix, kept as a partial if it ends unpublished. Value: {}."""
+    """Commits the upload's durable prefix, which remains as a partial upload if the upload is interrupted. Value: {}.
+    """
 
     session: int
     upload: int
@@ -76,9 +91,13 @@ class Checkpoint(Command):
 
 @command(34, FIRST)
 class Publish(Command):
-    """The upload is whole: every chunk is on its write quorum. `base` is the version that the content continues, if it
-    is not the one that the upload began with (APPEND only). With `goes_on` the upload stays live and continues the
-    version that it now is: its session has more handles on it. Value: {"file": int, "version": int, "mtime": int}.
+    """Publishes an upload whose chunks are all stored on a write quorum.
+
+    `base` is the version that the content continues, if that differs from the version that was opened (only with
+    APPEND). With `goes_on`, the upload stays live and continues from the new version. This is used for an fsync, and
+    when the session has other handles on the file.
+
+    Value: {"file": int, "version": int, "mtime": int}, and "mode" with `goes_on`.
     """
 
     session: int
@@ -93,7 +112,7 @@ class Publish(Command):
 
 @command(35, FIRST)
 class EndUpload(Command):
-    """The upload ends unpublished; `keep` leaves the last checkpoint as a partial. Value: {}."""
+    """Ends an upload without publishing it. With `keep`, its last checkpoint remains as a partial upload. Value: {}."""
 
     session: int
     upload: int
@@ -102,7 +121,7 @@ class EndUpload(Command):
 
 @command(40, FIRST)
 class Mkdir(Command):
-    """Makes a directory. Value: {}."""
+    """Creates a directory. Value: {}."""
 
     session: int
     path: Path
@@ -119,7 +138,8 @@ class Rmdir(Command):
 
 @command(42, FIRST)
 class Remove(Command):
-    """Removes a file's name, and the user's partial of that name. Value: {"uploads": [ids that were revoked]}."""
+    """Removes a file's name, and the user's partial upload to that name. Value: {"uploads": [IDs of revoked uploads]}.
+    """
 
     session: int
     path: Path
@@ -127,7 +147,9 @@ class Remove(Command):
 
 @command(43, FIRST)
 class Rename(Command):
-    """Renames. `replace` is posix-rename@openssh.com: an existing target is replaced atomically. Value: {}."""
+    """Renames a file, directory or link. With `replace` (posix-rename@openssh.com), an existing target is replaced
+    atomically. Value: {}.
+    """
 
     session: int
     source: Path
@@ -137,8 +159,10 @@ class Rename(Command):
 
 @command(44, FIRST)
 class SetStat(Command):
-    """Sets attributes of a name, or of an open file by its id if `file` is not 0. A size other than the present one is
-    an upload's business and is Rejected(INVALID) here. Without `follow` a symbolic link is changed itself. Value: {}.
+    """Sets the attributes of a path, or of the open file with the ID `file` if that is not 0. Value: {}.
+
+    Changing the size requires an upload, so a different size is rejected as INVALID. Without `follow`, a symbolic link
+    itself is changed instead of its target.
     """
 
     session: int
@@ -150,7 +174,7 @@ class SetStat(Command):
 
 @command(45, FIRST)
 class Symlink(Command):
-    """Makes a symbolic link. `target` is kept as it is: nothing need be there. Value: {}."""
+    """Creates a symbolic link. `target` is stored unchanged and does not have to exist. Value: {}."""
 
     session: int
     path: Path
@@ -159,7 +183,7 @@ class Symlink(Command):
 
 @command(46, FIRST)
 class Link(Command):
-    """Gives a published file one more name (hardlink@openssh.com). Value: {}."""
+    """Creates a hard link to a published file (hardlink@openssh.com). Value: {}."""
 
     session: int
     source: Path
@@ -168,8 +192,10 @@ class Link(Command):
 
 @command(47, FIRST)
 class CopyData(Command):
-    """Copies `size` bytes from a file that the session has open to read into one of its uploads (copy-data). `content`
-    is the version that was opened; its chunks are kept until the upload ends. Value: {"version": of it}.
+    """Copies `size` bytes from a file that the session has open for reading into one of its uploads (copy-data).
+
+    `content` is the manifest of the version that was opened; its chunks are kept until the upload ends. Value:
+    {"version": the source's version}.
     """
 
     session: int

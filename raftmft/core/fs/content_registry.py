@@ -1,18 +1,18 @@
 """The registry of everything in the replicated state that references content.
 
-Content that no kind in KINDS references, and that no client is using, may be deleted. Content that one references is
-repaired, copied before a member leaves, and reported when it lacks copies. All of these read the state through this
-module, so a new table with a manifest needs an entry here and nothing else.
+Content may be deleted if no kind in KINDS references it and no client is using it. Referenced content is repaired, is
+copied before a member leaves, and is reported when it has too few copies. All of these tasks read the state through
+this module, so a new table that contains a manifest only needs an entry here.
 
-**Positions.** A walk is ordered by the *position* of a reference: a Raft index, normally the one at which the content
-was published. Many references can share a position, such as a file and its events, and a page always contains all of
-them. A reference that is derived from another one has the same position (file to trash) or a later one (event to copy),
-never an earlier one. Content can therefore move ahead of a walk but not behind it, and a walk that reaches the end has
-seen all content that is referenced at that moment.
+**Positions.** A *walk* visits all references page by page, ordered by their *position*: a Raft index, normally the one
+at which the content was published. Many references can share a position, such as a file and its events, and a page
+always contains all of them. A reference that is derived from another one has the same position (a file that goes to the
+trash) or a later one (an event's file that is copied), never an earlier one. Content can therefore move ahead of a walk
+but not behind it, and a walk that reaches the end has seen all content that is referenced at that moment.
 
-**Cost.** Each page is one query that merges the tables in index order. Feature level 7 adds the indexes of the tables
-for rules; below it, these tables are scanned for each page. `opens`, `uploads` and `sources` are always scanned: they
-only have rows for transfers in progress.
+**Cost.** Each page is one query that merges the tables in index order. Feature level 7 adds the necessary indexes to
+the tables for rules; below that level, these tables are scanned for each page. `opens`, `uploads` and `sources` are
+always scanned, which is cheap because they only have rows for transfers in progress.
 """
 
 from __future__ import annotations
@@ -30,15 +30,17 @@ from raftmft.core.state import State
 
 PAGE = 1000
 MAX_COUNTED = 2000
-"""Rows of one source that `ContentIndex.totals_outside_quotas` reads."""
+"""The maximum number of rows that `ContentIndex.totals_outside_quotas` reads from one source."""
 
 Positioned = tuple[int, Manifest]
 
 
 @dataclass(frozen=True, slots=True)
 class Source:
-    """Rows with a manifest, in SQL. The rows are those of `table`, which is called `t`, that meet `where`; `via` is a
-    table that leads to them. `key` identifies a row, and `owner` is the home or folder that the content counts for.
+    """SQL fragments that select rows with a manifest.
+
+    The rows are those of `table`, aliased as `t`, that match `where`. `via` is an optional table that is joined to find
+    them. `key` identifies a row, and `owner` is the home or folder to which the content is attributed.
     """
 
     table: str
@@ -52,8 +54,10 @@ class Source:
 
 @dataclass(frozen=True, slots=True)
 class ReferenceKind:
-    """The rows of `sources` that meet `condition`. `name` appears in the admin API. `remedy` is the next step if the
-    content is lost, with {key} for the row's key. `in_file_totals`: the totals of homes and folders include it.
+    """One kind of reference: the rows of `sources` that match `condition`.
+
+    `name` appears in the admin API. `remedy` is the advice to show if the content is lost, with {key} as a placeholder
+    for the row's key. `in_file_totals` is True if the totals of homes and folders include this kind.
     """
 
     name: str
@@ -73,7 +77,7 @@ class Reference(NamedTuple):
 
 
 _INODES = Source("inodes", "t.version", "t.id", "t.uid", "t.version > 0")
-# A removed file has lost its version, so its position is taken from the handles that keep it.
+# A removed file has version 0, so its position comes from the opens and uploads that still refer to it.
 _REMOVED = "t.version = 0 AND t.ids != x''"
 _REMOVED_INODES = (
     Source("inodes", "o.version", "t.id", "t.uid", f"t.id = o.inode AND {_REMOVED}", via="opens o"),
@@ -82,7 +86,7 @@ _REMOVED_INODES = (
 _PARTIALS = Source("partials", "t.version", "t.begun", "t.uid")
 _SOURCES = Source("sources", "t.version", "t.upload", "(SELECT uid FROM uploads WHERE id = t.upload)",
                   "t.size > 0 AND EXISTS (SELECT 1 FROM uploads WHERE id = t.upload)")
-# The unary plus keeps SQLite from starting each page at version 0.
+# The unary plus prevents SQLite from starting each page's index scan at version 0.
 _KEPT = (
     Source("kept", "t.version", "t.version", "t.tree", f"+t.version >= 0 AND t.version < {FIRST_SYNTHETIC_VERSION}"),
     Source("kept", "t.at", "t.version", "t.tree", SYNTHETIC_VERSION))
@@ -111,27 +115,28 @@ KINDS = (FILE, HELD, REMOVED, PARTIAL, SOURCE, VERSION, TRASH, EVENT, RESULT, TO
 
 
 def all_contents(reader: sqlite3.Connection) -> Iterator[list[tuple[int, Manifest]]]:
-    """Yields (owner, manifest) of every reference as of one moment, PAGE at a time. For a thread: `reader` comes from
-    schema.open_reader.
+    """Yields (owner, manifest) for all references in one consistent state, in pages of PAGE items.
+
+    This is meant to run in a thread, with a `reader` from `database.open_reader`.
     """
     for page in _pages(reader, "{owner}"):
         yield [(owner, Manifest(size, depth, ids)) for owner, size, depth, ids in page]
 
 
 def all_positions(reader: sqlite3.Connection) -> Iterator[list[Positioned]]:
-    """The same as `all_contents`, with the position in place of the owner. The order is arbitrary."""
+    """Like `all_contents`, but yields the position instead of the owner. The order is arbitrary."""
     for page in _pages(reader, "{position}"):
         yield [(position, Manifest(size, depth, ids)) for position, size, depth, ids in page]
 
 
 class ContentIndex:
-    """Reads references by position from the state machine's own connection. Each call sees one moment."""
+    """Reads references by position, on the state machine's own connection. Each call sees one consistent state."""
 
     def __init__(self, state: State) -> None:
         self._state = state
 
     def manifests_since(self, after: int, limit: int) -> list[Positioned]:
-        """The next page of a walk: (position, manifest) in order, each pair once, for positions above `after`.
+        """Returns the next page of a walk: the distinct (position, manifest) pairs above the position `after`, sorted.
 
         The page covers `limit` references and all others at its last position, so it can be shorter or longer than
         `limit`. Only an empty page ends the walk.
@@ -144,15 +149,16 @@ class ContentIndex:
         return [(position, Manifest(size, depth, ids)) for position, size, depth, ids in sorted(set(rows))]
 
     def references(self, position: int, manifest: Manifest, limit: int) -> list[Reference]:
-        """The first `limit` references to this content at this position, in the order of KINDS."""
+        """Returns the first `limit` references to this content at this position, in the order of KINDS."""
         db = self._state.db
         select = _select(db, "{kind}, {key}", "{position} = ?1 AND t.ids = ?2")
         rows = db.execute(f"SELECT DISTINCT * FROM ({select}) ORDER BY 1, 2 LIMIT ?3", (position, manifest.ids, limit))
         return [Reference(KINDS[kind], position, key, Manifest(*content)) for kind, key, *content in rows]
 
     def totals_outside_quotas(self) -> tuple[int, int]:
-        """Estimates (references, bytes) of the kinds that the totals of homes and folders omit. Shared content counts
-        for each reference, and at most MAX_COUNTED rows count for each source.
+        """Estimates (references, bytes) for the kinds that the totals of homes and folders omit.
+
+        Shared content is counted once per reference, and at most MAX_COUNTED rows are counted per source.
         """
         db = self._state.db
         kinds = tuple(kind for kind in KINDS if not kind.in_file_totals)
@@ -173,7 +179,7 @@ def _pages(reader: sqlite3.Connection, first_column: str) -> Iterator[list[tuple
 
 
 def _tables(db: sqlite3.Connection) -> frozenset[str]:
-    """The tables that exist at the state's feature level."""
+    """Returns the names of the tables that exist at the state's feature level."""
     return frozenset(name for name, in db.execute("SELECT name FROM sqlite_master WHERE type = 'table'"))
 
 
@@ -183,10 +189,10 @@ def _select(db: sqlite3.Connection, columns: str, condition: str) -> str:
 
 @lru_cache(maxsize=64)
 def _selects(kinds: tuple[ReferenceKind, ...], tables: frozenset[str], columns: str, condition: str) -> tuple[str, ...]:
-    """One SELECT of `columns`, size, depth and ids for each source. `columns` and `condition` can contain {position},
-    {key}, {owner}, and {kind}, which is the index into `kinds`.
+    """Returns, for each source, a SELECT of `columns`, size, depth and ids.
 
-    Kinds that share a source share its SELECT. Otherwise each page would scan all trash in search of the next version.
+    `columns` and `condition` can contain {position}, {key}, {owner}, and {kind}, which is the index into `kinds`. Kinds
+    that share a source share its SELECT. Otherwise each page would scan all trash in search of the next version.
     """
     cases: dict[Source, str] = {}
     for number, kind in enumerate(kinds):

@@ -1,4 +1,4 @@
-"""copy-data: what a session copies from one file to another is audited, and its source kept until the copy is whole."""
+"""Server-side copies (the copy-data extension): each is audited, and its source is kept until the upload ends."""
 
 from __future__ import annotations
 
@@ -26,7 +26,10 @@ class DataCopies:
         self.handlers: Handlers = {CopyData: self.copy}
 
     def copy(self, command: CopyData) -> dict[str, Any]:
-        """The open file pins its version until now, the upload's list of sources from now on: {"version": of it}."""
+        """Checks and audits a copy, and adds the source version to the upload's sources.
+
+        Until this command, the open read protects that version from deletion; afterward, the upload does.
+        """
         who = writer(self._state, command.session)
         upload = self._uploads.live(command.upload, who.session)
         row = self._state.db.execute("SELECT inode, version, path, digest FROM opens WHERE id = ? AND session = ?",
@@ -36,7 +39,7 @@ class DataCopies:
         problem = command.content.problem()
         if problem is not None or not 0 <= command.size <= command.content.size:
             raise Refuse(Code.INVALID, problem or "more bytes copied than there are")
-        # A client may not look at how CLOSE ends (OpenSSH's cp does not): what cannot be published is refused here.
+        # Some clients, such as OpenSSH's cp, ignore the result of CLOSE, so a copy that cannot be published fails here.
         place = self._namespace.place(who.user, upload.parent, upload.name)
         if not place.rights & OVERWRITE:
             need(place.rights, WRITE)
@@ -50,7 +53,7 @@ class DataCopies:
         return {"version": version}
 
     def _replaced(self, upload: Upload) -> int:
-        """Bytes that count in the quota now and will not once the upload is published."""
+        """Returns the bytes that currently count toward the quota but are freed when the upload is published."""
         if upload.file:
             content = self._namespace.content(upload.file)
             return content[1].size if content is not None else 0

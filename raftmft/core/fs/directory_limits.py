@@ -1,9 +1,11 @@
-"""The limit on directories and links in a home or folder. Feature level 7.
+"""Limits the number of directories and links in a home or folder. Requires feature level 7.
 
-They take no space in a quota, but each is a row in the memory and on the disk of every member. Directories, symbolic
-links and every name of a file after its first count. Triggers on `inodes` (tables.py) maintain the counts, so
-no handler can forget to. Inodes from before the level are counted in bounded steps, in the order of their ids; the
-triggers ignore those that the scan has not reached.
+Directories and links do not count toward a byte quota, but each is a row in the memory and on the disk of every member.
+The limit covers directories, symbolic links, and every name of a file except its first.
+
+SQL triggers on `inodes` (tables.py) maintain the counts, so that no handler can omit the update. Inodes that were
+created before level 7 are counted by a scan in bounded steps, in ID order. The triggers ignore inodes that the scan has
+not reached yet.
 """
 
 from __future__ import annotations
@@ -21,20 +23,20 @@ _SCANNED = 1 << 62
 
 
 class DirectoryLimits:
-    """Below feature level 7 nothing is counted or limited."""
+    """Reads the counts and enforces the limit. Below feature level 7, nothing is counted or limited."""
 
     def __init__(self, state: State, settings: Settings, options: Options, catalog: Catalog) -> None:
         self._state, self._settings, self._options, self._catalog = state, settings, options, catalog
 
     def count(self, tree: int) -> int:
-        """Returns the number of directories and links in a tree, without its root."""
+        """Returns the number of directories and links in a tree, excluding its root."""
         if self._settings.level < SEVENTH:
             return 0
         row = self._state.db.execute("SELECT names FROM directory_counts WHERE tree = ?", (tree,)).fetchone()
         return max(0, row[0] - 1) if row else 0
 
     def check(self, tree: int, more: int = 1) -> None:
-        """Raises Refuse(QUOTA) if `more` directories or links would exceed the tree's limit."""
+        """Raises Refuse(QUOTA) if `more` additional directories or links would exceed the tree's limit."""
         if self._settings.level < SEVENTH or not more:
             return
         kind, query = ((USER, "SELECT name FROM users WHERE uid = ?") if tree > 0 else
@@ -45,12 +47,12 @@ class DirectoryLimits:
             raise Refuse(Code.QUOTA, f"the limit of {limit} directories and links is reached; remove some first")
 
     def forget(self, tree: int) -> None:
-        """Drops the count of a tree that was removed."""
+        """Deletes the count of a tree that was removed."""
         if self._settings.level >= SEVENTH:
             self._state.db.execute("DELETE FROM directory_counts WHERE tree = ?", (tree,))
 
     def scan(self) -> bool:
-        """Counts up to SCAN_AT_ONCE inodes from before the level. Returns whether more are left."""
+        """Counts the next SCAN_AT_ONCE or so inodes that the scan has not reached. Returns whether more are left."""
         if self._settings.level < SEVENTH:
             return False
         db = self._state.db

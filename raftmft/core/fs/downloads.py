@@ -1,12 +1,12 @@
-"""When a download is complete: the client closed the file, and every byte range was read. Feature level 6.
+"""Decides when a download is complete: the client has read every byte and closed the file. Requires feature level 6.
 
-Bytes that were sent need not have arrived. They count as *received* when the client closes the handle. A client may
-read one file through several handles or sessions, so received ranges add up for each user and file version.
+Bytes that were sent have not necessarily arrived, so they count as *received* only when the client closes the handle. A
+client may read one file through several handles or sessions, so received ranges are added up per user and file version.
 
-The bytes sent to a read that was interrupted count only through a *resume*: a later read that runs from some offset to
-the end of the file and is closed, which shows that the client has everything before that offset. If the interrupted
-read's node died, nothing is known about it, and the resume alone counts. The last segment of a parallel download looks
-like a resume, so none counts while the user has the same version open elsewhere.
+The bytes sent during an interrupted read count only after a *resume*: a later read that runs from some offset to the
+end of the file and is closed, which shows that the client has everything before that offset. If the node that served
+the interrupted read has failed, nothing is known about that read, and the resume alone is sufficient. The last segment
+of a parallel download looks like a resume, so no resume counts while the user has the same version open elsewhere.
 """
 
 from __future__ import annotations
@@ -22,15 +22,19 @@ from raftmft.core.state import State
 
 CLOSED, LOST, STALLED, FAILED, CHECKSUM, UNKNOWN = ENDINGS = (
     "closed", "lost", "stalled", "failed", "checksum", "unknown")
-"""How a read ended. STALLED is LOST after STALL_S without a request: the client may have resumed elsewhere already."""
+"""The ways in which a read can end. STALLED is a connection that was lost after at least STALL_S without a request, so
+the client may already have resumed elsewhere.
+"""
 STALL_S = 5.0
 MAX_REPORTED_RANGES, MAX_KEPT_RANGES = 16, 256
 KEEP_MS, MAX_KEPT, EXPIRE_AT_ONCE = 7 * 86_400_000, 100_000, 2000
 
 
 class Read(NamedTuple):
-    """One ended read of a file version. `at` is the Raft index of its open. `size` is the file's; 0 if UNKNOWN. A read
-    that asked only for the end of the file has the one empty range there.
+    """A finished read of a file version.
+
+    `at` is the Raft index of its open. `size` is the size of the file, or 0 if the ending is UNKNOWN. A read that
+    requested only the end of the file has a single, empty range at that offset.
     """
 
     user: str
@@ -45,7 +49,11 @@ class Read(NamedTuple):
 
 @dataclass(slots=True)
 class _Progress:
-    """`interrupted_at` and `resumed_at` are the Raft indexes of the first interrupted open and of the last resume's."""
+    """The progress of one user's download of one version.
+
+    `interrupted_at` is the Raft index at which the first interrupted read was opened. `resumed_at` and `resumed_by` are
+    the Raft index and the session of the last resume.
+    """
 
     size: int = 0
     received: Sequence[Range] = field(default_factory=tuple)
@@ -56,13 +64,16 @@ class _Progress:
 
 
 class Downloads:
-    """The unfinished downloads of all users."""
+    """Tracks the unfinished downloads of all users."""
 
     def __init__(self, state: State) -> None:
         self._state = state
 
     def completes(self, read: Read) -> bool:
-        """Records an ended read, whose open is already forgotten. True if the user's download is complete now."""
+        """Records a finished read, and returns whether it completes the user's download.
+
+        The caller must already have deleted the read's row in `opens`.
+        """
         if read.ending == CHECKSUM or (read.ending != UNKNOWN and read.size and not read.ranges):
             return False
         db, key = self._state.db, (read.version, read.user)
@@ -90,7 +101,9 @@ class Downloads:
                                                (read.inode, read.version, read.user)).fetchone())
 
     def sweep(self) -> bool:
-        """Forgets what is older than KEEP_MS, and the oldest beyond MAX_KEPT; True if there may be more."""
+        """Deletes progress that is older than KEEP_MS, and the oldest rows in excess of MAX_KEPT. Returns True if there
+        may be more to delete.
+        """
         db = self._state.db
         row = db.execute("SELECT touched_ms FROM downloads ORDER BY 1 DESC LIMIT 1 OFFSET ?", (MAX_KEPT,)).fetchone()
         return EXPIRE_AT_ONCE == db.execute(
@@ -100,7 +113,10 @@ class Downloads:
 
 
 def _interrupt(progress: _Progress, read: Read) -> None:
-    """A read that ends after a resume is the one that was resumed only if its end went unnoticed until now."""
+    """Adds an interrupted read to the progress.
+
+    This invalidates an earlier resume, unless the read began before that resume and its end was only noticed late.
+    """
     went_unnoticed = read.ending in (STALLED, UNKNOWN) and read.session != progress.resumed_by
     if not (went_unnoticed and read.at < progress.resumed_at):
         progress.resumed_at = 0

@@ -1,18 +1,19 @@
-"""The one definition of "the sender has finished", for rules, rights, inspection and write-once. Feature level 6.
+"""Defines when a sender has finished an upload, for rules, rights, inspection and write-once. Requires feature level 6.
 
-Clients do not stop at CLOSE. They check the file, set its mode and times, rename it from a temporary name, or create it
-empty and fill it afterwards. Four terms describe that:
+Many clients keep working on a file after CLOSE. They check it, set its mode and times, rename it from a temporary name,
+or create it empty and write its content later. Four terms describe this:
 
-- A file under a *temporary name* has not arrived, and causes no upload event (temporary_names.py).
-- An upload is *fresh* for FRESH_MS after it was published, or for TEMPORARY_MS under a temporary name. Meanwhile the
-  right to write it includes the sender's last steps (this module).
-- An upload is *provisional* if it is empty or its name may be temporary. Its events wait a few seconds, and are
-  withdrawn if the sender continues (rules/uploads.py).
-- A *tombstone* answers the sender of a fresh upload that a rule has moved or deleted (actions/tombstones.py).
+- A file with a *temporary name* is not complete yet, and causes no upload event (text/temporary_names.py).
+- An upload is *fresh* for FRESH_MS after it was published, or for TEMPORARY_MS if it has a temporary name. During that
+  time, the write right also allows the sender's final steps (this module).
+- An upload is *provisional* if it is empty or its name may be temporary. Its events are delayed by a few seconds, and
+  are withdrawn if the sender continues (rules/uploads.py).
+- A *tombstone* answers the sender's requests for a fresh upload that a rule has moved or deleted
+  (rules/actions/tombstones.py).
 
-An upload stops being fresh early if anyone else overwrites, renames or links it. A file with a real name cannot get a
-temporary one again without the right to rename: what has arrived cannot be taken back. Periods are measured between the
-leader's stamps, in both directions, so that a clock that is set far back ends them too.
+An upload stops being fresh early if another user overwrites or renames it, or if it gets a hard link. Giving a file
+with a final name a temporary name requires the rename right, so that a sender cannot retract a complete upload. Periods
+are measured between the leader's timestamps in both directions, so they also end if the clock is set far back.
 """
 
 from __future__ import annotations
@@ -34,8 +35,8 @@ _LEVEL_5_SUFFIXES = (b".filepart", b".partial", b".part", b".tmp")
 
 
 class Fresh(NamedTuple):
-    """A fresh upload. `maker` is the user who created the file: not the sender, if the upload overwrote it. `since_ms`
-    is when it was published or got its real name.
+    """A fresh upload. `uid` is the sender, and `maker` is the user who created the file, which can be a different user
+    if the upload overwrote it. `since_ms` is the time at which it was published or got its final name.
     """
 
     uid: int
@@ -46,7 +47,10 @@ class Fresh(NamedTuple):
 
 
 class FreshUploads:
-    """Below feature level 6 no upload is fresh, and four suffixes are temporary."""
+    """Tracks fresh uploads and decides what their senders may do.
+
+    Below feature level 6, no upload is fresh, and only four fixed suffixes mark a name as temporary.
+    """
 
     def __init__(self, state: State, settings: Settings, options: Options) -> None:
         self._state, self._settings, self._options = state, settings, options
@@ -58,16 +62,20 @@ class FreshUploads:
 
     @property
     def names(self) -> TemporaryNames:
-        """The configured patterns."""
+        """The configured patterns of temporary names."""
         names: TemporaryNames = self._options.get(TEMPORARY_KEY)
         return names
 
     def is_temporary(self, name: bytes) -> bool:
-        """Whether a file of this name has not arrived yet."""
+        """Returns whether this is a temporary name."""
         return self.names.is_temporary(name) if self.is_on else name.endswith(_LEVEL_5_SUFFIXES)
 
     def get(self, file: int, *, is_being_written: bool = False) -> Fresh | None:
-        """The file's fresh upload. The period does not end for a sender that reopened the file in time."""
+        """Returns the file's fresh upload, or None.
+
+        With `is_being_written`, the period is ignored, because it does not end for a sender who reopened the file in
+        time.
+        """
         if not file or not self.is_on:
             return None
         row = self._state.db.execute(
@@ -78,28 +86,32 @@ class FreshUploads:
         return None if row is None else Fresh._make(row)
 
     def is_sender(self, uid: int, file: int, rights: int) -> bool:
-        """Whether the file is this user's fresh upload, in a place where the user may still write."""
+        """Returns whether the file is this user's fresh upload, and `rights` still include the write right."""
         return bool(rights & WRITE) and (fresh := self.get(file)) is not None and fresh.uid == uid
 
     def may_rename(self, uid: int, file: int, target: bytes, rights: int) -> bool:
-        """Whether the user may give the file this name without the right to rename."""
+        """Returns whether the user may give the file the name `target` without the rename right."""
         return self._own(uid, file, rights) is not None and not self.is_temporary(target)
 
     def may_remove(self, uid: int, file: int, name: bytes, rights: int) -> bool:
-        """Whether the user may remove the file without the right to delete: it has not arrived."""
+        """Returns whether the user may remove the file without the delete right, because its name is temporary."""
         return self._own(uid, file, rights) is not None and self.is_temporary(name)
 
     def may_rewrite(self, uid: int, file: int, name: bytes, rights: int, *, is_being_written: bool = False) -> bool:
-        """Whether the user may write to the file without the right to overwrite: it is empty, or has not arrived."""
+        """Returns whether the user may write to the file without the overwrite right, because it is empty or its name
+        is temporary.
+        """
         fresh = self._own(uid, file, rights, is_being_written)
         return fresh is not None and (not fresh.size or self.is_temporary(name))
 
     def may_replace(self, uid: int, file: int, rights: int) -> bool:
-        """Whether the user may rename another file over this one without the right to overwrite: it is empty."""
+        """Returns whether the user may rename another file over this one without the overwrite right, because this one
+        is empty.
+        """
         return (fresh := self._own(uid, file, rights)) is not None and not fresh.size
 
     def may_continue(self, uid: int, file: int, rights: int) -> bool:
-        """Whether an upload that has synced the file may publish it again without the right to overwrite."""
+        """Returns whether an upload that has synced the file may publish it again without the overwrite right."""
         return self._own(uid, file, rights, True) is not None
 
     def _own(self, uid: int, file: int, rights: int, is_being_written: bool = False) -> Fresh | None:
@@ -108,14 +120,16 @@ class FreshUploads:
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def published(self, who: Principal, file: int, name: bytes, rights: int) -> None:
-        """The file's present content is a fresh upload. Not recorded where no right, rule or policy would ask."""
+        """Marks the file's current content as a fresh upload. This is skipped if it cannot matter: when the user has
+        all rights, no rules exist, and the tree has no retention policy.
+        """
         if self.is_on and (rights != ALL or self._state.db.execute(
                 "SELECT 1 FROM rules UNION ALL SELECT 1 FROM policies JOIN inodes ON tree = uid WHERE id = ? LIMIT 1",
                 (file,)).fetchone()):
             self._put(file, who.uid, who.session, TEMPORARY_MS if self.is_temporary(name) else FRESH_MS)
 
     def renamed(self, who: Principal, file: int, source: bytes, target: bytes) -> None:
-        """A user has renamed the file. The period starts again when it gets its real name."""
+        """Updates a fresh upload after a user has renamed it. The period restarts when the file gets its final name."""
         fresh = self.get(file)
         if fresh is None:
             return
@@ -125,19 +139,21 @@ class FreshUploads:
             self._put(file, who.uid, who.session, FRESH_MS)
 
     def delivered_empty(self, file: int, uid: int) -> None:
-        """A rule has put this user's empty upload here. The negative uid gives the user no rights to it."""
+        """Records that a rule has delivered this user's empty upload as `file`. The uid is stored negated, so that it
+        gives the user no rights to the file.
+        """
         self._put(file, -uid, 0, FRESH_MS)
 
     def is_placeholder(self, file: int, uid: int) -> bool:
-        """Whether a rule has recently delivered the file as this user's empty upload."""
+        """Returns whether the file is an empty upload of this user that a rule has recently delivered."""
         return (fresh := self.get(file)) is not None and fresh.uid == -uid
 
     def forget(self, file: int) -> None:
-        """The file is not fresh any more."""
+        """Ends the period in which the file is fresh."""
         self._state.db.execute("DELETE FROM fresh WHERE file = ?", (file,))
 
     def sweep(self) -> bool:
-        """Deletes expired rows; True if there may be more."""
+        """Deletes expired rows. Returns True if there may be more."""
         return EXPIRE_AT_ONCE == self._state.db.execute(
             "DELETE FROM fresh WHERE file IN (SELECT file FROM fresh f WHERE (until_ms < ?1 OR until_ms > ?1 + ?2) AND "
             "NOT EXISTS (SELECT 1 FROM uploads u WHERE u.file = f.file AND u.file > 0) ORDER BY until_ms, file "

@@ -1,7 +1,9 @@
-"""What a rename needs, and what it takes along into another tree.
+"""Checks the rights for a rename, and moves the affected inodes to another tree.
 
-Under one rule it needs the right to rename. To another rule or mount it is as much as a copy and a removal, and needs
-their rights too: so nobody reads, makes or deletes anything by a rename that they could not without it.
+In this module, a *rule* is an access rule of the user's view (identity/access/views.py). A rename under a single rule
+requires the rename right. A move to another rule or mount is equivalent to a copy and a removal, and also requires the
+rights for those. A user therefore cannot read, create or delete anything through a rename that would otherwise be
+forbidden.
 """
 
 from __future__ import annotations
@@ -21,30 +23,35 @@ _BELOW = """WITH RECURSIVE below(id, name) AS (SELECT ?, ? UNION ALL SELECT d.in
 
 
 class Moves:
-    """For name_changes.py."""
+    """The checks and the accounting of a rename. NameChanges changes the directory entries."""
 
     def __init__(self, state: State, namespace: Namespace) -> None:
         self._state, self._namespace = state, namespace
 
     def finishes(self, source: Resolved, target: Resolved) -> bool:
-        """Whether a rename gives a file under a temporary or provisional name another name in its directory."""
+        """Returns whether the rename is a step of an upload: it renames a file with a temporary or provisional name
+        within its directory.
+        """
         fresh = self._namespace.fresh
         return source.kind == FILE and source.parent == target.parent and (fresh.is_temporary(source.name) or (
             fresh.get(source.inode) is not None and fresh.names.is_provisional(source.name)
             and not fresh.is_temporary(target.name)))
 
     def _is_part_of_upload(self, who: Principal, source: Resolved, target: Resolved) -> bool:
-        """Whether the right to write is enough for the rename."""
+        """Returns whether the write right is sufficient for the rename."""
         namespace = self._namespace
         if not source.rights & WRITE:
             return False
-        if source.kind is None:  # the session's own open upload, or nothing
+        if source.kind is None:  # the source is the session's own unpublished upload, or does not exist
             return namespace.fresh.is_on
         return ((self.finishes(source, target) and namespace.maker(source.inode) == who.uid)
                 or namespace.fresh.may_rename(who.uid, source.inode, target.name, source.rights))
 
     def check(self, who: Principal, source: Resolved, target: Resolved, *, replace: bool) -> None:
-        """Raises Refuse unless the user may ask for it. Nothing at the source stands for an upload of its own."""
+        """Raises Refuse unless the user may request this rename.
+
+        If nothing is published at the source, the rename is checked as that of the session's own unpublished upload.
+        """
         profile = self._namespace.profiles.of(who.user)
         for spot in (source, target):
             if spot.path in profile.view.ways or spot.path in profile.view.mounts:
@@ -63,7 +70,9 @@ class Moves:
             raise Refuse(Code.NOT_FOUND, "only a finished file can be moved to another folder")
 
     def carry(self, who: Principal, source: Resolved, target: Resolved) -> None:
-        """All below the source comes under the target's rule and quota. What it replaces is gone by now."""
+        """Checks the source and everything below it against the target's rule, and transfers it to the target's tree
+        and quota if the tree changes. Raises Refuse. The caller must already have removed anything that it replaces.
+        """
         db, profile = self._state.db, self._namespace.profiles.of(who.user)
         rows = db.execute(_BELOW, (source.inode, target.name, MAX_MOVED + 1)).fetchall()
         if len(rows) > MAX_MOVED:
@@ -85,7 +94,7 @@ class Moves:
         self._namespace.room(who, target.tree).check(sum(sizes), len(sizes))
         self._namespace.directories.check(target.tree, len(rows) - len(sizes))
         gate = self._namespace.gate
-        # A file that is held for inspection has no name yet: it is not kept, and has no age.
+        # A file that is pending inspection has no name yet, so retention does not apply to it.
         files = [inode for inode, _, kind, _, names in rows if kind == FILE and names]
         gate.leaving(source.tree, lambda: self._paths(source, files))
         self._state.for_ids("UPDATE inodes SET uid = ?, gid = ? WHERE id IN ({ids})", [row[0] for row in rows],
@@ -95,7 +104,7 @@ class Moves:
         charge(self._state, target.tree, files=len(sizes), file_bytes=sum(sizes))
 
     def _paths(self, source: Resolved, files: list[int]) -> list[tuple[int, str]]:
-        """The paths that these files had in the source's tree."""
+        """Returns (file, path) for each file, with the path that it had in the source's tree."""
         paths = {source.inode: path_text((*self._namespace.gate.path_of(source.parent), source.name))}
         directories = [source.inode] if source.kind == DIRECTORY else []
         while directories:

@@ -1,10 +1,10 @@
-"""Changes of names: mkdir, rmdir, remove, rename, setstat, symlink, link.
+"""The handlers for mkdir, rmdir, remove, rename, setstat, symlink and link.
 
-Symbolic links are followed on the way to a name, and what is changed is the name itself; only setstat is followed to
-its end. The audit log has paths as they are without links.
+Symbolic links in the directory part of a path are followed, but the last name is changed itself. Only setstat can
+follow a link in the last position. The audit log records paths with their links resolved.
 
-Partials have no name of their own in a directory: they count as a name for their user's Remove and Rename only, and
-a published name that comes to stand at one's place removes it.
+A partial upload has no directory entry. Only Remove and Rename by its own user treat it as a name, and it is deleted
+when something is published under that name.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ class NameChanges:
             Symlink: self.symlink, Link: self.link}
 
     def mkdir(self, command: Mkdir) -> dict[str, Any]:
-        """A new empty directory."""
+        """Creates an empty directory."""
         who = writer(self._state, command.session)
         if not command.path:
             raise Refuse(Code.EXISTS, "the home exists")
@@ -64,7 +64,7 @@ class NameChanges:
         return {}
 
     def symlink(self, command: Symlink) -> dict[str, Any]:
-        """A new symbolic link; what it points to is looked up when it is followed."""
+        """Creates a symbolic link. Its target is not resolved until the link is followed."""
         who = writer(self._state, command.session)
         if not command.path:
             raise Refuse(Code.EXISTS, "the home exists")
@@ -82,7 +82,7 @@ class NameChanges:
         return {}
 
     def link(self, command: Link) -> dict[str, Any]:
-        """One more name for a file or a symbolic link. Content is stored, and counts in the quota, once."""
+        """Creates a hard link to a file or symbolic link. The content is stored and counted toward the quota once."""
         who = writer(self._state, command.session)
         source = self._namespace.find(who.user, command.source, follow=False)
         need(source.rights, READ)
@@ -91,7 +91,7 @@ class NameChanges:
         if not command.target:
             raise Refuse(Code.EXISTS, "the home exists")
         spot = self._free_spot(who, command.target, WRITE)
-        if spot.rule != source.rule:  # what is done under one name would get round the rule of the other
+        if spot.rule != source.rule:  # otherwise one name could be used to bypass the access rule of the other
             raise Refuse(Code.PERMISSION, "all names of a file are under one rule of one mount; copy it")
         if source.kind == DIRECTORY:
             raise Refuse(Code.PERMISSION, "a directory has one name only")
@@ -105,7 +105,7 @@ class NameChanges:
         return {}
 
     def rmdir(self, command: Rmdir) -> dict[str, Any]:
-        """Removes a directory without published names; partials in it go with it."""
+        """Removes a directory that has no published entries, together with any partial uploads in it."""
         who = writer(self._state, command.session)
         if not command.path:
             raise Refuse(Code.BUSY, "the home cannot be removed")
@@ -123,7 +123,7 @@ class NameChanges:
         return {}
 
     def remove(self, command: Remove) -> dict[str, Any]:
-        """Removes a file's or link's name, the user's partial of it, and what this session is writing there."""
+        """Removes the name of a file or link, the user's partial upload to it, and this session's uploads to it."""
         who = writer(self._state, command.session)
         if not command.path:
             raise Refuse(Code.IS_A_DIRECTORY, "the home is a directory")
@@ -133,7 +133,7 @@ class NameChanges:
         need(spot.rights, WRITE if (spot.kind is None or is_unfinished) and spot.rights & WRITE else DELETE)
         if spot.kind == DIRECTORY:
             raise Refuse(Code.IS_A_DIRECTORY, f"{text_of(name)} is a directory")
-        # A file that keeps another name goes on being written.
+        # If the file has another name, uploads that overwrite it continue.
         is_last = spot.kind == FILE and self._namespace.count_names(spot.inode) == 1
         gone = set(self._uploads.of_session_at(who.session, parent, name, spot.inode if is_last else 0))
         partial = self._partials.drop(who.uid, parent, name)
@@ -152,7 +152,7 @@ class NameChanges:
         return {"uploads": uploads}
 
     def rename(self, command: Rename) -> dict[str, Any]:
-        """Moves a name. Without `replace` nothing may stand at the target (SFTP v3); with it, rename(2)'s rules."""
+        """Renames an entry. Without `replace`, the target must not exist (SFTP v3); with it, rename(2) applies."""
         who = writer(self._state, command.session)
         if not command.source or not command.target:
             raise Refuse(Code.BUSY, "the home can be neither renamed nor replaced")
@@ -162,7 +162,7 @@ class NameChanges:
         self._moves.check(who, source, target, replace=command.replace)
         if source.kind is None:
             self._rename_partial(command, who, source[2:4], target[2:4], target.kind is not None)
-        elif not (command.replace and source.inode == target.inode):  # else nothing is to be done: rename(2)
+        elif not (command.replace and source.inode == target.inode):  # rename(2) does nothing for the same inode
             if not command.replace:
                 self._check_free(target)
             if source.inode in target.chain or source.inode in namespace.mount_chain(target.rule.mount):
@@ -181,7 +181,7 @@ class NameChanges:
         return {}
 
     def setstat(self, command: SetStat) -> dict[str, Any]:
-        """Sets attributes of a name, or of a file this session holds open."""
+        """Sets the attributes of a path, or of a file that this session has open."""
         who = writer(self._state, command.session)
         state = self._state
         if command.file:
@@ -210,9 +210,12 @@ class NameChanges:
                            session=who.session)
         return {}
 
-    # --- leaves --------------------------------------------------------------------------------------------------
+    # --- helpers -------------------------------------------------------------------------------------------------
     def _is_part_of_upload(self, who: Principal, inode: int, rights: int, command: SetStat) -> bool:
-        """Clients set times and modes after CLOSE, and on the directories that they make. The mode is then ignored."""
+        """Returns whether the write right is sufficient for this SetStat, in which case the mode is ignored.
+
+        Clients routinely set times and modes after CLOSE, and on the directories that they create.
+        """
         namespace = self._namespace
         if not rights & WRITE:
             return False
@@ -223,7 +226,7 @@ class NameChanges:
 
     def _rename_partial(self, command: Rename, who: Principal, source: tuple[int, bytes], target: tuple[int, bytes],
                         is_target_published: bool) -> None:
-        # Only what this session is writing: others, of the same user too, rename published names alone.
+        # Only the writing session can rename an unpublished file. Other sessions cannot, even those of the same user.
         uploads = self._uploads.of_session_at(who.session, *source, 0)
         if not uploads:
             raise not_found(command.source)
@@ -264,7 +267,7 @@ class NameChanges:
 
     def _free_spot(self, who: Principal, path: Path, rights: int) -> Resolved:
         spot = self._namespace.find(who.user, path, follow=False)
-        if not (spot.kind == DIRECTORY and spot.rights):  # `mkdir -p` wants to hear that it exists
+        if not (spot.kind == DIRECTORY and spot.rights):  # `mkdir -p` expects EXISTS for an existing directory
             need(spot.rights, rights)
         if rights & WRITE:
             self._namespace.profiles.of(who.user).check_name(spot.name)
@@ -278,7 +281,9 @@ class NameChanges:
         self._uploads.check_unheld(spot.parent, spot.name)
 
     def _place_of_file(self, who: Principal, command: SetStat) -> Place:
-        """Where an open file stands now; a removed one is told of by the name it was opened by, if that is known."""
+        """Returns the current location of an open file. For a removed file, this is the path by which it was opened, if
+        that is known.
+        """
         where = self._namespace.where(command.file, 0, b"")
         if where is not None:
             return self._namespace.place(who.user, *where)
@@ -290,7 +295,9 @@ class NameChanges:
         return Place(path_text(command.path) if row is None else str(row[0]), None, ATTRIBUTES, 0)
 
     def _open_file(self, who: Principal, file: int) -> int:
-        """The file, if this session has it open: else ids could be tried out across homes."""
+        """Returns `file` if this session has it open, and raises Refuse otherwise. Without this check, a client could
+        guess the IDs of files in other homes.
+        """
         row = self._state.db.execute(
             "SELECT 1 FROM opens WHERE session = ?1 AND inode = ?2 UNION ALL "
             "SELECT 1 FROM uploads WHERE session = ?1 AND file = ?2 LIMIT 1", (who.session, file)).fetchone()

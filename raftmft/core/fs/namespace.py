@@ -1,14 +1,17 @@
-"""Names lead to inodes, inodes to content: lookup, and what the node reads for stat and list.
+"""Resolves paths to inodes, answers the node's stat and list queries, and changes single inodes for the handlers.
 
-A *tree* is a user's home or a shared folder; its root is a directory inode that no name leads to. An inode's `uid` is
-its tree, and its `gid` the user who made it. Paths are of a user's view (access/views.py), and cannot leave it. A
-directory on the way to a mount need not exist: then it is VIRTUAL, and nothing can be made in it. An inode's
-`version` is the Raft index at which its content was published (0 for directories and links). A file may have several
-names (`nlink`); one that was removed while opened or being overwritten stays with nlink 0 until the last of those ends.
+A *tree* is a user's home or a shared folder. Its root is a directory inode without a name. An inode's `uid` column
+identifies its tree, and its `gid` column identifies the user who created it. Its `version` is the Raft index at which
+its content was published, or 0 for directories and links. A file can have several names (`nlink`). A file that is
+removed while it is being read or overwritten remains with `nlink` 0 until the last such operation ends.
 
-A symbolic link's target starts at the home if it begins with a slash, else at the directory that the link stands in;
-".." stops at the home. So nothing that a target may say leads out of the view. A link in a folder may have been made by
-somebody else, so it must lead to the same mount. Rights are those of the path without links.
+Paths are resolved in a user's view (identity/access/views.py), and cannot leave it. A directory above a mount point
+does not have to exist. If it does not, it is VIRTUAL, and nothing can be created in it.
+
+The target of a symbolic link is relative to the root of the view if it begins with a slash, and otherwise to the
+directory that contains the link. ".." stops at the root, so no target can lead out of the view. A link in a shared
+folder may have been created by another user, so it must resolve within the same mount. The rights that apply are those
+of the resolved path.
 """
 
 from __future__ import annotations
@@ -36,15 +39,15 @@ S_IFDIR, S_IFREG, S_IFLNK = 0o040000, 0o100000, 0o120000
 DIRECTORY_MODE, FILE_MODE, LINK_MODE = 0o755, 0o644, 0o777
 PERMISSION_BITS = 0o7777
 MAX_LIST_ENTRIES = 10_000
-# Renames can nest directories deeper than any path can name; the text of such a path is cut at its beginning.
+# Renames can nest directories deeper than any valid path. The beginning of such a path is cut off when it is shown.
 MAX_TEXT_LEVELS = 2100
 MAX_LINKS_FOLLOWED = 40
 MAX_STEPS = 4096
-"""Names that one path may lead through, those of links' targets included: a lookup's cost has a bound."""
+"""The maximum number of names in one lookup, including those in link targets. This bounds the cost of a lookup."""
 _ENTRY = "i.id, i.kind, i.mode, i.uid, i.gid, i.atime, i.mtime, i.size, i.nlink, i.version, i.target"
 _KINDS = {DIRECTORY: ("dir", S_IFDIR), FILE: ("file", S_IFREG), LINK: ("link", S_IFLNK)}
 ROW = ("name", "size", "uid", "gid", "mode", "atime", "mtime", "nlink")
-"""What a client is told of each name in a directory."""
+"""The fields that a client receives for each entry of a directory listing."""
 _ROW = (f"d.name, i.size, :uid, :uid, i.mode | CASE i.kind WHEN {FILE} THEN {S_IFREG} WHEN {LINK} THEN {S_IFLNK} "
         f"ELSE {S_IFDIR} END, i.atime, i.mtime, i.nlink")
 
@@ -54,13 +57,16 @@ Entries = list[Entry]
 Look = dict[str, Any]
 Chain = list[int]
 Viewer = str | View
-"""A user's name, or what somebody sees."""
+"""A user's name, or a view."""
 _T = TypeVar("_T")
 
 
 class Resolved(NamedTuple):
-    """Where a path leads once links are followed: `name` in the directory `parent`, whose ancestors from the home on,
-    itself included, are `chain`; `inode` is 0 and `kind` None if nothing is there. The home itself has no name.
+    """The result of resolving a path: the entry `name` in the directory `parent`.
+
+    `path` has its symbolic links resolved. `chain` lists the directories from the root of the view down to and
+    including `parent`. If nothing exists at the path, `inode` is 0 and `kind` is None. For the root, `name` is empty.
+    `rule` is the access rule that applies.
     """
 
     path: Path
@@ -73,19 +79,19 @@ class Resolved(NamedTuple):
 
     @property
     def rights(self) -> int:
-        """What may be done here."""
+        """The user's rights at this path."""
         is_virtual = self.inode == VIRTUAL or (self.parent == VIRTUAL and not self.inode)
         return self.rule.rights & LIST if is_virtual else self.rule.rights
 
     @property
     def tree(self) -> int:
-        """Whose quota counts here."""
+        """The home or folder that contains this path, and whose quota applies."""
         return self.rule.mount.tree
 
 
 class Place(NamedTuple):
-    """Where a user sees a name that was found by its directory's inode: as the audit log has it (`text`, `label`), and
-    with which rights.
+    """The location of a directory entry in a user's view: its path (`text`) and its path in a shared folder (`label`)
+    as the audit log records them, the user's rights there, and its tree.
     """
 
     text: str
@@ -95,8 +101,10 @@ class Place(NamedTuple):
 
 
 def entry_of(row: tuple[Any, ...], uid: int) -> Entry:
-    """The map that stat and list give, from the columns of _ENTRY. Mode has its type bits; times are seconds. A link's
-    has its "target", too. Everything is shown as of the user who looks, `uid`: rights do not come from owners here.
+    """Converts the columns of _ENTRY to the dictionary that `stat` and `list` return.
+
+    The mode includes the file type bits, and times are in seconds. The entry of a link also has "target". The viewing
+    user, `uid`, is shown as the owner of everything, because rights come from grants and not from ownership.
     """
     inode, kind, mode, _, _, atime, mtime, size, nlink, version = row[:10]
     word, type_bits = _KINDS[kind]
@@ -108,23 +116,25 @@ def entry_of(row: tuple[Any, ...], uid: int) -> Entry:
 
 
 class Namespace:
-    """Lookup for the handlers, and the read side."""
+    """Path resolution and inode changes for the handlers, and read-only queries for the node."""
 
     def __init__(self, state: State, profiles: Profiles, gate: RetentionGate, fresh: FreshUploads,
                  directories: DirectoryLimits) -> None:
         self._state, self.profiles, self.gate, self.fresh = state, profiles, gate, fresh
         self.directories = directories
 
-    # --- read side -----------------------------------------------------------------------------------------------
+    # --- queries for the node ------------------------------------------------------------------------------------
     def stat(self, user: str, path: Path, *, follow: bool = True) -> Entry | Rejection:
-        """The published entry at `path` of the user's home; if none is, the user's partial ("partial": True, id 0)
-        with its checkpointed size. Without `follow`, a link at the path's end is told of itself.
+        """Returns the published entry at `path` in the user's view.
+
+        If there is none, it returns the user's partial upload, with "partial": True, ID 0 and the checkpointed size.
+        Without `follow`, a symbolic link at the end of the path is described itself.
         """
         return self._answer(lambda: self._stat(user, path, follow)[1] or _raise(not_found(path)))
 
     def look(self, user: Viewer, path: Path, *, follow: bool = True) -> Look | Rejection:
-        """As stat, with the names that links led to: {"path": [names], "entry": the entry, or None if its directory
-        is there and it is not}.
+        """Like `stat`, but returns {"path": the resolved names, "entry": the entry}. The entry is None if the directory
+        exists but the last name does not.
         """
         def ask() -> Look:
             spot, entry = self._stat(user, path, follow)
@@ -132,7 +142,7 @@ class Namespace:
         return self._answer(ask)
 
     def list(self, user: Viewer, path: Path, after: bytes | None = None, limit: int = 1000) -> Entries | Rejection:
-        """Published entries of a directory, each with "name", by name bytes, after the name `after`."""
+        """Returns the published entries of a directory, each with its "name", in byte order after the name `after`."""
         def ask() -> Entries:
             rows, ruled = self._page(f"d.name, {_ENTRY}", view := self.view(user), path, after, limit)
             entries = [{**entry_of(row[1:], view.uid), "name": row[0]} for row in rows]
@@ -140,14 +150,14 @@ class Namespace:
         return self._answer(ask)
 
     def rows(self, user: str, path: Path, after: bytes | None, limit: int) -> Rows | Rejection:
-        """As `list`, with only the values that ROW names: no Python runs for each name."""
+        """Like `list`, but returns tuples of the fields in ROW. This is faster, because no Python runs per entry."""
         def ask() -> Rows:
             rows, ruled = self._page(_ROW, self.view(user), path, after, limit)
             return sorted(rows + [tuple(map(entry.get, ROW)) for entry in ruled])[:limit] if ruled else rows[:limit]
         return self._answer(ask)
 
     def dots(self, user: str, path: Path) -> Entries | Rejection:
-        """The entries that "." and ".." stand for in a directory: its own and, but for the home, its parent's."""
+        """Returns the entries "." and ".." of a directory. In the root, both describe the root."""
         def ask() -> Entries:
             spot = self.find(view := self.view(user), path)
             return [{**self._entry(view, inode), "name": name}
@@ -155,18 +165,19 @@ class Namespace:
         return self._answer(ask)
 
     def content(self, inode: int) -> tuple[int, Manifest, str] | None:
-        """(version, manifest, digest) of a file as it is published now; None once no name leads to it."""
+        """Returns (version, manifest, digest) of a file's published content, or None if it is not a file with a name.
+        """
         row = self._state.db.execute("SELECT version, size, depth, ids, digest FROM inodes WHERE id = ? AND kind = ? "
                                      "AND nlink > 0", (inode, FILE)).fetchone()
         return None if row is None else (row[0], Manifest(*row[1:4]), row[4])
 
     def is_current(self, inode: int, version: int) -> bool:
-        """Whether a file, with a name or without, still has this version."""
+        """Returns whether the file still has this version, regardless of whether it has a name."""
         return self._state.db.execute(
             "SELECT 1 FROM inodes WHERE id = ? AND version = ?", (inode, version)).fetchone() is not None
 
     def all_chunk_totals(self) -> tuple[int, int]:
-        """(files, bytes) published in the whole cluster."""
+        """Returns the number and the total bytes of the published files in the cluster."""
         return self.profiles.catalog.totals()
 
     def _answer(self, question: Callable[[], _T]) -> _T | Rejection:
@@ -180,7 +191,7 @@ class Namespace:
         spot, uid = self.find(view, path, follow=follow), view.uid
         _check_open(view, spot.path)
         if spot.inode:
-            # In a drop box nobody is told of others' files. Clients do look at their own after an upload.
+            # A drop box hides other users' files. Users can stat their own, because clients check their uploads.
             is_seen = spot.kind == DIRECTORY or spot.rights & ~MAKING or self.maker(spot.inode) == uid
             return spot, self._entry(view, spot.inode) if is_seen else None
         partial = self._state.db.execute(
@@ -193,8 +204,11 @@ class Namespace:
         return spot, {**entry, "partial": True}
 
     def _page(self, columns: str, view: View, path: Path, after: bytes | None, limit: int) -> tuple[Rows, Entries]:
-        """The names under the directory's own rule, and those that have or lead to another. Without the right to list,
-        a directory in which something may be done looks empty: most clients list before they do anything.
+        """Returns one page of a directory in two parts: the rows under the directory's own access rule, and the entries
+        that have another rule or lead to one.
+
+        If the user has some rights in the directory but not the list right, it appears empty. An error would stop most
+        clients, because they list a directory before they do anything else.
         """
         spot, entry = self._stat(view, path, True)
         if spot.kind != DIRECTORY:
@@ -222,11 +236,11 @@ class Namespace:
 
     # --- lookup, for handlers ------------------------------------------------------------------------------------
     def view(self, user: Viewer) -> View:
-        """Raises Refuse(NO_USER)."""
+        """Returns the user's view. Raises Refuse(NO_USER) if the user does not exist."""
         return self.profiles.of(user).view if isinstance(user, str) else user
 
     def room(self, who: Principal, tree: int) -> Quota:
-        """Of the user's home or of a folder, as it is now."""
+        """Returns the current limits and usage of `tree`, which is the user's home or a shared folder."""
         db = self._state.db
         if tree == who.uid:
             quota, *used = db.execute("SELECT quota_bytes, file_bytes + partial_bytes, files FROM users WHERE uid = ?",
@@ -238,7 +252,7 @@ class Namespace:
         return Quota(terms.get("quota_bytes", 0), terms.get("max_files", 0), *used)
 
     def room_at(self, session: int, path: Path) -> tuple[Quota, bool] | Rejection:
-        """For statvfs: the room where a path leads, and whether nothing may be changed there."""
+        """Returns the quota that applies at a path, and whether the path is read-only for the session (statvfs)."""
         def ask() -> tuple[Quota, bool]:
             who = session_of(self._state, session)
             spot, entry = self._stat(who.user, path, True)
@@ -248,20 +262,20 @@ class Namespace:
         return self._answer(ask)
 
     def maker(self, inode: int) -> int:
-        """The uid of the user who made it."""
+        """Returns the uid of the user who created the inode."""
         return int(self._state.db.execute("SELECT gid FROM inodes WHERE id = ?", (inode,)).fetchone()[0])
 
     def lookup(self, parent: int, name: bytes) -> tuple[int, int] | None:
-        """(inode, kind) of a published name, or None."""
+        """Returns (inode, kind) of a published name, or None."""
         row: tuple[int, int] | None = self._state.db.execute(
             "SELECT inode, kind FROM dentries WHERE parent = ? AND name = ?", (parent, name)).fetchone()
         return row
 
     def find(self, user: Viewer, path: Path, *, follow: bool = True) -> Resolved:
-        """Where `path` leads. Links on the way are followed; one at the end only if `follow`.
+        """Resolves a path. Symbolic links are followed, but one at the end of the path only with `follow`.
 
-        Raises Refuse (BAD_NAME, NAME_TOO_LONG, NOT_FOUND, NOT_A_DIRECTORY, LOOP, PERMISSION); what stands last may be
-        missing. The rights there are for the caller to look at.
+        The last name does not have to exist, and the caller must check the rights to it. Raises Refuse with BAD_NAME,
+        NAME_TOO_LONG, NOT_FOUND, NOT_A_DIRECTORY, LOOP or PERMISSION.
         """
         check_path(path)
         view = self.view(user)
@@ -275,7 +289,7 @@ class Namespace:
             steps += 1
             if steps > MAX_STEPS:
                 raise Refuse(Code.LOOP, "the path leads through too many names")
-            if name == b"..":  # only targets have it
+            if name == b"..":  # occurs only in link targets
                 if names:
                     names.pop()
                     chain.pop()
@@ -302,7 +316,7 @@ class Namespace:
                 continue
             if not todo:
                 if links:
-                    check_path((name,))  # a target may hold a name that could not be made
+                    check_path((name,))  # a link target can contain an invalid name
                 names.append(name)
                 break
             if kind is None:
@@ -311,7 +325,7 @@ class Namespace:
                 raise not_a_directory(name)
             names.append(name)
             chain.append(inode)
-        else:  # the root, or a target that ends by "..": always a directory
+        else:  # the root, or a link target that ends with "..", is always a directory
             inode, kind = chain.pop() if names else chain[0], DIRECTORY
         rule = view.rule(names)
         if any(mount.folder and mount != rule.mount for mount in bounds):
@@ -327,12 +341,14 @@ class Namespace:
         return chain
 
     def target(self, link: int) -> bytes:
-        """Where a symbolic link points."""
+        """Returns the target of a symbolic link."""
         (target,) = self._state.db.execute("SELECT target FROM inodes WHERE id = ?", (link,)).fetchone()
         return bytes(target)
 
     def place(self, user: Viewer, directory: int, name: bytes) -> Place:
-        """Of a name in a directory. Where a user sees it at several paths, their rights add up."""
+        """Returns the location of a directory entry in the user's view. If it is visible at several paths, the first
+        path is returned with the combined rights of all of them.
+        """
         view, names = self.view(user), [name]
         while directory != view.home and directory > 0:
             row = self._state.db.execute("SELECT parent, name FROM dentries WHERE inode = ?", (directory,)).fetchone()
@@ -351,11 +367,13 @@ class Namespace:
                      view.uid if directory == view.home else directory)
 
     def tree_of(self, inode: int) -> int:
-        """The home or folder that it is in."""
+        """Returns the home or folder that contains the inode."""
         return int(self._state.db.execute("SELECT uid FROM inodes WHERE id = ?", (inode,)).fetchone()[0])
 
     def where(self, inode: int, parent: int, name: bytes) -> tuple[int, bytes] | None:
-        """(parent, name) of a published inode: those given if they lead to it, else the first of its names."""
+        """Returns (parent, name) of an inode: the given pair if it refers to the inode, and otherwise the inode's first
+        name. Returns None if it has no name.
+        """
         row: tuple[int, bytes] | None = self._state.db.execute(
             "SELECT parent, name FROM dentries WHERE inode = ? ORDER BY parent = ? AND name = ? DESC, parent, name "
             "LIMIT 1", (inode, parent, name)).fetchone()
@@ -363,7 +381,7 @@ class Namespace:
 
     # --- changes of single inodes, for handlers -------------------------------------------------------------------
     def add_inode(self, kind: int, mode: int, tree: int, maker: int, target: bytes = b"", inode: int = 0) -> int:
-        """A new inode without content whose id is the entry's Raft index, or `inode`. No name leads to it yet."""
+        """Creates an inode without content or name. Returns its ID, which is `inode` or else the current Raft index."""
         state = self._state
         now, inode = state.now_s, inode or state.index
         state.db.execute("INSERT INTO inodes VALUES (?,?,?,?,?,?,?,?,?,0,x'','',0,1,?)",
@@ -371,12 +389,14 @@ class Namespace:
         return inode
 
     def add_root(self, *, is_home: bool) -> int:
-        """A new empty tree, of which one entry may make many: the inode is minus the next uid."""
+        """Creates the root of a new tree, and returns its ID. One log entry can create many trees, so the ID is the
+        negated next uid instead of the Raft index.
+        """
         uid, self._state.next_uid = self._state.next_uid, self._state.next_uid + 1
         return self.add_inode(DIRECTORY, DIRECTORY_MODE, uid if is_home else -uid, uid, inode=-uid)
 
     def remove_tree(self, root: int) -> None:
-        """With all in it. Takes about 4 us for each name. Raises Protected."""
+        """Removes a tree with everything in it. Takes about 4 microseconds per name. Raises Protected."""
         self.gate.removing_tree(root)
         db, tree = self._state.db, self.tree_of(root)
         inodes = db.execute("WITH RECURSIVE tree(id) AS (SELECT ? UNION ALL SELECT d.inode FROM tree JOIN dentries d "
@@ -386,13 +406,13 @@ class Namespace:
         self.directories.forget(tree)
 
     def add_name(self, parent: int, name: bytes, inode: int, kind: int) -> None:
-        """Has a free name lead to an inode."""
+        """Adds a directory entry for an inode. The name must be free."""
         self._state.db.execute("INSERT INTO dentries VALUES (?,?,?,?)", (parent, name, inode, kind))
         if kind == FILE:
             self.gate.named(inode, parent, name)
 
     def drop_name(self, parent: int, name: bytes, finisher: int = 0) -> None:
-        """Removes a name; what it led to stays. Raises Protected; `finisher` is as for Keeping.check."""
+        """Removes a directory entry but not its inode. Raises Protected. For `finisher`, see `RetentionGate.check`."""
         inode, kind = self.lookup(parent, name) or (0, None)
         if kind == DIRECTORY:
             self.gate.check_directory(inode)
@@ -401,13 +421,16 @@ class Namespace:
         self._state.db.execute("DELETE FROM dentries WHERE parent=? AND name=?", (parent, name))
 
     def count_names(self, inode: int) -> int:
-        """How many names lead to an inode."""
+        """Returns the number of names (hard links) of an inode."""
         (nlink,) = self._state.db.execute("SELECT nlink FROM inodes WHERE id = ?", (inode,)).fetchone()
         return int(nlink)
 
     def unlink(self, parent: int, name: bytes, inode: int, *, finisher: int = 0, restorable: bool = False) -> int:
-        """Takes a name of a file or link away; without its last one a file stays only while it is open. Gives its size.
-        Raises Protected before anything changes; `finisher` is as for Keeping.check, `restorable` for Keeping.removed.
+        """Removes a name of a file or link, and returns its size. After its last name is removed, a file remains only
+        while it is open.
+
+        Raises Protected before anything changes. For `finisher`, see `RetentionGate.check`; for `restorable`, see
+        `RetentionGate.removed`.
         """
         db = self._state.db
         kind, size, nlink, tree = db.execute("SELECT kind, size, nlink, uid FROM inodes WHERE id = ?",
@@ -421,35 +444,35 @@ class Namespace:
         if kind == FILE:
             self.gate.removed(inode, parent, name, restorable=restorable)
             charge(self._state, tree, files=-1, file_bytes=-size)
-        # version 0: what no name leads to needs no catching up with.
+        # Version 0 removes the inode from the indexes of published files.
         db.execute("UPDATE inodes SET nlink = 0, version = 0, ctime = ? WHERE id = ?", (self._state.now_s, inode))
         self.forget_if_unused(inode)
         return int(size)
 
     def changed(self, directory: int) -> None:
-        """A directory's names changed now."""
+        """Updates the mtime and ctime of a directory whose entries have changed."""
         now = self._state.now_s
         self._state.db.execute("UPDATE inodes SET mtime=?, ctime=? WHERE id=?", (now, now, directory))
 
     def forget_if_unused(self, inode: int) -> None:
-        """Removes an inode without a name once no open and no upload refers to it."""
+        """Deletes an inode if it has no name and no open read or upload refers to it."""
         self._state.db.execute(
             "DELETE FROM inodes WHERE id = ?1 AND nlink = 0 AND NOT EXISTS (SELECT 1 FROM opens WHERE inode = ?1) "
             "AND NOT EXISTS (SELECT 1 FROM uploads WHERE file = ?1 AND file > 0)", (inode,))
 
 
 def not_found(path: Path) -> Refuse:
-    """The refusal of a path that leads nowhere."""
+    """Returns the refusal for a path that does not exist."""
     return Refuse(Code.NOT_FOUND, f"no such file or directory: {text_of(path[-1])}" if path else "no such directory")
 
 
 def not_a_directory(name: bytes) -> Refuse:
-    """The refusal of a name that must be a directory's and is not."""
+    """Returns the refusal for a name that should be a directory but is not."""
     return Refuse(Code.NOT_A_DIRECTORY, f"{text_of(name)} is not a directory")
 
 
 def _check_open(view: View, path: Path) -> None:
-    """Where a user has no right and no way to one, it is not even told what exists."""
+    """Raises Refuse if the user has no rights at the path or below it, so that not even its existence is revealed."""
     if not view.rule(path).rights and path not in view.open_ways:
         need(0, LIST)
 

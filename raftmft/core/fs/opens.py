@@ -1,18 +1,23 @@
-"""Files open to read, each pinned to one version and audited.
+"""Tracks the files that are open for reading. Each *open* is pinned to one version of its file, and is audited.
 
-By default an open is one entry (OpenRead): resolved, pinned and recorded before it is answered; its id is the Raft
-index of that entry. With audit.opens relaxed the member answers from its own state, behind a read barrier, and has
-opens recorded in batches within a second (RecordOpens); then an open's id is minus the member's number of it.
+By default, an open is one log entry (OpenRead), so it is resolved, pinned and recorded before the client gets an
+answer. Its ID is the Raft index of that entry. If `audit.opens` is relaxed, the member answers from its own state after
+a read barrier, and records its opens in batches within a second (RecordOpens). The ID of such an open is the negated
+sequence number that the member gave it.
 
-What may be deleted (docs/contract.md, "Copies and deletion") depends on the oldest state that anybody still reads. An
-open that is recorded says in `at` which state it reads. For those that are not recorded yet every member has a mark,
-`reads_from`: none of its open reads that no entry tells of, now or later, is of an older state. It is set by the entry
-that makes opens relaxed (a member that answers one has applied that entry), by a member's boot while they are, and is
-moved on by the member with each batch. It goes (0) once it would pass the entry that made opens strict again: from
-there on the member answers none that is not recorded. And with its recorded opens, when the member is held for dead.
+Which content may be deleted depends on the oldest state that is still being read; see "Copies and deletion" in
+docs/contract.md. A recorded open stores the Raft index of that state in `at`. For opens that are not recorded yet, each
+member has a watermark, `reads_from`: none of its current or future unrecorded opens reads an older state.
 
-An open outlives its session until its member reports how the read ended, since reports come in batches. If the member
-dies first, or says nothing for REPORT_LIMIT_MS after the session's end, "finish unknown" is recorded.
+- The watermark is set by the entry that makes opens relaxed, which a member has applied before it answers such an open.
+  It is also set when a member boots while opens are relaxed.
+- The member advances it with each batch.
+- It is reset to 0 when it reaches the entry that made opens strict again, because the member answers no unrecorded
+  opens after that entry.
+- It is also reset, and the member's recorded opens are ended, when the member is declared dead.
+
+The ends of reads are reported in batches, so an open outlives its session until its member reports how it ended. If the
+member fails first, or sends no report within REPORT_LIMIT_MS after the session has ended, "finish unknown" is recorded.
 """
 
 from __future__ import annotations
@@ -43,7 +48,7 @@ UNKNOWN = "finish unknown"
 _COLUMNS = "id, session, member, user, address, inode, path, digest, version, at"
 _OUTCOMES = {downloads.CLOSED: "incomplete", downloads.LOST: "connection lost", downloads.STALLED: "connection lost",
              downloads.CHECKSUM: "checksum", downloads.UNKNOWN: UNKNOWN}
-"""Of a read that does not complete a download; any other ending is "failed"."""
+"""The audit outcomes of reads that do not complete a download. Any other ending is recorded as "failed"."""
 
 
 class Opens:
@@ -56,28 +61,33 @@ class Opens:
             OpenRead: self.open, ReadEnd: self.read_end, RecordOpens: self.record, ReadReport: self.report}
 
     def count(self) -> int:
-        """How many reads have begun whose end is not recorded."""
+        """Returns the number of recorded opens whose end has not been recorded."""
         return int(self._state.db.execute("SELECT count(*) FROM opens").fetchone()[0])
 
     def oldest(self, member: str) -> int | None:
-        """No open read of the member, recorded or not, is of a state before this Raft index; None: it has none."""
+        """Returns the Raft index of the oldest state that any open of the member, recorded or not, can be reading.
+        Returns None if it can have no opens.
+        """
         (at,) = self._state.db.execute("SELECT min(at) FROM opens WHERE member = ?", (member,)).fetchone()
         marks = [mark for mark in (at, self.reads_from(member)) if mark]
         return min(marks, default=None)
 
     def reads_from(self, member: str) -> int:
-        """No open read of the member that is not recorded is of a state before this Raft index; 0: it has none."""
+        """Returns the member's watermark for unrecorded opens, or 0 if it can have none."""
         row = self._state.db.execute("SELECT reads_from FROM members WHERE id = ?", (member,)).fetchone()
         return 0 if row is None else int(row[0])
 
     def recorded(self, member: str) -> int:
-        """The number of the member's open that was recorded afterwards last; 0: none was."""
+        """Returns the sequence number of the member's last open that RecordOpens has recorded, or 0."""
         row = self._state.db.execute("SELECT opens_recorded FROM members WHERE id = ?", (member,)).fetchone()
         return 0 if row is None else int(row[0])
 
     def look(self, session: int, path: Path) -> tuple[dict[str, Any], Principal, str] | Rejection:
-        """What an open to read would give now, but for its id; for whom, and the path in full. Nothing is recorded: for
-        a member that will (RecordOpens), and only between batches.
+        """Resolves an open without recording it. Returns OpenRead's value without the ID, the principal, and the
+        resolved path.
+
+        The caller must record the open later with RecordOpens, and must not call this while the state machine is
+        applying a batch.
         """
         try:
             return self._resolve(session, path)
@@ -91,7 +101,7 @@ class Opens:
         return self.pin(who, path, value)
 
     def pin(self, who: Principal, path: str, value: dict[str, Any], outcome: str = "ok") -> dict[str, Any]:
-        """Records an open of the version in `value`, which is as `describe` gives it. Raises Refuse(LIMIT)."""
+        """Records an open of the version in `value`, which has the format of `describe`. Raises Refuse(LIMIT)."""
         state = self._state
         (count,) = state.db.execute("SELECT count(*) FROM opens WHERE session = ?", (who.session,)).fetchone()
         if count >= MAX_OPENS_PER_SESSION:
@@ -106,7 +116,7 @@ class Opens:
         return {"open": state.index, **value}
 
     def record(self, command: RecordOpens) -> dict[str, Any]:
-        """Records opens that were answered before, each once, and how far the member's other reads have got."""
+        """Records opens that were already answered, each only once, and advances the member's watermark."""
         state, member = self._state, command.member
         row = state.db.execute("SELECT opens_recorded, reads_from FROM members WHERE id = ?", (member,)).fetchone()
         if row is None:
@@ -116,7 +126,7 @@ class Opens:
         recorded, reads_from = row
         for number, session, user, address, inode, version, path, size, digest, at in command.opens:
             if number <= recorded:
-                continue  # the batch was proposed before, and its end was not known
+                continue  # recorded by an earlier proposal whose outcome the member did not learn
             if not 0 < at <= state.index:
                 raise Refuse(Code.INVALID, "an open cannot have read a state that is still to come")
             recorded = number
@@ -133,7 +143,7 @@ class Opens:
         return {}
 
     def read_end(self, command: ReadEnd) -> dict[str, Any]:
-        """Records how reads ended. What is not open any more was recorded before and is passed over."""
+        """Records how reads ended. A read that is not open is skipped, because its end has already been recorded."""
         if len(command.ends) > MAX_READ_ENDS:
             raise Refuse(Code.INVALID, f"at most {MAX_READ_ENDS} ends of reads at once")
         for session, number, size, is_ok in command.ends:
@@ -144,7 +154,7 @@ class Opens:
         return {}
 
     def report(self, command: ReadReport) -> dict[str, Any]:
-        """As `read_end`; only a read that completes a download is "ok"."""
+        """Like `read_end`, but only a read that completes a download has the outcome "ok"."""
         if len(command.ends) > MAX_READ_ENDS:
             raise Refuse(Code.INVALID, f"at most {MAX_READ_ENDS} ends of reads at once")
         for session, number, sent, size, ending, ranges in command.ends:
@@ -156,17 +166,19 @@ class Opens:
 
     # --- for other handlers --------------------------------------------------------------------------------------
     def leave(self, session: int) -> None:
-        """The session ended while its member lives: the reports are still to come."""
+        """Marks the opens of a session that has ended. Its member is alive and will still report how they ended."""
         self._state.db.execute("UPDATE opens SET left_ms = ? WHERE session = ?",
                                (max(1, self._state.now_ms), session))
 
     def member_begins(self, member: str) -> None:
-        """The member has a new epoch, under which it may answer opens before they are recorded."""
+        """Sets the watermark of a member that begins a boot epoch, if it may answer opens before they are recorded."""
         if self._options.opens_are_relaxed:
             self._state.db.execute("UPDATE members SET reads_from = ? WHERE id = ?", (self._state.index, member))
 
     def member_gone(self, member: str) -> None:
-        """No report will come any more: records "finish unknown" for each; beyond MAX_UNKNOWN_ENDS one for all."""
+        """Ends the opens of a member that will send no more reports, with the outcome "finish unknown". Those in excess
+        of MAX_UNKNOWN_ENDS share one audit record.
+        """
         self._state.db.execute("UPDATE members SET reads_from = 0 WHERE id = ?", (member,))
         rows = self._state.db.execute(
             f"SELECT {_COLUMNS} FROM opens WHERE member = ? ORDER BY at, session, id DESC", (member,)).fetchall()
@@ -179,7 +191,9 @@ class Opens:
                 self._forget(row[0], row[1], row[5])
 
     def sweep(self) -> bool:
-        """Records the opens of ended sessions that nobody reported; True if there may be more."""
+        """Ends the opens that are still unreported REPORT_LIMIT_MS after their session ended. Returns True if there may
+        be more.
+        """
         rows = self._state.db.execute(
             f"SELECT {_COLUMNS} FROM opens WHERE left_ms > 0 AND left_ms <= ? ORDER BY left_ms, session, id LIMIT ?",
             (self._state.now_ms - REPORT_LIMIT_MS, SWEEP_AT_ONCE)).fetchall()
@@ -187,7 +201,7 @@ class Opens:
             self._end_unknown(row)
         return len(rows) == SWEEP_AT_ONCE
 
-    # --- leaves --------------------------------------------------------------------------------------------------
+    # --- helpers -------------------------------------------------------------------------------------------------
     def _resolve(self, session: int, path: Path) -> tuple[dict[str, Any], Principal, str]:
         who = reader(self._state, session)
         if not path:
@@ -201,7 +215,7 @@ class Opens:
         return self.describe(who, spot.inode), who, path_text(spot.path)
 
     def describe(self, who: Principal, file: int) -> dict[str, Any]:
-        """The file's present version, as OpenRead's value has it."""
+        """Returns the file's current version in the format of OpenRead's value, without the ID of the open."""
         row = self._state.db.execute(
             "SELECT id, kind, mode, uid, gid, atime, mtime, size, nlink, version, depth, ids, digest "
             "FROM inodes WHERE id = ?", (file,)).fetchone()
@@ -227,7 +241,9 @@ class Opens:
             self._end(row, size=None, outcome=UNKNOWN)
 
     def _judge(self, row: tuple[Any, ...], sent: int | None, size: int, ending: str, ranges: tuple[Range, ...]) -> None:
-        """An interrupted read that is reported after its resume has two records: its own end, and the download's."""
+        """Ends an open and records its outcome. An interrupted read that is reported after its resume gets two records:
+        one for its own end, and one for the completed download.
+        """
         number, session, _, user, _, inode, _, _, version, at = row
         self._forget(number, session, inode)
         is_complete = self.downloads.completes(downloads.Read(user, session, at, inode, version, size, ending, ranges))

@@ -1,8 +1,8 @@
-"""Partials: the durable prefixes of uploads to names that have no published file (docs/contract.md, promise 3).
+"""Partial uploads: the durable prefixes of uploads to names without a published file (docs/contract.md, promise 3).
 
-There is at most one for each user, directory and name, always with size > 0, counted in its tree's quota, and never
-beside a published name. While its upload lives the partial is that upload's last checkpoint; afterwards it waits for
-whoever of the same user takes it over, and expires EXPIRE_AFTER_MS after it was last touched.
+There is at most one for each user, directory and name. It is never empty, counts toward its tree's quota, and never has
+the same name as a published entry. While its upload is live, a partial upload is that upload's last checkpoint.
+Afterward, any session of the same user can resume it, until it expires EXPIRE_AFTER_MS after it was last touched.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ EXPIRE_AT_ONCE = 256
 
 
 class Partial(NamedTuple):
-    """A partial's content. `upload` is 0 when no live upload owns it; `begun` is the last upload that did."""
+    """A partial upload. `upload` is the live upload that owns it, or 0; `begun` is the last upload that owned it."""
 
     upload: int
     begun: int
@@ -31,15 +31,15 @@ class Partial(NamedTuple):
 
 
 class Partials:
-    """The partials of all users."""
+    """Stores the partial uploads of all users, and charges them to quotas."""
 
     def __init__(self, state: State, namespace: Namespace, audit: AuditWriter) -> None:
         self._state, self._namespace, self._audit = state, namespace, audit
         self.expired = 0
-        """How many were removed because they waited too long, since this process runs."""
+        """The number of partial uploads that have expired since this process started."""
 
     def get(self, uid: int, parent: int, name: bytes) -> Partial | None:
-        """The user's partial of a name."""
+        """Returns the user's partial upload to a name, or None."""
         row = self._state.db.execute(
             "SELECT upload, begun, size, depth, ids, mode FROM partials WHERE uid=? AND parent=? AND name=?",
             (uid, parent, name)).fetchone()
@@ -47,7 +47,9 @@ class Partials:
 
     def put(self, uid: int, parent: int, name: bytes, upload: int, manifest: Manifest, mode: int,
             before: Partial | None) -> None:
-        """Makes `manifest` (size > 0) the name's partial, owned by `upload`. `before` is what `get` gave."""
+        """Stores a non-empty `manifest` as the name's partial upload, owned by `upload`. `before` is the result of
+        `get` for that name.
+        """
         state = self._state
         state.db.execute("INSERT OR REPLACE INTO partials VALUES (?,?,?,?,?,?,?,?,?,?,?)",
                          (uid, parent, name, upload, upload, manifest.size, manifest.depth, manifest.ids, mode,
@@ -55,13 +57,13 @@ class Partials:
         charge(state, self._namespace.tree_of(parent), partial_bytes=manifest.size - (before.size if before else 0))
 
     def take_over(self, uid: int, parent: int, name: bytes, upload: int) -> None:
-        """Gives the partial to a new upload."""
+        """Transfers a partial upload to the upload that resumes it."""
         self._state.db.execute(
             "UPDATE partials SET upload=?, begun=?, touched_ms=? WHERE uid=? AND parent=? AND name=?",
             (upload, upload, self._state.now_ms, uid, parent, name))
 
     def drop(self, uid: int, parent: int, name: bytes) -> Partial | None:
-        """Removes the partial and frees its quota; gives what it was."""
+        """Deletes a partial upload and frees its quota. Returns it, or None if there was none."""
         before = self.get(uid, parent, name)
         if before is not None:
             self._state.db.execute("DELETE FROM partials WHERE uid=? AND parent=? AND name=?", (uid, parent, name))
@@ -69,20 +71,22 @@ class Partials:
         return before
 
     def drop_all(self, **where: int | bytes) -> None:
-        """Removes the partials of all users that have these values of uid, parent and name."""
+        """Deletes all partial uploads that match the given values of `uid`, `parent` and `name`."""
         for row in self._state.db.execute(
                 f"SELECT uid, parent, name FROM partials WHERE {' AND '.join([f'{key}=:{key}' for key in where])}",
                 where).fetchall():
             self.drop(*row)
 
     def move(self, uid: int, parent: int, name: bytes, new_parent: int, new_name: bytes) -> None:
-        """Renames a partial, in place of one that stands there."""
+        """Renames a partial upload, replacing any that the user has at the new name."""
         self.drop(uid, new_parent, new_name)
         self._state.db.execute("UPDATE partials SET parent=?, name=? WHERE uid=? AND parent=? AND name=?",
                                (new_parent, new_name, uid, parent, name))
 
     def release(self, upload: int) -> int | None:
-        """The upload ended: its partial, if it has one, waits from now on. Gives its size."""
+        """Detaches the partial upload from an upload that has ended, and starts its expiry period. Returns its size, or
+        None if the upload has none.
+        """
         row = self._state.db.execute("SELECT size FROM partials WHERE upload=? AND upload>0", (upload,)).fetchone()
         if row is None:
             return None
@@ -91,7 +95,7 @@ class Partials:
         return int(row[0])
 
     def expire(self) -> bool:
-        """Removes partials that waited too long, at most EXPIRE_AT_ONCE; True if there may be more."""
+        """Deletes up to EXPIRE_AT_ONCE expired partial uploads. Returns True if there may be more."""
         rows = self._state.db.execute(
             "SELECT p.uid, p.parent, p.name, p.size, u.name FROM partials p JOIN users u ON u.uid = p.uid "
             "WHERE p.upload = 0 AND p.touched_ms <= ? ORDER BY p.touched_ms, p.uid, p.parent, p.name LIMIT ?",

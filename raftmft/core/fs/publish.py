@@ -1,4 +1,4 @@
-"""Publish: an upload becomes the file, whole and at once (docs/contract.md, promises 1, 2 and 4)."""
+"""Publishes an upload: its content atomically becomes that of the file (docs/contract.md, promises 1, 2 and 4)."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ MAX_DIGEST_CHARS = 256
 
 
 class Publisher:
-    """Applies Publish. A rejected one leaves the upload live, so that its node can mend it or end it."""
+    """Applies Publish. After a rejection the upload is still live, so that its node can retry or end it."""
 
     def __init__(self, state: State, namespace: Namespace, partials: Partials, uploads: Uploads,
                  audit: AuditWriter) -> None:
@@ -30,14 +30,15 @@ class Publisher:
         self.handlers: Handlers = {Publish: self.publish}
 
     def publish(self, command: Publish) -> dict[str, Any]:
-        """By what the upload is bound to: a file id, or a directory and a name where there may be a file by now."""
+        """Publishes an upload to the file that it is bound to, or to its name, where a file may exist by now."""
         who = writer(self._state, command.session)
         upload = self._uploads.live(command.upload, who.session)
         self.check(command, who)
         return self.finish(command, who, upload)
 
     def write(self, command: Publish, who: Principal, upload: Upload) -> tuple[int, int, Place]:
-        """The content is the file's, or Refuse. Gives its id, mtime and place."""
+        """Writes the content to a new or existing file, and returns the file's ID, mtime and location. Raises Refuse.
+        """
         if command.base not in (0, upload.base) and not (upload.append and upload.file):
             raise Refuse(Code.INVALID, "only what is appended may go to another version than the one that was opened")
         if upload.file:
@@ -57,7 +58,10 @@ class Publisher:
         return file, mtime, place
 
     def finish(self, command: Publish, who: Principal, upload: Upload, closed_at: int = 0) -> dict[str, Any]:
-        """Writes and records what has passed `check`: now, or at the Raft index `closed_at`, when it was held."""
+        """Publishes and audits an upload that has passed `check`.
+
+        For a file that was pending inspection, `closed_at` is the Raft index of its CLOSE.
+        """
         file, mtime, place = self.write(command, who, upload)
         self._uploads.forget(upload.id)
         self._audit.record(
@@ -71,7 +75,7 @@ class Publisher:
         return value
 
     def check(self, command: Publish, who: Principal) -> None:
-        """Raises Refuse if the command is malformed, or of another placement."""
+        """Raises Refuse if the command is malformed or its placement epoch is not the current one."""
         self._uploads.check_content(command.manifest, command.placement)
         if command.manifest.depth > 1:
             raise Refuse(Code.INVALID, "a manifest of depth 2 is for checkpoints only")
@@ -98,7 +102,8 @@ class Publisher:
             raise Refuse(Code.EXISTS, f"{text_of(upload.name)} was made by another session meanwhile")
         if kind == FILE:
             return file
-        # A link that was made meanwhile gives way, as to a rename: the last CLOSE wins, and nothing written is lost.
+        # A symbolic link that was created during the upload is replaced, as by a rename, so that the last CLOSE wins
+        # and the uploaded data is not lost.
         need(self._namespace.place(who.user, upload.parent, upload.name).rights, OVERWRITE)
         self._namespace.unlink(upload.parent, upload.name, file)
         return None
@@ -127,7 +132,7 @@ class Publisher:
         manifest, state = command.manifest, self._state
         old_size, old_version, mode, atime, maker = state.db.execute(
             "SELECT size, version, mode, atime, gid FROM inodes WHERE id = ?", (file,)).fetchone()
-        # After an fsync, an upload goes on with the new file that it has made.
+        # After an fsync, an upload continues with the file that it has created, which still counts as new.
         is_new = upload.file > upload.id and old_version == upload.base and maker == who.uid
         fresh, is_synced = self._namespace.fresh, upload.id < upload.base == old_version
         is_own = fresh.may_rewrite(who.uid, file, name, place.rights, is_being_written=True)

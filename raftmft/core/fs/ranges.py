@@ -11,7 +11,9 @@ Range = tuple[int, int]
 
 
 class Ranges:
-    """Disjoint half-open ranges. When it is full it forgets new ones, so it never claims a byte that was not added."""
+    """A set of disjoint, half-open byte ranges. When it has MAX_RANGES ranges, it ignores additional separate ones, so
+    it can omit bytes but never contains a byte that was not added.
+    """
 
     def __init__(self, ranges: Iterable[Sequence[int]] = ()) -> None:
         self._bounds = array("q")  # start, end, start, end, ... in ascending order
@@ -28,14 +30,14 @@ class Ranges:
             return
         first, last = bisect_left(bounds, start), bisect_right(bounds, end)
         if first < last or len(bounds) < 2 * MAX_RANGES:
-            # An odd position lies inside a range, whose bound is then kept.
+            # An odd position is inside an existing range, so that range's bound is kept.
             bounds[first:last] = array("q", [start] * (1 - first % 2) + [end] * (1 - last % 2))
 
     def covers(self, size: int) -> bool:
-        """Whether it has every byte of a file of this size."""
+        """Returns whether the set contains every byte of a file of this size."""
         return not size or (bool(self._bounds) and self._bounds[0] == 0 and self._bounds[1] >= size)
 
     def largest(self, count: int) -> tuple[Range, ...]:
-        """The longest `count` ranges, in ascending order."""
+        """Returns the `count` longest ranges, in ascending order of offset."""
         ranges = zip(self._bounds[::2], self._bounds[1::2], strict=True)
         return tuple(sorted(sorted(ranges, key=lambda one: one[0] - one[1])[:count]))

@@ -1,8 +1,8 @@
 """The tables of files, directories, uploads and downloads.
 
-The id of an inode, open or upload is the Raft index of the entry that created it, so an id is never used twice. The
-roots of the trees that Arrange creates have negative ids. Names are BLOBs, because they need not be valid text. A
-partial upload exists only where no published name does.
+The ID of an inode, open or upload is normally the Raft index of the entry that created it, so an ID is never reused.
+The roots of the trees that the Arrange command creates have negative IDs. Names are BLOBs, because they do not have to
+be valid text. A partial upload never has the same name as a published entry.
 """
 
 from __future__ import annotations
@@ -12,15 +12,18 @@ from raftmft.core.layout import Layout, Table
 
 
 def _count(row: str, sign: str) -> str:
-    """SQL for a trigger: adds or subtracts all names of a directory or link, or all but one of a file."""
+    """Returns the SQL with which a trigger adds or subtracts an inode's names in `directory_counts`: all names of a
+    directory or link, and all but one of a file.
+    """
     return (f"INSERT INTO directory_counts SELECT {row}.uid, {sign}({row}.nlink - ({row}.kind = 1)) "
             f"WHERE {row}.nlink > ({row}.kind = 1) AND {row}.id <= (SELECT inode FROM directory_scan) "
             "ON CONFLICT (tree) DO UPDATE SET names = names + excluded.names;")
 
 
 _LEVEL_1 = (
-    # An open outlives its session (left_ms > 0) until the member reports its end or is known to be dead.
-    # `id` is the Raft index of its entry, or, recorded afterwards, minus its number; `at` is the index that it reads.
+    # An open outlives its session (left_ms > 0) until the member reports its end or is declared dead. `id` is the Raft
+    # index of its entry, or its negated sequence number if RecordOpens recorded it. `at` is the Raft index of the state
+    # that it reads.
     """CREATE TABLE opens (
         session INTEGER NOT NULL, id INTEGER NOT NULL, member TEXT NOT NULL, user TEXT NOT NULL,
         address TEXT NOT NULL, inode INTEGER NOT NULL, version INTEGER NOT NULL, path TEXT NOT NULL,
@@ -46,11 +49,12 @@ _LEVEL_1 = (
         exclusive INTEGER NOT NULL, append INTEGER NOT NULL, mode INTEGER NOT NULL)""",
     "CREATE INDEX uploads_by_session ON uploads (session)",
     "CREATE INDEX uploads_by_file ON uploads (file) WHERE file > 0",
-    # Versions that a live upload took chunks from (copy-data): their chunks are in use until it ends.
+    # The versions from which a live upload has copied (copy-data). Their chunks are in use until the upload ends.
     """CREATE TABLE sources (
         upload INTEGER NOT NULL, inode INTEGER NOT NULL, version INTEGER NOT NULL, size INTEGER NOT NULL,
         depth INTEGER NOT NULL, ids BLOB NOT NULL, PRIMARY KEY (upload, inode, version)) WITHOUT ROWID""",
-    # `upload` is the live upload that the prefix belongs to, 0 when none does; `begun` is kept to order writers.
+    # `upload` is the live upload that owns the prefix, or 0. `begun` is the last owner; it keeps an older upload from
+    # replacing the prefix of a newer one.
     """CREATE TABLE partials (
         uid INTEGER NOT NULL, parent INTEGER NOT NULL, name BLOB NOT NULL, upload INTEGER NOT NULL,
         begun INTEGER NOT NULL, size INTEGER NOT NULL, depth INTEGER NOT NULL, ids BLOB NOT NULL,
@@ -89,7 +93,7 @@ _LEVEL_7 = (
     f"BEGIN {_count('old', '-')} END",
     "CREATE TRIGGER count_updated AFTER UPDATE OF uid, nlink ON inodes WHEN max(old.nlink, new.nlink) > (old.kind = 1) "
     f"BEGIN {_count('old', '-')} {_count('new', '+')} END",
-    # An upgrade must not stop partners who have more than the default already.
+    # An existing cluster starts without a limit, because its users may already exceed the default.
     "INSERT INTO settings SELECT 'default.quota.max_directories', '0' WHERE EXISTS (SELECT 1 FROM users)",
 )
 

@@ -1,8 +1,8 @@
-"""Empties a large home or folder in bounded steps before it is removed. Feature level 7.
+"""Empties a large home or folder in bounded steps before it is removed. Requires feature level 7.
 
-Each step works on the directory that comes first in the root. It deletes files and links, and moves subdirectories up
-into the root, as "removed-...". So every step makes progress, however deep the tree is, and if the removal is stopped,
-clients can still reach what is left.
+Each step works through the entries of the root in order. Within a directory, it deletes the files and links, and moves
+the subdirectories up into the root as "removed-...". Every step therefore makes progress, however deep the tree is, and
+if the removal is stopped, clients can still reach what is left.
 """
 
 from __future__ import annotations
@@ -18,13 +18,13 @@ NAMES_AT_ONCE = 1000
 
 
 class TreeRemoval:
-    """The caller has checked that the tree may be removed, and has taken all access to it away."""
+    """Empties a tree. The caller must have checked that it may be removed, and must have revoked all access to it."""
 
     def __init__(self, state: State, namespace: Namespace, partials: Partials) -> None:
         self._state, self._namespace, self._partials = state, namespace, partials
 
     def step(self, root: int) -> bool:
-        """Deletes about NAMES_AT_ONCE names or kept versions. Returns whether the tree is empty now."""
+        """Deletes about NAMES_AT_ONCE names, versions or trash entries. Returns whether the tree is then empty."""
         tree, left = self._namespace.tree_of(root), NAMES_AT_ONCE
         while left > 0:
             if not (first := self._names(root, 1)):
@@ -44,7 +44,7 @@ class TreeRemoval:
 
     def _take_out(self, tree: int, root: int, parent: int, name: bytes, inode: int, kind: int) -> None:
         if kind == DIRECTORY:
-            # The Raft index keeps a user from preparing long runs of taken names.
+            # The name includes the Raft index, so that a user cannot create a long run of colliding names in advance.
             free = next(one for one in (b"removed-%d-%d" % (self._state.index, number) for number in count(inode))
                         if self._namespace.lookup(root, one) is None)
             self._state.db.execute("UPDATE dentries SET parent = ?, name = ? WHERE parent = ? AND name = ?",

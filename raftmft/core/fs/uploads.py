@@ -1,15 +1,19 @@
-"""Uploads from OPEN to write until CLOSE (docs/contract.md, "What each session sees of a name").
+"""Tracks uploads from OPEN until CLOSE; see "What each session sees of a name" in docs/contract.md.
 
-An upload is bound to a file id when it overwrites (`file` > 0: it follows the file through renames), else to a parent
-directory's id and a name. It ends by Publish (publish.py), by EndUpload, or with its session. Only uploads to names
-without a published file leave partials: an interrupted overwrite leaves the old file and nothing else.
+An upload that overwrites a file is bound to the file's ID (`file` > 0), and follows the file through renames. Any other
+upload is bound to the ID of its parent directory and a name. An upload is *live* until it is published (publish.py),
+ended by EndUpload or revoked, or until its session ends. Only an upload to a name without a published file leaves a
+partial upload; an interrupted overwrite leaves just the old file.
 
-Exclusive create (CREAT with EXCL) is a lock to programs. Of several sessions one may get the name, and at OPEN, since
-hardly any program looks at what CLOSE says. So it is refused while any session writes a new file there. From then on
-the name counts as taken for mkdir, symlink, link, and rename without `replace`, too. The live upload holds it, so it is
-free again when that ends: with its session or its member at the latest. Whoever does not ask for EXCL is not held off,
-as on one machine; if he publishes first, the holder's CLOSE fails. Below the second feature level an exclusive create
-is refused only if something is published there, at OPEN or at CLOSE.
+Programs use exclusive creation (CREAT with EXCL) as a lock. Only one session may get the name, and this must be decided
+at OPEN, because few programs check the result of CLOSE. An exclusive create is therefore refused while any session is
+writing a new file with that name. If it succeeds, it *reserves* the name, which then also counts as taken for mkdir,
+symlink, link, and rename without `replace`. The reservation ends with the upload, at the latest when its session ends
+or its member is declared dead.
+
+As on a single machine, a reservation does not block a session that opens the name without EXCL. If that session
+publishes first, the CLOSE of the reserving session fails. Below feature level 2, an exclusive create is refused only if
+the name is published, at OPEN or at CLOSE, or if the same session is already writing to it.
 """
 
 from __future__ import annotations
@@ -37,7 +41,9 @@ _COLUMNS = "id, session, uid, parent, name, file, base, truncate, exclusive, app
 
 
 class Upload(NamedTuple):
-    """A live upload. `file` and `base` (version) are 0 for a new name; flags are 0 or 1; mode has no type bits."""
+    """A live upload. `file` and `base` (the base version) are 0 for a new name. The flags are 0 or 1, and `mode` has no
+    file type bits.
+    """
 
     id: int
     session: int
@@ -62,33 +68,33 @@ class Uploads:
         self.handlers: Handlers = {BeginUpload: self.begin, Checkpoint: self.checkpoint, EndUpload: self.end}
 
     def get(self, upload: int) -> Upload | None:
-        """A live upload, or None once it ended or was revoked."""
+        """Returns a live upload, or None if it has ended or was revoked."""
         row = self._state.db.execute(f"SELECT {_COLUMNS} FROM uploads WHERE id = ?", (upload,)).fetchone()
         return None if row is None else Upload._make(row)
 
     def is_live(self, upload: int) -> bool:
-        """Whether the upload can still be published."""
+        """Returns whether the upload can still be published."""
         return self._state.db.execute("SELECT 1 FROM uploads WHERE id = ?", (upload,)).fetchone() is not None
 
     def is_written(self, file: int) -> bool:
-        """Whether a live upload is bound to the file."""
+        """Returns whether a live upload is bound to the file."""
         return self._state.db.execute(
             "SELECT 1 FROM uploads WHERE file = ? AND file > 0 LIMIT 1", (file,)).fetchone() is not None
 
     def count(self) -> int:
-        """How many uploads are live."""
+        """Returns the number of live uploads."""
         return int(self._state.db.execute("SELECT count(*) FROM uploads").fetchone()[0])
 
     def live(self, upload: int, session: int) -> Upload:
-        """The session's live upload; raises Refuse(STALE_UPLOAD)."""
+        """Returns a live upload of the session. Raises Refuse(STALE_UPLOAD) if the session has no such upload."""
         row = self.get(upload)
         if row is None or row.session != session:
             raise Refuse(Code.STALE_UPLOAD, "the upload has ended or was taken over by another session")
         return row
 
     def check_content(self, manifest: Manifest, placement: int) -> None:
-        """Raises Refuse if the manifest is malformed (INVALID) or its copies were counted under another member list
-        (STALE_PLACEMENT).
+        """Raises Refuse(STALE_PLACEMENT) if the copies were acknowledged in another placement epoch, or Refuse(INVALID)
+        if the manifest is malformed.
         """
         if placement != self._settings.placement:
             raise Refuse(Code.STALE_PLACEMENT, "the member list changed; have the chunks acknowledged again")
@@ -98,15 +104,15 @@ class Uploads:
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def begin(self, command: BeginUpload) -> dict[str, Any]:
-        """OPEN to write: by published file, partial, or nothing at that name."""
+        """Begins an upload that overwrites a published file, resumes a partial upload, or creates a new file."""
         who = writer(self._state, command.session)
         path = command.path
         if not path:
             raise Refuse(Code.IS_A_DIRECTORY, "the home is a directory")
-        # As open(2): CREAT makes what a dangling link points to; for CREAT with EXCL the link is in the way.
+        # As in open(2), CREAT creates the target of a dangling link, but CREAT with EXCL fails on the link.
         spot = self._namespace.find(who.user, path, follow=not (command.create and command.exclusive))
         profile = self._namespace.profiles.of(who.user)
-        # An upload that continues a file is given its content.
+        # An upload that does not truncate the file gets its content, so it also requires the read right.
         is_own = self._namespace.fresh.may_rewrite(who.uid, spot.inode, spot.name, spot.rights)
         need(spot.rights, WRITE if spot.kind != FILE or (command.create and command.exclusive) or is_own
              else OVERWRITE if command.truncate else OVERWRITE | READ)
@@ -144,7 +150,7 @@ class Uploads:
 
     def _begin_new(self, command: BeginUpload, who: Principal, parent: int, name: bytes) -> dict[str, Any]:
         partial = self._partials.get(who.uid, parent, name)
-        # What a session is writing is there for it, even if none of it is a prefix yet.
+        # For the session that is writing it, a file exists even before its first checkpoint.
         is_exclusive = command.create and command.exclusive
         if is_exclusive and self._settings.level >= SECOND:
             self._check_unwritten(parent, name)
@@ -163,7 +169,7 @@ class Uploads:
                                  content=Manifest(partial.size, partial.depth, partial.ids))
             return {**value, "revoked": partial.upload} if partial.upload else value
         if partial is not None:
-            # Truncated: were the old prefix kept, a later resume would join it to another file's rest.
+            # The upload starts over. If the old prefix were kept, a later resume would join it to different content.
             self._partials.drop(who.uid, parent, name)
         return self._insert(command, who, parent, name, mode=mode, content=Manifest(0))
 
@@ -179,8 +185,10 @@ class Uploads:
                 "placement": self._settings.placement, "mode": mode | S_IFREG}
 
     def checkpoint(self, command: Checkpoint) -> dict[str, Any]:
-        """Keeps the durable prefix as the name's partial, unless the upload overwrites, or the name has been
-        published meanwhile, or a later upload's prefix stands there.
+        """Stores the durable prefix as the name's partial upload.
+
+        Does nothing if the upload overwrites a file, if the name has been published in the meantime, or if the name has
+        the prefix of a later upload.
         """
         who = writer(self._state, command.session)
         upload = self.live(command.upload, who.session)
@@ -204,7 +212,9 @@ class Uploads:
         return {}
 
     def find(self, parent: int, name: bytes) -> tuple[int, int] | None:
-        """(inode, kind) published at an upload's name, or None; raises Refuse(NOT_FOUND) if its directory is gone."""
+        """Returns (inode, kind) of the entry that is published at an upload's name, or None. Raises Refuse(NOT_FOUND)
+        if the directory has been removed.
+        """
         row = self._state.db.execute(
             "SELECT d.inode, d.kind FROM inodes i LEFT JOIN dentries d ON d.parent = i.id AND d.name = ? "
             "WHERE i.id = ?", (name, parent)).fetchone()
@@ -213,33 +223,35 @@ class Uploads:
         return None if row[0] is None else row
 
     def end(self, command: EndUpload) -> dict[str, Any]:
-        """Ends an upload unpublished."""
+        """Ends an upload without publishing it."""
         who = session_of(self._state, command.session)
         self._end(self.live(command.upload, who.session), who, keep=command.keep)
         return {}
 
     # --- for other handlers --------------------------------------------------------------------------------------
     def end_session(self, who: Principal) -> None:
-        """Ends all uploads of a session that ends; their checkpoints stay as partials."""
+        """Ends all uploads of a session. Their checkpoints remain as partial uploads."""
         rows = self._state.db.execute(
             f"SELECT {_COLUMNS} FROM uploads WHERE session = ? ORDER BY id", (who.session,)).fetchall()
         for row in rows:
             self._end(Upload._make(row), who, keep=True)
 
     def discard(self, session: int, upload: int) -> None:
-        """Ends an upload that can never be published, and drops its partial. Does nothing if it has none."""
+        """Ends an upload that can never be published, and deletes its partial upload. Does nothing if it has none."""
         row = self.live(upload, session)
         partial = self._partials.get(row.uid, row.parent, row.name)
         if partial is not None and partial.upload == upload:
             self._end(row, session_of(self._state, session), keep=False)
 
     def detach(self, file: int, parent: int, name: bytes) -> None:
-        """A rule takes the file from this name. Uploads that were to overwrite it create a new file there instead."""
+        """Detaches the uploads of a file that a rule is moving or deleting. Instead of overwriting that file, they will
+        create a new one at its former name.
+        """
         self._state.db.execute("UPDATE uploads SET file = 0, parent = ?, name = ? WHERE file = ? AND file > 0",
                                (parent, name, file))
 
     def revoke(self, upload: int) -> None:
-        """Ends an upload whose content is not wanted any more; its partial is the caller's business."""
+        """Ends an upload whose content is to be discarded. The caller must deal with its partial upload."""
         row = self.get(upload)
         if row is not None:
             self.forget(upload)
@@ -247,26 +259,28 @@ class Uploads:
                 self._namespace.forget_if_unused(row.file)
 
     def of_session_at(self, session: int, parent: int, name: bytes, file: int) -> list[int]:
-        """The session's live uploads to a name, or to the file (if not 0) that the name leads to."""
+        """Returns the IDs of the session's live uploads to a new name, or to the existing `file` if that is not 0."""
         rows = self._state.db.execute(
             "SELECT id FROM uploads WHERE session = ? AND ((file = 0 AND parent = ? AND name = ?) OR "
             "(file > 0 AND file = ?)) ORDER BY id", (session, parent, name, file))
         return [row[0] for row in rows]
 
     def _check_unwritten(self, parent: int, name: bytes) -> None:
-        """Raises Refuse(EXISTS) if any session writes a new file of this name."""
+        """Raises Refuse(EXISTS) if any session is writing a new file with this name."""
         if self._state.db.execute("SELECT 1 FROM uploads WHERE file = 0 AND parent = ? AND name = ? LIMIT 1",
                                   (parent, name)).fetchone() is not None:
             raise Refuse(Code.EXISTS, f"{text_of(name)} is being written")
 
     def check_settled(self, parent: int, name: bytes) -> None:
-        """Raises Refuse(CONFLICT) if a file that is held back for inspection is to have this name."""
+        """Raises Refuse(CONFLICT) if a file that is pending inspection has reserved this name."""
         if self._settings.level >= FIFTH and self._state.db.execute(
                 "SELECT 1 FROM held WHERE parent = ? AND name = ?", (parent, name)).fetchone() is not None:
             raise Refuse(Code.CONFLICT, f"{text_of(name)} waits for its inspection; try again later")
 
     def check_unheld(self, parent: int, name: bytes) -> None:
-        """Raises Refuse(EXISTS) if a session holds this name, at which nothing is published."""
+        """Checks that an unpublished name is not reserved. Raises Refuse(EXISTS) if an exclusive create has reserved
+        it, or Refuse(CONFLICT) if a pending file has.
+        """
         self.check_settled(parent, name)
         if self._settings.level >= SECOND and self._state.db.execute(
                 "SELECT 1 FROM uploads WHERE file = 0 AND parent = ? AND name = ? AND exclusive = 1 LIMIT 1",
@@ -275,8 +289,10 @@ class Uploads:
 
     def seen_at(self, user: str, session: int, path: Path, *, follow: bool = True,
                 among: Container[int] | None = None) -> int:
-        """The session's own live upload that a path leads to, of several the one begun last; 0 if there is none.
-        `among`: only these count, since the session has not heard of the others yet, or has closed them.
+        """Returns the ID of the session's most recent live upload to a path, or 0 if there is none.
+
+        If `among` is given, only those uploads count. The session has either closed the others or not learned of them
+        yet.
         """
         try:
             spot = self._namespace.find(user, path, follow=follow)
@@ -286,7 +302,7 @@ class Uploads:
         return max((upload for upload in ids if among is None or upload in among), default=0)
 
     def seen_in(self, user: str, session: int, directory: Path) -> list[list[Any]]:
-        """[name, upload] of the session's own live uploads to names of a directory, those begun last at the end."""
+        """Returns [name, upload] for each of the session's live uploads in a directory, oldest first."""
         try:
             spot = self._namespace.find(user, directory)
         except Refuse:
@@ -298,7 +314,7 @@ class Uploads:
         return [list(row) for row in rows]
 
     def add_source(self, upload: int, inode: int, version: int, manifest: Manifest) -> None:
-        """The upload takes chunks from this version of a file. Raises Refuse(LIMIT)."""
+        """Records that the upload uses chunks of this version of a file. Raises Refuse(LIMIT)."""
         db = self._state.db
         db.execute("INSERT OR IGNORE INTO sources VALUES (?,?,?,?,?,?)",
                    (upload, inode, version, manifest.size, manifest.depth, manifest.ids))
@@ -308,12 +324,12 @@ class Uploads:
                                      "close it and append the rest")
 
     def sources(self) -> list[Manifest]:
-        """Content whose chunks are in use by live uploads that copied from it, beside what is published."""
+        """Returns the manifests from which live uploads have copied. Their chunks are in use, published or not."""
         rows = self._state.db.execute("SELECT size, depth, ids FROM sources ORDER BY upload, inode, version")
         return [Manifest(*row) for row in rows]
 
     def rebind(self, uploads: list[int], parent: int, name: bytes) -> None:
-        """Has uploads to a new name follow its rename."""
+        """Binds uploads of a new file to the name to which that file was renamed."""
         self._state.db.executemany("UPDATE uploads SET parent = ?, name = ? WHERE id = ? AND file = 0",
                                    [(parent, name, upload) for upload in uploads])
 
@@ -333,12 +349,12 @@ class Uploads:
             outcome="kept" if keep else "dropped")
 
     def go_on(self, upload: Upload, file: int, version: int) -> None:
-        """The upload, which was just published and forgotten, is live again and continues that version."""
+        """Makes an upload that was just published live again, with the published version as its base."""
         row = upload._replace(file=file, base=version, truncate=0, exclusive=0)
         self._state.db.execute("INSERT INTO uploads VALUES (?,?,?,?,?,?,?,?,?,?,?)", row)
 
     def forget(self, upload: int) -> None:
-        """The upload is no longer live."""
+        """Deletes an upload's row and its sources, so that it is not live."""
         db = self._state.db
         db.execute("DELETE FROM uploads WHERE id = ?", (upload,))
         db.execute("DELETE FROM sources WHERE upload = ?", (upload,))
