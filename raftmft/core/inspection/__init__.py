@@ -1,6 +1,10 @@
-"""Inspection of uploads, as the state machine enforces it. All of it is of the fifth feature level.
+"""The inspection domain: ensures that uploads are scanned before they are published. Requires feature level 5.
 
-No client's command brings content to a name that a rule on `inspect` fits, unless it carries that rule's verdict. The
-node asks here which rules those are (a *case*), runs their inspectors, and proposes the command with the versions of
-the rules that accepted. `apply` works the case out again, so a rule or a name that changed meanwhile lets nothing by.
+This package owns the commands that carry verdicts, the table of pending files, and the checks that wrap the file
+system's handlers. The inspectors themselves run on the node.
+
+A client's command cannot put content under a name that an `inspect` rule matches unless it carries that rule's verdict.
+The node asks this package which rules match (a *case*), runs their inspectors, and proposes the command with the
+versions of the rules that accepted the content. `apply` then computes the case again, so that no content escapes
+inspection because a rule or a name has changed in the meantime.
 """

@@ -8,7 +8,7 @@ from raftmft.core.manifest import Manifest
 
 @command(141, FIFTH)
 class ScreenedPublish(Command):
-    """A Publish with its verdict. Value: as that; {} if the file is held back; or {"refused": why}."""
+    """A Publish with its verdict. Value: that of Publish, {} if the file is left pending, or {"refused": message}."""
 
     session: int
     upload: int
@@ -23,7 +23,7 @@ class ScreenedPublish(Command):
 
 @command(142, FIFTH)
 class ScreenedRename(Command):
-    """A Rename with the verdict on this `version` of the file. Value: {}, or {"refused": why}."""
+    """A Rename with the verdict on this `version` of the file. Value: {}, or {"refused": message}."""
 
     session: int
     source: Path
@@ -35,7 +35,7 @@ class ScreenedRename(Command):
 
 @command(143, FIFTH)
 class HeldVerdict(Command):
-    """What the inspectors say of a held file. Value: {}."""
+    """Reports the inspectors' verdict on a pending file. Value: {}."""
 
     held: int
     verdict: Verdict
@@ -43,7 +43,7 @@ class HeldVerdict(Command):
 
 @command(144, FIFTH)
 class HeldDecide(Command):
-    """An administrator publishes a held file without a verdict, or drops it. Value: {"id": int}."""
+    """Publishes a pending file without a verdict, or deletes it, for an administrator. Value: {"id": int}."""
 
     held: int
     release: bool

@@ -1,5 +1,7 @@
-"""Stands in front of the commands that change names: none leads round an inspection, and a held file takes from its
-uploader what clients do after a CLOSE.
+"""Wraps the handlers that change names, so that none of them can bypass inspection.
+
+The wrappers also let the uploader of a pending file rename it, remove it and set its attributes, as clients do after
+CLOSE.
 """
 
 from __future__ import annotations
@@ -25,7 +27,7 @@ _HOLDS = "a file in the directory waits for its inspection; try again later"
 
 
 class Guards:
-    """`inner`: the handlers that `handlers` take the place of."""
+    """The wrappers. `handlers` replace the corresponding handlers of `inner`, and call them."""
 
     def __init__(self, state: State, namespace: Namespace, uploads: Uploads, inspection: Inspection,
                  inner: Handlers) -> None:
@@ -37,7 +39,7 @@ class Guards:
             SetStat: self._setstat, Remove: self._remove, Rmdir: self._rmdir}
 
     def case_of_rename(self, command: Rename) -> Case | None:
-        """For the node, after it was refused as uninspected."""
+        """Returns the case of a rename that was rejected as UNINSPECTED, or None if it cannot be resolved."""
         try:
             return self._scope.of_move(*self._ends(command))
         except Refuse:
@@ -107,7 +109,7 @@ class Guards:
         if command.file or (own := self._own(command, follow=command.follow)) is None:
             return self._inner[SetStat](command)
         (who, row, spot), columns = own, columns_of(command.attrs)
-        if not spot.rights & ATTRIBUTES:  # as in name_changes.py
+        if not spot.rights & ATTRIBUTES:  # as in fs/name_changes.py
             need(spot.rights, ATTRIBUTES if command.attrs.mtime is None and not self._namespace.fresh.is_on else WRITE)
             columns.pop("mode", None)
         check_attrs(command.attrs, uid=who.uid, gid=who.uid)

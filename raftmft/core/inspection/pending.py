@@ -1,7 +1,7 @@
-"""Files that were closed and wait for their verdict.
+"""Pending files: uploads that have been closed and acknowledged, and are waiting for their verdict.
 
-Each is an inode with a version and no name: so it is kept, repaired and counted as a published file is. Its row says
-which name it is to have, and keeps all others from that name.
+A pending file is an inode with a version but no name, so it is stored, repaired and counted like a published file. Its
+row in the table `held` records the name that it will get, and reserves that name.
 """
 
 from __future__ import annotations
@@ -23,13 +23,15 @@ from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
 
 MAX_HELD = 10_000
-"""With so many held, clients wait for their verdicts."""
+"""The maximum number of pending files. When it is reached, clients must wait for their verdicts."""
 _SELECT = ("SELECT id, parent, name, session, member, address, gid, user, passed, since_ms, error, uid, mode, atime, "
            "mtime, size, depth, ids, digest FROM held JOIN inodes USING (id)")
 
 
 class PendingFile(NamedTuple):
-    """`passed`: the versions of the rules that accepted it at its CLOSE, in JSON. `error`: why it is still held."""
+    """A pending file. `passed` is a JSON list of the versions of the rules that accepted it at its CLOSE. `error` is
+    the reason why it is still pending after an inspection.
+    """
 
     id: int
     parent: int
@@ -53,29 +55,31 @@ class PendingFile(NamedTuple):
 
     @property
     def who(self) -> Principal:
-        """As at its CLOSE."""
+        """The uploader, as at the time of the CLOSE."""
         return Principal(self.session, self.member, self.address, self.uid, self.user, 0, 1)
 
     @property
     def upload(self) -> Upload:
-        """One that would publish it."""
+        """An upload through which the file can be published."""
         return Upload(self.id, self.session, self.uid, self.parent, self.name, 0, 0, 1, 0, 0, self.mode)
 
     @property
     def publish(self) -> Publish:
-        """The command for that."""
+        """The command that publishes the file."""
         return Publish(self.session, self.id, Manifest(self.size, self.depth, self.ids), 0, self.digest,
                        Attrs(mode=self.mode, atime=self.atime, mtime=self.mtime))
 
     @property
     def entry(self) -> Entry:
-        """What its uploader's STAT is told."""
+        """The answer to a STAT by the uploader."""
         return entry_of((self.id, FILE, self.mode, 0, 0, self.atime, self.mtime, self.size, 1, self.id), self.uid)
 
 
 class PendingFiles:
-    """`is_stirred`: one was added since a node last cleared that. `on_drop` is called with the session of each that
-    stops being held.
+    """Stores the pending files.
+
+    `is_stirred` is set when a file is added, and the node clears it. `on_drop` is called with the session of each file
+    that stops being pending.
     """
 
     def __init__(self, state: State, settings: Settings, namespace: Namespace) -> None:
@@ -84,31 +88,31 @@ class PendingFiles:
         self.on_drop: Callable[[int], None] = lambda session: None
 
     def count(self) -> int:
-        """How many there are."""
+        """Returns the number of pending files."""
         return sum(int(row[0]) for row in self._rows("SELECT count(*) FROM held"))
 
     def is_empty(self) -> bool:
-        """Cheaper than `count`."""
+        """Returns whether there are no pending files. This is cheaper than `count`."""
         return not self._rows("SELECT 1 FROM held LIMIT 1")
 
     def owners(self) -> dict[int, str]:
-        """The member that each came through, oldest first."""
+        """Maps the ID of each pending file to the member that received it, oldest first."""
         return dict(self._rows("SELECT id, member FROM held ORDER BY id"))
 
     def page(self, limit: int) -> list[PendingFile]:
-        """Oldest first."""
+        """Returns the oldest `limit` pending files."""
         return [PendingFile(*row) for row in self._rows(f"{_SELECT} ORDER BY id LIMIT ?", limit)]
 
     def get(self, number: int) -> PendingFile | None:
-        """None after its verdict."""
+        """Returns the pending file with this ID, or None if there is none."""
         return self._one("id = ?", number)
 
     def at(self, parent: int, name: bytes | None = None) -> PendingFile | None:
-        """The one that has this name, or any in the directory."""
+        """Returns the pending file with this name or, without a name, any pending file in the directory."""
         return self._one("parent = ?", parent) if name is None else self._one("parent = ? AND name = ?", parent, name)
 
     def own(self, user: str, path: Path, *, follow: bool = True) -> PendingFile | None:
-        """The user's own, where a path leads."""
+        """Returns the pending file at a path if this user uploaded it, and otherwise None."""
         if self.is_empty():
             return None
         try:
@@ -119,19 +123,21 @@ class PendingFiles:
         return row if row is not None and row.uid == self._namespace.view(user).uid else None
 
     def is_orphan(self, row: PendingFile) -> bool:
-        """Whether its home or folder was removed; or its user, unless it has a record of that user."""
+        """Returns whether the file's home or folder has been removed. If the file has no record of its uploader
+        (uploaders.py), the removal of that user also counts.
+        """
         if self._uploader(row):
             return not self._rows("SELECT 1 FROM inodes WHERE id = ?", row.parent)
         return not self._rows("SELECT 1 FROM users u, inodes i WHERE u.uid = ? AND i.id = ?", row.uid, row.parent)
 
     def as_uploader(self, row: PendingFile) -> AbstractContextManager[None]:
-        """The context in which the file is judged and published: see uploaders.py."""
+        """Returns the context in which the file is inspected and published; see uploaders.py."""
         return uploaders.as_uploader(self._namespace, self._uploader(row), row.user, row.uid, row.parent)
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def add(self, who: Principal, where: tuple[int, bytes], mode: int, command: Publish,
             passed: tuple[int, ...]) -> None:
-        """Its id is the entry's index."""
+        """Adds a pending file at `where`, which is (parent, name). Its ID is the current Raft index."""
         state = self._state
         number = self.add_inode(self._namespace.tree_of(where[0]), who.uid, mode, command.manifest, command.digest)
         self.set(number, nlink=0, **columns_of(command.attrs))
@@ -142,13 +148,13 @@ class PendingFiles:
         self.is_stirred = True
 
     def record_uploader(self, number: int, user: str, parent: int, name: bytes) -> None:
-        """Stores the groups and the mount that the user has now."""
+        """Stores the user's current groups and mount with a pending file."""
         if self._settings.level >= SEVENTH:
             self._rows("UPDATE held SET uploader = ? WHERE id = ?",
                        uploaders.describe(self._namespace, user, parent, name), number)
 
     def removing_user(self, user: str, uid: int) -> None:
-        """Records the uploader of this user's files that have been held since before feature level 7."""
+        """Before a user is removed, records the uploader of their files that have been pending since before level 7."""
         if self._settings.level >= SEVENTH:
             for number, parent, name in self._rows(
                     "SELECT id, parent, name FROM held JOIN inodes USING (id) WHERE uploader = '' AND gid = ? "
@@ -156,19 +162,19 @@ class PendingFiles:
                 self.record_uploader(number, user, parent, name)
 
     def add_inode(self, tree: int, maker: int, mode: int, content: Manifest, digest: str) -> int:
-        """A file that counts in the tree's quota."""
+        """Creates a file inode with this content, charges it to the tree's quota, and returns its ID."""
         number = self._namespace.add_inode(FILE, mode, tree, maker)
         self.set(number, size=content.size, depth=content.depth, ids=content.ids, digest=digest, version=number)
         charge(self._state, tree, files=1, file_bytes=content.size)
         return number
 
     def set(self, number: int, **columns: Any) -> None:
-        """Changes its inode."""
+        """Updates columns of a file's inode."""
         self._state.db.execute(f"UPDATE inodes SET {', '.join(f'{column} = ?' for column in columns)} WHERE id = ?",
                                (*columns.values(), number))
 
     def drop(self, row: PendingFile) -> None:
-        """It is gone, and its quota is free."""
+        """Deletes a pending file and frees its quota."""
         for table in ("held", "inodes"):
             self._state.db.execute(f"DELETE FROM {table} WHERE id = ?", (row.id,))
         charge(self._state, row.tree, files=-1, file_bytes=-row.size)

@@ -1,4 +1,4 @@
-"""Which rules want to see which content."""
+"""Determines which inspection rules apply to an upload, a rename, a link, or a file that a rule delivers."""
 
 from __future__ import annotations
 
@@ -17,13 +17,14 @@ from raftmft.core.rules.uploads import for_any_file
 from raftmft.core.state import State
 
 MAX_NAMES = 256
-"""A file with more names than this is taken to fit every pattern."""
+"""A file with more names than this is assumed to match every name pattern."""
 _BELOW = """WITH RECURSIVE below(id, name) AS (SELECT ?, x'' UNION ALL SELECT d.inode, d.name FROM below
     JOIN dentries d ON d.parent = below.id LIMIT ?) SELECT id, name, kind, size FROM below JOIN inodes USING (id)"""
 
 
 class Case(NamedTuple):
-    """Content, and the rules that have yet to accept it. `version` is the file's, if it is published already."""
+    """Content, and the rules that still have to accept it. `version` is the file's version if it is already published.
+    """
 
     rules: list[Rule]
     facts: Facts
@@ -31,23 +32,27 @@ class Case(NamedTuple):
     version: int = 0
 
     def without(self, passed: Collection[int]) -> Case:
-        """What is left after the rules of these versions."""
+        """Returns the case without the rules whose versions are in `passed`."""
         return self._replace(rules=[rule for rule in self.rules if rule.version not in passed])
 
 
 class Scope:
-    """Reads only. A rule's conditions know a file's tree and last name, and not the directories between."""
+    """Computes cases, and changes nothing. A rule's conditions depend on a file's tree and its last name, but not on
+    the directories in between.
+    """
 
     def __init__(self, state: State, namespace: Namespace, registry: RuleRegistry) -> None:
         self._state, self._namespace, self._registry = state, namespace, registry
 
     @property
     def is_on(self) -> bool:
-        """Whether any rule inspects."""
+        """Whether any inspection rule is enabled."""
         return bool(self._registry.on(INSPECT))
 
     def of_upload(self, who: Principal, upload: Upload, content: Manifest, digest: str) -> Case:
-        """What is written under one name of a file shows under all of them."""
+        """Returns the case of an upload. The content will be visible under all names of the file, so the rules for each
+        of those names apply.
+        """
         parent, name = self._namespace.where(upload.file, upload.parent, upload.name) or (upload.parent, upload.name)
         place = self._namespace.place(who.user, parent, name)
         facts = {**self._facts(who, place.text, content.size, place.label), "digest": digest}
@@ -60,7 +65,7 @@ class Scope:
         return Case([found[one] for one in sorted(found)], facts, content)
 
     def of_move(self, who: Principal, source: Resolved, target: Resolved) -> Case:
-        """Of a new name for what is there: the rules that fit it and did not fit the old one."""
+        """Returns the case of a rename or hard link: the rules that match the new name but not the old one."""
         version, content, digest = self._namespace.content(source.inode) or (0, Manifest(0), "")
         before, after = (self._facts(who, path_text(spot.path), content.size) for spot in (source, target))
         rules = self._gained(source.kind, before, after)
@@ -73,19 +78,23 @@ class Scope:
         return Case(rules, {**after, "before": before["path"], "digest": digest}, content, version)
 
     def of_delivery(self, facts: Facts, content: Manifest, source: Facts | None = None, version: int = 0) -> Case:
-        """Of what a rule delivers. Content that is copied or moved from `source` is not shown again to an inspection
-        rule that applied there when this `version` of it was published.
+        """Returns the case of a file that a rule delivers.
+
+        For content that is copied or moved from `source`, an inspection rule is omitted if it already applied there
+        when this `version` was published.
         """
         rules = [rule for rule in self._fitting(facts)
                  if source is None or rule.version > version or self._registry.unmet(rule, source)]
         return Case(rules, facts, content)
 
     def of_symlink(self, who: Principal, spot: Resolved) -> list[Rule]:
-        """A link may come to lead to any content, of any size."""
+        """Returns the rules that match a new symbolic link. Size conditions are ignored, because the link can later
+        point to any content.
+        """
         return self._gained(LINK, {}, self._facts(who, path_text(spot.path), 0))
 
     def below(self, directory: int) -> list[tuple[int, bytes, int, int]]:
-        """(inode, name, kind, size) of it and all in it, as far as one rename can take that to another tree."""
+        """Returns (inode, name, kind, size) for a directory and everything in it, up to MAX_MOVED + 1 rows."""
         return self._state.db.execute(_BELOW, (directory, MAX_MOVED + 1)).fetchall()
 
     def _gained(self, kind: int | None, before: Facts, after: Facts, among: Sequence[Rule] = ()) -> list[Rule]:

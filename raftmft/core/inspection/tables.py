@@ -18,7 +18,7 @@ _LEVEL_6 = (
 )
 
 _LEVEL_7 = (
-    "ALTER TABLE held ADD COLUMN uploader TEXT NOT NULL DEFAULT ''",  # JSON: inspection/uploaders.py
+    "ALTER TABLE held ADD COLUMN uploader TEXT NOT NULL DEFAULT ''",  # JSON; see uploaders.py
     "CREATE INDEX held_without_uploader ON held (id) WHERE uploader = ''",
 )
 

@@ -1,8 +1,8 @@
-"""What a held file remembers of its uploader. Feature level 7.
+"""Records the uploader of a pending file. Requires feature level 7.
 
-The upload was acknowledged, so it must outlive its user, as published files in a folder do. And it must not escape an
-inspection rule for a group because the user or the group was removed while it waited. So each held file records its
-uploader's groups and mount, and is judged and published as if these still existed.
+The upload was acknowledged, so it must survive the removal of its user, as published files in a shared folder do. It
+also must not escape an inspection rule for a group because the user or the group was removed in the meantime. Each
+pending file therefore records its uploader's groups and mount, and is inspected and published as if they still existed.
 """
 
 from __future__ import annotations
@@ -19,18 +19,20 @@ from raftmft.core.names import bytes_of, path_text
 
 
 def describe(namespace: Namespace, user: str, parent: int, name: bytes) -> str:
-    """Returns the JSON to store with a file that this user has put at this name."""
+    """Returns the JSON record to store with a file that this user has uploaded to this name."""
     profile = namespace.profiles.of(user)
     mount = profile.view.rule(_names(namespace.place(user, parent, name).text)).mount
     return json.dumps({"groups": sorted(profile.groups), "at": path_text(mount.at), "below": path_text(mount.below)})
 
 
 def as_uploader(namespace: Namespace, stored: str, user: str, uid: int, parent: int) -> AbstractContextManager[None]:
-    """Within the block, `user` is in the stored groups too. A user who was removed can write to the folder."""
+    """Returns a context in which `user` is also a member of the stored groups. If the user has been removed, the
+    context provides a profile that can write to the file's shared folder.
+    """
     if not stored:
         return nullcontext()
     uploader, profile = json.loads(stored), namespace.profiles.get(user)
-    if profile is None or profile.view.uid != uid:  # a new user of the same name is someone else
+    if profile is None or profile.view.uid != uid:  # a new user with the same name is a different user
         profile = Profile(_view_of_removed(namespace, uploader, uid, parent), {}, {})
     groups: dict[str, Fields] = {group: {} for group in uploader["groups"]} | profile.groups
     return namespace.profiles.replaced(user, Profile(profile.view, profile.own, groups))

@@ -1,6 +1,7 @@
-"""What becomes of an upload: published, held back, refused, or put into quarantine.
+"""Applies verdicts: an upload is published, left pending, refused or quarantined.
 
-A refusal is recorded, so it is no Rejection: the command's value has "refused", with the line for the client.
+A refusal must be recorded in the audit log, so it is not a Rejection, which would roll the command back. Instead, the
+command's value has the key "refused" with the message for the client.
 """
 
 from __future__ import annotations
@@ -36,12 +37,12 @@ IN_DOUBT = "the file could not be inspected, and is not accepted; try again late
 
 
 def uninspected() -> Refuse:
-    """The node asks for the case again when it hears this."""
+    """Returns the refusal for a command that lacks a required verdict. The node reacts by requesting the case again."""
     return Refuse(Code.UNINSPECTED, "the rules of inspection or the file changed meanwhile; try again")
 
 
 class Inspection:
-    """`publish` is the handler of Publish that this stands in front of."""
+    """Enforces inspection at CLOSE, and decides on pending files. `publish` is the Publish handler that it wraps."""
 
     def __init__(self, state: State, settings: Settings, namespace: Namespace, partials: Partials, uploads: Uploads,
                  publisher: Publisher, publish: Handler, registry: RuleRegistry, audit: AuditWriter) -> None:
@@ -54,7 +55,9 @@ class Inspection:
 
     # --- cases, for the node -------------------------------------------------------------------------------------
     def case_of_publish(self, command: Publish) -> Case | None:
-        """With the rules that the client must wait for; None if no rule fits, or the command is void anyway."""
+        """Returns the case of an upload, limited to the rules whose verdicts the client must wait for. Returns None if
+        no rule matches, or if the command would be rejected anyway.
+        """
         if not self.scope.is_on:
             return None
         try:
@@ -64,7 +67,7 @@ class Inspection:
         return self._awaited(command, upload, case) if case.rules else None
 
     def case_of_held(self, row: PendingFile) -> Case:
-        """By the rules as they are now."""
+        """Returns the case of a pending file under the current rules, without those that have already accepted it."""
         content = row.publish.manifest
         if self.held.is_orphan(row):
             return Case([], {"path": text_of(row.name), "file": "", "folder": "", "digest": row.digest}, content)
@@ -77,7 +80,11 @@ class Inspection:
         return who, upload, self.scope.of_upload(who, upload, command.manifest, command.digest)
 
     def _awaited(self, command: Publish, upload: Upload, case: Case) -> Case:
-        """Only a whole new content can be held: an fsync and a change in place stand on the version that is there."""
+        """Limits a case to the rules whose verdicts the client must wait for.
+
+        Only completely new content can be left pending, because an fsync or an in-place change depends on the currently
+        published version.
+        """
         if command.goes_on or (upload.file and not upload.truncate) or self.held.count() >= MAX_HELD:
             return case
         return case._replace(rules=[rule for rule in case.rules if not rule.spec.get("hold")])
@@ -102,7 +109,7 @@ class Inspection:
             return self._publish(command)
         if self._awaited(command, upload, left).rules:
             raise uninspected()
-        with self._attempt(keep=False):  # what would keep it from being published, the client is to hear now
+        with self._attempt(keep=False):  # a dry run, so that the client learns now if publishing would fail
             self._publisher.write(command, who, upload)
         parent, name = self._namespace.where(upload.file, upload.parent, upload.name) or (upload.parent, upload.name)
         self._end(upload)
@@ -117,9 +124,11 @@ class Inspection:
             self._partials.drop(upload.uid, upload.parent, upload.name)
         self._uploads.revoke(upload.id)
 
-    # --- of held files -------------------------------------------------------------------------------------------
+    # --- pending files -------------------------------------------------------------------------------------------
     def _judged(self, command: HeldVerdict) -> Value:
-        """A held file was acknowledged: if it cannot go where its verdict sends it, it stays."""
+        """Applies the verdict on a pending file. Its upload was acknowledged, so the file stays pending if it cannot be
+        published or quarantined.
+        """
         row, verdict = self._known(command.held), command.verdict
         case, error = self.case_of_held(row), ""
         if self.held.is_orphan(row):
@@ -157,13 +166,13 @@ class Inspection:
         return {"id": row.id}
 
     def check_release(self, number: int) -> None:
-        """Raises Refuse if it could not be published now."""
+        """Raises Refuse if the pending file could not currently be published. Changes nothing."""
         with self._attempt(keep=False):
             self.held.drop(row := self._known(number))
             self._publisher.write(row.publish, row.who, row.upload)
 
     def drop(self, row: PendingFile, why: str) -> None:
-        """With its record."""
+        """Deletes a pending file, and records the reason in the audit log."""
         self.record(row.who, self.case_of_held(row), why)
         self.held.drop(row)
 
@@ -177,14 +186,16 @@ class Inspection:
             raise Refuse(Code.NOT_FOUND, f"no file is held as {number}; see raftmft inspection list")
         return row
 
-    # --- leaves --------------------------------------------------------------------------------------------------
+    # --- helpers -------------------------------------------------------------------------------------------------
     def accept(self, who: Principal, case: Case) -> None:
-        """Records that all its rules did."""
+        """Records in the audit log that all rules of the case have accepted the content."""
         names = ", ".join(rule.name for rule in case.rules)
         self.record(who, case, f"accepted by {names}" if names else "accepted: no rule fits it any more")
 
     def refuse(self, who: Principal, case: Case, verdict: Verdict) -> Value:
-        """For a client that waits. It is not told what is wrong with an inspector."""
+        """Records a refusal or an inconclusive result, and quarantines a refused file if its rule says so. Returns the
+        value for the waiting client, which does not reveal why an inspector failed.
+        """
         if verdict.is_doubt:
             self.record(who, case, f"not inspected by {verdict.text}")
             return {"refused": IN_DOUBT}
@@ -195,14 +206,16 @@ class Inspection:
         return {"refused": f"the file is refused: {clipped(verdict.reason)}"}
 
     def record(self, who: Principal, case: Case, outcome: str, target: str | None = None) -> None:
-        """One audit record."""
+        """Writes an audit record of the kind `inspect`."""
         facts = case.facts
         self._audit.record(INSPECT, user=who.user, path=facts["path"], member=who.member, address=who.address,
                            target=target or (facts["file"] if facts["folder"] else None), session=who.session,
                            size=case.content.size, digest=facts["digest"], outcome=clipped(outcome, 512))
 
     def _put_away(self, who: Principal, case: Case, verdict: Verdict) -> None:
-        """Raises Refuse, with nothing changed, if the rule's quarantine does not take it."""
+        """Records a refusal, and stores the content in the rule's quarantine folder if it has one. Raises Refuse,
+        without changing anything, if the file cannot be stored there.
+        """
         rule, namespace = self._registry.all.get(verdict.rule), self._namespace
         if not (folder := rule and rule.spec.get("quarantine")):
             self.record(who, case, f"refused by {verdict.text}")
@@ -224,7 +237,7 @@ class Inspection:
 
     @contextmanager
     def _attempt(self, *, keep: bool) -> Iterator[None]:
-        """What the block changes is undone if it refuses, and without `keep` in any case."""
+        """Rolls back the changes of the block if it raises Refuse. Without `keep`, it also rolls back on success."""
         db, mark = self._state.db, self._state.mark()
 
         def undo() -> None:
@@ -232,7 +245,7 @@ class Inspection:
             self._state.rewind(mark)
             self._settings.forget()
 
-        db.execute("SAVEPOINT attempt")  # it ends with that of the entry
+        db.execute("SAVEPOINT attempt")  # released together with the savepoint of the log entry
         try:
             yield
         except Refuse:

@@ -13,7 +13,7 @@ from raftmft.core.wiring import Context, combine
 
 
 class InspectionDomain:
-    """The components for inspection. `handlers` has those of its own commands, and wrappers for some of `inner`."""
+    """The components for inspection. `handlers` has the domain's own handlers, and wrappers for some of `inner`."""
 
     def __init__(self, context: Context, fs: FsDomain, identity: IdentityDomain, rules: RulesDomain,
                  inner: Handlers) -> None:

@@ -11,7 +11,7 @@ from raftmft.core.command import FIFTH, SEVENTH, Command, command
 
 @command(150, FIFTH)
 class RetentionSet(Command):
-    """Changes what is not None in the policy of a home or folder; 0 and "" switch off."""
+    """Changes the policy of a home or folder. None leaves a setting unchanged, and 0 or "" turns it off."""
 
     path: str
     expire_s: int | None = None
@@ -25,8 +25,10 @@ class RetentionSet(Command):
 
 @command(151, FIFTH)
 class RetentionTick(Command):
-    """Lets time pass. Value: {"due": [up to `most` trees that need a step], "wait_ms": until one may}, and from
-    feature level 7 on "full": [trees that keep more than their limit], if there are any.
+    """Advances the retention clock and finds the trees in which work is due.
+
+    Value: {"due": [up to `most` trees that need a RetentionStep], "wait_ms": the time until one may need it}. From
+    feature level 7, the value also has "full": [trees whose kept content exceeds their limit], if there are any.
     """
 
     most: int = 100
@@ -34,14 +36,14 @@ class RetentionTick(Command):
 
 @command(152, FIFTH)
 class RetentionStep(Command):
-    """Does a bounded part of what is due in a tree. Value: {}."""
+    """Performs a bounded part of the work that is due in a tree. Value: {}."""
 
     tree: int
 
 
 @command(153, FIFTH)
 class HoldAdd(Command):
-    """A legal hold on a file, or on a directory and all that is or comes below it. Value: {}."""
+    """Places a legal hold on a file, or on a directory and everything that is in it or is added later. Value: {}."""
 
     name: str
     path: str
@@ -51,7 +53,7 @@ class HoldAdd(Command):
 
 @command(154, FIFTH)
 class HoldRelease(Command):
-    """A keeper wants a hold to end."""
+    """Requests or approves the release of a legal hold, as one keeper."""
 
     name: str
     actor: str = ""
@@ -59,7 +61,7 @@ class HoldRelease(Command):
 
 @command(155, FIFTH)
 class KeepersSet(Command):
-    """These are the keepers: accounts by name, admin tokens as "token:NAME"."""
+    """Replaces the list of keepers. Accounts are given by name, and admin tokens as "token:NAME"."""
 
     names: tuple[str, ...]
     actor: str = ""
@@ -67,7 +69,7 @@ class KeepersSet(Command):
 
 @command(156, FIFTH)
 class RequestCancel(Command):
-    """What one keeper has asked for no longer waits for a second. Value: {}."""
+    """Cancels a request that is waiting for a second keeper. Value: {}."""
 
     request: int
     actor: str = ""
@@ -75,7 +77,7 @@ class RequestCancel(Command):
 
 @command(157, FIFTH)
 class FileRestore(Command):
-    """Publishes what is kept of a path anew: the latest, unless `version` says. Value: {"path", "version"}."""
+    """Publishes kept content of a path again: `version`, or the latest if that is 0. Value: {"path", "version"}."""
 
     path: str
     version: int = 0
@@ -86,7 +88,7 @@ class FileRestore(Command):
 
 @command(182, SEVENTH)
 class TrashEvict(Command):
-    """Purges these versions from a tree's trash early, as long as it exceeds its size limit. Value: {}."""
+    """Purges these versions from a tree's trash early, as long as the tree exceeds its size limit. Value: {}."""
 
     tree: int
     versions: tuple[int, ...]

@@ -1,12 +1,13 @@
-"""Chooses the trash that is purged early when a tree keeps more than its `max_kept_bytes`. Feature level 7.
+"""Chooses the trash to purge early when a tree's kept content exceeds `max_kept_bytes`. Requires feature level 7.
 
-The oldest trash of the user who supplied most of the kept bytes goes first, then that of the next. A user whose kept
-bytes are within an equal share of the limit is never chosen. So a flood purges the flooder's trash, and not what others
-deleted. Bytes count for whoever uploaded the content, not whoever removed it: a user who deletes others' files cannot
-purge them by flooding either. Files that a new policy has expired neither count nor go during their grace period.
+The oldest trash of the user with the most kept bytes is chosen first, followed by that of the next user. A user whose
+kept bytes are within an equal share of the limit is never chosen. A user who floods the trash therefore purges their
+own trash, and not that of others. Bytes are attributed to the user who uploaded the content, not to the one who removed
+it, so deleting other users' files and then flooding the trash does not purge them either. Files that a new policy has
+expired are neither counted nor chosen while they are restorable.
 
-This reads all kept rows of the tree, which is too much for one log entry. The leader calls it in a thread, and proposes
-the result as TrashEvict.
+The choice reads all kept rows of the tree, which is too much work for one log entry. The leader therefore computes it
+in a thread, and proposes the result as TrashEvict.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ MAX_CHOSEN = 100_000
 
 
 def choose(reader: sqlite3.Connection, tree: int, limit_bytes: int, clock_ms: int) -> list[tuple[int, int]]:
-    """Returns (version, size) of what should be purged, in order. `clock_ms` is of the retention clock."""
+    """Returns (version, size) for the trash to purge, in order. `clock_ms` is a time on the retention clock."""
     counted = "FROM kept WHERE tree = :tree AND gone_ms <= :now"
     values = {"tree": tree, "now": clock_ms}
     shares = reader.execute(f"SELECT coalesce(author, maker), sum(size) {counted} AND size > 0 GROUP BY 1 "
@@ -38,7 +39,7 @@ def choose(reader: sqlite3.Connection, tree: int, limit_bytes: int, clock_ms: in
 
 
 def choose_now(reader: sqlite3.Connection, tree: int) -> list[tuple[int, int]]:
-    """As `choose`, by the tree's present limit and the present time."""
+    """Like `choose`, with the tree's current limit and the current time of the retention clock."""
     row = reader.execute("SELECT max_kept_bytes, clock_ms FROM policies, retention WHERE tree = ? AND "
                          "max_kept_bytes > 0", (tree,)).fetchone()
     return [] if row is None else choose(reader, tree, *row)

@@ -1,8 +1,10 @@
-"""What time does to a tree, in bounded steps that the leader asks for (node/retention.py). `apply` alone decides what
-is due, so a step may be asked for at any time, and twice.
+"""Expires files and purges trash, in bounded steps that the leader proposes (node/retention.py).
 
-A slip of the unit in a new policy makes every file overdue at once. So from feature level 7 on, a file that existed
-when a policy was set or shortened, and that is due within RESTORABLE_MS of that, stays restorable for that long.
+Only `apply` decides what is due, so it is safe to propose a step at any time, or twice.
+
+A wrong unit in a new policy could make every file expire immediately. From feature level 7, a file therefore stays
+restorable for RESTORABLE_MS if it existed when a policy was set or shortened, and is due within RESTORABLE_MS of that
+change.
 """
 
 from __future__ import annotations
@@ -30,7 +32,7 @@ class Expiry:
         self._rows = self._policies.rows
 
     def tick(self, command: RetentionTick) -> dict[str, Any]:
-        """The trees that have waited longest come first."""
+        """Advances the retention clock, and returns the trees in which work is due, longest waiting first."""
         now = self._policies.clock_ms()
         policies = self._policies.all()
         waits = sorted((self._due_ms(policy, now) - now, policy.tree) for policy in policies)
@@ -41,14 +43,14 @@ class Expiry:
         return value
 
     def changed(self, old: Policy, new: Policy) -> None:
-        """A policy was set. If it deletes files sooner than before, the existing ones stay restorable for a while."""
+        """Starts the restorable period for existing files if the new policy deletes files sooner than the old one."""
         is_sooner = old.archive or not old.life_ms or new.life_ms < old.life_ms
         if self._policies.is_level_7 and new.life_ms and not new.archive and is_sooner:
             self._rows("INSERT OR REPLACE INTO expiry_grace VALUES (?,?,?)",
                        new.tree, self._state.index, self._policies.clock_ms() + RESTORABLE_MS)
 
     def evict(self, command: TrashEvict) -> dict[str, Any]:
-        """The leader has chosen from an earlier state (eviction.py), so each condition is checked again."""
+        """Purges trash early. The leader chose it from an earlier state (eviction.py), so it is checked again here."""
         if (policy := self._policies.get(command.tree)) is None:
             return {}
         excess, now = _excess(policy), self._policies.clock_ms()
@@ -61,7 +63,7 @@ class Expiry:
         return {}
 
     def step(self, command: RetentionStep) -> dict[str, Any]:
-        """Each part looks at FILES_AT_ONCE files at most."""
+        """Updates files for a changed policy, purges trash and expires files, each for at most FILES_AT_ONCE files."""
         if (policy := self._policies.get(command.tree)) is None:
             return {}
         now = self._policies.clock_ms()
@@ -83,7 +85,7 @@ class Expiry:
         return {}
 
     def _due_ms(self, policy: Policy, now: int) -> int:
-        """Nothing is due before this, not even of files that are still to come."""
+        """Returns the earliest time at which work can be due in the tree, including for files that are added later."""
         if policy.scanned is not None or _is_over(policy):
             return now
         ((turn, gone),) = self._rows("SELECT (SELECT min(turn_ms) FROM ages WHERE tree = ?1), "
@@ -96,8 +98,10 @@ class Expiry:
         return min(times)
 
     def _scan(self, policy: Policy, now: int) -> None:
-        """Brings files in line with a changed policy. One from before any policy is as old as its ctime: no client
-        sets that, and it is never before the publishing.
+        """Updates the ages and versions of the next files for a changed policy.
+
+        The age of a file from before the tree had a policy counts from its ctime, which clients cannot set and which is
+        never earlier than the time of publishing.
         """
         rows = self._rows("SELECT id, ctime, version FROM inodes WHERE uid = ? AND version > ? AND version > 0 "
                           "AND nlink > 0 ORDER BY version LIMIT ?", policy.tree, policy.scanned, FILES_AT_ONCE)
@@ -127,7 +131,7 @@ class Expiry:
                            outcome=f"purged version {version}{', for room' * is_early}")
 
     def _try_expire(self, policy: Policy, file: int) -> str:
-        """Why the file stays as it is, if it does."""
+        """Deletes or archives a file. Returns "" on success, and otherwise the reason why the file is unchanged."""
         if self._rows("SELECT 1 FROM uploads WHERE file = ? AND file > 0 LIMIT 1", file):
             return "it is being written"
         db, mark, trouble = self._state.db, self._state.mark(), ""
@@ -142,7 +146,7 @@ class Expiry:
         return trouble
 
     def _delete(self, policy: Policy, file: int) -> None:
-        """One name; a file that has more is still due."""
+        """Removes one name of an expired file. If the file has other names, it remains due."""
         ((parent, name, size, digest),) = self._rows(
             "SELECT parent, name, size, digest FROM dentries JOIN inodes ON id = inode WHERE inode = ? "
             "ORDER BY parent, name LIMIT 1", file)
@@ -154,7 +158,9 @@ class Expiry:
         self._namespace.changed(parent)
 
     def _put_off(self, policy: Policy, file: int, since: int, now: int, news: str) -> None:
-        """For as long as it is overdue, so that the pauses double."""
+        """Postpones a file's expiry by as long as it has been overdue, so that the intervals double. `news` is a reason
+        to record in the audit log, or "".
+        """
         turn = now - policy.life_ms
         pause = max(TICK_MS, min(turn - since, MAX_PUT_OFF_MS))
         self._rows("UPDATE ages SET turn_ms = ? WHERE file = ?", turn + pause, file)
@@ -174,7 +180,9 @@ class Expiry:
 
 
 def _excess(policy: Policy) -> int:
-    """By how many bytes the trash must shrink. Under a legal hold nothing is purged."""
+    """Returns the bytes by which kept content exceeds its limit; the result is negative if it is below the limit.
+    Returns 0 if there is no limit, or if a legal hold prevents purging.
+    """
     return policy.kept_bytes - policy.max_kept_bytes if policy.max_kept_bytes and not policy.holds else 0
 
 

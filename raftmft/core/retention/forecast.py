@@ -1,4 +1,4 @@
-"""Predicts what a change of a retention policy destroys at once. Reads only; for a thread."""
+"""Predicts what a change of a retention policy would delete immediately. It only reads, and runs in a thread."""
 
 from __future__ import annotations
 
@@ -26,8 +26,10 @@ _PURGED = """SELECT version, size FROM (SELECT version, size, file, gone_ms,
 
 @dataclass(frozen=True, slots=True)
 class Forecast:
-    """Files that expire at once are archived or deleted; deleted ones stay restorable for at least `restorable_s`.
-    Versions and trash that are purged are gone at once and for good.
+    """The immediate effects of a policy change.
+
+    Expiring files are archived or deleted, and deleted ones can be restored for at least `restorable_s`. Purged
+    versions and trash are deleted permanently.
     """
 
     expiring_files: int = 0
@@ -38,7 +40,7 @@ class Forecast:
     restorable_s: int = 0
 
     def lines(self) -> list[str]:
-        """Returns a sentence for each kind of loss; none if nothing is affected."""
+        """Returns a sentence for each kind of loss, or an empty list if nothing is affected."""
         lines = []
         if self.expiring_files:
             files = f"{counted(self.expiring_files, 'file')} ({size_text(self.expiring_bytes)})"
@@ -54,7 +56,9 @@ class Forecast:
 
 
 def forecast(reader: sqlite3.Connection, command: RetentionSet, now_ms: int) -> Forecast:
-    """`reader` is of schema.open_reader. Nothing is affected in a tree that does not exist."""
+    """Returns the immediate effects of `command`, or an empty forecast if its tree does not exist. `reader` comes from
+    `database.open_reader`.
+    """
     state = State(reader)
     settings = Settings(state)
     name = command.path.strip("/")
@@ -78,7 +82,8 @@ def forecast(reader: sqlite3.Connection, command: RetentionSet, now_ms: int) -> 
 
 
 def _oldest(reader: sqlite3.Connection, policy: Policy) -> list[tuple[int, int]]:
-    """What exceeds the size limit below feature level 7."""
+    """Returns (version, size) for the oldest trash in excess of the size limit, which is purged below feature level 7.
+    """
     return reader.execute(
         "SELECT version, size FROM (SELECT version, size, sum(size) OVER (ORDER BY gone_ms, version) - size AS before "
         "FROM kept WHERE tree = ? AND file = 0) WHERE before < ?",

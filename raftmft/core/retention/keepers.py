@@ -1,8 +1,8 @@
-"""The two-person rule: protection is lifted or shortened only when two *keepers* ask for the same.
+"""The two-person rule: protection is released or shortened only when two *keepers* request the same change.
 
-Two names prove nothing, since an administrator can make tokens and accounts, and reset those of others. So keepers are
-named before anything is protected, each is bound to the credential that it had then (its *proof*), and while anything
-is protected the list itself changes only by two of them.
+Two different names alone prove nothing, because an administrator can create tokens and accounts, and can reset those of
+others. Keepers are therefore named before anything is protected, and each is bound to the credential that it had at
+that time (its *proof*). While anything is protected, changing the list of keepers also requires two keepers.
 """
 
 from __future__ import annotations
@@ -24,23 +24,23 @@ TOKEN = "token:"
 
 
 class Keepers:
-    """Who they are, and what one of them has asked for."""
+    """Stores the keepers and their open requests."""
 
     def __init__(self, state: State, policies: Policies, audit: AuditWriter) -> None:
         self._state, self._policies, self._audit, self._rows = state, policies, audit, policies.rows
 
     def all(self) -> dict[str, bool]:
-        """Name -> whether it counts now."""
+        """Returns each keeper's name and whether it is still valid, meaning that its credential is unchanged."""
         return {name: proof == self._proof(name) for name, proof in self._rows("SELECT * FROM keepers ORDER BY name")}
 
     def requests(self) -> list[tuple[int, str, str, int]]:
-        """(id, what, keeper, time in ms) of those that wait for a second keeper."""
+        """Returns (ID, description, keeper, time in ms) for each request that is waiting for a second keeper."""
         return self._rows("SELECT id, what, keeper, time_ms FROM keeper_requests, retention WHERE until_ms > clock_ms "
                           "ORDER BY id")
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def set(self, command: KeepersSet) -> dict[str, Any]:
-        """Ends all requests of the former keepers."""
+        """Replaces the list of keepers, which cancels all open requests."""
         names = sorted(set(command.names))
         if not 2 <= len(names) <= MAX_KEEPERS:
             raise Refuse(Code.INVALID, f"name 2 to {MAX_KEEPERS} keepers; with three or more, one may be lost")
@@ -63,7 +63,7 @@ class Keepers:
         return {"done": True}
 
     def cancel(self, command: RequestCancel) -> dict[str, Any]:
-        """Any administrator may: it only leaves things protected."""
+        """Cancels a request. Any administrator may do this, because it never reduces protection."""
         for subject, what in self._rows("SELECT subject, what FROM keeper_requests WHERE id = ?", command.request):
             self.forget(subject)
             self._audit.admin(f"cancelled: {what}", actor=command.actor)
@@ -71,14 +71,16 @@ class Keepers:
         raise Refuse(Code.NOT_FOUND, f"there is no request {command.request}; see raftmft retention requests")
 
     def require(self) -> None:
-        """Raises Refuse unless there are two who could lift what is about to be protected."""
+        """Raises Refuse unless there are at least two valid keepers, who could later release a new protection."""
         if sum(self.all().values()) < 2:
             raise Refuse(Code.CONFLICT, "only two keepers could ever lift this, and there are fewer: first run raftmft "
                                         "retention keepers NAME NAME")
 
     def agree(self, subject: str, what: str, actor: str, proofs: str = "") -> bool:
-        """True if another keeper has asked for just this; else it is now the one request about its subject. Either is
-        recorded. Raises Protected if the actor is no keeper.
+        """Returns True if another keeper has already requested exactly this change.
+
+        Otherwise it stores the request, replacing any other about the same subject, and returns False. Both cases are
+        audited. Raises Protected if the actor is not a valid keeper.
         """
         keepers, name, now = self.all(), _name_of(actor), self._policies.clock_ms()
         if not keepers.get(name):
@@ -96,7 +98,7 @@ class Keepers:
         return False
 
     def forget(self, subject: str) -> None:
-        """Drops the request about a subject."""
+        """Deletes the open request about a subject, if there is one."""
         self._rows("DELETE FROM keeper_requests WHERE subject = ?", subject)
 
     def _proof(self, name: str) -> str:
@@ -106,7 +108,7 @@ class Keepers:
         return hashlib.sha256(rows[0][0].encode()).hexdigest() if rows and rows[0][0] else ""
 
     def _person(self, name: str) -> str:
-        """Who stands behind a token, as far as its makers have names."""
+        """Returns the identity behind a keeper, by following each token to the account or token that created it."""
         seen = []
         while name.startswith(TOKEN) and name not in seen:
             seen.append(name)
@@ -116,7 +118,9 @@ class Keepers:
 
 
 def _name_of(actor: str) -> str:
-    """As a keeper; "" for who comes by a host's socket or token, which all who can log in there share."""
+    """Returns the keeper name of an actor. Returns "" for a host's local socket or token, because everyone with access
+    to that host shares them.
+    """
     for prefix, called in (("admin:", ""), ("admin token ", TOKEN)):
         if actor.startswith(prefix):
             return called + actor.removeprefix(prefix)

@@ -1,4 +1,7 @@
-"""What administrators order: policies and holds. One of them may protect more; to protect less takes two keepers."""
+"""Applies administrators' commands for policies and legal holds.
+
+A single administrator can increase protection, but reducing it requires two keepers (keepers.py).
+"""
 
 from __future__ import annotations
 
@@ -25,7 +28,7 @@ MAX_HOLDS = 1000
 
 
 class Retention:
-    """All of retention, as the machine has it."""
+    """The components of retention, and the handlers of all its commands."""
 
     def __init__(self, state: State, namespace: Namespace, browser: FileBrowser, partials: Partials,
                  uploads: Uploads, audit: AuditWriter) -> None:
@@ -41,15 +44,15 @@ class Retention:
             c.RequestCancel: self.keepers.cancel, c.FileRestore: self.trash_store.restore, c.TrashEvict: expiry.evict}
 
     def is_in_use(self) -> bool:
-        """Whether any tree has a policy."""
+        """Returns whether any tree has a policy."""
         return bool(self._rows("SELECT 1 FROM policies LIMIT 1"))
 
     def holds(self) -> list[tuple[str, str, str, str, int]]:
-        """(name, path, reason, actor, time in ms), by name."""
+        """Returns (name, path, reason, actor, time in ms) for each legal hold, ordered by name."""
         return self._rows("SELECT name, path, reason, actor, time_ms FROM holds ORDER BY name")
 
     def overdue(self) -> dict[int, int]:
-        """Tree -> how many files should have expired and were put off."""
+        """Returns, for each tree that has any, the number of files whose expiry has been postponed."""
         return dict(self._rows("SELECT tree, count(*) FROM ages INDEXED BY ages_put_off WHERE turn_ms > since_ms "
                                "GROUP BY tree"))
 
@@ -111,7 +114,7 @@ class Retention:
         return {"done": True}
 
     def _policy(self, path: str, tree: int) -> Policy:
-        """The tree's, or an empty one."""
+        """Returns the tree's policy, or a new, empty one. Raises Refuse(LIMIT) if there are too many policies."""
         if (policy := self.policies.get(tree)) is not None:
             return policy
         if self._rows("SELECT count(*) FROM policies")[0][0] >= MAX_POLICIES:

@@ -1,6 +1,7 @@
-"""The tables of retention policies, former versions, the trash, legal holds and keepers.
+"""The tables of retention policies, previous versions, the trash, legal holds and keepers.
 
-`time_ms` is a date to show to people. All other times are on the retention clock (enforcement/policies.py).
+`time_ms` is a date for display, and `stamp_ms` is the leader's timestamp at which the clock last advanced. The other
+times in milliseconds are on the retention clock (enforcement/policies.py).
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ from raftmft.core.layout import Layout, Table
 
 FIRST_SYNTHETIC_VERSION = 1 << 52
 SYNTHETIC_VERSION = f"(version < 0 OR version >= {FIRST_SYNTHETIC_VERSION})"
-"""SQL: the `version` of a row in `kept` is not a Raft index."""
+"""An SQL condition that is true if the `version` of a row in `kept` is not a Raft index."""
 
 _LEVEL_5 = (
     "CREATE TABLE retention (clock_ms INTEGER NOT NULL, stamp_ms INTEGER NOT NULL, directories INTEGER NOT NULL)",
@@ -20,11 +21,12 @@ _LEVEL_5 = (
         archive TEXT NOT NULL, versions INTEGER NOT NULL, trash_s INTEGER NOT NULL, max_kept_bytes INTEGER NOT NULL,
         write_once_s INTEGER NOT NULL, holds INTEGER NOT NULL, kept_files INTEGER NOT NULL, kept_bytes INTEGER NOT NULL,
         scanned INTEGER)""",
-    # Expiry counts from `turn_ms`: that is `since_ms`, later for a file that was put off, NULL for one found held.
+    # Expiry counts from `turn_ms`. It normally equals `since_ms`, is later if the expiry was postponed, and is NULL if
+    # the file was under a legal hold when it was due.
     "CREATE TABLE ages (file INTEGER PRIMARY KEY, tree INTEGER NOT NULL, since_ms INTEGER NOT NULL, turn_ms INTEGER)",
     "CREATE INDEX ages_by_turn ON ages (tree, turn_ms)",
     "CREATE INDEX ages_put_off ON ages (tree) WHERE turn_ms > since_ms",
-    # A former version of `file`, or trash if that is 0. `at` is the Raft index at which it was replaced or removed.
+    # A previous version of `file`, or trash if that is 0. `at` is the Raft index at which it was replaced or removed.
     """CREATE TABLE kept (
         version INTEGER PRIMARY KEY, tree INTEGER NOT NULL, file INTEGER NOT NULL, path TEXT NOT NULL,
         at INTEGER NOT NULL, time_ms INTEGER NOT NULL, gone_ms INTEGER NOT NULL, maker INTEGER NOT NULL,
@@ -46,10 +48,10 @@ _LEVEL_5 = (
 
 _LEVEL_7 = (
     f"CREATE INDEX kept_synthetic ON kept (at) WHERE {SYNTHETIC_VERSION}",
-    # Who supplied a content, if that is not the user who created the file: see enforcement/gate.py.
+    # The user who supplied the content, who can differ from the file's creator; see enforcement/gate.py.
     "ALTER TABLE ages ADD COLUMN author INTEGER",
     "ALTER TABLE kept ADD COLUMN author INTEGER",
-    # Content from before the Raft index `changed_at` stays restorable if it is due by `until_ms`: retention/expiry.py.
+    # Content from before the Raft index `changed_at` stays restorable if it is due by `until_ms`; see expiry.py.
     "CREATE TABLE expiry_grace (tree INTEGER PRIMARY KEY, changed_at INTEGER NOT NULL, until_ms INTEGER NOT NULL)",
 )
 

@@ -1,4 +1,4 @@
-"""Finds what is kept, and puts files where no session does: back by a restore, or into an archive."""
+"""Lists versions and trash, restores files from them, and moves expired files to an archive."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ from raftmft.text.display import clipped
 
 MAX_ARCHIVED_NAMES = 16
 FIRST_DIRECTORY = 1 << 52
-"""One entry may make many directories here, so their ids are counted from beyond all Raft indexes."""
+"""One log entry can create many directories here, so their IDs come from a counter that starts above any Raft index."""
 _SHOWN = ("version", "path", "file", "at", "time_ms", "size", "digest")
 
 
 class TrashStore:
-    """Symbolic links are never followed: a user could lead a file elsewhere by one."""
+    """Lists, restores and archives files. It never follows symbolic links, with which a user could redirect a file."""
 
     def __init__(self, state: State, namespace: Namespace, browser: FileBrowser, partials: Partials,
                  uploads: Uploads, audit: AuditWriter) -> None:
@@ -35,8 +35,9 @@ class TrashStore:
         self._rows = self._policies.rows
 
     def kept(self, where: str, *, trash: bool, after: int, limit: int) -> list[dict[str, Any]] | Rejection:
-        """By version: all that is kept of one file, or the `trash` at and below a path. "replaced": something stands at
-        its path now.
+        """Lists the kept content of one file or, with `trash`, the trash at and below a path, ordered by version.
+
+        In each item, "replaced" is True if something currently exists at its path.
         """
         try:
             tree, view, names = self._locate(where)
@@ -52,7 +53,7 @@ class TrashStore:
                  "replaced": bool(self.inode_at(*self._locate(tree + row["path"])[1:]))} for row in rows]
 
     def inode_at(self, view: View, names: Path) -> int:
-        """0 if nothing is there."""
+        """Returns the inode at a path of a tree, or 0 if there is none."""
         inode = view.home
         for name in names:
             inode, _ = self._namespace.lookup(inode, name) or (0, None)
@@ -60,7 +61,7 @@ class TrashStore:
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def restore(self, command: FileRestore) -> dict[str, Any]:
-        """A new file with the old content, mode and time of modification. What is kept stays kept."""
+        """Creates a new file with the content, mode and mtime of a kept version. That version remains kept."""
         state, namespace = self._state, self._namespace
         tree, view, names = self._locate(command.path)
         source, (which, values) = tree + path_text(names), self._of_file(view, names)
@@ -84,14 +85,16 @@ class TrashStore:
         self._rows("UPDATE inodes SET mtime = ?, size = ?, depth = ?, ids = ?, digest = ?, version = ? WHERE id = ?",
                    mtime, size, depth, ids, digest, state.index, file)
         self._put_name(parent, names[-1], file)
-        # A repair that is under way knows the content by its old version only.
+        # Restart the trash period, because a repair in progress knows the content only by its old version.
         self._rows("UPDATE kept SET gone_ms = max(gone_ms, ?) WHERE version = ?", self._policies.clock_ms(), version)
         self._audit.record("retention", user=clipped(command.actor) or None, path=source, target=target, size=size,
                            digest=digest, outcome=f"restored version {version}")
         return {"path": target, "version": version}
 
     def archive(self, policy: Policy, file: int) -> None:
-        """Moves a file with all its names to the same paths in the archive. It replaces nothing there."""
+        """Moves a file with all its names to the same paths in the archive. It never replaces a file there: if a name
+        is taken, the version number is appended. Raises Refuse.
+        """
         namespace = self._namespace
         ((version, maker, size, digest, count),) = self._rows(
             "SELECT version, gid, size, digest, nlink FROM inodes WHERE id = ?", file)
@@ -121,7 +124,7 @@ class TrashStore:
                 "WHERE file = ? AND file > 0)", (view.uid, path_text(names), self.inode_at(view, names)))
 
     def _make_way(self, view: View, path: Path, maker: int) -> int:
-        """The directory of the path's last name, made if need be."""
+        """Returns the parent directory of a path, after creating it if necessary."""
         check_path(path)
         return self.make_directories(view, path[:-1], maker)
 

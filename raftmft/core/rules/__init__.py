@@ -1,1 +1,6 @@
-"""Rules, and the events that they make of what is committed. All of it is of the fifth feature level."""
+"""The rules domain: automation rules and the queue of their events. Requires feature level 5.
+
+This package owns the commands and tables for rules and events. It stores the rules (registry.py), creates an event in
+the same log entry as the operation that causes it (triggers.py), and tracks the progress of each event (events.py). The
+subpackage `actions` applies the actions on files in the cluster. All other actions run on the node.
+"""

@@ -1,8 +1,9 @@
-"""What the audit log records about a rule that is added, changed or removed.
+"""Formats the audit records for a rule that is added, changed or removed.
 
-Viewers and syslog receivers read the audit log, and a record can never be withdrawn. So it hides more than `rule show`:
-besides the sealed secrets, every place where people put credentials. Those are the path and query of a URL, a
-command's arguments and a webhook's template. This runs in `apply`, so it accepts any JSON as an action.
+Viewers and syslog receivers can read the audit log, and a record can never be withdrawn. These records therefore hide
+more than `rule show` does. Besides the sealed secrets, they omit the other places where people put credentials: the
+path and query of a URL, the arguments of a command, and the template of a webhook. This code runs in `apply`, so it
+must accept any JSON as an action.
 """
 
 from __future__ import annotations
@@ -58,7 +59,7 @@ def _differences(before: Spec, after: Spec) -> list[str]:
 
 
 def _fields(*specs: Spec) -> list[str]:
-    """All fields but the actions, with the triggers first."""
+    """Returns the names of all fields except the actions, with the triggers first."""
     return sorted({field for spec in specs for field in spec} - {"actions"}, key=lambda field: (field != "on", field))
 
 

@@ -7,7 +7,9 @@ from raftmft.core.command import FIFTH, SIXTH, Command, command
 
 @command(130, FIFTH)
 class RuleSet(Command):
-    """The rule is `spec` (JSON; "" removes it), if it still has `version`: 0 for a new one. Value: {}."""
+    """Sets a rule to `spec`, which is JSON, or removes it if `spec` is "". `version` must be the rule's current
+    version, or 0 for a new rule. Value: {}.
+    """
 
     name: str
     spec: str
@@ -17,7 +19,9 @@ class RuleSet(Command):
 
 @command(131, FIFTH)
 class Happened(Command):
-    """What only a clock or gossip can tell. It is an event once for each `mark` of a `subject`. Value: {}."""
+    """Reports a trigger that only a clock or gossip can detect. It creates an event only if `mark` differs from the
+    last mark for this rule and `subject`, so repeating it is safe. Value: {}.
+    """
 
     rule: str
     trigger: str
@@ -29,8 +33,10 @@ class Happened(Command):
 
 @command(132, FIFTH)
 class EventStep(Command):
-    """How the action ended that was begun in the event's `turn`. After an `error` it is due again in `delay_ms`, or
-    given up if that is 0. Rejected(STALE_COMMAND) if the turn is over. Value: {}.
+    """Reports the result of the action that was started in the event's `turn`. Value: {}.
+
+    After an `error`, the action is retried in `delay_ms`, or the event fails if that is 0. The command is rejected as
+    STALE_COMMAND if the turn is over.
     """
 
     event: int
@@ -41,7 +47,7 @@ class EventStep(Command):
 
 @command(174, SIXTH)
 class EventProgress(Command):
-    """Saves what the action of this turn has achieved, for its later attempts. The turn continues. Value: {}."""
+    """Saves the progress of the current action for its later attempts. This does not end the turn. Value: {}."""
 
     event: int
     turn: int
@@ -50,7 +56,7 @@ class EventProgress(Command):
 
 @command(134, FIFTH)
 class EventsTake(Command):
-    """Some of the waiting events of a member that is gone are shared out. Value: {}."""
+    """Distributes a batch of the waiting events of an unavailable member among the members in `heirs`. Value: {}."""
 
     member: str
     heirs: tuple[str, ...]
@@ -58,7 +64,9 @@ class EventsTake(Command):
 
 @command(135, FIFTH)
 class EventRetry(Command):
-    """Events that are not done are due now, by their rules as those are now; or are dropped. Value: {"events": int}."""
+    """Makes unfinished events due immediately, under the current definitions of their rules. With `drop`, it deletes
+    them instead. Value: {"events": int}.
+    """
 
     events: tuple[int, ...]
     drop: bool = False

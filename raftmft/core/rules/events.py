@@ -1,9 +1,9 @@
-"""The queue: one event for each rule that fits, made in the entry that it tells of.
+"""The event queue. Each matching rule gets one event, in the same log entry as the operation that causes it.
 
-An event has one owner, which does its actions in order and commits how each ended. Each such commit ends a *turn*, and
-a report of an earlier turn is refused: an action may be performed twice, and never counts twice.
+One member *owns* an event. It runs the actions in order, and commits the result of each attempt. Each such commit ends
+a *turn*, and a report for an earlier turn is rejected. An action can therefore run twice, but is never counted twice.
 
-From feature level 6 on, the events of a session are ordered (order.py), and a step that writes a file has a *result*,
+From feature level 6, the events of a session are ordered (order.py). A step that writes a file also has a *result*,
 which later steps can work on instead of the event's own file.
 """
 
@@ -29,7 +29,7 @@ from raftmft.text.display import clipped, counted
 WAITING, FAILED, DONE = STATES = ("waiting", "failed", "done")
 MAX_DELAY_MS = 900_000
 MAX_REQUESTED_DELAY_MS = 86_400_000
-"""The longest delay that a receiver can ask for."""
+"""The longest retry delay that a receiver can request."""
 MAX_PROGRESS_CHARS = 16_384
 MAX_DONE, AT_ONCE = 10_000, 2000
 TOLD_EVERY_MS = 60_000
@@ -37,7 +37,7 @@ _encode = json.JSONEncoder(sort_keys=True).encode
 
 
 class Event(NamedTuple):
-    """A row. `file` is the inode that it tells of, 0 if none; `step` the action that is next."""
+    """An event. `file` is the inode that it concerns, or 0. `step` is the index of its next action."""
 
     id: int
     rule: str
@@ -64,12 +64,15 @@ class Event(NamedTuple):
 
     @property
     def content(self) -> Manifest:
-        """Of the file, as it was then."""
+        """The content of the file at the time of the event."""
         return Manifest(self.size, self.depth, self.ids)
 
 
 class Events:
-    """`stirred` names the (member, rule) that may have more to do since a node last emptied it."""
+    """Stores the events and applies their commands.
+
+    `stirred` collects the (member, rule) pairs that may have new work. The node reads and clears it.
+    """
 
     def __init__(self, state: State, settings: Settings, options: Options, members: Members, registry: RuleRegistry,
                  audit: AuditWriter) -> None:
@@ -85,17 +88,21 @@ class Events:
         return self._settings.level >= SIXTH
 
     def get(self, number: int) -> Event | None:
-        """None once it is forgotten."""
+        """Returns an event, or None if it does not exist or has been deleted."""
         return next(iter(self._select("id = ?", number)), None)
 
     def page(self, *, state: str | None = None, rule: str | None = None, before: int = 1 << 62,
              limit: int = 100) -> list[Event]:
-        """The newest first."""
+        """Returns up to `limit` events with IDs below `before`, newest first."""
         return self._select(f"{'state = ?' if state else '? IS NULL'} AND rule = coalesce(?, rule) AND id < ? "
                             "ORDER BY id DESC LIMIT ?", state, rule, before, limit)
 
     def due(self, member: str, rule: str, now_ms: int, limit: int) -> list[int]:
-        """What is due later than any delay allows was put off before the clock was set back, and is due too."""
+        """Returns the IDs of up to `limit` events that the member should run now for this rule.
+
+        An event whose due time is further ahead than any delay allows was postponed before the clock was set back, so
+        it is also due.
+        """
         ready, late = "events WHERE", f"due_ms > ?3 + {2 * MAX_DELAY_MS}"
         if self._is_ordered:
             ready, late = "events INDEXED BY events_ready WHERE blocked = 0 AND", f"{late} AND {late} + delay_ms"
@@ -104,23 +111,25 @@ class Events:
             f"{select} due_ms <= ?3 UNION ALL {select} {late} LIMIT ?4", (member, rule, now_ms, limit))]
 
     def blocker(self, event: Event) -> str:
-        """What the event waits for before its turn comes, in words; "" if nothing."""
+        """Describes what a blocked event is waiting for. Returns "" if the event is not blocked."""
         return self._order.blocker(event.session, event.rule) if event.blocked and event.state == WAITING else ""
 
     def failed_before(self, event: Event) -> int:
-        """If the event is a marker (order.py): the id of an earlier event of its session that was given up, or 0."""
+        """For the event of a marker file (order.py), returns the ID of an earlier failed event of its session. Returns
+        0 if there is none, and for all other events.
+        """
         is_marker = event.session and event.file and not event.size and event.facts["event"] == "upload"
         return self._order.failed_before(event.session, event.rule, event.sequence, event.id) if is_marker else 0
 
     def with_result(self, event: Event, step: int) -> Event | None:
-        """The event with the result of a step (counted from 1) as its file; None if that has none."""
+        """Returns the event with the result of a step (counted from 1) as its file, or None if that step has none."""
         row = self._state.db.execute("SELECT facts, file, file_version, size, depth, ids FROM event_results "
                                      "WHERE event = ? AND step = ?", (event.id, step)).fetchone()
         return None if row is None else event._replace(
             facts=json.loads(row[0]), file=row[1], file_version=row[2], size=row[3], depth=row[4], ids=row[5])
 
     def owners(self) -> list[str]:
-        """The members that have events waiting."""
+        """Returns the members that own waiting events."""
         found = [""]
         while row := self._state.db.execute("SELECT member FROM events INDEXED BY events_due WHERE state = 'waiting' "
                                             "AND member > ? ORDER BY member LIMIT 1", found[-1:]).fetchone():
@@ -128,27 +137,31 @@ class Events:
         return found[1:]
 
     def mark(self, rule: str, subject: str) -> int:
-        """For what the rule last told of a subject; 0 if it never did."""
+        """Returns the last mark that was stored for this rule and subject, or 0 if there is none."""
         row = self._state.db.execute("SELECT mark FROM rule_marks WHERE rule = ? AND subject = ?",
                                      (rule, subject)).fetchone()
         return row[0] if row else 0
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def set_mark(self, rule: str, subject: str, mark: int) -> bool:
-        """False if it was that already."""
+        """Stores the mark for a rule and subject. Returns whether it has changed."""
         if is_new := self.mark(rule, subject) != mark:
             self._state.db.execute("INSERT OR REPLACE INTO rule_marks VALUES (?,?,?)", (rule, subject, mark))
         return is_new
 
     def add(self, rule: Rule, trigger: str, facts: Facts, file: int = 0, delay_ms: int = 0) -> None:
-        """Refuses nothing: what it tells of has happened. With a delay, the event can still be withdrawn."""
+        """Creates an event. This never raises Refuse, because the operation has already happened: a full queue or a
+        loop is only counted. An event with a delay can be withdrawn until it has run.
+        """
         if rule.name in facts.get("chain", ()):
             self._count(rule.name, loops=1)
         else:
             self.add_all(rule, trigger, [(facts, file)], delay_ms)
 
     def add_all(self, rule: Rule, trigger: str, subjects: Sequence[tuple[Facts, int]], delay_ms: int = 0) -> None:
-        """As `add`, for the (facts, file) of one request. One rename can bring 10,000, so they share their queries."""
+        """Like `add`, for all (facts, file) pairs of one request. One rename can cause 10,000 events, so they are
+        inserted together.
+        """
         state, db = self._state, self._state.db
         (queued,) = db.execute("SELECT waiting + failed FROM rules WHERE name = ?", (rule.name,)).fetchone()
         taken = subjects[:max(0, self._options.get(QUEUE_KEY) - queued)]
@@ -180,19 +193,21 @@ class Events:
         self._order.update(session, rule.name)
 
     def withdraw(self, file: int) -> list[Event]:
-        """Deletes and returns the delayed events of a file that have not begun: its upload was not finished."""
+        """Deletes and returns the delayed events of a file whose upload turned out to be unfinished. Events that have
+        already completed a turn remain.
+        """
         events = self._select("file = ? AND turn = 0 AND due_ms > 0 ORDER BY id", file)
         for event in events:
             self._drop(event)
         return events
 
     def held_file_left(self, session: int) -> None:
-        """A file of the session is not held for inspection any more."""
+        """Unblocks the events that were waiting for a file of this session that has stopped being pending."""
         if self._is_ordered:
             self._order.update_all(session)
 
     def set_file(self, event: Event, step: int) -> None:
-        """Stores the file and facts of `event` as the result of a step, or with 0 as the event's own."""
+        """Stores the file and facts of `event` as the result of a step or, if `step` is 0, as the event's own."""
         values = (_encode(event.facts), event.file, event.file_version)
         if step:
             self._state.db.execute("INSERT OR REPLACE INTO event_results VALUES (?,?,?,?,?,?,?,?,?)",
@@ -210,7 +225,7 @@ class Events:
         return {}
 
     def in_turn(self, number: int, turn: int) -> Event:
-        """Raises Refuse(STALE_COMMAND) if that is over."""
+        """Returns an event that is waiting in this turn. Raises Refuse(STALE_COMMAND) if the turn is over."""
         event = self.get(number)
         if event is None or (event.state, event.turn) != (WAITING, turn):
             raise Refuse(Code.STALE_COMMAND, "the event has gone on meanwhile")
@@ -233,7 +248,7 @@ class Events:
         return {}
 
     def take(self, command: EventsTake) -> dict[str, Any]:
-        """Applies EventsTake. The turn stays: if the old owner does report, that counts."""
+        """Applies EventsTake. The turn does not change, so a late report from the previous owner still counts."""
         rows = self._state.db.execute("SELECT id, rule FROM events INDEXED BY events_due WHERE state = 'waiting' AND "
                                       "member = ? ORDER BY rule, due_ms, id LIMIT ?", (command.member, AT_ONCE))
         for number, rule in rows.fetchall() if command.heirs else ():
@@ -243,7 +258,7 @@ class Events:
         return {}
 
     def retry(self, command: EventRetry) -> dict[str, Any]:
-        """Applies EventRetry. Actions that were done, and are the same in the rule as it is now, are not done again."""
+        """Applies EventRetry. Completed actions are not repeated, up to the first one that has changed in the rule."""
         events = [event for event in map(self.get, sorted(set(command.events))) if event and event.state != DONE]
         for event in events:
             if command.drop:
@@ -262,7 +277,9 @@ class Events:
         return {"events": len(events)}
 
     def sweep(self) -> bool:
-        """Forgets the oldest of what is done; True if there may be more."""
+        """Deletes the oldest finished events in excess of MAX_DONE, and the deferred events of uploads that have ended.
+        Returns True if there may be more to delete.
+        """
         if not self._registry.all:
             return False
         self._state.db.execute("DELETE FROM unclosed WHERE upload NOT IN (SELECT id FROM uploads)")

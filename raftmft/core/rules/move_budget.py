@@ -1,8 +1,9 @@
-"""Bounds the work of renaming a directory into another mount or rule. Feature level 7.
+"""Limits the work of moving a directory to another mount or access rule. Requires feature level 7.
 
-Every name below it is matched against the user's name patterns and against each rule that applies at the target, and
-may be kept in the trash, all in one log entry. That work is estimated first, and a move that would stall the members is
-refused. The estimates are in nanoseconds of an ordinary server, and the same on every member.
+In a single log entry, every name below the directory is matched against the user's name patterns and against each rule
+that applies at the target, and may be kept in the trash. This work is estimated first, and a move that would stall the
+members is refused. The estimates are fixed numbers of nanoseconds for a typical server, so they are the same on every
+member.
 """
 
 from __future__ import annotations
@@ -26,16 +27,16 @@ from raftmft.core.state import Refuse, State
 
 MAX_WORK_NS = 450_000_000
 RULE_NS, KEEP_NS = 15_000, 30_000
-"""For one file: to apply one rule, without its name patterns; to keep it in the trash of the tree that it leaves."""
+"""The cost per file of applying one rule, excluding its name patterns, and of keeping the file in the trash."""
 ORDINARY_PATH_BYTES, PATH_BYTE_NS = 256, 100
-"""Both cost more for each byte of a longer path."""
+"""Both operations cost an additional PATH_BYTE_NS for each byte by which a path exceeds ORDINARY_PATH_BYTES."""
 _BELOW = """WITH RECURSIVE below (id, kind, name_bytes, path_bytes) AS (SELECT ?, 0, 0, 0 UNION ALL
     SELECT inode, d.kind, length(name), path_bytes + length(name) + 1 FROM below JOIN dentries d ON parent = id LIMIT ?)
     SELECT kind, name_bytes, path_bytes FROM below"""
 
 
 class MoveBudget:
-    """`inner`: the handlers that `handlers` take the place of."""
+    """Wraps the rename handlers. `handlers` replace the corresponding handlers of `inner`, and call them."""
 
     def __init__(self, state: State, settings: Settings, namespace: Namespace, registry: RuleRegistry,
                  inner: Handlers) -> None:

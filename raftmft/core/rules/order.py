@@ -1,11 +1,12 @@
-"""The events of one client session reach each rule in order, so that a marker file never overtakes its data.
+"""Runs the events of one client session in order for each rule, so that a marker file never overtakes its data.
 
 Only a session's first waiting event for a rule may run; the others are *blocked*. Events are ordered by their
-`sequence`, the Raft index of what the client did. A file that is held for inspection has its events later, but keeps
-its place: it blocks the session's later events in the same home or folder.
+`sequence`, which is the Raft index of the client's operation. A file that is pending inspection gets its events later,
+but keeps its position: it blocks the session's later events in the same home or folder.
 
-An event that was given up blocks nothing, since one bad file must not stop a session that lasts for days. Only empty
-uploads behind it fail too (`failed_before`): they are markers, and would announce data that was not delivered.
+A failed event does not block later ones, because one bad file must not stop a session that lasts for days. Only the
+events of later empty uploads fail as well (`failed_before`). Such files are treated as markers, which would announce
+data that was not delivered.
 """
 
 from __future__ import annotations
@@ -17,13 +18,14 @@ _WAITING = "state = 'waiting' AND session > 0 AND session = ? AND rule = ?"
 
 
 class SessionOrder:
-    """Maintains the column `blocked`. Adds the (member, rule) of each event that it unblocks to `stirred`."""
+    """Maintains the column `blocked`. When it unblocks an event, it adds the event's (member, rule) to `stirred`."""
 
     def __init__(self, state: State, stirred: set[tuple[str, str]]) -> None:
         self._state, self._stirred = state, stirred
 
     def update(self, session: int, rule: str) -> None:
-        """To be called whenever an event of the session begins or stops waiting."""
+        """Recomputes which of the session's events for a rule may run. Call this whenever one starts or stops waiting.
+        """
         if not session:
             return
         db = self._state.db
@@ -36,7 +38,7 @@ class SessionOrder:
             self._stirred.add((first[1], rule))
 
     def update_all(self, session: int) -> None:
-        """As `update`, for each rule that has waiting events of the session."""
+        """Calls `update` for each rule that has waiting events of the session."""
         rule = ""
         while row := self._state.db.execute(
                 "SELECT rule FROM events INDEXED BY events_in_order WHERE state = 'waiting' AND session > 0 AND "
@@ -44,7 +46,7 @@ class SessionOrder:
             self.update(session, rule := row[0])
 
     def blocker(self, session: int, rule: str) -> str:
-        """What the blocked events of a session wait for, in words."""
+        """Describes what the session's blocked events for a rule are waiting for, or returns "" if there are none."""
         db = self._state.db
         for blocked in (0, 1):
             first = db.execute(f"SELECT id, sequence, tree FROM events INDEXED BY events_in_order WHERE {_WAITING} "
@@ -55,7 +57,7 @@ class SessionOrder:
         return ""
 
     def failed_before(self, session: int, rule: str, sequence: int, number: int) -> int:
-        """The id of an earlier event of the session that has content and was given up; 0 if there is none."""
+        """Returns the ID of an earlier failed event of the session whose file is not empty, or 0 if there is none."""
         row = self._state.db.execute(
             "SELECT min(id) FROM events WHERE state = 'failed' AND session = ? AND rule = ? AND size > 0 AND "
             "(sequence, id) < (?, ?)", (session, rule, sequence, number)).fetchone()

@@ -1,7 +1,7 @@
-"""The rules, and which of them fit what has happened.
+"""Stores the rules, and finds those whose conditions match an operation.
 
-Of a rule's `spec` the state machine reads `on`, `enabled`, the conditions, and how many `actions` there are. The rest
-is the node's business (node/rules/specs.py).
+The state machine interprets only part of a rule's `spec`: mainly `on`, `enabled`, the conditions and the number of
+`actions`. The node validates and interprets the rest (node/rules/specs.py).
 """
 
 from __future__ import annotations
@@ -29,12 +29,14 @@ MAX_RULES = 1000
 READ_HERE: dict[str, Any] = {"on": [], "enabled": True, "users": [], "groups": [], "folders": [], "names": "",
                              "min_bytes": 0, "max_bytes": 0, "networks": "", "actions": []}
 COUNTS = ("waiting", "failed", "done", "missed", "loops")
-"""Events in each state; those that found the queue full; those that were not made since the rule itself led to them."""
+"""The counters of a rule: its events in each state, those that were missed because the queue was full, and those that
+were not created because the rule itself had caused them.
+"""
 Facts = dict[str, Any]
 
 
 class Rule(NamedTuple):
-    """`version` is the Raft index at which it was last set, `since_ms` the time of that."""
+    """A rule. `version` is the Raft index at which it was last set, and `since_ms` is the time of that change."""
 
     name: str
     version: int
@@ -43,7 +45,7 @@ class Rule(NamedTuple):
 
 
 class RuleRegistry:
-    """Kept in memory, since each audit record asks."""
+    """Stores and matches the rules. They are cached in memory, because most audit records are matched against them."""
 
     def __init__(self, state: State, settings: Settings, profiles: Profiles, audit: AuditWriter) -> None:
         self._settings = settings
@@ -53,7 +55,7 @@ class RuleRegistry:
 
     @property
     def all(self) -> dict[str, Rule]:
-        """By name; none below their feature level."""
+        """All rules by name. Below feature level 5, there are none."""
         if self._rules is None:
             rows = [] if self._settings.level < FIFTH else self._rows(
                 "SELECT name, version, since_ms, spec FROM rules JOIN rule_specs USING (version) ORDER BY name")
@@ -61,15 +63,15 @@ class RuleRegistry:
         return self._rules
 
     def on(self, trigger: str) -> list[Rule]:
-        """Those that listen for a trigger."""
+        """Returns the enabled rules that have this trigger."""
         return [rule for rule in self.all.values() if rule.spec["enabled"] and trigger in rule.spec["on"]]
 
     def matching(self, trigger: str, facts: Facts) -> list[Rule]:
-        """Those of them whose conditions hold."""
+        """Returns the enabled rules that have this trigger and whose conditions match the facts."""
         return [rule for rule in self.on(trigger) if not self.unmet(rule, facts)]
 
     def unmet(self, rule: Rule, facts: Facts) -> str:
-        """The first condition that does not hold, or ""."""
+        """Returns the name of the first condition that the facts do not match, or "" if all match."""
         spec = rule.spec
         conditions: tuple[tuple[str, Callable[[Any], object]], ...] = (
             ("users", lambda names: facts["user"] in names),
@@ -85,7 +87,11 @@ class RuleRegistry:
         return ""
 
     def facts(self, *, user: str = "", address: str = "", path: str = "", size: int = 0, file: str = "") -> Facts:
-        """`path` is as the user sees it, and `file` as administrators do; it is found if it is not given."""
+        """Returns the facts of an operation, against which conditions are matched.
+
+        `path` is the path in the user's view. `file` is the path as administrators write it, and is derived from `path`
+        if it is omitted.
+        """
         if path and not file:
             profile = self._profiles.get(user)
             file = (profile and profile.view.label(tuple(bytes_of(path).split(b"/")[1:]))) or f"/{user}{path}"
@@ -93,21 +99,21 @@ class RuleRegistry:
                 "folder": file.split("/")[1][1:] if file.startswith("/:") else "", "size": size}
 
     def counts(self, name: str | None = None) -> dict[str, int]:
-        """Of one rule, or of all."""
+        """Returns the counters of one rule, or their totals over all rules."""
         rows = self._rows(f"SELECT {', '.join(COUNTS)} FROM rules WHERE name = coalesce(?, name)",
                           name) if self.all else []
         return {count: sum(row[at] for row in rows) for at, count in enumerate(COUNTS)}
 
     def spec_of(self, version: int) -> dict[str, Any]:
-        """A rule as an event of that version follows it."""
+        """Returns the definition of a rule at this version, which the events of that version follow."""
         return dict(json.loads(self._rows("SELECT spec FROM rule_specs WHERE version = ?", version)[0][0]))
 
     def forget(self) -> None:
-        """Drops what is held in memory."""
+        """Clears the cache of rules."""
         self._rules = None
 
     def set(self, command: RuleSet) -> dict[str, Any]:
-        """Applies RuleSet. A rule with events that are not done is not removed: nothing is lost unnoticed."""
+        """Applies RuleSet. A rule with unfinished events cannot be removed, so that no event is lost unnoticed."""
         state, name, before = self._state, command.name, self.all.get(command.name)
         if before is None and (command.version or not command.spec):
             raise Refuse(Code.NOT_FOUND, missing("rule", name))
@@ -151,7 +157,7 @@ class RuleRegistry:
 
 
 def _check(text: str) -> None:
-    """A rule that could not be read would fail every upload."""
+    """Raises Refuse(INVALID) if a rule's JSON is malformed. Storing such a rule would make every upload fail."""
     try:
         spec = json.loads(text)
         is_sound = spec["actions"] and all(type(spec[field]) is type(value) for field, value in READ_HERE.items())

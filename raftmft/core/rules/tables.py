@@ -6,18 +6,20 @@ from raftmft.core.command import FIFTH, SEVENTH, SIXTH
 from raftmft.core.layout import Layout, Table
 
 RESULT_POSITION = "max(file_version, 1)"
-"""SQL: an unpublished result has no version, so a walk visits it first (fs/content_registry.py)."""
+"""The SQL for a result's position. An unpublished result has no version, so a walk visits it first
+(fs/content_registry.py).
+"""
 
 _LEVEL_5 = (
     """CREATE TABLE rules (
         name TEXT PRIMARY KEY, version INTEGER NOT NULL, since_ms INTEGER NOT NULL, waiting INTEGER NOT NULL DEFAULT 0,
         failed INTEGER NOT NULL DEFAULT 0, done INTEGER NOT NULL DEFAULT 0, missed INTEGER NOT NULL DEFAULT 0,
         loops INTEGER NOT NULL DEFAULT 0) WITHOUT ROWID""",
-    # A version is kept while an event names it.
+    # An old version of a rule is kept while an event refers to it.
     "CREATE TABLE rule_specs (version INTEGER PRIMARY KEY, spec TEXT NOT NULL)",
     "CREATE TABLE rule_marks (rule TEXT NOT NULL, subject TEXT NOT NULL, mark INTEGER NOT NULL, "
     "PRIMARY KEY (rule, subject)) WITHOUT ROWID",
-    # Until it is done, an event keeps the content that it tells of from being deleted.
+    # Until it is done, an event protects the content of its file from deletion.
     """CREATE TABLE events (
         id INTEGER PRIMARY KEY, rule TEXT NOT NULL, version INTEGER NOT NULL, facts TEXT NOT NULL, member TEXT NOT NULL,
         file INTEGER NOT NULL, file_version INTEGER NOT NULL, tree INTEGER NOT NULL, size INTEGER NOT NULL,
@@ -27,7 +29,7 @@ _LEVEL_5 = (
     "CREATE INDEX events_due ON events (member, rule, due_ms) WHERE state = 'waiting'",
     "CREATE INDEX events_by_state ON events (state)",
     "CREATE INDEX events_by_version ON events (version)",
-    # Uploads that an fsync has published: their event comes with their CLOSE.
+    # Uploads whose event is deferred until their CLOSE, such as those that an fsync has published.
     "CREATE TABLE unclosed (upload INTEGER PRIMARY KEY, facts TEXT NOT NULL)",
 )
 
@@ -38,7 +40,7 @@ _LEVEL_6 = (
         size INTEGER NOT NULL, depth INTEGER NOT NULL, ids BLOB NOT NULL, digest TEXT NOT NULL, tree INTEGER NOT NULL,
         session INTEGER NOT NULL, since_ms INTEGER NOT NULL, PRIMARY KEY (uid, parent, name)) WITHOUT ROWID""",
     "CREATE INDEX tombstones_by_age ON tombstones (since_ms)",
-    # Events that exist when the level rises have no session, and stay unordered.
+    # Events that exist when the level is raised have no session, and remain unordered.
     "ALTER TABLE events ADD COLUMN session INTEGER NOT NULL DEFAULT 0",
     "ALTER TABLE events ADD COLUMN sequence INTEGER NOT NULL DEFAULT 0",
     "ALTER TABLE events ADD COLUMN blocked INTEGER NOT NULL DEFAULT 0",
@@ -47,7 +49,7 @@ _LEVEL_6 = (
     "CREATE INDEX events_ready ON events (member, rule, due_ms) WHERE state = 'waiting' AND blocked = 0",
     "CREATE INDEX events_in_order ON events (session, rule, blocked, sequence) WHERE state = 'waiting' AND session > 0",
     "CREATE INDEX events_provisional ON events (file) WHERE turn = 0 AND due_ms > 0",
-    # Until its event is done, a result keeps its content from being deleted.
+    # Until its event is done, a result protects its content from deletion.
     """CREATE TABLE event_results (
         event INTEGER NOT NULL, step INTEGER NOT NULL, facts TEXT NOT NULL, file INTEGER NOT NULL,
         file_version INTEGER NOT NULL, tree INTEGER NOT NULL, size INTEGER NOT NULL, depth INTEGER NOT NULL,

@@ -1,8 +1,10 @@
-"""What becomes an event. Nearly all is read off the audit records as they are written, so that there is an event
-exactly when there is a record, and `raftmft rule test` can ask the same of an old one.
+"""Turns operations into events.
 
-An upload is one event, when it is complete: not at an fsync but at the CLOSE after it. From feature level 6 on,
-uploads.py decides which closes and renames complete one.
+Nearly all events are derived from audit records as they are written. Events and records therefore always agree, and
+`raftmft rule test` can evaluate an old record in the same way.
+
+An upload causes one event per rule, when it is complete: not at an fsync, but at the CLOSE that follows. From feature
+level 6, uploads.py decides which closes and renames complete an upload.
 """
 
 from __future__ import annotations
@@ -29,23 +31,25 @@ DOWNLOAD, QUOTA, EXPIRY, MEMBER_DOWN, SCHEDULE = "download", "quota", "expiry", 
 _OF_RECORD = {"publish": UPLOAD, "read_end": DOWNLOAD, "remove": "delete", "rename": RENAME, "mkdir": "mkdir",
               "login": "login", "login_refused": "login-refused"}
 INSPECT = "inspect"
-"""Makes no events: see core/screening."""
+"""This trigger creates no events; see core/inspection."""
 TRIGGERS = (*_OF_RECORD.values(), INSPECT, QUOTA, EXPIRY, MEMBER_DOWN, SCHEDULE)
 WITH_FILE = (UPLOAD, DOWNLOAD, RENAME)
 NEARLY_FULL_PERCENT = 90
 
 
 class Triggers:
-    """`recorded` listens to the audit log."""
+    """Creates events for the rules. The audit log calls `recorded` for each new record."""
 
     def __init__(self, state: State, namespace: Namespace, registry: RuleRegistry, events: Events) -> None:
         self._state, self._namespace, self._registry, self._events = state, namespace, registry, events
         self._fresh, self._arrivals = namespace.fresh, UploadEvents(state, namespace, registry, events)
-        self._synced = 0  # the upload that is being published without being closed
+        self._synced = 0  # the ID of the upload that is being published without a CLOSE, or 0
         self.handlers: Handlers = {Happened: self.happened}
 
     def read(self, record: dict[str, Any]) -> tuple[str, Facts]:
-        """The trigger and facts of an audit record; "" if it is none. What the cluster does itself has no address."""
+        """Returns the trigger and the facts of an audit record, or ("", {}) if it triggers nothing. Records without a
+        client address trigger nothing, because they describe operations of the cluster itself.
+        """
         kind, path, before = record["kind"], record["path"] or "", ""
         trigger = _OF_RECORD.get(kind, "")
         if not trigger or not record["address"] or (path and not record["outcome"].startswith("ok")):
@@ -62,7 +66,7 @@ class Triggers:
                          "detail": "" if path else record["target"] or record["outcome"]}
 
     def recorded(self, fields: tuple[Any, ...], subject: Subject | None) -> None:
-        """A record was written, after the change that it tells of."""
+        """Creates the events for a new audit record. The change that it describes has already been applied."""
         if fields[2] not in _OF_RECORD or not self._registry.all:
             return
         record = dict(zip(FIELDS, fields, strict=True))
@@ -78,14 +82,16 @@ class Triggers:
             self._closed(facts, subject.file)
         elif trigger == DOWNLOAD and subject is not None:
             if (content := self._namespace.content(subject.file)) is not None:
-                facts["size"] = content[1].size  # a resume has read only a part
+                facts["size"] = content[1].size  # a resumed download has read only part of the file
             self.fire(trigger, facts, subject.file)
         elif trigger:
             file = self._file(facts, fields[2]) if trigger in WITH_FILE and self._registry.on(trigger) else 0
             self.fire(trigger if file or not facts["before"] else RENAME, facts, file)
 
     def heard_as(self, rule: Rule, trigger: str, facts: Facts) -> tuple[str, str]:
-        """For `rule test`: the trigger that an audit record is for a rule, and the first condition that is not met."""
+        """Returns the trigger that an audit record represents for this rule, and the first condition that does not
+        match, or "". This serves `rule test`.
+        """
         if INSPECT in rule.spec["on"]:
             return trigger, self._registry.unmet(rule, facts) if trigger == UPLOAD else "on"
         if self._fresh.is_on and trigger == RENAME and self._arrivals.is_arrival(rule, facts):
@@ -96,13 +102,15 @@ class Triggers:
         return trigger, unmet(rule, facts)
 
     def fire(self, trigger: str, facts: Facts, file: int = 0) -> None:
-        """One event for each rule that fits."""
+        """Creates an event for each matching rule, and checks the quota trigger."""
         for rule in self._registry.matching(trigger, facts):
             self._events.add(rule, trigger, facts, file)
         self._check_quota(facts)
 
     def happened(self, command: Happened) -> dict[str, Any]:
-        """Applies Happened. A run of a schedule never comes after a later one. The mark 0 says that it is over."""
+        """Applies Happened. A scheduled run is ignored if a later one has already been recorded. The mark 0 means that
+        the condition has ended, and creates no event.
+        """
         facts = {**self._registry.facts(user=command.user), "detail": clipped(command.detail)}
         for rule in self._registry.matching(command.trigger, facts):
             is_past = command.trigger == SCHEDULE and command.mark <= self._events.mark(rule.name, command.subject)
@@ -112,8 +120,10 @@ class Triggers:
         return {}
 
     def beginning(self, handler: Handler) -> Handler:
-        """BeginUpload's handler. A sender that reopens its provisional upload had not finished: its events are
-        withdrawn. They are made again if it closes the file unchanged, and the value then says "told_at_close".
+        """Wraps the BeginUpload handler.
+
+        A sender who reopens an empty, fresh upload had not finished it, so its delayed events are withdrawn, and the
+        value has "told_at_close". The events are created again if the sender closes the file unchanged.
         """
         def begin(command: BeginUpload) -> dict[str, Any]:
             value = handler(command)
@@ -127,7 +137,9 @@ class Triggers:
         return begin
 
     def publishing(self, handler: Handler) -> Handler:
-        """Publish's handler. Its value says "told_at_close" if the CLOSE after it must be committed."""
+        """Wraps the Publish handler, to defer the upload event of a file that stays open. The value then has
+        "told_at_close", which means that the later CLOSE must be committed even if nothing more is written.
+        """
         def publish(command: Publish) -> dict[str, Any]:
             self._synced = command.upload if command.goes_on and self._registry.on(UPLOAD) else 0
             try:
@@ -137,7 +149,7 @@ class Triggers:
         return publish
 
     def ending(self, handler: Handler) -> Handler:
-        """EndUpload's handler: without `keep` it is a CLOSE."""
+        """Wraps the EndUpload handler. Without `keep`, the command is a CLOSE, and creates any deferred events."""
         def end(command: EndUpload) -> dict[str, Any]:
             if self._registry.all and not command.keep and (row := self._state.db.execute(
                     "SELECT facts, (SELECT id FROM inodes WHERE id = u.file AND version = u.base) FROM unclosed "
@@ -158,7 +170,9 @@ class Triggers:
         self._check_quota(facts)
 
     def _file(self, facts: Facts, kind: str) -> int:
-        """The inode that the record tells of, if it is a file and still that one. A rename learns its size here."""
+        """Returns the inode of the file that an audit record describes, or 0 if it is not a file or has been replaced.
+        For a rename, it also adds the file's size and digest to the facts.
+        """
         db, select = self._state.db, "SELECT id, size, digest FROM inodes WHERE version > 0 AND"
         try:
             row = (db.execute(f"{select} version = ?", (self._state.index,)) if kind == "publish" else db.execute(
@@ -168,11 +182,13 @@ class Triggers:
             return 0
         if row is not None and kind == "rename":
             facts["size"], facts["digest"] = row[1:]
-        # A download that broke off must not have its file deleted or moved away.
+        # The file of an incomplete download must not be deleted or moved by a rule.
         return row[0] if row is not None and row[2] == facts["digest"] and row[1] <= facts["size"] else 0
 
     def _check_quota(self, facts: Facts) -> None:
-        """Once each time that it gets nearly full."""
+        """Creates quota events when the file's tree reaches NEARLY_FULL_PERCENT. They are not repeated until its usage
+        has dropped below that mark.
+        """
         if not facts["file"] or not self._registry.on(QUOTA):
             return
         catalog, tree = self._namespace.profiles.catalog, facts["file"].split("/")[1]

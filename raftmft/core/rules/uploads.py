@@ -1,8 +1,8 @@
-"""Which closes and renames complete an upload, for each rule. Feature level 6; the terms are those of fresh_uploads.py.
+"""Decides, for each rule, which closes and renames complete an upload. Requires feature level 6.
 
-A rule gets one upload event for a file, at the first moment at which the file meets its conditions under a real name:
-at CLOSE, when the sender renames its upload, or when a user renames the file into a folder that the rule watches. A
-rule that listens for both uploads and renames gets one event for such a rename, not two.
+A rule gets one upload event for a file, as soon as the file matches its conditions under a final name: at CLOSE, when
+the sender renames the upload, or when a user moves the file into a folder that the rule selects. A rule with both the
+upload and the rename trigger gets only one event for such a rename. fs/fresh_uploads.py defines the terms.
 """
 
 from __future__ import annotations
@@ -18,12 +18,14 @@ from raftmft.core.state import Refuse, State
 
 UPLOAD, RENAME = "upload", "rename"
 PROVISIONAL_MS = 5000
-"""How long the events of a provisional upload wait for the sender to continue."""
+"""How long the events of a provisional upload are delayed, in case the sender continues."""
 LEVEL_5_SUFFIXES = (".filepart", ".partial")
 
 
 def is_level_5_finish(before: str, path: str) -> bool:
-    """Whether feature level 5 takes a rename for the end of an upload. No level reports that to rules on rename."""
+    """Returns whether feature level 5 treats a rename as the end of an upload. At every level, such a rename of a file
+    causes no rename event.
+    """
     return before.endswith(LEVEL_5_SUFFIXES) and not path.endswith(LEVEL_5_SUFFIXES)
 
 
@@ -33,14 +35,16 @@ def for_any_file(rule: Rule) -> Rule:
 
 
 class UploadEvents:
-    """Makes the events of uploads and renames."""
+    """Creates the events for uploads and renames."""
 
     def __init__(self, state: State, namespace: Namespace, registry: RuleRegistry, events: Events) -> None:
         self._state, self._namespace, self._fresh = state, namespace, namespace.fresh
         self._registry, self._events = registry, events
 
     def unmet(self, rule: Rule, facts: Facts) -> str:
-        """As Book.unmet. A temporary name meets only a rule that asks for such names, like `--names '*.tmp'`."""
+        """Like `RuleRegistry.unmet`, but a temporary name matches only a rule that explicitly selects temporary names,
+        for example with `--names '*.tmp'`.
+        """
         if (unmet := self._registry.unmet(rule, facts)) or not self._is_temporary(facts):
             return unmet
         asked = ",".join(pattern for pattern in rule.spec["names"].split(",")
@@ -49,7 +53,7 @@ class UploadEvents:
         return "" if is_asked else "upload.temporary_names"
 
     def is_arrival(self, rule: Rule, facts: Facts) -> bool:
-        """Whether the rename of a file that is not fresh is an upload for a rule."""
+        """Returns whether the rename of a file that is not fresh counts as an upload for this rule."""
         return UPLOAD in rule.spec["on"] and self._arrives(rule, self._before(facts), facts, False)
 
     def _arrives(self, rule: Rule, before: Facts, facts: Facts, is_fresh: bool) -> bool:
@@ -62,7 +66,9 @@ class UploadEvents:
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def closed(self, facts: Facts, file: int) -> None:
-        """A client has closed a file. If the facts have "rules", only those get an event."""
+        """Creates the upload events for a file that a client has closed. If the facts have the key "rules", only those
+        rules get an event.
+        """
         only = facts.pop("rules", None)
         is_provisional = not facts["size"] or self._fresh.names.is_provisional(bytes_of(facts["name"]))
         for rule in self._registry.on(UPLOAD):
@@ -70,7 +76,7 @@ class UploadEvents:
                 self._events.add(rule, UPLOAD, facts, file, PROVISIONAL_MS if is_provisional else 0)
 
     def renamed(self, facts: Facts) -> None:
-        """A client has renamed a file, a directory or a link."""
+        """Creates the upload and rename events for a file, directory or link that a client has renamed."""
         if not self._registry.on(UPLOAD) and not self._registry.on(RENAME):
             return
         try:
@@ -90,7 +96,7 @@ class UploadEvents:
                     self._events.add(rule, RENAME, facts, file)
 
     def _file_renamed(self, facts: Facts, before: Facts, file: int) -> set[str]:
-        """Returns the rules for which the rename is part of an upload."""
+        """Creates the upload events for a renamed file. Returns the rules for which the rename is part of an upload."""
         if self._follow_unclosed(facts, file):
             return {rule.name for rule in self._registry.on(UPLOAD)}
         fresh = self._fresh.get(file)
@@ -106,7 +112,9 @@ class UploadEvents:
         return {rule.name for rule in rules}
 
     def _follow_unclosed(self, facts: Facts, file: int) -> bool:
-        """A file that was synced and is still open has its event at CLOSE, under the name that it has by then."""
+        """Updates the deferred event of a file that was synced and is still open, so that its event at CLOSE has the
+        new name. Returns whether the file has such an event.
+        """
         db = self._state.db
         rows = db.execute("SELECT upload, facts FROM uploads JOIN unclosed ON upload = id WHERE file = ? AND file > 0",
                           (file,)).fetchall()
@@ -116,7 +124,9 @@ class UploadEvents:
         return bool(rows)
 
     def _directory_moved(self, facts: Facts, directory: int) -> set[str]:
-        """Each file below arrives, in the order in which the files were written. Returns the rules that got events."""
+        """Creates upload events for the files in a moved directory, in the order in which they were published. Returns
+        the rules that got events.
+        """
         rules = [rule for rule in self._registry.on(UPLOAD) if not self._registry.unmet(for_any_file(rule), facts)]
         if not rules:
             return set()
@@ -133,7 +143,9 @@ class UploadEvents:
         return told
 
     def _files_below(self, directory: int) -> list[tuple[int, int, str, int, str]]:
-        """(version, inode, "/path/below", size, digest). A rename into another tree moves at most MAX_MOVED names."""
+        """Returns (version, inode, "/path/below", size, digest) for the files in and below a directory. It stops after
+        about MAX_MOVED files, which is the most that a rename can move to another tree.
+        """
         files: list[tuple[int, int, str, int, str]] = []
         directories = [(directory, "")]
         while directories and len(files) < MAX_MOVED:

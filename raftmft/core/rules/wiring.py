@@ -14,7 +14,7 @@ from raftmft.core.wiring import Context, combine
 
 
 class RulesDomain:
-    """The components for rules and events, and their handlers. The triggers listen to all audit records."""
+    """The components for rules and events, and their handlers. Triggers is notified of every audit record."""
 
     def __init__(self, context: Context, fs: FsDomain, members: MembersDomain) -> None:
         state, settings, options, audit = context

@@ -1,1 +1,3 @@
-"""The part of retention that lies below the namespace, so that every change of a file passes it."""
+"""Enforces retention policies and legal holds. This package owns the policy records, the retention clock, and the gate
+that the file system calls for every change of a file. It must therefore not import the file system.
+"""

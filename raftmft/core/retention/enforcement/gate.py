@@ -1,15 +1,18 @@
-"""What every change of a file passes: it is refused if the file is protected, and what it displaces is kept.
+"""Applies retention to every change of a file: refuses to change protected files, and keeps replaced content.
 
-Namespace calls this wherever a name comes or goes, so no handler can forget it. Only who changes an inode in place has
-to ask: `replacing` for content, `check` for attributes, `arrived` for what comes along with a directory.
+Namespace calls the gate whenever it adds or removes a name, so no handler can omit the check. Only code that changes an
+inode in place must call the gate itself: `replacing` for content, `check` for attributes, and `leaving` and
+`arrived_all` for the files in a directory that is moved.
 
-Displaced content is a row of `kept` under the version that it had. So it keeps its place in the walk by version that
-repair, check and a member's removal make, and is never out of the state that the sweep marks. The latest rows of a file
-are its *versions*, and follow it through renames. All others are *trash*. A file that comes to a path takes the latest
-trash of that path as its versions: most clients replace a file by another one, and do not overwrite it.
+Replaced or removed content becomes a row in `kept`, under the version that it had. It therefore keeps its position in
+the walks of repair, check and member removal (fs/content_registry.py), and the sweep never sees it unreferenced. The
+most recent rows of a file are its *versions*, which follow it through renames. All other rows are *trash*. When a file
+gets a path, the most recent trash of that path becomes its versions, because most clients replace a file with another
+one instead of overwriting it.
 
-From feature level 7 on, a file that is moved to another tree leaves trash too. So one version can be kept twice, and
-the second row gets a synthetic version. Each row records the *author* of its content, for retention/eviction.py.
+From feature level 7, a file that is moved to another tree also leaves trash behind. The same version can then be kept
+twice, so the second row gets a synthetic version number. Each row also records the *author* of its content, for
+retention/eviction.py.
 """
 
 from __future__ import annotations
@@ -30,19 +33,19 @@ from raftmft.text.display import clipped
 HELD = "it is under a legal hold, and stays as it is"
 WRITTEN = "this folder is write-once: what is in it stays as it is; use a new name"
 MAX_RECORDED = 1000
-"""If one move leaves more files in the trash, they get one audit record together."""
+"""If one move leaves more than this number of files in the trash, they share a single audit record."""
 _UP = "WITH RECURSIVE up(id) AS ({} UNION SELECT parent FROM up JOIN dentries ON inode = up.id) "
 _LATEST = "ORDER BY at DESC, version DESC"
 _CONTENT = "version, uid, gid, mode, mtime, digest, size, depth, ids"
 _TO_KEEP_AT_LEVEL_5 = f"SELECT 0, {_CONTENT} FROM inodes WHERE id = ?"
 _TO_KEEP = (f"SELECT EXISTS (SELECT 1 FROM kept k WHERE k.version = i.version), {_CONTENT}, author FROM inodes i "
             "LEFT JOIN ages ON file = id WHERE id = ?")
-"""Whether the file's version is kept already, and the columns of a row in `kept` that come from the file."""
+"""Selects whether the file's version is already kept, and the values that a row in `kept` takes from the file."""
 _BEGIN_AGE = "INSERT OR REPLACE INTO ages (file, tree, since_ms, turn_ms)"
 
 
 class Protected(Refuse):
-    """A refusal that the audit log tells of."""
+    """A refusal by retention. Unlike other refusals, it is recorded in the audit log."""
 
     def __init__(self, code: Code, text: str, path: str | None = None) -> None:
         super().__init__(code, text)
@@ -50,16 +53,19 @@ class Protected(Refuse):
 
 
 class RetentionGate:
-    """Does nothing in a tree without a policy."""
+    """Checks and records changes of files for retention. It does nothing in a tree without a policy."""
 
     def __init__(self, state: State, policies: Policies, audit: AuditWriter) -> None:
         self._state, self.policies, self._audit, self._rows = state, policies, audit, policies.rows
 
     # --- protection ----------------------------------------------------------------------------------------------
     def check(self, inode: int, *, finisher: int = 0, goes_on: bool = False, discards: bool = False) -> None:
-        """Raises Protected unless a file or link may change. The upload that published it `goes_on`; and `finisher` is
-        the uid of a user who does what clients do after CLOSE. Neither changes what was there when a hold came.
-        Under a hold, not even a finisher `discards` content.
+        """Raises Protected if a legal hold or a write-once period forbids changing a file or link.
+
+        Two kinds of change count as part of the file's upload, and are allowed. `goes_on` means that the upload that
+        published the file is continuing. `finisher` is the uid of a user who is performing the usual steps after CLOSE,
+        which the file's creator may do for GRACE_MS. Neither exception applies if a hold was placed after the content
+        was published. Under any hold, a change that `discards` non-empty content is refused.
         """
         policy = self.policies.over(inode)
         if policy is None or not (policy.holds or policy.write_once_s):
@@ -74,7 +80,7 @@ class RetentionGate:
             raise self._refusal(policy, inode, WRITTEN)
 
     def check_directory(self, inode: int) -> None:
-        """Raises Protected unless it may lose its name."""
+        """Raises Protected if a directory may not be renamed or removed."""
         if (policy := self.policies.over(inode)) is None:
             return
         above_holds = _UP.format("SELECT inode FROM holds WHERE tree = ?") + "SELECT 1 FROM up WHERE id = ?"
@@ -84,12 +90,13 @@ class RetentionGate:
             raise self._refusal(policy, inode, WRITTEN)
 
     def latest_hold(self, inode: int) -> int:
-        """The Raft index of the latest hold on it or above any of its names; 0 if there is none."""
+        """Returns the Raft index of the latest hold on the inode or on any directory above it, or 0 if there is none.
+        """
         query = _UP.format("SELECT ?") + "SELECT max(holds.id) FROM up JOIN holds ON inode = up.id"
         return int(self._rows(query, inode)[0][0] or 0)
 
     def record_refusal(self, command: Command, refusal: Protected) -> None:
-        """For the machine, once the command is rolled back."""
+        """Records a refusal in the audit log. The state machine calls this after it has rolled the command back."""
         outcome = f"refused {type(command).__name__}: {refusal}"
         if session := getattr(command, "session", 0):
             who = session_of(self._state, session)
@@ -99,10 +106,14 @@ class RetentionGate:
             self._audit.record("retention", user=clipped(getattr(command, "actor", "")) or None, path=refusal.path,
                                outcome=outcome)
 
-    # --- files that come and go ----------------------------------------------------------------------------------
+    # --- files that are added, replaced or removed ---------------------------------------------------------------
     def replacing(self, file: int, *, goes_on: bool = False, finisher: int = 0, author: int = 0) -> None:
-        """A file is about to get other content. What an upload's own fsync published is no version. `finisher` is a
-        sender who was allowed to reopen the file: the time that the upload took does not count against it.
+        """Checks that a file's content may be replaced, keeps the old content if the policy requires it, and restarts
+        the file's age. Raises Protected.
+
+        With `goes_on`, the old content is part of the same upload, such as that of an fsync, and is not kept.
+        `finisher` is a sender who was allowed to reopen the file, and who may finish regardless of how long the upload
+        took.
         """
         if (policy := self.policies.over(file)) is None:
             return
@@ -114,13 +125,15 @@ class RetentionGate:
         self.set_author(file, author)
 
     def set_author(self, file: int, uid: int) -> None:
-        """Records who supplied the present content of a file in a tree with a policy."""
+        """Records who supplied the current content of a file in a tree with a policy."""
         if self.policies.is_level_7:
             self._rows("UPDATE ages SET author = ? WHERE file = ?", uid, file)
 
     def removed(self, file: int, parent: int, name: bytes, *, restorable: bool = False) -> None:
-        """A file has lost this name, its last, and still has its content. A `restorable` one is kept even without a
-        trash: its time in the trash, and that of its versions, only begins after RESTORABLE_MS.
+        """Moves a file's content and versions to the trash, after its last name has been removed.
+
+        A `restorable` file is kept even if the policy has no trash. Its trash period, and that of its versions, begins
+        only after RESTORABLE_MS.
         """
         if (policy := self.policies.over(file)) is None:
             return
@@ -131,8 +144,8 @@ class RetentionGate:
         self._leave(files, gone_ms)
 
     def leaving(self, tree: int, paths: Callable[[], Sequence[tuple[int, str]]]) -> None:
-        """Files are about to be moved to another tree, where they could be deleted without a trace. So for this tree it
-        is a removal. `paths` gives each file and its path here.
+        """Keeps files in this tree's trash before they are moved to another tree, where they could be deleted without a
+        trace. `paths` returns each file with its path in this tree, and is called only if necessary.
         """
         if not self.policies.is_level_7 or (policy := self.policies.get(tree)) is None or not policy.trash_ms:
             return
@@ -141,17 +154,17 @@ class RetentionGate:
         self._leave(files, now)
 
     def named(self, file: int, parent: int, name: bytes) -> None:
-        """A file has got this name."""
+        """Handles a new name of a file. The most recent trash of that path becomes the file's versions."""
         policy = self.arrived(file, parent)
         if policy is not None and policy.versions and policy.kept_files:
-            # Trash within its RESTORABLE_MS stays trash: as a version it would lose that protection.
+            # Trash within its RESTORABLE_MS remains trash, because as a version it would lose that protection.
             self._rows("UPDATE kept SET file = ? WHERE version IN (SELECT version FROM kept WHERE tree = ? AND "
                        f"path = ? AND +file = 0 AND gone_ms <= (SELECT clock_ms FROM retention) {_LATEST} LIMIT ?)",
                        file, policy.tree, path_text((*self.path_of(parent), name)), policy.versions)
             self.trim(policy, file)
 
     def arrived(self, file: int, directory: int) -> Policy | None:
-        """A file is in the tree of this directory, whose policy is given. If it is new there, its age begins."""
+        """Starts a file's age if it is new to the tree of `directory`. Returns that tree's policy, or None."""
         policy, before = self.policies.over(directory), self._rows("SELECT tree FROM ages WHERE file = ?", file)
         if policy is None or before != [(policy.tree,)]:
             if before:
@@ -161,7 +174,7 @@ class RetentionGate:
         return policy
 
     def arrived_all(self, files: Sequence[int], source: int, target: int) -> None:
-        """As `arrived`, for files that were moved from one tree to another."""
+        """Like `arrived`, for several files that were moved from the tree `source` to the tree `target`."""
         if self.policies.get(source) is not None and (
                 aged := self._state.for_ids("SELECT file, NULL FROM ages WHERE file IN ({ids})", files)):
             self._leave(aged, self.policies.clock_ms())
@@ -176,7 +189,7 @@ class RetentionGate:
                                                   "(SELECT clock_ms FROM retention)", tree))
 
     def removing_tree(self, root: int) -> None:
-        """A home or folder is about to go, with what it keeps. Raises as `check_removal`."""
+        """Deletes the retention data of a home or folder that is about to be removed. Raises like `check_removal`."""
         self.check_removal(root)
         if (policy := self.policies.over(root)) is not None:
             for table in ("kept", "ages"):
@@ -184,7 +197,7 @@ class RetentionGate:
             self.policies.remove(policy.tree)
 
     def discard_kept(self, tree: int, most: int) -> bool:
-        """Deletes up to `most` kept rows of a tree that is being removed. Returns whether none is left."""
+        """Deletes up to `most` kept rows of a tree that is being removed. Returns True if there were fewer."""
         rows = self._rows("SELECT version, size FROM kept WHERE tree = ? ORDER BY version LIMIT ?", tree, most)
         self._state.db.executemany("DELETE FROM kept WHERE version = ?", [row[:1] for row in rows])
         self.policies.count_kept(tree, -len(rows), -sum(size for _, size in rows))
@@ -204,12 +217,14 @@ class RetentionGate:
                                            f"{policy.path}", policy.path)
 
     def trim(self, policy: Policy, file: int) -> None:
-        """Versions beyond the policy's number become trash."""
+        """Moves the versions that exceed the policy's number to the trash, oldest first."""
         self._rows("UPDATE kept SET file = 0 WHERE version IN (SELECT version FROM kept WHERE file = ? AND file > 0 "
                    f"{_LATEST} LIMIT -1 OFFSET ?)", file, policy.versions)
 
     def path_of(self, inode: int) -> Path:
-        """In its tree, by its first name. One that is too long to be used is cut at its beginning, and is still so."""
+        """Returns the inode's path in its tree, using its first name. The beginning of a path that exceeds
+        MAX_PATH_BYTES is cut off, but the result still exceeds the limit, so it cannot be mistaken for a valid path.
+        """
         names, size = [], 0
         while size <= MAX_PATH_BYTES and (rows := self._rows(
                 "SELECT parent, name FROM dentries WHERE inode = ? ORDER BY parent, name LIMIT 1", inode)):

@@ -1,8 +1,9 @@
-"""The policy of each tree, and the clock by which its periods run.
+"""The retention policy of each tree, and the clock that measures retention periods.
 
-The state's time follows the members' clocks forward at once, and never comes back. By it, one wrong year would unlock
-and delete a year's files, and then nothing for a year. So retention has a clock of its own, which adds up the time
-between the leader's stamps, and believes no more than MAX_GAP_MS of one gap. The leader has it read every TICK_MS.
+The state's time immediately follows the leader's clock forward, and never goes back. If retention used it, a clock that
+is wrong by a year would unprotect and delete a year's files, and then nothing would expire for a year. Retention
+therefore has its own clock. It adds up the intervals between the leader's timestamps, and counts at most MAX_GAP_MS of
+each interval. The leader advances it at least every TICK_MS.
 """
 
 from __future__ import annotations
@@ -16,19 +17,25 @@ from raftmft.core.state import State
 TICK_MS = 60_000
 MAX_GAP_MS = 600_000
 GRACE_MS = 3_600_000
-"""What a client may take for the steps around an upload: remove the old file, rename the new one, set its times."""
+"""The time that a client has for the steps around an upload: removing the old file, renaming the new one, and setting
+its times.
+"""
 RESTORABLE_MS = 86_400_000
-"""For so long after a policy was set or shortened, the existing files that it deletes stay restorable for so long."""
+"""If an existing file expires within this period after a policy was set or shortened, it can be restored for the same
+period.
+"""
 FOREVER_S = 365_000 * 86_400
 MAX_VERSIONS = 100
 OFF: dict[str, Any] = {
     "expire_s": 0, "archive": "", "versions": 0, "trash_s": 0, "max_kept_bytes": 0, "write_once_s": 0}
-"""The terms of a policy that says nothing."""
+"""The settings of a policy in which everything is turned off."""
 
 
 class Policy(NamedTuple):
-    """A tree has one while it has terms, a hold, or something kept. `offset_ms` turns a date from before that into a
-    time of the clock. Files with a version above `scanned` are still to be brought in line; None: there are none.
+    """The retention state of a tree. It exists while the tree has retention settings, a legal hold or kept content.
+
+    Adding `offset_ms` to a date from before the policy existed converts that date to the retention clock. Files with a
+    version above `scanned` have not been updated for the latest policy change yet; None means that all files have.
     """
 
     tree: int
@@ -47,22 +54,24 @@ class Policy(NamedTuple):
 
     @property
     def terms(self) -> dict[str, Any]:
-        """What administrators have set."""
+        """The settings that administrators can change."""
         return {term: getattr(self, term) for term in OFF}
 
     @property
     def life_ms(self) -> int:
-        """The age at which a file expires; 0 for never."""
+        """The age at which a file expires, or 0 if files never expire."""
         return self.expire_s and 1000 * max(self.expire_s, self.write_once_s)
 
     @property
     def trash_ms(self) -> int:
-        """How long trash stays. Versions wait there for the new file of a client that removes the old one first."""
+        """How long trash is kept. If the policy keeps versions, this is at least GRACE_MS, so that the versions survive
+        when a client removes a file before it uploads the replacement.
+        """
         return max(1000 * self.trash_s, GRACE_MS if self.versions else 0)
 
 
 class Policies:
-    """There are none below the fifth feature level."""
+    """Reads and writes the policies. Below feature level 5, there are none."""
 
     def __init__(self, state: State, settings: Settings) -> None:
         self._state, self._settings = state, settings
@@ -73,50 +82,50 @@ class Policies:
         return self._settings.level >= SEVENTH
 
     def rows(self, query: str, *values: Any) -> list[Any]:
-        """The answer to a query that needs the level's tables."""
+        """Runs a statement on the retention tables and returns its rows. Below feature level 5, it returns no rows."""
         return self._state.db.execute(query, values).fetchall() if self._settings.level >= FIFTH else []
 
     def all(self) -> list[Policy]:
-        """By path."""
+        """Returns all policies, ordered by path."""
         return [Policy(*row) for row in self.rows("SELECT * FROM policies ORDER BY path")]
 
     def get(self, tree: int) -> Policy | None:
-        """Of a home or folder."""
+        """Returns the policy of a home or folder, or None."""
         rows = self.rows("SELECT * FROM policies WHERE tree = ?", tree)
         return Policy(*rows[0]) if rows else None
 
     def over(self, inode: int) -> Policy | None:
-        """Of the tree that an inode is in."""
+        """Returns the policy of the tree that contains an inode, or None."""
         rows = self.rows("SELECT p.* FROM inodes i JOIN policies p ON p.tree = i.uid WHERE i.id = ?", inode)
         return Policy(*rows[0]) if rows else None
 
     def put(self, policy: Policy) -> None:
-        """In place of the one that its tree has."""
+        """Stores a policy, replacing the previous one of its tree."""
         self.rows(f"INSERT OR REPLACE INTO policies VALUES ({','.join('?' * len(policy))})", *policy)
 
     def remove(self, tree: int) -> None:
-        """The tree has no terms, holds or kept content any more."""
+        """Deletes the policy of a tree that has no settings, holds or kept content left."""
         self.rows("DELETE FROM policies WHERE tree = ?", tree)
         if self.is_level_7:
             self.rows("DELETE FROM expiry_grace WHERE tree = ?", tree)
 
     def count_kept(self, tree: int, files: int, size: int) -> None:
-        """Adds to what is kept there."""
+        """Adds to the tree's totals of kept files and bytes. The amounts can be negative."""
         self.rows("UPDATE policies SET kept_files = kept_files + ?, kept_bytes = kept_bytes + ? WHERE tree = ?",
                   files, size, tree)
 
     def clock_ms(self) -> int:
-        """Moves the clock on to the entry being applied, and reads it."""
+        """Advances the retention clock to the entry that is being applied, and returns its time."""
         ((clock, before),) = self.rows("SELECT clock_ms, stamp_ms FROM retention")
         gap = self._state.stamp_ms - before
-        if not -MAX_GAP_MS <= gap <= 0:  # a small step back is waited out, or jitter would add up
+        if not -MAX_GAP_MS <= gap <= 0:  # a small step back is ignored, because jitter would otherwise accumulate
             clock += max(0, min(gap, MAX_GAP_MS))
             self.rows("UPDATE retention SET clock_ms = ?, stamp_ms = ?", clock, self._state.stamp_ms)
         return int(clock)
 
 
 def period_text(seconds: int) -> str:
-    """As it is typed: "30d", "forever", "off"."""
+    """Formats a period as administrators type it, such as "30d", "forever" or "off"."""
     if seconds in (0, FOREVER_S):
         return "forever" if seconds else "off"
     return next(f"{seconds // unit}{word}" for unit, word in ((86_400, "d"), (3600, "h"), (60, "m"), (1, "s"))

@@ -10,8 +10,10 @@ from raftmft.core.manifest import Manifest
 
 @command(133, FIFTH)
 class EventFile(Command):
-    """An action on the event's file and its EventStep in one: copy, move, rename, delete; or write, of `content`.
-    Value: {"again": True} if only a directory on the way to `target` was made.
+    """Performs an action on the event's file, and completes the step, in one log entry.
+
+    `verb` is copy, move, rename or delete, or "write" to publish `content`. Value: {"again": True} if only a missing
+    directory of `target` was created, in which case the command must be proposed again; otherwise {}.
     """
 
     event: int
@@ -26,12 +28,14 @@ class EventFile(Command):
 
 @command(173, SIXTH)
 class EventAction(Command):
-    """An action on a file, and its EventStep, in one entry. It replaces EventFile.
+    """Performs an action on a file, and completes the step, in one log entry. It supersedes EventFile at level 6.
 
-    `verb` is copy, move, rename or delete, of the result of step `result` (counted from 1), or of the event's file if
-    that is 0. "write" publishes `content` as this step's result. "restore" only records `content` as the result of the
-    earlier step `result`, and does not end the turn. `exists` is as in actions/targets.py. Rejected(UNINSPECTED)
-    without the target's verdicts. Value: {"again": True} if only a directory on the way to `target` was made.
+    The verbs copy, move, rename and delete work on the result of step `result` (counted from 1), or on the event's file
+    if that is 0. "write" publishes `content` as this step's result. "restore" only records `content` as the result of
+    the earlier step `result`, and does not end the turn. For `exists`, see targets.py.
+
+    The command is rejected as UNINSPECTED if it lacks a verdict that the target requires. Value: {"again": True} if
+    only a missing directory of `target` was created, in which case the command must be proposed again; otherwise {}.
     """
 
     event: int
@@ -48,7 +52,9 @@ class EventAction(Command):
 
 @command(170, SIXTH)
 class OpenChecksum(Command):
-    """Opens a sender's fresh upload or tombstone without the right to read. Value: OpenRead's, "checksum_only"."""
+    """Opens the sender's own fresh upload or tombstone for a checksum, which does not require the read right. Value:
+    that of OpenRead, with "checksum_only": True.
+    """
 
     session: int
     path: Path

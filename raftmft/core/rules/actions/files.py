@@ -1,11 +1,11 @@
-"""Actions on files in the cluster. Each is one entry together with the end of its turn, so it happens exactly once.
+"""Applies the actions of rules on files. An action ends its turn in the same log entry, so it happens exactly once.
 
-They need no rights, and obey quotas and the target's inspection rules. A copy shares the chunks of the event's content.
-Move and delete follow the file through renames, and leave it alone if it has been overwritten: that upload has an event
-of its own. A move then delivers the event's content as a copy does. What they do is an event too, for the rules that
-did not lead to it.
+Actions require no rights, but quotas and the target's inspection rules apply. A copy shares the chunks of the event's
+content. Move and delete follow the file through renames. They leave a file alone if it has been overwritten, because
+that upload has its own event; a move then delivers the event's content like a copy. Each action causes events of its
+own, except for the rules that led to it.
 
-Below feature level 6 nothing is inspected here, a step has no result, and the move of an overwritten file fails.
+Below feature level 6, targets are not inspected, steps have no results, and moving an overwritten file fails.
 """
 
 from __future__ import annotations
@@ -32,11 +32,11 @@ from raftmft.core.state import Refuse, State
 
 NO_FILE = "the event has no file: it is of a directory, of a download in part, or the file had been replaced"
 MAX_CHAIN = 4
-"""Rules that may follow from one thing that a user did."""
+"""The maximum number of rules in a chain that starts with one operation of a user."""
 
 
 class FileActions:
-    """Applies EventAction and EventFile. Rejected(INVALID) is final; other refusals may be temporary."""
+    """Applies EventAction and EventFile. A rejection as INVALID is permanent; other rejections may be temporary."""
 
     def __init__(self, state: State, namespace: Namespace, targets: Targets, uploads: Uploads, tombstones: Tombstones,
                  registry: RuleRegistry, events: Events, triggers: Triggers, inspection: Inspection,
@@ -47,7 +47,7 @@ class FileActions:
         self.handlers: Handlers = {EventFile: self.apply_level_5, EventAction: self.apply}
 
     def case_of(self, command: EventAction) -> Case:
-        """The inspection that the action's target needs. Raises Refuse if the turn is over."""
+        """Returns the inspection case for the action's target. Raises Refuse if the turn is over or has no file."""
         return self._case(self._input(command), command)
 
     def apply_level_5(self, command: EventFile) -> dict[str, Any]:
@@ -79,7 +79,7 @@ class FileActions:
         return self._events.step(EventStep(event.id, event.turn))
 
     def _input(self, command: EventAction) -> Event:
-        """The event, with the file that the action works on."""
+        """Returns the event with the file that the action works on: its own, or the result of an earlier step."""
         event = self._events.in_turn(command.event, command.turn)
         if not event.file:
             raise Refuse(Code.INVALID, NO_FILE)
@@ -98,7 +98,7 @@ class FileActions:
             self._triggers.fire("delete", facts)
 
     def _copy(self, event: Event, command: EventAction, parent: int, name: bytes) -> Event:
-        """Returns the event with the new file as its own."""
+        """Creates the target file, and returns the event with that file in place of its own."""
         copy = self._written(event, command)
         name = self._choose(copy, parent, name, command.exists)
         self._targets.clear(parent, name, command.exists)
@@ -129,7 +129,7 @@ class FileActions:
         facts = self._record(event, "rename", targets.text(*source), targets.text(parent, name))
         targets.clear(parent, name, command.exists)
         self._detach(event, *source)
-        namespace.drop_name(*source)  # while it is still under its own tree's retention
+        namespace.drop_name(*source)  # first, while the retention policy of the source's tree still applies
         if leaves := (tree := namespace.tree_of(event.file)) != namespace.tree_of(parent):
             if namespace.count_names(event.file) > 1 or self._uploads.is_written(event.file):
                 raise Refuse(Code.CONFLICT, "the file is being written, or has several names")
@@ -151,7 +151,9 @@ class FileActions:
         return min(names.fetchall(), key=lambda one: self._targets.text(*one) != event.facts["file"], default=None)
 
     def _detach(self, event: Event, parent: int, name: bytes) -> None:
-        """Before the file leaves its name: its sender gets a tombstone, and the next upload does not follow it."""
+        """Prepares to remove the file from its name. Its sender gets a tombstone, and uploads that were going to
+        overwrite the file stay at the name instead of following it.
+        """
         if self._fresh.is_on:
             if event.facts["event"] != DOWNLOAD:
                 self._tombstones.add(event.file, parent, name)
@@ -160,7 +162,9 @@ class FileActions:
                 self._uploads.detach(event.file, parent, name)
 
     def _choose(self, event: Event, parent: int, name: bytes, exists: str) -> bytes:
-        """Content replaces the empty placeholder that the same user sent a moment earlier, whatever `exists` says."""
+        """Returns the name for the delivered file. Regardless of `exists`, a non-empty file replaces an empty
+        placeholder that a rule has recently delivered for the same user.
+        """
         found = self._namespace.lookup(parent, name) if self._fresh.is_on and event.size else None
         if found is not None and self._fresh.is_placeholder(found[0], uid := self._uid(event)):
             self._namespace.unlink(parent, name, found[0], finisher=uid)
@@ -176,7 +180,7 @@ class FileActions:
         return 0 if profile is None else profile.view.uid
 
     def _written(self, event: Event, command: EventAction) -> Event:
-        """The event with the command's content, if that has any."""
+        """Returns the event with the command's content, or unchanged if the command has none."""
         if (content := command.content) is None:
             return event
         self._uploads.check_content(content, command.placement)
@@ -191,7 +195,9 @@ class FileActions:
         return self._inspection.scope.of_delivery(facts, content, event.facts, event.file_version)
 
     def _inspect(self, event: Event, command: EventAction) -> None:
-        """Called last, so that no inspector is asked about a file that cannot be delivered anyway."""
+        """Checks that the command has the verdicts that the target requires. This follows the checks of the name and
+        the quota, so that no inspector runs for a file that cannot be delivered anyway.
+        """
         if self._fresh.is_on and (case := self._case(event, command)).rules:
             if case.without(command.verdict.passed).rules:
                 raise uninspected()
@@ -214,5 +220,5 @@ def _for_later_actions(facts: Facts) -> Facts:
 
 
 def _actor(event: Event) -> Principal:
-    """The inspection of what a rule delivers is recorded for the user who caused the event."""
+    """Returns the user who caused the event, under whom the inspection of a delivered file is audited."""
     return Principal(event.session, event.member, event.facts["address"], 0, event.facts["user"], 0, 1)

@@ -1,7 +1,7 @@
-"""Wraps the handlers of a sender's last steps: answers them from tombstones, and cleans up after a refusal.
+"""Wraps the handlers for a sender's final steps, to answer them from tombstones and to clean up after a refusal.
 
-A refused upload must not leave anything that its sender cannot see or remove. So a temporary file is removed when its
-final rename is refused, and a partial is dropped when its upload exceeds a quota or the size limit.
+A refused upload must not leave anything behind that its sender cannot see or remove. A temporary file is therefore
+removed when its final rename is refused, and a partial upload is deleted when it exceeds a quota or the size limit.
 """
 
 from __future__ import annotations
@@ -32,11 +32,11 @@ from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
 
 _FINAL = (Code.EXISTS, Code.PERMISSION, Code.IS_A_DIRECTORY)
-"""Refusals of a rename that a sender without further rights can do nothing about."""
+"""The refusals of a rename that a sender cannot resolve without additional rights."""
 
 
 class Senders:
-    """`handlers` replace those of `inner`, and differ from them only from feature level 6 on."""
+    """The wrappers. `handlers` replace those of `inner`, and behave differently only from feature level 6."""
 
     def __init__(self, state: State, namespace: Namespace, tombstones: Tombstones, uploads: Uploads, opens: Opens,
                  events: Events, inspection: Inspection, audit: AuditWriter, inner: Handlers) -> None:
@@ -49,7 +49,7 @@ class Senders:
             Checkpoint: self._store, Publish: self._store, ScreenedPublish: self._store}
 
     def may_checksum(self, user: str, path: Path, now_ms: int) -> bool:
-        """For the node, after an open was refused: whether OpenChecksum is worth proposing."""
+        """Returns whether OpenChecksum can succeed for a path. The node asks this after an open was refused."""
         with suppress(Refuse):
             spot = self._namespace.find(user, path)
             if self._fresh.is_sender(self._namespace.view(user).uid, spot.inode, spot.rights):
@@ -72,7 +72,9 @@ class Senders:
         return self._opens.pin(who, path_text(spot.path), value, "ok, for a checksum") | {"checksum_only": True}
 
     def _begin(self, command: BeginUpload) -> Value:
-        """A client that saw a tombstone may try to resume it, and the file would lack its beginning."""
+        """Adds "taken_size" to the value if the upload could be an attempt to resume a tombstone. Such an upload would
+        create a file that lacks its beginning.
+        """
         value = self._inner[BeginUpload](command)
         if not (command.truncate or value["file"] or value["partial"] or self._tombstones.is_empty()):
             found = self._tombstone(writer(self._state, command.session), command.path)
@@ -101,7 +103,7 @@ class Senders:
         return {}
 
     def _set_times(self, who: Principal, tombstone: Tombstone, columns: dict[str, Any]) -> None:
-        """The moved file gets the times that it would have had if the sender had been faster than the rule."""
+        """Gives the moved file the times that it would have if the sender had set them before the rule ran."""
         with suppress(Protected):
             self._namespace.gate.check(tombstone.file, finisher=who.uid)
             self._state.db.execute(
@@ -109,7 +111,9 @@ class Senders:
                 (columns.get("atime"), columns.get("mtime"), tombstone.file, tombstone.version))
 
     def _remove(self, command: Remove) -> Value:
-        """A client that sends a name again sees the tombstone, and removes it before its final rename."""
+        """Lets the removal of a tombstone succeed. A client that uploads the same name again sees the tombstone, and
+        removes it before its final rename.
+        """
         if self._tombstones.is_empty():
             return self._inner[Remove](command)
         who = writer(self._state, command.session)
@@ -161,7 +165,9 @@ class Senders:
         return value
 
     def _placeholder(self, command: Rename | ScreenedRename) -> int:
-        """The sender's fresh empty file that the rename is to replace, or 0: some clients reserve a name that way."""
+        """Returns the sender's fresh, empty file that the rename would replace, or 0. Some clients reserve the final
+        name with such a file.
+        """
         if not command.replace:
             return 0
         with suppress(Refuse):
@@ -172,7 +178,9 @@ class Senders:
         return 0
 
     def _after_inspection(self, who: Principal, command: Rename | ScreenedRename, why: str) -> None:
-        """The rename was the end of an upload if the name is temporary, or if only its sender could ask for it."""
+        """Removes the sender's file after inspection has refused its rename, if that rename was the end of the upload.
+        That is the case if the name is temporary, or if the sender lacks the rename right.
+        """
         source = self._namespace.find(who.user, command.source, follow=False)
         if self._fresh.is_sender(who.uid, source.inode, source.rights) and (
                 self._fresh.is_temporary(source.name) or not source.rights & RENAME):
@@ -180,7 +188,11 @@ class Senders:
                 self._discard(who, source, why)
 
     def _after_refusal(self, command: Rename | ScreenedRename, code: Code, why: str) -> None:
-        """The file stays if the sender may delete or overwrite the target: clients then do so, and rename again."""
+        """Removes the sender's temporary file after its final rename was refused.
+
+        The file remains if the sender may delete it, or may delete or overwrite the target, because clients then clean
+        up or retry themselves. This exception does not apply if retention protects the target.
+        """
         who = writer(self._state, command.session)
         source = self._namespace.find(who.user, command.source, follow=False)
         target = self._namespace.find(who.user, command.target, follow=False)
@@ -207,7 +219,9 @@ class Senders:
         return False
 
     def _discard(self, who: Principal, source: Resolved, why: str) -> None:
-        """Raises Protected, before anything changes, if retention keeps the file: write-once does under a real name."""
+        """Removes and audits a file whose final rename was refused. Raises Protected, before anything changes, if
+        retention protects the file; a write-once period does so unless the name is temporary.
+        """
         finisher = who.uid if self._fresh.is_temporary(source.name) else 0
         size = self._namespace.unlink(source.parent, source.name, source.inode, finisher=finisher)
         self._namespace.changed(source.parent)
@@ -221,5 +235,7 @@ class Senders:
 
 
 def _is_derived(source: bytes, target: bytes) -> bool:
-    """Whether a name is another one with a prefix or suffix, like "tmp_a.csv": a temporary name that is not listed."""
+    """Returns whether `source` is `target` with a prefix or suffix, like "tmp_a.csv" for "a.csv". Such a name is
+    treated as temporary even though no pattern lists it.
+    """
     return source != target and bool(re.search(rb"(?<![A-Za-z0-9])%b(?![A-Za-z0-9])" % re.escape(target), source))

@@ -1,4 +1,4 @@
-"""Where a rule puts a file: the directories on the way, a name that is taken, and the quota."""
+"""Prepares the target of a file action: creates its directories, resolves name conflicts, and charges the quota."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
 
 WAIT, FAIL, OVERWRITE, NUMBER = EXISTS = ("wait", "fail", "overwrite", "number")
-"""If the target's name is taken: try again later, give the event up, replace the file, or add a number to the name."""
+"""The ways to handle an existing target: retry later, fail the event, replace the file, or add a number to the name."""
 
 
 class Targets:
-    """Paths are as administrators write them: "/:FOLDER/path" or "/USER/path"."""
+    """Resolves and prepares targets. Paths are written as by administrators: "/:FOLDER/path" or "/USER/path"."""
 
     def __init__(self, state: State, namespace: Namespace, partials: Partials, uploads: Uploads,
                  audit: AuditWriter) -> None:
@@ -28,7 +28,11 @@ class Targets:
         self._uploads, self._audit = uploads, audit
 
     def reach(self, rule: str, target: str) -> tuple[int, bytes] | None:
-        """(directory, name); None after making one on the way. Links are not followed: users make them."""
+        """Returns (directory, name) for a target path.
+
+        If a directory is missing, it creates that one directory and returns None, and the action must be proposed
+        again. Symbolic links are not followed, because users control them. Raises Refuse.
+        """
         called, _, rest = target.removeprefix("/").partition("/")
         kind, called = (FOLDER, called[1:]) if called.startswith(":") else (USER, called)
         self._namespace.profiles.catalog.require(kind, called)
@@ -52,10 +56,10 @@ class Targets:
         return parent, path[-1]
 
     def choose(self, parent: int, name: bytes, exists: str) -> bytes:
-        """The name that the file will get: with NUMBER, a free one like "orders-2.csv"."""
+        """Returns the name for the file. If it is taken and `exists` is NUMBER, that is a name like "orders-2.csv"."""
         if exists != NUMBER or self._is_free(parent, name):
             return name
-        # Doubling and then bisecting finds the end of a run of n numbers in about 2 log n look-ups.
+        # Doubling and then bisecting finds the end of a run of n numbers in about 2 log n lookups.
         taken, free = 0, 1
         while not self._is_free(parent, _numbered(name, free)):
             taken, free = free, 2 * free
@@ -65,7 +69,9 @@ class Targets:
         return _numbered(name, free)
 
     def clear(self, parent: int, name: bytes, exists: str) -> None:
-        """Removes the file at a name if `exists` allows it. Raises Refuse: INVALID with FAIL, otherwise EXISTS."""
+        """Removes an existing file at the name if `exists` is OVERWRITE. If the name remains taken, it raises
+        Refuse(INVALID) for FAIL, and otherwise Refuse(EXISTS).
+        """
         if (found := self._namespace.lookup(parent, name)) is None:
             return
         if found[1] == DIRECTORY or exists != OVERWRITE:
@@ -75,14 +81,14 @@ class Targets:
         self._namespace.unlink(parent, name, found[0])
 
     def add_name(self, parent: int, name: bytes, inode: int, kind: int) -> None:
-        """Gives an inode a free name. Raises Refuse if an upload or a held file has reserved it."""
+        """Gives an inode a free name. Raises Refuse if an upload or a pending file has reserved it."""
         self._uploads.check_unheld(parent, name)
         self._partials.drop_all(parent=parent, name=name)
         self._namespace.add_name(parent, name, inode, kind)
         self._namespace.changed(parent)
 
     def charge(self, parent: int, content: Manifest) -> int:
-        """Counts one more file in the quota of the directory's tree, which is returned. Raises Refuse(QUOTA)."""
+        """Charges a file to the quota of the directory's tree, and returns that tree. Raises Refuse(QUOTA)."""
         catalog, (kind, called, view) = self._namespace.profiles.catalog, self._tree(parent)
         terms, (files, size) = catalog.show(kind, called) or {}, catalog.stored(kind, called)
         Quota(terms["quota_bytes"], terms["max_files"], size, files).check(content.size, 1)
@@ -90,7 +96,7 @@ class Targets:
         return view.uid
 
     def text(self, parent: int, name: bytes) -> str:
-        """The path of a name in a directory."""
+        """Returns the path of a directory entry, beginning with its tree."""
         kind, called, view = self._tree(parent)
         return f"/{':' * (kind == FOLDER)}{called}{self._namespace.place(view, parent, name).text}"
 
@@ -101,7 +107,9 @@ class Targets:
         return USER if tree > 0 else FOLDER, called, View(tree, root)
 
     def _is_free(self, parent: int, name: bytes) -> bool:
-        """A name that a client is uploading to is taken: its CLOSE would replace the delivered file."""
+        """Returns whether a name is unused. A name that a client is uploading to counts as taken, because that upload
+        would replace the delivered file.
+        """
         return self._state.db.execute(
             "SELECT 1 FROM dentries WHERE parent = ?1 AND name = ?2 UNION ALL SELECT 1 FROM held WHERE parent = ?1 AND "
             "name = ?2 UNION ALL SELECT 1 FROM uploads WHERE file = 0 AND parent = ?1 AND name = ?2",
@@ -109,7 +117,7 @@ class Targets:
 
 
 def _numbered(name: bytes, number: int) -> bytes:
-    """The number goes before the last extension. A name that would become too long loses the end of its stem."""
+    """Inserts a number before the name's last extension. If the name would be too long, its stem is shortened."""
     dot = name.rfind(b".", max(1, len(name) - 32))
     stem, extension = (name, b"") if dot < 0 else (name[:dot], name[dot:])
     suffix = b"-%d%s" % (number, extension)

@@ -1,11 +1,13 @@
-"""Tombstones: what a sender still sees of a fresh upload that a rule has moved or deleted.
+"""Tombstones: records that let a sender still see a fresh upload after a rule has moved or deleted it.
 
-A client that checks its upload after CLOSE must find it, or it reports a failure and sends the file again. So STAT,
-SETSTAT and checksum requests by the sender are answered from the tombstone. A tombstone is in no listing, counts in no
-quota, is not in the way of a new upload, and cannot be downloaded. It keeps its content from being deleted.
+A client that checks its upload after CLOSE must find the file, or it reports a failure and sends it again. The sender's
+STAT, SETSTAT and checksum requests are therefore answered from the tombstone. A tombstone does not appear in listings,
+does not count toward a quota, does not block a new upload, and cannot be downloaded. It protects its content from
+deletion.
 
-Clients with connection pools check through another session, so a tombstone is for the user. It lasts until GRACE_MS
-after the upload, or SHORT_GRACE_MS once the uploading session has ended: the next job should see the folder as it is.
+Clients with connection pools check through another session, so a tombstone applies to all sessions of the user. It is
+valid until GRACE_MS after the upload. Once the uploading session has ended, the period is SHORT_GRACE_MS, so that the
+client's next job sees the real state of the folder.
 """
 
 from __future__ import annotations
@@ -27,7 +29,9 @@ _EXPIRED = "since_ms <= ?1 - ?2 OR since_ms >= ?1 + 2 * ?2"
 
 
 class Tombstone(NamedTuple):
-    """`parent` and `name` are where the sender put the file; the rest is its inode as it was there."""
+    """A tombstone. `uid` is the sender, and `parent` and `name` are where the file was uploaded. The other fields are a
+    copy of its inode.
+    """
 
     uid: int
     parent: int
@@ -50,14 +54,18 @@ class Tombstone(NamedTuple):
 
 
 class Tombstones:
-    """Reads take the time as an argument, since the state's time stands still on an idle cluster."""
+    """Stores the tombstones. Queries take the time as an argument, because the state's time does not advance in an idle
+    cluster.
+    """
 
     def __init__(self, state: State, namespace: Namespace) -> None:
         self._state, self._namespace, self._fresh = state, namespace, namespace.fresh
         self.handlers: Handlers = {TombstonesExpire: self.expire}
 
     def at(self, user: str, path: Path, now_ms: int) -> tuple[Tombstone, Resolved] | None:
-        """The user's tombstone where a path leads, whatever else is there by now."""
+        """Returns the user's valid tombstone at a path, with the resolved path, even if another file is there by now.
+        Returns None if there is none, or if the user lacks the write right there.
+        """
         if self.is_empty():
             return None
         try:
@@ -69,21 +77,21 @@ class Tombstones:
         return (tombstone, spot) if tombstone is not None and spot.rights & WRITE else None
 
     def of_file(self, uid: int, file: int) -> Tombstone | None:
-        """The user's tombstone for a file that it still has open."""
+        """Returns the user's valid tombstone for a file ID, or None. This serves requests on an open handle."""
         return None if self.is_empty() else self._one("file = :file", now=self._state.stamp_ms, uid=uid, file=file)
 
     def is_empty(self) -> bool:
-        """Whether there is none, valid or not."""
+        """Returns whether there are no tombstones, including expired ones."""
         return not self._fresh.is_on or self._state.db.execute("SELECT 1 FROM tombstones LIMIT 1").fetchone() is None
 
     def has_expired(self, now_ms: int) -> bool:
-        """Whether TombstonesExpire would delete any."""
+        """Returns whether TombstonesExpire would delete any tombstones."""
         return self._fresh.is_on and self._state.db.execute(
             f"SELECT 1 FROM tombstones WHERE {_EXPIRED} LIMIT 1", (now_ms, GRACE_MS)).fetchone() is not None
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def add(self, file: int, parent: int, name: bytes) -> None:
-        """A rule is about to take the file from this name. Does nothing unless it has just been uploaded."""
+        """Creates a tombstone for a file that a rule is about to move or delete, if it was uploaded within GRACE_MS."""
         fresh = self._fresh.get(file)
         if fresh is not None and fresh.uid > 0 and self._state.stamp_ms - fresh.since_ms < GRACE_MS:
             self._state.db.execute(
@@ -92,13 +100,13 @@ class Tombstones:
                 (fresh.uid, parent, name, fresh.session, fresh.since_ms, file))
 
     def set(self, tombstone: Tombstone, columns: dict[str, Any]) -> None:
-        """Changes its mode or times."""
+        """Changes a tombstone's mode or times."""
         for column, value in columns.items():
             self._state.db.execute(f"UPDATE tombstones SET {column} = ? WHERE uid = ? AND parent = ? AND name = ?",
                                    (value, *tombstone[:3]))
 
     def drop(self, tombstone: Tombstone) -> None:
-        """The sender has removed or renamed what is at its name."""
+        """Deletes a tombstone after the sender has removed or renamed its name."""
         self._state.db.execute("DELETE FROM tombstones WHERE uid = ? AND parent = ? AND name = ?", tombstone[:3])
 
     def expire(self, command: TombstonesExpire) -> dict[str, Any]:

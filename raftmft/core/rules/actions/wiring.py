@@ -14,7 +14,7 @@ from raftmft.core.wiring import Context, combine
 
 
 class ActionsDomain:
-    """The components for file actions. `handlers` has those of its own commands, and wrappers for some of `inner`."""
+    """The components for file actions. `handlers` has their own handlers, and wrappers for some of `inner`."""
 
     def __init__(self, context: Context, fs: FsDomain, rules: RulesDomain, inspection: InspectionDomain,
                  inner: Handlers) -> None:
