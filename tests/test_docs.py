@@ -1,9 +1,11 @@
-"""Every `raftmft` command that a document names exists with these options, and every link leads somewhere."""
+"""Every command, option and path that a page names exists, every link works, and every page can be reached."""
 
 from __future__ import annotations
 
+import os
 import re
 import shlex
+from collections.abc import Iterator
 from pathlib import Path
 
 import click
@@ -23,14 +25,14 @@ def outside_blocks(page: str) -> str:
 
 
 def named_commands(page: str) -> list[str]:
-    """What follows `raftmft` in the page's blocks and code."""
+    """Returns the text after each `raftmft` in the page's shell blocks and code spans."""
     code = [block.text.replace("\\\n", " ") for block in blocks(page) if block.kind == "sh"]
     code += [" ".join(span.split()) for span in _SPAN.findall(outside_blocks(page)) if span.startswith("raftmft ")]
     return [found.strip() for text in code for line in text.splitlines() for found in _IN_A_LINE.findall(line)]
 
 
 def problem(words: list[str]) -> str | None:
-    """What is wrong with a command's words; a|b stands for several commands."""
+    """Returns what is wrong with a command line, or None. a|b means either of two commands."""
     command: click.Command = cli
     for at, word in enumerate(words):
         if isinstance(command, click.Group) and not word.startswith("-"):
@@ -62,28 +64,30 @@ def test_commands_exist_with_these_options(page: str) -> None:
             words = list(lexer)
         except ValueError:
             words = text.split()
-        if trouble := problem(words):
-            wrong.append(f"raftmft {text}: {trouble}")
+        if error := problem(words):
+            wrong.append(f"raftmft {text}: {error}")
     assert not wrong, "\n".join(wrong)
 
 
 def anchors(page: Path) -> set[str]:
-    """What GitHub makes of the headings."""
+    """Returns the anchors that GitHub generates for the headings."""
     text = re.sub(r"^```(?:.*\n)*?```$", "", page.read_text(), flags=re.MULTILINE)
     headings = re.findall(r"^#+ (.+)$", text, re.MULTILINE)
     return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
 
 
+def links(page: str) -> Iterator[tuple[Path, str]]:
+    """Yields the file and anchor of each link into the repository."""
+    for link in _LINK.findall(_SPAN.sub("", outside_blocks(page))):
+        if not re.match(r"[a-z]+:", link):
+            path, _, anchor = link.partition("#")
+            yield Path(os.path.normpath((CHECKOUT / page).parent / path if path else CHECKOUT / page)), anchor
+
+
 @pytest.mark.parametrize("page", PAGES)
 def test_links_lead_somewhere(page: str) -> None:
-    broken = []
-    for link in _LINK.findall(_SPAN.sub("", outside_blocks(page))):
-        if re.match(r"[a-z]+:", link):
-            continue
-        path, _, anchor = link.partition("#")
-        target = (CHECKOUT / page).parent / path if path else CHECKOUT / page
-        if not target.exists() or (anchor and anchor not in anchors(target)):
-            broken.append(link)
+    broken = [f"{target}#{anchor}" for target, anchor in links(page)
+              if not target.exists() or (anchor and anchor not in anchors(target))]
     assert not broken, broken
 
 
@@ -95,11 +99,17 @@ def test_scripts_exist(page: str) -> None:
     assert not missing, missing
 
 
-def test_the_readme_gets_a_newcomer_running_and_leaves_the_rest_to_the_pages() -> None:
-    text = (CHECKOUT / "README.md").read_text()
-    assert text.count("\n") <= 100
-    unlisted = [page for page in PAGES if page.startswith("docs/") and f"]({page})" not in text]
-    assert not unlisted, unlisted
+def test_the_readme_is_short() -> None:
+    assert (CHECKOUT / "README.md").read_text().count("\n") <= 100
+
+
+def test_every_page_of_the_manual_is_reachable_from_the_readme() -> None:
+    pages = {CHECKOUT / page: page for page in PAGES}
+    reached = ["README.md"]
+    for page in reached:  # grows during the loop
+        reached += {pages[target] for target, _ in links(page) if target in pages}.difference(reached)
+    unreachable = [page for page in PAGES if page.startswith(("docs/", "raftmft/")) and page not in reached]
+    assert not unreachable, f"link to these from docs/index.md or docs/internals/index.md: {unreachable}"
 
 
 def test_every_page_is_run_and_no_exception_is_stale() -> None:
