@@ -37,6 +37,7 @@ ROUTINE_OPERATIONS = tuple(f"docs/operations/{name}.md"
 """Pages that run in this order on one shared cluster, which is faster than starting a cluster for each."""
 HERE = (
     "README.md",
+    "docs/getting-started/tutorial.md",
     "docs/guides/clients.md",
     "docs/guides/configuration.md",
     "docs/guides/evidence.md",
@@ -208,6 +209,22 @@ def test_readme(tmp_path: Path) -> None:
     terminal = Terminal(folder, {"PYTHONPATH": str(CHECKOUT)}, absent=ABSENT, lasting=LASTING)
     run_all(terminal, "README.md")
     assert (folder / "copy.md").read_bytes() == (CHECKOUT / "README.md").read_bytes()
+
+
+def test_tutorial(hosts: Hosts) -> None:
+    steps = labelled_blocks("docs/getting-started/tutorial.md")
+    terminal, printed = hosts.terminal("a"), {}
+    client = Client(str(hosts.data_dir("a")), None)
+    for label, block in steps.items():
+        if label == "result":  # rules run in the background
+            wait_for("the rule", lambda: any(row["state"] == "done" for row in client.get("/api/v1/events")["events"]))
+        printed[label] = terminal.run(block)
+    assert printed["result"].splitlines()[-1].split()[::3] == ["file", "order-1001.csv"]
+    assert [row.split()[2:6] for row in printed["audit"].splitlines()[1:]] == [
+        ["open", "northwind", "/order-1001.csv", "/:inbox/order-1001.csv"],
+        ["publish", "northwind", "/order-1001.csv", "/:inbox/order-1001.csv"],
+        ["rename", "rule:new-order", "/:inbox/order-1001.csv", "/:orders/northwind/order-1001.csv"],
+    ]
 
 
 def test_users(hosts: Hosts) -> None:
