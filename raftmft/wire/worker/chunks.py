@@ -1,0 +1,68 @@
+"""Messages about chunks: a worker stores and reads them, and its node replicates, locates and fetches them."""
+
+from __future__ import annotations
+
+from raftmft.wire.worker.message import Notification, Request, message
+
+Place = tuple[str, int, int]
+"""The segment, offset and length of a chunk on this node, as in store/format.py's Location."""
+
+
+@message("chunk.put")
+class PutChunk(Request[None]):
+    """Replicates a chunk that the worker has appended to its segment. The reply means that a write quorum stores it."""
+
+    upload: int
+    id: bytes
+    segment: str
+    offset: int
+    length: int
+    is_index: bool = False
+
+
+@message("chunk.pass")
+class PassChunk(Request[None]):
+    """Stores a chunk on other members only, because this node's disk is full."""
+
+    upload: int
+    id: bytes
+    data: bytes
+    is_index: bool = False
+
+
+@message("chunk.offer")
+class OfferChunk(Request[bool]):
+    """Returns whether a write quorum already stores the chunk and the user may know that. If so, no put is needed."""
+
+    upload: int
+    id: bytes
+
+
+@message("chunk.locate")
+class LocateChunks(Request[list[Place | None]]):
+    """Returns the place of each chunk, or None for a chunk that this node does not store."""
+
+    ids: list[bytes]
+
+
+@message("chunk.fetch")
+class FetchChunk(Request[Place | bytes]):
+    """Fetches a chunk from another member. Returns its new place, or its verified content if this disk is full."""
+
+    id: bytes
+
+
+@message("chunk.bad")
+class BadChunk(Notification):
+    """Reports that the copy at this place does not match its hash."""
+
+    id: bytes
+    segment: str
+    offset: int
+
+
+@message("store.roll")
+class TidySegment(Request[None]):
+    """Asks a worker to release the space that it allocated ahead, and with `finish` to finish its segment."""
+
+    finish: bool

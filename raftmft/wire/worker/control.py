@@ -1,0 +1,73 @@
+"""Messages that start, configure, monitor and stop a worker."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from raftmft.wire.worker.message import Notification, Request, message
+
+
+@message("settings")
+class Settings(Request[None]):
+    """Gives a worker the settings for new connections and new chunks. Existing connections keep theirs."""
+
+    algorithms: str
+    """The name of a profile of SSH algorithms."""
+    host_keys: list[bytes] = field(repr=False)
+    """The private keys that identify this server."""
+    next_host_keys: list[bytes] = field(repr=False)
+    """The private keys that are only announced to clients."""
+    keepalive_s: float
+    """How long a client may be silent before it is probed, or 0 for no probes."""
+    content_keys: list[bytes] = field(repr=False)
+    """The keys of stored content, the newest last."""
+    encrypts: bool
+
+
+@dataclass(slots=True)
+class Greeting:
+    """Everything that a worker needs to start serving."""
+
+    node_name: str
+    settings: Settings
+    store_dir: str
+    writer: str
+    """The name under which the worker writes segments."""
+    segment_bytes: int
+    window_chunks: int
+    banner_version: str
+    traces_endpoint: str = ""
+
+
+@message("hello")
+class Hello(Request[Greeting]):
+    """A worker's first message."""
+
+    pid: int
+
+
+@message("worker.settle")
+class AwaitSettings(Request[None]):
+    """Waits, for a limited time, until all workers have the settings that the node has applied."""
+
+
+@message("load")
+class Load(Notification):
+    """Reports a worker's activity, at most once a second."""
+
+    sessions: int
+    bytes_in: int
+    """File content received since the worker started."""
+    bytes_out: int
+    """File content sent since the worker started."""
+    operations: int
+    """Client requests other than reads and writes since the last report."""
+    transfers: list[tuple[bool, str, float]]
+    """For each transfer that ended since the last report: whether it was an upload, its result, and its seconds."""
+
+
+@message("drain")
+class Drain(Request[None]):
+    """Asks a worker to take no more connections, checkpoint its uploads and end its sessions within the time."""
+
+    timeout_s: float

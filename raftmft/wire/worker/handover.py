@@ -1,0 +1,44 @@
+"""Messages that pass a file descriptor from a node to a worker.
+
+They do not use the link. Each is one packet on a SEQPACKET socket, with the descriptor attached (SCM_RIGHTS).
+"""
+
+from __future__ import annotations
+
+import msgpack
+
+from raftmft.wire.frames import unpack
+from raftmft.wire.worker.codec import Malformed
+from raftmft.wire.worker.message import Notification, message
+
+
+@message("handover.connection")
+class NewConnection(Notification):
+    """The descriptor is a client's connection. The worker closes it unless it logs in within `limit_s`."""
+
+    address: str
+    connection: int
+    limit_s: float
+
+
+@message("handover.log")
+class NewLogFile(Notification):
+    """The descriptor is the reopened log file, which becomes the worker's standard error."""
+
+
+Handover = NewConnection | NewLogFile
+_KINDS = {kind.NAME: kind for kind in (NewConnection, NewLogFile)}
+
+
+def encode(handover: Handover) -> bytes:
+    """Returns the packet."""
+    return bytes(msgpack.packb([handover.NAME, handover.CODEC.encode(handover)]))
+
+
+def decode(packet: bytes) -> Handover:
+    """Returns the message in a packet. Raises FrameError."""
+    match unpack(packet):
+        case [str(name), fields] if name in _KINDS:
+            handover: Handover = _KINDS[name].CODEC.decode(fields)
+            return handover
+    raise Malformed("the packet is not a hand-over")

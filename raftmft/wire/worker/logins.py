@@ -1,0 +1,122 @@
+"""Messages about logins and the end of connections and sessions.
+
+An `address` is the client's host and port. A `connection` is the number under which the node handed it over.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from raftmft.wire.worker.message import Notification, Request, message
+
+
+@dataclass(slots=True)
+class Verdict:
+    """The node's judgment of a password or a key, before any login is committed."""
+
+    credential: int
+    """The version of the user's credentials against which it was checked, or 0 if there is no such user or the password
+    is wrong.
+    """
+    needs_code: bool
+    """The client must be asked for a one-time code."""
+    problem: str = ""
+    """The reason why a key is not accepted, or ""."""
+
+
+@message("auth.key")
+class CheckKey(Request[Verdict]):
+    """Checks whether a public key or certificate is accepted for the user. The worker verifies the signatures."""
+
+    user: str
+    key: bytes
+    address: str
+
+
+@message("auth.check")
+class CheckPassword(Request[Verdict]):
+    """Checks a password without logging in."""
+
+    user: str
+    password: str = field(repr=False)
+    address: str
+
+
+@dataclass(slots=True)
+class Proof:
+    """What a client has proven so far. `credential` comes from the Verdict on its password or key."""
+
+    method: str
+    credential: int
+    key: bytes | None = None
+    code: str | None = field(default=None, repr=False)
+    new_password: str | None = field(default=None, repr=False)
+
+
+@dataclass(slots=True)
+class LoggedIn:
+    """A session whose login is committed."""
+
+    session: int
+    uid: int
+
+
+@message("auth.login")
+class LogIn(Request[LoggedIn]):
+    """Commits a login whose password or key has been checked."""
+
+    user: str
+    address: str
+    connection: int
+    proof: Proof
+
+
+@message("auth.password")
+class LogInByPassword(Request[LoggedIn]):
+    """Checks a password and commits the login. A one-time code, if the user needs one, is appended to the password."""
+
+    user: str
+    address: str
+    connection: int
+    password: str = field(repr=False)
+    new_password: str | None = field(default=None, repr=False)
+
+
+@message("auth.refused")
+class LoginRefused(Notification):
+    """Reports that a connection ended after its keys were refused."""
+
+    user: str
+    address: str
+    reason: str
+
+
+@message("conn.end")
+class ConnectionEnded(Notification):
+    """Reports that a connection ended without a login."""
+
+    connection: int
+
+
+@message("session.end")
+class EndSession(Request[None]):
+    """Commits the logout of a session whose files are all closed."""
+
+    session: int
+    reason: str
+
+
+@message("conn.kill")
+class KillConnections(Request[None]):
+    """Asks a worker to close those of these connections that have not logged in."""
+
+    connections: list[int]
+    reason: str
+
+
+@message("session.kill")
+class KillSession(Request[None]):
+    """Asks a worker to disconnect a session."""
+
+    session: int
+    reason: str = ""

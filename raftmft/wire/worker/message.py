@@ -1,0 +1,75 @@
+"""The base classes of messages, and the decorators that define them.
+
+Messages and replies are dataclasses with slots. Treat them as immutable: they are not frozen only because that would
+double the cost of creating one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import ClassVar, Generic, TypeVar, dataclass_transform, get_args
+
+from raftmft.errors import RaftmftError
+from raftmft.wire.worker.codec import Codec, codec_of
+
+Reply = TypeVar("Reply", covariant=True)
+_Message = TypeVar("_Message", bound="Message")
+
+_BY_NAME: dict[str, type[Message]] = {}
+
+
+class UnknownOperation(RaftmftError):
+    """The receiver has no handler for a message of this name."""
+
+    def __init__(self, name: str) -> None:
+        super().__init__(f"there is no operation {name[:40]!r}")
+
+
+class Message:
+    """A request or a notification."""
+
+    __slots__ = ()
+    NAME: ClassVar[str]
+    """Identifies the class on the link, in log lines and in traces."""
+    REPLY: ClassVar[object]
+    """The type that its handler returns."""
+    CODEC: ClassVar[Codec]
+    REPLY_CODEC: ClassVar[Codec]
+
+
+class Request(Message, Generic[Reply]):
+    """A message whose sender waits for a value of the type `Reply`, or for an error."""
+
+    __slots__ = ()
+
+
+class Notification(Message):
+    """A message without a reply. It is handled before any message that was sent after it."""
+
+    __slots__ = ()
+
+
+@dataclass_transform(field_specifiers=(field,))
+def message(name: str) -> Callable[[type[_Message]], type[_Message]]:
+    """Turns a direct subclass of `Request[...]` or `Notification` into a dataclass, and registers it under `name`."""
+    def define(declared: type[_Message]) -> type[_Message]:
+        if name in _BY_NAME:
+            raise TypeError(f"two messages are named {name}")
+        kind = dataclass(slots=True)(declared)
+        kind.NAME = name
+        kind.REPLY = get_args(vars(kind)["__orig_bases__"][0])[0] if issubclass(kind, Request) else type(None)
+        kind.CODEC, kind.REPLY_CODEC = codec_of(kind), codec_of(kind.REPLY)
+        _BY_NAME[name] = kind
+        return kind
+
+    return define
+
+
+def decode_message(name: str, fields: object) -> Message:
+    """Returns the message that arrived with this name and these fields. Raises UnknownOperation or Malformed."""
+    kind = _BY_NAME.get(name)
+    if kind is None:
+        raise UnknownOperation(name)
+    decoded: Message = kind.CODEC.decode(fields)
+    return decoded

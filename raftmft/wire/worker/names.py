@@ -1,0 +1,160 @@
+"""A worker's requests to look up and change names in a session's view."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Annotated
+
+from raftmft.core.command import Attrs, Path
+from raftmft.wire.worker.codec import PACKED
+from raftmft.wire.worker.message import Request, message
+
+Row = tuple[bytes, int, int, int, int, int, int, int]
+"""A name in a directory with its size, uid, gid, mode, atime, mtime and nlink."""
+
+
+@dataclass(slots=True)
+class Entry:
+    """The attributes of a file, directory or symbolic link. Times are in seconds, and `mode` includes the type bits."""
+
+    id: int
+    """The inode, or 0 for a partial upload."""
+    version: int
+    kind: str
+    """Either "file", "dir" or "link"."""
+    size: int
+    uid: int
+    gid: int
+    mode: int
+    atime: int
+    mtime: int
+    nlink: int
+    target: bytes = b""
+
+
+@dataclass(slots=True)
+class Found:
+    """The result of looking up a path."""
+
+    path: Path
+    """The path with its links resolved."""
+    entry: Entry | None
+    """The published entry or the user's partial upload. None if only the parent directory exists."""
+    upload: int
+    """The session's own upload to this path, or 0."""
+
+
+@message("fs.stat")
+class Stat(Request[Found]):
+    """Looks up a path."""
+
+    session: int
+    path: Path
+    follow: bool
+    own: list[int]
+    """The uploads that the session has open. Only one of these is reported."""
+
+
+@dataclass(slots=True)
+class Page:
+    """Consecutive names of a directory, in byte order."""
+
+    rows: Annotated[list[Row], PACKED]
+    """On the first page, the rows of "." and ".." come before all others."""
+    more: bool
+    uploads: list[tuple[bytes, int]]
+    """The name and id of each of the session's own uploads to this directory, if they were requested."""
+
+
+@message("fs.list")
+class ListDirectory(Request[Page]):
+    """Returns up to `limit` names that follow `after`, which is None for the first page."""
+
+    session: int
+    path: Path
+    after: bytes | None
+    limit: int
+    own: bool = False
+    """Whether to include the session's own uploads."""
+
+
+@dataclass(slots=True)
+class Space:
+    """The size and free space in bytes of a quota, or of the cluster where no quota applies."""
+
+    total: int
+    free: int
+    files: int
+    read_only: bool
+
+
+@message("fs.statvfs")
+class StatSpace(Request[Space]):
+    """Returns the space of the home or folder that contains a path."""
+
+    session: int
+    path: Path
+
+
+@message("fs.mkdir")
+class MakeDirectory(Request[None]):
+    """Creates a directory. The node applies its umask to `mode`."""
+
+    session: int
+    path: Path
+    mode: int | None
+
+
+@message("fs.rmdir")
+class RemoveDirectory(Request[None]):
+    """Removes an empty directory."""
+
+    session: int
+    path: Path
+
+
+@message("fs.remove")
+class Remove(Request[list[int]]):
+    """Removes a file's name. Returns the ids of the uploads that lost their name with it."""
+
+    session: int
+    path: Path
+
+
+@message("fs.rename")
+class Rename(Request[None]):
+    """Renames a file or directory. An existing target is an error unless `replace` is set."""
+
+    session: int
+    source: Path
+    target: Path
+    replace: bool
+
+
+@message("fs.setstat")
+class SetAttrs(Request[None]):
+    """Sets attributes of `path`, or of the open file with the id `file` if that is not 0."""
+
+    session: int
+    path: Path
+    attrs: Attrs
+    file: int = 0
+    follow: bool = True
+
+
+@message("fs.symlink")
+class Symlink(Request[None]):
+    """Creates a symbolic link at `path`."""
+
+    session: int
+    path: Path
+    target: bytes
+
+
+@message("fs.link")
+class HardLink(Request[None]):
+    """Gives the file at `source` the additional name `target`."""
+
+    session: int
+    source: Path
+    target: Path

@@ -1,0 +1,139 @@
+"""Messages about uploads.
+
+Once an upload has begun, its id identifies it. The `path` in later messages is the path that was opened. It is used
+only in the node's log, because the file may have been renamed since.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from raftmft.core.command import Attrs, Path
+from raftmft.core.manifest import Manifest
+from raftmft.wire.worker.chunks import Place
+from raftmft.wire.worker.message import Notification, Request, message
+
+
+@dataclass(slots=True)
+class Base:
+    """The content from which an upload continues."""
+
+    version: int
+    content: Manifest
+    places: list[Place | None]
+    """One for each id in `content`."""
+
+
+@dataclass(slots=True)
+class Begun:
+    """An upload that the cluster has accepted."""
+
+    upload: int
+    file: int
+    """The published file that it changes, or 0 if the name is new."""
+    mode: int
+    base: Base
+    mtime: int | None = None
+    """The modification time of the content that it continues, in seconds."""
+    max_size: int = 0
+    """The user's limit on the size of a file in bytes, or 0 for no limit."""
+    taken_size: int = 0
+    """The size that STAT reported for a file that a rule has taken from this name, or 0."""
+    reports_close: bool = False
+    """Rules wait for the close, so it must be committed even if nothing changes."""
+
+
+@message("fs.begin")
+class BeginUpload(Request[Begun]):
+    """Opens a file for writing, with the flags of open(2). The node applies its umask to `mode`."""
+
+    session: int
+    path: Path
+    create: bool = False
+    truncate: bool = False
+    exclusive: bool = False
+    append: bool = False
+    mode: int | None = None
+
+
+@message("fs.checkpoint")
+class Checkpoint(Request[None]):
+    """Commits a prefix of the upload. The worker must have synced its own copies of the chunks."""
+
+    session: int
+    upload: int
+    path: Path
+    content: Manifest
+
+
+@dataclass(slots=True)
+class Published:
+    """The version that an upload has become. `mode` has no type bits, and `reports_close` is as in Begun."""
+
+    file: int
+    version: int
+    mode: int
+    mtime: int
+    reports_close: bool = False
+
+
+@message("fs.publish")
+class Publish(Request[Published | None]):
+    """Publishes the upload. The worker must have synced its own copies of the chunks.
+
+    With `goes_on` the upload stays open, and the reply describes the version that it continues. Otherwise it is None.
+    """
+
+    session: int
+    upload: int
+    path: Path
+    content: Manifest
+    digest: str
+    attrs: Attrs
+    base: int = 0
+    """The version to which the upload only appended, or 0."""
+    goes_on: bool = False
+
+
+@message("fs.end")
+class EndUpload(Request[None]):
+    """Ends an upload without publishing it. With `keep`, its last checkpoint remains as a partial upload."""
+
+    session: int
+    upload: int
+    path: Path
+    keep: bool
+
+
+@message("fs.release")
+class ReleaseUpload(Notification):
+    """Ends an upload that has changed nothing in its published file. The node commits this later, in a batch."""
+
+    session: int
+    upload: int
+
+
+@message("fs.base")
+class CurrentBase(Request[Base]):
+    """Returns the current version of the file to which an upload appends."""
+
+    session: int
+    upload: int
+
+
+@message("fs.copy")
+class CopyData(Request[None]):
+    """Allows an upload to share the chunks of a file that is open for reading. `count` bytes will be copied."""
+
+    session: int
+    upload: int
+    open: int
+    content: Manifest
+    count: int
+
+
+@message("upload.revoked")
+class RevokeUpload(Request[None]):
+    """Informs a worker that another session has taken over one of its uploads."""
+
+    upload: int
