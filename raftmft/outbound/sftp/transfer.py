@@ -211,7 +211,8 @@ class Transfer:
         head = await self._source.read(MIN_READ_BYTES)
         with suppress(asyncssh.SFTPError):  # the file may be unreadable, or collected already
             async with self._sftp.open(path, "rb") as file:
-                if await file.read(len(head), 0) != head:
+                remote_head: bytes = await file.read(len(head), 0)
+                if remote_head != head:
                     raise CannotResume
 
     async def _send(self, file: asyncssh.SFTPClientFile, offset: int, size: int) -> None:

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import hmac
 from abc import ABC, abstractmethod
-from typing import Any
+from collections.abc import Callable
+from typing import Any, Protocol, cast
 
 import asyncssh
 from asyncssh.encryption import BasicEncryption, ETMEncryption, GCMEncryption
@@ -56,7 +57,8 @@ class _Gcm(PacketCipher):
 
     def __init__(self, stock: Any) -> None:
         self._aead, nonce = AESGCM(stock._cipher._key), stock._cipher._iv
-        self._fixed, self._count = nonce[:4], int.from_bytes(nonce[4:], "big")
+        self._fixed: bytes = nonce[:4]
+        self._count = int.from_bytes(nonce[4:], "big")
 
     def encrypt(self, seq: int, header: bytes, packet: bytes) -> tuple[bytes, ...]:
         return header, self._aead.encrypt(self._nonce(), packet, header)
@@ -72,12 +74,21 @@ class _Gcm(PacketCipher):
         return self._fixed + count.to_bytes(8, "big")
 
 
+class _Stream(Protocol):
+    """The cipher object inside asyncssh's encryption."""
+
+    def encrypt(self, data: bytes, /) -> bytes: ...
+
+    def decrypt(self, data: bytes | memoryview, /) -> bytes: ...
+
+
 class _Ctr(PacketCipher):
     """AES-CTR with an HMAC."""
 
     def __init__(self, stock: Any) -> None:
         assert isinstance(stock._cipher._cipher.mode, CTR), "no other mode is offered"
-        self._stream, self.tag_bytes = stock._cipher, stock._mac._hash_size
+        self._stream: _Stream = stock._cipher
+        self.tag_bytes = stock._mac._hash_size
         self._keyed = hmac.new(stock._mac._key, digestmod=stock._mac._hash_alg)
 
     def _tag(self, seq: int, header: bytes, body: bytes | memoryview) -> bytes:
@@ -123,10 +134,11 @@ class _EncryptAndMac(_Ctr):
         return packet
 
 
-_KINDS: dict[type, Any] = {GCMEncryption: _Gcm, ETMEncryption: _EncryptThenMac, BasicEncryption: _EncryptAndMac}
+_KINDS: dict[type, Callable[[object], PacketCipher]] = {
+    GCMEncryption: _Gcm, ETMEncryption: _EncryptThenMac, BasicEncryption: _EncryptAndMac}
 
 
-def in_place_of(present: Any) -> PacketCipher | None:
+def in_place_of(present: object) -> PacketCipher | None:
     """Ours for what a connection has now: asyncssh's, ours already, or None before the first keys."""
     kind = _KINDS.get(type(present))
-    return present if kind is None else kind(present)
+    return cast("PacketCipher | None", present) if kind is None else kind(present)

@@ -14,7 +14,6 @@ import copy
 import inspect
 from collections import OrderedDict
 from collections.abc import Sequence
-from typing import Any
 
 import asyncssh
 from asyncssh.packet import SSHPacket
@@ -80,7 +79,7 @@ class NegotiatingConnection(TolerantConnection):
         return frozenset(self._sig_algs)
 
 
-def _signing_by(algorithm: bytes, pair: Any) -> Any:
+def _signing_by(algorithm: bytes, pair: asyncssh.SSHKeyPair) -> asyncssh.SSHKeyPair:
     own = copy.copy(pair)
     own.set_sig_algorithm(algorithm)
     return own

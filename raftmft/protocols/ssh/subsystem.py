@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import Any, Protocol
+from typing import Protocol
 
 import asyncssh
 
@@ -36,17 +36,17 @@ class Serving(Protocol):
         """It takes it again."""
 
 
-class SftpChannel(asyncssh.SSHServerSession):
+class SftpChannel(asyncssh.SSHServerSession[bytes]):
     """A channel of a connection; only the subsystem "sftp" and the command `scp` begin anything."""
 
-    def __init__(self, opened: Callable[[asyncssh.SSHServerChannel, Command | None], Serving],
+    def __init__(self, opened: Callable[[asyncssh.SSHServerChannel[bytes], Command | None], Serving],
                  closed: Callable[[], None]) -> None:
         self._opened, self._closed = opened, closed
-        self._channel: Any = None
+        self._channel: asyncssh.SSHServerChannel[bytes]  # from connection_made on
         self._command: Command | None = None
         self._engine: Serving | None = None
 
-    def connection_made(self, chan: Any) -> None:
+    def connection_made(self, chan: asyncssh.SSHServerChannel[bytes]) -> None:
         """The channel is open."""
         self._channel = chan
 
@@ -64,7 +64,7 @@ class SftpChannel(asyncssh.SSHServerSession):
         self._channel.set_write_buffer_limits(1 << 20, 256 << 10)
         self._engine = self._opened(self._channel, self._command)
 
-    def data_received(self, data: Any, datatype: Any) -> None:
+    def data_received(self, data: bytes, datatype: asyncssh.DataType) -> None:
         """Bytes of the stream."""
         if self._engine is not None:
             self._engine.feed(data)
