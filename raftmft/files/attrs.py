@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
-from typing import Any, NamedTuple
+from typing import NamedTuple
+
+from raftmft.wire.worker.names import Entry
 
 MODE_BITS = 0o7777
 
@@ -21,7 +23,7 @@ class FileAttrs:
     nlink: int = 1
 
     def settable(self) -> dict[str, int]:
-        """The attributes but the size, as the link's `attrs` map; the mode without its type bits."""
+        """The attributes but the size, by name; the mode without its type bits."""
         values = {"mode": None if self.mode is None else self.mode & MODE_BITS, "uid": self.uid, "gid": self.gid,
                   "atime": self.atime, "mtime": self.mtime}
         return {key: value for key, value in values.items() if value is not None}
@@ -43,7 +45,6 @@ class DiskSpace(NamedTuple):
     is_read_only: bool
 
 
-def attrs_of(entry: dict[str, Any]) -> FileAttrs:
+def attrs_of(entry: Entry) -> FileAttrs:
     """The attributes of a node's entry."""
-    return FileAttrs(entry["size"], entry["uid"], entry["gid"], entry["mode"], entry["atime"], entry["mtime"],
-                     entry["nlink"])
+    return FileAttrs(entry.size, entry.uid, entry.gid, entry.mode, entry.atime, entry.mtime, entry.nlink)

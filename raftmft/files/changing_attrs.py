@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
 
+from raftmft.core.command import Attrs
 from raftmft.core.manifest import MAX_FILE_SIZE
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
@@ -16,12 +16,14 @@ from raftmft.files.lookup import Lookup
 from raftmft.files.paths import Path
 from raftmft.files.user_session import UserSession
 from raftmft.files.write.upload import Upload
+from raftmft.wire.worker.names import SetAttrs
+from raftmft.wire.worker.uploads import BeginUpload, Begun
 
 
 class AttrSetter:
     """The part of a FileSession that sets attributes. `new_upload` opens an upload that the node has begun."""
 
-    def __init__(self, lookup: Lookup, user: UserSession, new_upload: Callable[[dict[str, Any], Path], Upload]) -> None:
+    def __init__(self, lookup: Lookup, user: UserSession, new_upload: Callable[[Begun, Path], Upload]) -> None:
         self._lookup, self._user, self._new_upload = lookup, user, new_upload
 
     async def at_path(self, path: Path, attrs: FileAttrs) -> None:
@@ -33,17 +35,17 @@ class AttrSetter:
         is_resized = attrs.size is not None and await self._resize(path, attrs.size)
         values = attrs.settable()
         if values or not is_resized:
-            await self._lookup.ask("fs.setstat", path=list(path), file=0, attrs=values)
+            await self._lookup.ask(SetAttrs(self._user.id, path, Attrs(**values)))
 
     async def at_link(self, path: Path, attrs: FileAttrs) -> None:
         """Like `at_path`, but does not follow a link at the end of the path."""
         if attrs.size is not None:
             raise FileError(Reason.INVALID)  # a link has no size to set
-        own = self._user.upload((await self._lookup.look(path, follow=False))["upload"])
+        own = self._user.upload((await self._lookup.look(path, follow=False)).upload)
         if own is not None:
             await self._of_upload(own, attrs)
         else:
-            await self._lookup.ask("fs.setstat", path=list(path), file=0, attrs=attrs.settable(), follow=False)
+            await self._lookup.ask(SetAttrs(self._user.id, path, Attrs(**attrs.settable()), follow=False))
 
     async def of_handle(self, handle: Handle, attrs: FileAttrs) -> None:
         """Sets the attributes of an open file or directory."""
@@ -57,7 +59,7 @@ class AttrSetter:
             await self._of_upload(handle.upload, attrs)
             return
         if isinstance(handle, ReadFile):
-            await self._lookup.ask("fs.setstat", path=[], file=handle.file, attrs=attrs.settable())
+            await self._lookup.ask(SetAttrs(self._user.id, (), Attrs(**attrs.settable()), file=handle.file))
         else:
             await self.at_path(handle.path, attrs)
         handle.attrs = handle.attrs.changed(attrs)
@@ -68,7 +70,7 @@ class AttrSetter:
             await upload.truncate(attrs.size)
         values = attrs.settable()
         if values and not upload.is_changed and not upload.is_removed:
-            await self._lookup.ask("fs.setstat", path=[], file=upload.file, attrs=values)
+            await self._lookup.ask(SetAttrs(self._user.id, (), Attrs(**values), file=upload.file))
         for owner in ("uid", "gid"):
             if values.pop(owner, self._user.uid) != self._user.uid:
                 raise FileError(Reason.PERMISSION_DENIED)
@@ -84,8 +86,8 @@ class AttrSetter:
         except Refused as refusal:
             if refusal.code not in (Code.PERMISSION, Code.NOT_FOUND):
                 raise
-            entry = (await self._lookup.look(path))["entry"]
-            if entry is None or entry["size"] != size:
+            entry = (await self._lookup.look(path)).entry
+            if entry is None or entry.size != size:
                 raise
             return False
         return True
@@ -94,8 +96,7 @@ class AttrSetter:
         """Changes the size of a file with an upload that is begun and published here."""
         if size > MAX_FILE_SIZE:
             raise FileError(Reason.FAILED, f"File too large: at most {MAX_FILE_SIZE} bytes")
-        begun = await self._lookup.ask("fs.begin", path=list(path), create=False, truncate=False, exclusive=False,
-                                       append=False, mode=None)
+        begun = await self._lookup.ask(BeginUpload(self._user.id, path))
         upload = self._new_upload(begun, path)
         if not upload.file:  # a partial upload: truncating must not publish it
             try:

@@ -18,6 +18,7 @@ from raftmft.files.limits import MAX_DATA
 from raftmft.files.lookup import Lookup
 from raftmft.files.user_session import UserSession
 from raftmft.files.write.upload import Upload
+from raftmft.wire.worker.uploads import CurrentBase
 
 LAST_CHECKPOINT_S = 4.0
 """What the last checkpoint of an interrupted upload may take; what earlier ones covered is kept anyway."""
@@ -30,7 +31,7 @@ async def publish(lookup: Lookup, session: UserSession, upload: Upload) -> None:
     try:
         if not upload.is_changed and upload.saves.failure is None:
             if upload.is_told_at_close and not upload.is_removed:
-                await upload.link.request("fs.end", {**upload.told, "keep": False})
+                await upload.commit_end(keep=False)
             elif session.uploads() == [upload]:
                 upload.release()
             else:  # as long as it is listed, it would hide an older one of the same file
@@ -90,7 +91,7 @@ async def _rebase(lookup: Lookup, upload: Upload) -> Upload:
     """The same upload over the file's present version, with what was appended at its end."""
     start = upload.appended_from
     assert start is not None
-    fresh = upload.over_base(await lookup.ask("fs.base", upload=upload.id))
+    fresh = upload.over_base(await lookup.ask(CurrentBase(upload.session, upload.id)))
     try:
         while start < upload.size:
             data = await upload.read(start, MAX_DATA)

@@ -22,6 +22,7 @@ from raftmft.files.errors import FileError, Reason
 from raftmft.files.handles import ReadFile, WriteHandle
 from raftmft.files.lookup import Lookup
 from raftmft.files.write.upload import Upload
+from raftmft.wire.worker.uploads import CopyData
 
 MOVED_AT_ONCE = 256 << 10
 SLOTS_A_TURN = 256
@@ -54,9 +55,7 @@ async def copy(lookup: Lookup, source: ReadFile | WriteHandle, target: Upload, r
     try:
         target.saves.check()
         if isinstance(source, ReadFile):
-            content = source.content.manifest
-            await lookup.ask("fs.copy", upload=target.id, open=source.open, size=content.size, depth=content.depth,
-                             ids=content.ids, bytes=count)
+            await lookup.ask(CopyData(target.session, target.id, source.open, source.content.manifest, count))
         if isinstance(source, ReadFile) and count == size and at == 0 and target.is_empty:
             target.adopt(source.content.manifest, source.digest)
         else:

@@ -16,7 +16,7 @@ import hashlib
 from collections.abc import AsyncGenerator, Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import aclosing
-from typing import Any, NamedTuple
+from typing import NamedTuple, Protocol
 
 from blake3 import blake3
 
@@ -26,8 +26,19 @@ from raftmft.files.handles import ReadFile, WriteHandle
 from raftmft.files.limits import MAX_DATA
 from raftmft.files.node_link import NodeLink
 from raftmft.files.read.content import ChunkReader, Content
+from raftmft.wire.worker.reads import DigestComputed
 
-ALGORITHMS: dict[str, Callable[[], Any]] = {
+
+class _Hash(Protocol):
+    @property
+    def digest_size(self) -> int: ...
+
+    def update(self, data: memoryview, /) -> object: ...
+
+    def digest(self) -> bytes: ...
+
+
+ALGORITHMS: dict[str, Callable[[], _Hash]] = {
     "md5": lambda: hashlib.md5(usedforsecurity=False), "sha1": lambda: hashlib.sha1(usedforsecurity=False),
     "sha256": hashlib.sha256, "blake3": blake3}
 """In the order in which VERSION tells of them; md5 and sha1 for clients that know nothing else."""
@@ -85,8 +96,7 @@ class DigestService:
         digests = blocks.end()
         if isinstance(source, ReadFile) and is_whole and size:
             source.digests[name] = digests.hex()
-            self._link.notify("digest.told", {"session": session, "file": source.file, "version": source.version,
-                                              "algorithm": name, "digest": digests.hex()})
+            self._link.notify(DigestComputed(session, source.file, source.version, name, digests.hex()))
         return name, digests
 
     async def _pieces(self, source: Source, start: int, end: int) -> AsyncGenerator[memoryview, None]:
@@ -115,7 +125,7 @@ class DigestService:
 class _Blocks:
     """The digests of consecutive blocks; of all of it if `size` is 0. `feed` is for a thread."""
 
-    def __init__(self, new: Callable[[], Any], size: int) -> None:
+    def __init__(self, new: Callable[[], _Hash], size: int) -> None:
         self._new, self._size = new, size
         self._hash, self._left = new(), size
         self._done = bytearray()

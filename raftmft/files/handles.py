@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import time
-from typing import Any, NamedTuple, TypeVar
+from typing import NamedTuple, TypeVar
 
 from raftmft.core.fs import downloads
 from raftmft.core.fs.ranges import Ranges
-from raftmft.core.manifest import CHUNK_SIZE, Manifest
+from raftmft.core.manifest import CHUNK_SIZE
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
 from raftmft.files.attrs import FileAttrs, attrs_of
@@ -18,6 +18,8 @@ from raftmft.files.read.content import ChunkReader, Content, places_of
 from raftmft.files.user_session import UserSession
 from raftmft.files.write.buffers import Budget
 from raftmft.files.write.upload import Upload
+from raftmft.wire.worker.names import Page, Row
+from raftmft.wire.worker.reads import Opened, ReadEnded
 
 MAX_HANDLES = 4096
 """Open handles of one session, over all its channels: more than the state machine lets it have open files."""
@@ -41,20 +43,18 @@ REPLACE = WriteMode(create=True, truncate=True)
 class ReadFile:
     """A published version, open to read."""
 
-    def __init__(self, link: NodeLink, reader: ChunkReader, session: int, opened: dict[str, Any]) -> None:
-        """`opened` is the node's answer to fs.open."""
-        self.size = int(opened["size"])
-        self.attrs: FileAttrs = attrs_of(opened["attrs"])
-        self.file, self.open, self.digest = int(opened["file"]), int(opened["open"]), str(opened["digest"])
-        self.version = int(opened["version"])
-        self.digests: dict[str, str] = dict(opened.get("digests") or {})
+    def __init__(self, link: NodeLink, reader: ChunkReader, session: int, opened: Opened) -> None:
+        self.size = opened.content.size
+        self.attrs: FileAttrs = attrs_of(opened.entry)
+        self.file, self.open, self.digest = opened.file, opened.open, opened.digest
+        self.version = opened.version
+        self.digests: dict[str, str] = dict(opened.digests)
         """Of the whole content, in hex, by algorithm, as far as they are known."""
         if self.digest:
             self.digests["blake3"] = self.digest
         self._link, self._session = link, session
-        self.content = Content(reader, Manifest(self.size, int(opened["depth"]), bytes(opened["ids"])),
-                                places_of(opened.get("locations") or []))
-        self.is_checksum_only = bool(opened.get("checksum_only"))
+        self.content = Content(reader, opened.content, places_of(opened.places))
+        self.is_checksum_only = opened.checksum_only
         """It is a sender's upload that a rule has taken, or that the sender may not download."""
         self._bytes, self._ranges, self._has_met_end = 0, Ranges(), False
         self.is_ok, self.began_s = True, time.monotonic()
@@ -128,8 +128,7 @@ class ReadFile:
         ranges = self._ranges.largest(downloads.MAX_REPORTED_RANGES)
         if not ranges and self._has_met_end:  # a resume that had nothing left to fetch
             ranges = ((self.size, self.size),)
-        self._link.notify("read.end", {"session": self._session, "open": self.open, "bytes": self._bytes,
-                                       "size": self.size, "ending": self._ending, "ranges": list(map(list, ranges))})
+        self._link.notify(ReadEnded(self._session, self.open, self._bytes, self.size, self._ending, ranges))
 
 
 class WriteHandle:
@@ -150,22 +149,21 @@ DOTS = (b".", b"..")
 class Directory:
     """A directory being listed: the dots, pages of published names, then the session's own unpublished ones."""
 
-    def __init__(self, path: Path, first_page: dict[str, Any]) -> None:
+    def __init__(self, path: Path, first_page: Page) -> None:
         self.path = path
-        self.entries: list[list[Any]] = list(first_page["entries"])
-        """Each a name, and then the fields of FileAttrs."""
-        self.has_more = bool(first_page["more"])
-        self.last: bytes | None = self.entries[-1][0] if self.entries else None
-        self.told: bytes | None = None
+        self.entries: list[Row] = first_page.rows
+        self.has_more = first_page.more
+        self.last = self.entries[-1][0] if len(self.entries) > len(DOTS) else b""
+        """The name after which the next page begins."""
+        self.told = b""
         """The last published name that the client was told."""
-        self.entries[:0] = first_page["dots"]
         self.attrs = FileAttrs(*self.entries[0][1:])
-        self.own: dict[bytes, int] = dict(first_page["uploads"])
+        self.own = dict(first_page.uploads)
 
-    def add_page(self, page: dict[str, Any]) -> None:
+    def add_page(self, page: Page) -> None:
         """The next page came."""
-        self.entries.extend(page["entries"])
-        self.has_more = bool(page["more"]) and bool(page["entries"])
+        self.entries.extend(page.rows)
+        self.has_more = page.more and bool(page.rows)
         if self.entries:
             self.last = self.entries[-1][0]
 

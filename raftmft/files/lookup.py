@@ -9,16 +9,17 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from enum import Enum, auto
-from typing import Any
 
 from raftmft.files import operation_ids
 from raftmft.files.attrs import DiskSpace, FileAttrs, attrs_of
 from raftmft.files.errors import FileError, Reason, Refused
 from raftmft.files.handles import Directory
-from raftmft.files.node_link import NodeLink
+from raftmft.files.node_link import NodeLink, Reply
 from raftmft.files.paths import BadPath, Path, parse_path
 from raftmft.files.user_session import UserSession
 from raftmft.files.write.upload import Upload
+from raftmft.wire.worker.message import Request
+from raftmft.wire.worker.names import Found, ListDirectory, Stat, StatSpace
 
 PAGE_NAMES = 500
 MAX_TURNS = 40
@@ -44,9 +45,9 @@ class Lookup:
     def __init__(self, link: NodeLink, session: UserSession) -> None:
         self._link, self._session = link, session
 
-    async def ask(self, operation: str, **args: Any) -> Any:
-        """The node's answer to a request of this session, asked for the operation that is being served."""
-        return await self._link.request(operation, {"session": self._session.id, "op": operation_ids.present(), **args})
+    async def ask(self, request: Request[Reply]) -> Reply:
+        """Returns the node's reply to a request that is sent for the client operation being served."""
+        return await self._link.request(request, operation_ids.present())
 
     async def resolve(self, raw: bytes, slash: Slash = Slash.FOLLOWED) -> Path:
         """The names of a client's path, without "..". As in a file system ".." leads to where the directory before it
@@ -70,54 +71,51 @@ class Lookup:
 
     async def _there(self, path: Path, slash: Slash) -> Path:
         answer = await self.look(path, follow=slash != Slash.ITSELF)
-        if answer["entry"] is None or (answer["entry"]["kind"] != "dir" and slash != Slash.THERE):
+        if answer.entry is None or (answer.entry.kind != "dir" and slash != Slash.THERE):
             raise FileError(Reason.NOT_FOUND)
-        return tuple(answer["path"])
+        return answer.path
 
-    async def look(self, path: Path, *, follow: bool = True) -> dict[str, Any]:
-        """Where a path leads ("path"), and the "entry" published there, or the user's partial, or None."""
-        answer: dict[str, Any] = await self.ask("fs.stat", path=list(path), follow=follow,
-                                                own=[upload.id for upload in self._session.uploads()])
-        return answer
+    async def look(self, path: Path, *, follow: bool = True) -> Found:
+        """Returns where a path leads and what is there."""
+        return await self.ask(Stat(self._session.id, path, follow, [upload.id for upload in self._session.uploads()]))
 
     async def own_at(self, path: Path) -> Upload | None:
         """The session's own upload that a path leads to. A path that leads nowhere leads to none."""
         if not self._session.uploads():
             return None
         try:
-            return self._session.upload((await self.look(path))["upload"])
+            return self._session.upload((await self.look(path)).upload)
         except Refused:
             return None  # whatever is done next is refused for the same reason, and says so
 
     async def stat(self, path: Path, *, follow: bool = True) -> FileAttrs:
         """STAT, LSTAT."""
         answer = await self.look(path, follow=follow)
-        own = self._session.upload(answer["upload"])
+        own = self._session.upload(answer.upload)
         if own is not None:
             return own.present_attrs(self._session.uid)
-        if answer["entry"] is None:
+        if answer.entry is None:
             raise FileError(Reason.NOT_FOUND)
-        return attrs_of(answer["entry"])
+        return attrs_of(answer.entry)
 
     async def read_link(self, path: Path) -> bytes:
         """READLINK: the target as it was given."""
-        entry = (await self.look(path, follow=False))["entry"]
+        entry = (await self.look(path, follow=False)).entry
         if entry is None:
             raise FileError(Reason.NOT_FOUND)
-        if entry["kind"] != "link":
+        if entry.kind != "link":
             raise FileError(Reason.INVALID)
-        return bytes(entry["target"])
+        return entry.target
 
     async def real_path(self, raw: bytes) -> Path:
         """REALPATH: without links. The last name may be missing yet."""
         path = await self.resolve(raw, Slash.THERE)
-        return tuple((await self.look(path))["path"]) if path else path
+        return (await self.look(path)).path if path else path
 
     # --- directories -----------------------------------------------------------------------------
     async def open_directory(self, path: Path) -> Directory:
         """OPENDIR, with the first page."""
-        page = await self.ask("fs.list", path=list(path), after=None, limit=PAGE_NAMES,
-                              own=bool(self._session.uploads()))
+        page = await self.ask(ListDirectory(self._session.id, path, None, PAGE_NAMES, bool(self._session.uploads())))
         directory = Directory(path, page)
         directory.weigh(self._session.budget)
         return directory
@@ -125,13 +123,14 @@ class Lookup:
     async def read_directory(self, directory: Directory, accept: Callable[[bytes, FileAttrs], bool]) -> None:
         """Offers the next names to `accept`: the dots, the published names, then the session's own uploads."""
         if not directory.entries and directory.has_more:
-            directory.add_page(await self.ask(
-                "fs.list", path=list(directory.path), after=directory.last, limit=PAGE_NAMES))
+            page = await self.ask(ListDirectory(self._session.id, directory.path, directory.last, PAGE_NAMES))
+            directory.add_page(page)
         own = directory.own
         taken = 0
-        for name, *attrs in directory.entries:
+        for row in directory.entries:
+            name = row[0]
             upload = self._session.upload(own[name]) if name in own else None
-            if not accept(name, FileAttrs(*attrs) if upload is None else upload.present_attrs(self._session.uid)):
+            if not accept(name, FileAttrs(*row[1:]) if upload is None else upload.present_attrs(self._session.uid)):
                 break
             own.pop(name, None)
             taken += 1
@@ -147,10 +146,10 @@ class Lookup:
     async def disk_space(self, path: Path) -> DiskSpace:
         """Returns the space of the home or folder that contains the path."""
         try:
-            answer = await self.ask("fs.statvfs", path=list(path))
+            answer = await self.ask(StatSpace(self._session.id, path))
         except Refused as refusal:
             # An own upload to a new name stands nowhere yet.
             if await self.own_at(path) is None:
                 raise refusal
-            answer = await self.ask("fs.statvfs", path=[])
-        return DiskSpace(int(answer["total"]), int(answer["free"]), int(answer["files"]), bool(answer["read_only"]))
+            answer = await self.ask(StatSpace(self._session.id, ()))
+        return DiskSpace(answer.total, answer.free, answer.files, answer.read_only)

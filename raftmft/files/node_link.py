@@ -2,14 +2,21 @@
 
 from __future__ import annotations
 
-from typing import Any, Protocol
+from typing import Protocol, TypeVar
+
+from raftmft.wire.worker.message import Notification, Request
+
+Reply = TypeVar("Reply")
 
 
 class NodeLink(Protocol):
     """Sends messages to the node that started this worker."""
 
-    async def request(self, op: str, args: dict[str, Any]) -> Any:
-        """Returns the node's reply. Raises Refused, NoQuorum, OutcomeUnknown or RaftmftError."""
+    async def request(self, message: Request[Reply], operation_id: str = "") -> Reply:
+        """Returns the node's reply. Raises Refused, NoQuorum, OutcomeUnknown or RaftmftError.
 
-    def notify(self, op: str, args: dict[str, Any]) -> None:
+        `operation_id` names the client's operation in the node's log (operation_ids.py).
+        """
+
+    def notify(self, message: Notification) -> None:
         """Sends a message that has no reply. It is lost if the node is gone."""

@@ -14,11 +14,12 @@ import random
 import time
 from collections import Counter
 from collections.abc import AsyncIterator, Callable
-from typing import Any
 
 from raftmft.coordination.bandwidth import LEASE_S, round_s
 from raftmft.wire import leases
 from raftmft.wire.leases import MAX_AMOUNTS, Amount, Note
+from raftmft.wire.worker.bandwidth import Lease, Limited, Want
+from raftmft.wire.worker.message import Message
 
 LATELY_S = 0.25
 IDLE_S = 0.3
@@ -108,8 +109,7 @@ class Pace:
 class Pacer:
     """Asks for the leases of all channels of a worker. `notify` tells the node; `told` takes what it tells."""
 
-    def __init__(self, notify: Callable[[str, dict[str, Any]], None],
-                 clock: Callable[[], float] = time.monotonic) -> None:
+    def __init__(self, notify: Callable[[Want], None], clock: Callable[[], float] = time.monotonic) -> None:
         self._notify, self.clock = notify, clock
         self.numbers = itertools.count()
         self.limited: dict[tuple[int, int], str] = {}
@@ -124,15 +124,15 @@ class Pacer:
         """Up and down, for a new channel."""
         return Pace(self, session, leases.UP), Pace(self, session, leases.DOWN)
 
-    def told(self, op: str, args: dict[str, Any]) -> None:
+    def told(self, message: Message) -> None:
         """A notification of the node."""
-        if op == leases.LIMITED:
-            self.limited = {(session, direction): user for session, user, direction in args["sessions"]}
+        if isinstance(message, Limited):
+            self.limited = {(session, direction): user for session, user, direction in message.sessions}
             for pace in self._active.values():
                 if not pace.is_limited:
                     pace.changed.set()
-        elif op == leases.LEASE:
-            note = leases.decode(args["note"])
+        elif isinstance(message, Lease):
+            note = message.note
             for number, user, direction, size in note.amounts:
                 if number in self._active:
                     self._active[number].leased(size, note.asked_s + LEASE_S)
@@ -168,6 +168,6 @@ class Pacer:
             wants = random.sample(wants, MAX_AMOUNTS)
         unused = [Amount(0, *whose, size) for whose, size in self._unused.most_common(MAX_AMOUNTS)]
         self._unused.clear()
-        self._notify(leases.WANT, {"note": leases.encode(Note("", now, wants, unused))})
+        self._notify(Want(Note("", now, wants, unused)))
         self._is_hurried = False
         self._timer = asyncio.get_running_loop().call_later(ASK_AGAIN_S, self._ask) if self._active else None

@@ -53,6 +53,9 @@ from raftmft.files.write.chunk_writer import ChunkWriter
 from raftmft.files.write.saves import SessionOver
 from raftmft.files.write.upload import Upload
 from raftmft.wire.link import FAILED, INTERRUPTED, OK, REFUSED
+from raftmft.wire.worker.names import HardLink, MakeDirectory, Remove, RemoveDirectory, Rename, Symlink
+from raftmft.wire.worker.reads import OpenFile
+from raftmft.wire.worker.uploads import BeginUpload, Begun
 
 ENTRIES_PER_BATCH = 100
 """How many names `entries` takes from a directory at a time."""
@@ -137,37 +140,36 @@ class FileSession:
     async def mkdir(self, path: bytes, mode: int | None = None) -> None:
         """Creates a directory."""
         self._begin()
-        await self._ask("fs.mkdir", path=list(await self._resolve(path, Slash.IGNORED)), mode=_permissions(mode))
+        await self._ask(MakeDirectory(self.user.id, await self._resolve(path, Slash.IGNORED), _permissions(mode)))
 
     async def rmdir(self, path: bytes) -> None:
         """Removes an empty directory."""
         self._begin()
-        await self._ask("fs.rmdir", path=list(await self._resolve(path, Slash.IGNORED)))
+        await self._ask(RemoveDirectory(self.user.id, await self._resolve(path, Slash.IGNORED)))
 
     async def remove(self, path: bytes) -> None:
         """Removes a file or link. The login's uploads to that name continue without a name."""
         self._begin()
-        answer = await self._ask("fs.remove", path=list(await self._resolve(path, Slash.ITSELF)))
-        self.user.removed(list(answer.get("uploads") or ()))
+        self.user.removed(await self._ask(Remove(self.user.id, await self._resolve(path, Slash.ITSELF))))
 
     async def rename(self, source: bytes, target: bytes, *, replace: bool) -> None:
         """Renames or moves. Fails if the target exists, unless `replace`."""
         self._begin()
         if target.endswith(b"/"):  # this requires the source to be a directory
             source += b"/"
-        await self._ask("fs.rename", source=list(await self._resolve(source, Slash.ITSELF)),
-                        target=list(await self._resolve(target, Slash.IGNORED)), replace=replace)
+        await self._ask(Rename(self.user.id, await self._resolve(source, Slash.ITSELF),
+                               await self._resolve(target, Slash.IGNORED), replace))
 
     async def symlink(self, path: bytes, target: bytes) -> None:
         """Creates a symbolic link at `path`."""
         self._begin()
-        await self._ask("fs.symlink", path=list(await self._resolve(path, Slash.ITSELF)), target=target)
+        await self._ask(Symlink(self.user.id, await self._resolve(path, Slash.ITSELF), target))
 
     async def hard_link(self, source: bytes, target: bytes) -> None:
         """Gives the file at `source` the additional name `target`."""
         self._begin()
-        await self._ask("fs.link", source=list(await self._resolve(source, Slash.ITSELF)),
-                        target=list(await self._resolve(target, Slash.ITSELF)))
+        await self._ask(HardLink(self.user.id, await self._resolve(source, Slash.ITSELF),
+                                 await self._resolve(target, Slash.ITSELF)))
 
     async def set_attrs(self, path: bytes, attrs: FileAttrs, *, follow: bool = True) -> None:
         """Sets the attributes that are not None. A new size publishes a new version of the file."""
@@ -242,7 +244,7 @@ class FileSession:
             own.reader_came()
             return WriteHandle(own, readable=True, writable=False, is_owner=False)
         try:
-            opened = await self._ask("fs.open", path=list(path))
+            opened = await self._ask(OpenFile(self.user.id, path))
         except Refused as refusal:
             if refusal.code != Code.IS_A_DIRECTORY:
                 raise
@@ -259,15 +261,15 @@ class FileSession:
                 # The new upload continues from the old one's checkpoint, which should include the latest bytes.
                 with suppress(RaftmftError):
                     await own.checkpoints.now()
-        begun = await self._ask("fs.begin", path=list(path), create=how.create, truncate=how.truncate,
-                                exclusive=how.create and how.exclusive, append=how.append, mode=_permissions(mode))
+        begun = await self._ask(BeginUpload(
+            self.user.id, path, create=how.create, truncate=how.truncate, exclusive=how.create and how.exclusive,
+            append=how.append, mode=_permissions(mode)))
         upload = self._new_upload(begun, path, is_append=how.append, is_truncated=how.truncate)
         handle = WriteHandle(upload, readable=how.read or not how.write, writable=how.write, is_owner=True)
         handle.written = 0 if upload.is_changed else -1
         return handle
 
-    def _new_upload(self, begun: dict[str, Any], path: Path, *, is_append: bool = False,
-                    is_truncated: bool = False) -> Upload:
+    def _new_upload(self, begun: Begun, path: Path, *, is_append: bool = False, is_truncated: bool = False) -> Upload:
         services = self._services
         upload = Upload(services.link, services.writer, services.reader, self.user.budget, self.user.id, begun,
                         path=path, window=services.window_chunks, is_append=is_append, is_truncated=is_truncated)
@@ -351,7 +353,7 @@ class FileSession:
         if (own := await self._lookup.own_at(resolved)) is not None:
             handle = WriteHandle(own, readable=True, writable=False, is_owner=False)
             return await self._services.digests.compute(self.user.id, handle, request)
-        opened = await self._ask("fs.open", path=list(resolved), checksum=True)
+        opened = await self._ask(OpenFile(self.user.id, resolved, checksum=True))
         file = ReadFile(self._services.link, self._services.reader, self.user.id, opened)
         try:
             return await self._services.digests.compute(self.user.id, file, request)

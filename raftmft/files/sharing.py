@@ -36,8 +36,8 @@ async def join(lookup: Lookup, uploads: list[Upload], own: Upload, path: Path, h
     is_appended = own.appends or (how.append and own.file)
     if own not in uploads or own.saves.failure is not None or is_appended or how.truncate or how.exclusive:
         return None
-    there = (await lookup.look(path))["entry"]
-    file, version = (there["id"], there["version"]) if there is not None else (0, 0)
+    there = (await lookup.look(path)).entry
+    file, version = (there.id, there.version) if there is not None else (0, 0)
     if own.file != file or not (own.is_changed or own.version == version):
         return None
     own.joins += 1

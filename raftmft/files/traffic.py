@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import time
-from typing import Any
+
+from raftmft.wire.worker.control import Load
 
 MAX_UNTOLD = 20_000
 """Transfers in one report; a worker ends far fewer in a second."""
@@ -23,9 +24,8 @@ class Traffic:
         if len(self._untold) < MAX_UNTOLD:
             self._untold.append((is_upload, result, time.monotonic() - began_s))
 
-    def report(self) -> dict[str, Any]:
+    def report(self, sessions: int) -> Load:
         """All bytes; and the operations and transfers since the last report."""
         transfers, self._untold = self._untold, []
         operations, self._told_operations = self.operations - self._told_operations, self.operations
-        return {"bytes_in": self.bytes_in, "bytes_out": self.bytes_out, "operations": operations,
-                "transfers": transfers}
+        return Load(sessions, self.bytes_in, self.bytes_out, operations, transfers)

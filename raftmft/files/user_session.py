@@ -10,10 +10,18 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Iterable
-from typing import Any
+from typing import TypedDict
 
 from raftmft.files.write.buffers import Budget
 from raftmft.files.write.upload import Upload
+
+
+class SessionFields(TypedDict, total=False):
+    """The fields that identify a session in log lines and traces."""
+
+    session: int
+    user: str
+    address: str
 
 
 class UserSession:
@@ -29,7 +37,7 @@ class UserSession:
         self.ended = asyncio.Event()
 
     @property
-    def about(self) -> dict[str, Any]:
+    def about(self) -> SessionFields:
         """The fields that identify this session in a log line."""
         return {"session": self.id, "user": self.user, "address": self.address}
 

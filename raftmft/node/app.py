@@ -129,6 +129,7 @@ from raftmft.text.addresses import address_text
 from raftmft.wakeups import beat
 from raftmft.wire.joining import JOIN, RENEW, RETURN, Admitted
 from raftmft.wire.preface import Preface
+from raftmft.wire.worker.control import Greeting
 
 log = logging.getLogger(__name__)
 
@@ -518,11 +519,10 @@ class Node:
         await self.renewal.run_expired(self.seed.cluster_id, lambda: [
             address_text(*address) for member, address in self.roster.peer_addresses().items() if member != self.me])
 
-    def _greet(self, worker: Worker) -> dict[str, Any]:
-        return {"member": self.me, "name": self.settings.name, "settings": self.worker_settings.greet(worker),
-                "store_dir": str(self.data_dir.chunks), "writer": worker.name,
-                "segment_bytes": self.settings.segment_bytes, "window_chunks": WINDOW_CHUNKS,
-                "banner_version": f"raftmft_{__version__}", "traces_endpoint": self.settings.traces_endpoint}
+    def _greet(self, worker: Worker) -> Greeting:
+        return Greeting(self.settings.name, self.worker_settings.greet(worker), str(self.data_dir.chunks), worker.name,
+                        self.settings.segment_bytes, WINDOW_CHUNKS, f"raftmft_{__version__}",
+                        self.settings.traces_endpoint)
 
     async def _worker_gone(self, worker: Worker) -> None:
         await self.dispatch.worker_gone(worker)

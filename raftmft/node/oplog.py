@@ -20,6 +20,7 @@ from raftmft.logs.lines import MAX_USER_CHARS
 from raftmft.node.errors import Rejected
 from raftmft.text.display import clipped
 from raftmft.wire.frames import NONSENSE
+from raftmft.wire.worker.message import Message
 
 log = logging.getLogger("raftmft.operations")
 
@@ -61,7 +62,7 @@ def is_logged(operation: str) -> bool:
     return level is not None and log.isEnabledFor(level)
 
 
-async def logged(operation: str, args: dict[str, Any], who: tuple[str, str], work: Awaitable[Any]) -> Any:
+async def logged(request: Message, operation_id: str, who: tuple[str, str], work: Awaitable[object]) -> object:
     """Awaits `work`, logs its outcome, and returns its result or raises its exception.
 
     `who` is the session's user and address, if known. If this is cancelled, the outcome is logged as unknown.
@@ -89,29 +90,30 @@ async def logged(operation: str, args: dict[str, Any], who: tuple[str, str], wor
         raise
     finally:
         _NOTE.reset(token)
-        name = NAMES.get(operation) or operation.removeprefix("fs.")
-        log.log(LEVELS[operation], "%s", name, extra={"fields": _fields(
-            args, who, value, note.index, outcome, (trio.current_time() - begun) * 1000)})
+        name = NAMES.get(request.NAME) or request.NAME.removeprefix("fs.")
+        log.log(LEVELS[request.NAME], "%s", name, extra={"fields": _fields(
+            request, operation_id, who, value, note.index, outcome, (trio.current_time() - begun) * 1000)})
 
 
-def _fields(args: dict[str, Any], who: tuple[str, str], value: Any, index: int, outcome: str,
+def _fields(request: Message, operation_id: str, who: tuple[str, str], reply: object, index: int, outcome: str,
             took_ms: float) -> dict[str, Any]:
-    found = value if isinstance(value, dict) else {}
+    """Returns the fields of the line. They are read by name from whichever requests and replies have them."""
+    def asked(name: str) -> Any:
+        return getattr(request, name, None)
+
     fields: dict[str, Any] = {
-        "op": str(args.get("op") or "")[:MAX_ID_CHARS], "session": args.get("session") or found.get("session"),
-        "user": clipped(str(who[0] or args.get("user") or ""), MAX_USER_CHARS),
-        "address": who[1] or args.get("address"),
-        "path": "" if args.get("file") else _text(args["path"] if "path" in args else args.get("source")),
-        "target": _text(args.get("target")),
-        "upload": args.get("upload") or found.get("upload"), "reason": args.get("reason"),
+        "op": operation_id[:MAX_ID_CHARS], "session": asked("session") or getattr(reply, "session", None),
+        "user": clipped(who[0] or asked("user") or "", MAX_USER_CHARS),
+        "address": who[1] or asked("address"),
+        "path": "" if asked("file") else _text(getattr(request, "path", asked("source"))),
+        "target": _text(asked("target")),
+        "upload": asked("upload") or getattr(reply, "upload", None), "reason": asked("reason"),
         "index": index, "outcome": outcome, "ms": round(took_ms, 1)}
     return {key: field for key, field in fields.items() if field or key == "ms"}
 
 
-def _text(path: Any) -> str:
-    """Formats a path in the home or the target of a link. Returns "" for a malformed value, which was refused."""
+def _text(path: tuple[bytes, ...] | bytes | None) -> str:
+    """Returns a path below the home, or the target of a symbolic link, as text."""
     if isinstance(path, bytes):
         return path_text((path,))[1:]
-    if isinstance(path, list) and all(isinstance(name, bytes) for name in path):
-        return path_text(tuple(path))
-    return ""
+    return "" if path is None else path_text(path)

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Any, NamedTuple, Protocol
+from typing import NamedTuple, Protocol
 
 from raftmft.files.session import FileSession
 from raftmft.files.user_session import UserSession
 from raftmft.files.write.buffers import WorkerBudget
+from raftmft.wire.worker.logins import Proof, Verdict
 
 
 class Client(NamedTuple):
@@ -62,14 +63,18 @@ class Host(Protocol):
 class Authenticator(Protocol):
     """Asks the node about credentials. Methods raise Refused for wrong ones, and RaftmftError if it cannot decide."""
 
-    async def check_key(self, client: Client, user: str, key: bytes) -> dict[str, Any]:
+    async def check_key(self, client: Client, user: str, key: bytes) -> Verdict:
         """Returns whether the user may log in with this public key or certificate, without logging in."""
 
-    async def check_password(self, client: Client, user: str, password: str) -> dict[str, Any]:
+    async def check_password(self, client: Client, user: str, password: str) -> Verdict:
         """Checks a password without logging in."""
 
-    async def log_in(self, client: Client, user: str, operation: str, proof: dict[str, Any]) -> UserSession:
+    async def log_in(self, client: Client, user: str, proof: Proof) -> UserSession:
         """Commits a login. If the call is cancelled, the session is ended as soon as it exists."""
+
+    async def log_in_by_password(self, client: Client, user: str, password: str,
+                                 new_password: str | None = None) -> UserSession:
+        """Checks a password and then works like `log_in`."""
 
     def report_refusal(self, client: Client, user: str, reason: str) -> None:
         """Reports a client that left after its keys were refused, for the audit log."""

@@ -2,20 +2,19 @@
 
 WANT, of a worker: all that its channels want, in place of what it said before, and what they give back.
 LEASE, to a worker: what they get.
-LIMITED, of a node to its worker: {"sessions": [[session, user, direction], ...]}, all that have a limit.
 
 Nothing is answered, and any WANT or LEASE may be lost.
 """
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import msgpack
 
 from raftmft.wire.frames import FrameError, unpack
 
-WANT, LEASE, LIMITED = "rate.want", "rate.lease", "rate.limited"
+WANT, LEASE = "rate.want", "rate.lease"
 UP, DOWN = DIRECTIONS = 0, 1
 MAX_AMOUNTS = 4096
 """In each list of a note: with the longest names both fit into a frame of a worker's link."""
@@ -40,21 +39,30 @@ class Note(NamedTuple):
 
 
 def encode(note: Note) -> bytes:
-    """The body of a message between members; on a worker's link it is the argument "note"."""
+    """Returns the body of a message between members."""
     return bytes(msgpack.packb(note))
 
 
 def decode(body: bytes) -> Note:
-    """The inverse; FrameError."""
+    """Returns the note in a message between members. Raises FrameError."""
     match unpack(body):
         case [str(worker), float(asked_s), list(amounts), list(unused)]:
             if max(len(amounts), len(unused)) <= MAX_AMOUNTS:
-                return Note(worker, asked_s, [*map(_amount, amounts)], [*map(_amount, unused)])
+                return checked(Note(worker, asked_s, [*map(_amount, amounts)], [*map(_amount, unused)]))
     raise FrameError("a note of bandwidth of no known shape")
 
 
-def _amount(value: Any) -> Amount:
+def checked(note: Note) -> Note:
+    """Returns a note that has arrived. Raises FrameError if it is too long or an amount is out of range."""
+    if max(len(note.amounts), len(note.unused)) > MAX_AMOUNTS:
+        raise FrameError("a note of bandwidth has too many amounts")
+    if any(amount.direction not in DIRECTIONS or amount.size < 0 for amount in note.amounts + note.unused):
+        raise FrameError("an amount of bandwidth is out of range")
+    return note
+
+
+def _amount(value: object) -> Amount:
     match value:
-        case [int(channel), str(user), int(direction), int(size)] if direction in DIRECTIONS and size >= 0:
+        case [int(channel), str(user), int(direction), int(size)]:
             return Amount(channel, user, direction, size)
     raise FrameError("an amount of bandwidth of no known shape")

@@ -1,76 +1,124 @@
-"""The link between the node process and one session worker: message shapes and words (frames.py carries them).
+"""The frames on the link between a node and one of its workers. The messages in them are defined in wire/worker/.
 
-Request [0, id, op, args], reply [1, id, status, value], notification [2, op, args]. Both sides may ask. `args` is a
-map with string keys; paths in it are lists of name bytes below the session's home. What a worker may ask its node
-stands in node/services/dispatch.py, what a node may ask its worker in worker/main.py. In `args`, "op" is the id of the
-client's operation that the request is for, for the node's log only.
+    request        [0, id, name, fields, operation id, trace context]
+    reply          [1, id, status, value]
+    notification   [2, name, fields]
+
+Both sides can send requests. A frame is decoded in two steps. If it has none of these shapes, `parse` fails and the
+link must be closed. If only the message in it is malformed, that one request fails and the link stays usable.
 """
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from dataclasses import dataclass
+from typing import TypeVar
 
-from raftmft.wire import frames
+import msgpack
+
+from raftmft.errors import OutcomeUnknown
 from raftmft.wire.frames import FrameError
+from raftmft.wire.worker.codec import Malformed
+from raftmft.wire.worker.message import Message, Notification, Request, decode_message
 
 REQUEST, REPLY, NOTIFICATION = 0, 1, 2
 
 OK = "ok"
-REJECTED = "rejected"  # the value is {"code": core.outcome.Code, "text": one line}
+REJECTED = "rejected"  # the value is [core.outcome.Code, one line]
 NO_QUORUM = "no_quorum"  # certainly did not happen; the value is one line
 UNKNOWN = "unknown"  # may have happened; the value is one line
 FAILED = "failed"  # the value is one line
-STATUSES = frozenset({OK, REJECTED, NO_QUORUM, UNKNOWN, FAILED})
 REFUSED, INTERRUPTED = "refused", "interrupted"
 RESULTS = (OK, REFUSED, FAILED, INTERRUPTED)
 """How a transfer ends."""
 
+_Reply = TypeVar("_Reply")
+_PACKER = msgpack.Packer()
 
-class Request(NamedTuple):
-    """The sender waits for a reply of this id."""
+
+@dataclass(slots=True)
+class Call:
+    """A request or notification that has arrived."""
+
+    id: int | None
+    """The id that the reply must carry. None for a notification."""
+    name: str
+    fields: object
+    operation_id: str
+    """The client's operation that caused the request, or "". It is used only in the node's log."""
+    trace: dict[str, object]
+    """The sender's span as W3C Trace Context. Empty while traces are off."""
+
+    def message(self) -> Message:
+        """Decodes the message, which consumes `fields`. Raises UnknownOperation or Malformed."""
+        return decode_message(self.name, self.fields)
+
+
+@dataclass(slots=True)
+class Success:
+    """The reply to a request that succeeded."""
 
     id: int
-    op: str
-    args: dict[str, Any]
+    plain: object
+
+    def value(self, request: Request[_Reply]) -> _Reply:
+        """Decodes the reply to `request`, which consumes `plain`. Raises OutcomeUnknown if it is malformed."""
+        try:
+            value: _Reply = request.REPLY_CODEC.decode(self.plain)
+        except Malformed as error:
+            raise OutcomeUnknown(f"the reply to {request.NAME} is malformed ({error}): outcome unknown") from None
+        return value
 
 
-class Reply(NamedTuple):
-    """The answer to the request of this id."""
+@dataclass(slots=True)
+class Failure:
+    """The reply to a request that failed. Only the status REJECTED has a `code`."""
 
     id: int
     status: str
-    value: Any
+    text: str
+    code: str = ""
 
 
-class Notification(NamedTuple):
-    """Nobody waits for an answer; it is handled in order, before anything that was sent later."""
-
-    op: str
-    args: dict[str, Any]
-
-
-def request(number: int, op: str, args: dict[str, Any]) -> bytes:
-    """The frame of a request."""
-    return frames.encode([REQUEST, number, op, args])
+def request(number: int, message: Request[object], operation_id: str = "",
+            trace: dict[str, str] | None = None) -> bytes:
+    """Returns the frame of a request."""
+    return _frame((REQUEST, number, message.NAME, message.CODEC.encode(message), operation_id, trace or {}))
 
 
-def reply(number: int, status: str, value: Any) -> bytes:
-    """The frame of a reply."""
-    return frames.encode([REPLY, number, status, value])
+def notification(message: Notification) -> bytes:
+    """Returns the frame of a notification."""
+    return _frame((NOTIFICATION, message.NAME, message.CODEC.encode(message)))
 
 
-def notification(op: str, args: dict[str, Any]) -> bytes:
-    """The frame of a notification."""
-    return frames.encode([NOTIFICATION, op, args])
+def success(number: int, message: Message, value: object) -> bytes:
+    """Returns the frame that answers `message` with the value that its handler returned."""
+    return _frame((REPLY, number, OK, message.REPLY_CODEC.encode(value)))
 
 
-def parse(message: Any) -> Request | Reply | Notification:
-    """The message that a frame carried; FrameError if it has no known shape (the link must be dropped then)."""
-    match message:
-        case [0, int(number), str(op), dict(args)]:
-            return Request(number, op, args)
-        case [1, int(number), str(status), value] if status in STATUSES:
-            return Reply(number, status, value)
-        case [2, str(op), dict(args)]:
-            return Notification(op, args)
+def failure(number: int, status: str, text: str, code: str = "") -> bytes:
+    """Returns the frame that answers a request with an error."""
+    return _frame((REPLY, number, status, (code, text) if status == REJECTED else text))
+
+
+def parse(frame: object) -> Call | Success | Failure:
+    """Returns what an unpacked frame contains. Raises FrameError, after which the link must be closed."""
+    # Guards are used because class patterns such as int(number) take several times as long.
+    match frame:
+        case [0, number, name, fields, operation_id, trace] if (
+                type(number) is int and type(name) is str and type(operation_id) is str and type(trace) is dict):
+            return Call(number, name, fields, operation_id, trace)
+        case [1, number, "ok", value] if type(number) is int:
+            return Success(number, value)
+        case [2, str(name), fields]:
+            return Call(None, name, fields, "", {})
+        case [1, int(number), "rejected", [str(code), str(text)]]:
+            return Failure(number, REJECTED, text, code)
+        case [1, int(number), "no_quorum" | "unknown" | "failed" as status, str(text)]:
+            return Failure(number, status, text)
     raise FrameError("a message of no known shape")
+
+
+def _frame(value: object) -> bytes:
+    """Works like frames.encode, but reuses one packer, because creating one takes longer than packing a message."""
+    body: bytes = _PACKER.pack(value)
+    return len(body).to_bytes(4, "big") + body

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Coroutine
-from typing import Any
+from typing import TypeVar
 
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
@@ -20,12 +20,13 @@ from raftmft.files.pacing import Pacer
 from raftmft.files.read.content import ChunkReader
 from raftmft.files.session import FileServices, FileSession
 from raftmft.files.traffic import Traffic
-from raftmft.files.user_session import UserSession
+from raftmft.files.user_session import SessionFields, UserSession
 from raftmft.files.write.buffers import WorkerBudget
 from raftmft.files.write.checkpoint import TICK_S
 from raftmft.files.write.chunk_writer import ChunkWriter
 from raftmft.logs.lines import fields
 from raftmft.protocols.host import Client, ClientConnection
+from raftmft.wire.worker.logins import ConnectionEnded, EndSession
 
 log = logging.getLogger(__name__)
 
@@ -33,6 +34,8 @@ KILL_LIMIT_S = 4.5
 LOAD_EVERY_S = 1.0
 MAX_LOGGING_IN = 1024
 """Connections that have not logged in yet; further ones are closed at once. The node's door keeps them below that."""
+
+_Result = TypeVar("_Result")
 
 
 class Connections:
@@ -43,7 +46,7 @@ class Connections:
         self._connections: set[ClientConnection] = set()
         self._sessions: dict[int, ClientConnection] = {}
         self._reasons: dict[int, str] = {}
-        self._tasks: set[asyncio.Task[Any]] = set()
+        self._tasks: set[asyncio.Task[object]] = set()
         self.traffic = Traffic()
         self.pacer = Pacer(link.notify)
         self._services = FileServices(link, writer, reader, DigestService(link, reader), self.pacer, self.traffic,
@@ -74,7 +77,7 @@ class Connections:
 
     def ended_without_login(self, client: Client) -> None:
         """A connection is over without a login."""
-        self.link.notify("conn.end", {"connection": client.number})
+        self.link.notify(ConnectionEnded(client.number))
 
     def end_orphan(self, number: int) -> None:
         """Ends a session that has no connection."""
@@ -84,7 +87,7 @@ class Connections:
         """Returns the file operations for a new channel."""
         return FileSession(self._services, session)
 
-    def spawn(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
+    def spawn(self, work: Coroutine[object, object, _Result]) -> asyncio.Task[_Result]:
         """Runs work that outlives whoever began it."""
         task = asyncio.get_running_loop().create_task(work)
         self._tasks.add(task)
@@ -155,7 +158,7 @@ class Connections:
                     traffic.transfers]
             if load != told and loop.time() - reported >= LOAD_EVERY_S:
                 reported, told = loop.time(), load
-                self.link.notify("load", {"sessions": load[0], **traffic.report()})
+                self.link.notify(traffic.report(load[0]))
 
     async def _end(self, session: UserSession, channels: list[asyncio.Task[None]]) -> None:
         for result in await asyncio.gather(*channels, return_exceptions=True):
@@ -166,9 +169,9 @@ class Connections:
         self._sessions.pop(session.id, None)
         session.ended.set()
 
-    async def _say_end(self, number: int, about: dict[str, Any], reason: str) -> None:
+    async def _say_end(self, number: int, about: SessionFields, reason: str) -> None:
         try:
-            await self.link.request("session.end", {"session": number, "reason": reason})
+            await self.link.request(EndSession(number, reason))
         except RaftmftError as trouble:
             log.info("the end of session %d is not committed (%s); it expires with this node's epoch", number, trouble,
                      extra=fields(reason=reason, **about))

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable
-from typing import Any, cast
+from typing import TypeVar, cast
 
 from raftmft import traces
 from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
@@ -18,6 +18,7 @@ from raftmft.files.errors import Refused
 from raftmft.logs.lines import fields
 from raftmft.wire import frames
 from raftmft.wire import link as wire
+from raftmft.wire.worker.message import Message, Notification, Request, UnknownOperation
 
 log = logging.getLogger(__name__)
 
@@ -26,7 +27,8 @@ MAX_REQUESTS = 384
 MAX_SERVED = 64
 """The node's requests in work at once; a node that asks more is broken."""
 
-Handler = Callable[[str, dict[str, Any]], Awaitable[Any]]
+Handler = Callable[[Message], Awaitable[object]]
+_Reply = TypeVar("_Reply")
 
 
 class LinkLost(OutcomeUnknown):
@@ -41,15 +43,15 @@ class Link(asyncio.Protocol):
         self._transport: asyncio.WriteTransport | None = None
         self._reader = frames.FrameReader()
         self._next_id = 0
-        self._waiting: dict[int, asyncio.Future[Any]] = {}
+        self._waiting: dict[int, asyncio.Future[wire.Success]] = {}
         self._slots = asyncio.Semaphore(MAX_REQUESTS)
         self._writable = asyncio.Event()
         self._served: set[asyncio.Task[None]] = set()
         self._is_lost = False
-        self.on_told: Callable[[str, dict[str, Any]], None] = lambda op, args: None
+        self.on_told: Callable[[Message], None] = lambda message: None
         """Takes the node's notifications, each before whatever came after it."""
 
-    async def request(self, op: str, args: dict[str, Any]) -> Any:
+    async def request(self, message: Request[_Reply], operation_id: str = "") -> _Reply:
         """The value that the node answers.
 
         Refused, NoQuorum (certainly not done), OutcomeUnknown, or RaftmftError for its other answers; LinkLost if the
@@ -61,18 +63,18 @@ class Link(asyncio.Protocol):
                 raise LinkLost("this node is going down: outcome unknown")
             self._next_id += 1
             number = self._next_id
-            answer: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
+            answer: asyncio.Future[wire.Success] = asyncio.get_running_loop().create_future()
             self._waiting[number] = answer
             try:
-                self._transport.write(wire.request(number, op, traces.carried(args)))
-                return await answer
+                self._transport.write(wire.request(number, message, operation_id, traces.carried({})))
+                return (await answer).value(message)
             finally:
                 self._waiting.pop(number, None)
 
-    def notify(self, op: str, args: dict[str, Any]) -> None:
+    def notify(self, message: Notification) -> None:
         """Tells the node something; lost if the node is gone. What is told is bounded by the requests before it."""
         if self._transport is not None and not self._is_lost:
-            self._transport.write(wire.notification(op, args))
+            self._transport.write(wire.notification(message))
 
     # --- asyncio.Protocol ------------------------------------------------------------------------
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -94,7 +96,7 @@ class Link(asyncio.Protocol):
         try:
             for value in self._reader.feed(data):
                 self._take(wire.parse(value))
-        except frames.FrameError as error:
+        except (frames.FrameError, UnknownOperation) as error:
             log.error("the link to the node is garbled (%s); this worker ends", error)
             self.connection_lost(None)
 
@@ -115,39 +117,40 @@ class Link(asyncio.Protocol):
         self._on_lost()
 
     # --- leaves ----------------------------------------------------------------------------------
-    def _take(self, message: wire.Request | wire.Reply | wire.Notification) -> None:
-        if isinstance(message, wire.Reply):
-            answer = self._waiting.get(message.id)
+    def _take(self, arrived: wire.Call | wire.Success | wire.Failure) -> None:
+        if not isinstance(arrived, wire.Call):
+            answer = self._waiting.get(arrived.id)
             if answer is not None and not answer.done():
-                if message.status == wire.OK:
-                    answer.set_result(message.value)
+                if isinstance(arrived, wire.Success):
+                    answer.set_result(arrived)
                 else:
-                    answer.set_exception(_trouble(message))
-        elif isinstance(message, wire.Request):
+                    answer.set_exception(_error_of(arrived))
+        elif arrived.id is not None:
             if len(self._served) >= MAX_SERVED:
                 raise frames.FrameError("more requests at once than a node has")
-            task = asyncio.get_running_loop().create_task(self._serve(message))
+            task = asyncio.get_running_loop().create_task(self._serve(arrived.id, arrived))
             self._served.add(task)
             task.add_done_callback(self._served.discard)
         else:
-            self.on_told(message.op, message.args)
+            self.on_told(arrived.message())
 
-    async def _serve(self, request: wire.Request) -> None:
-        status, value = wire.OK, None
+    async def _serve(self, number: int, call: wire.Call) -> None:
+        message = None
         try:
-            value = await self._handler(request.op, request.args)
+            message = call.message()
+            reply = wire.success(number, message, await self._handler(message))
         except RaftmftError as trouble:
-            status, value = wire.FAILED, str(trouble)
+            reply = wire.failure(number, wire.FAILED, str(trouble))
         except frames.NONSENSE as error:
-            log.exception("the node's request %s failed", request.op, extra=fields(
-                request=request.op, session=request.args.get("session"), upload=request.args.get("upload")))
-            status, value = wire.FAILED, f"{request.op} failed inside the worker ({type(error).__name__})"
+            log.exception("the node's request %s failed", call.name, extra=fields(
+                request=call.name, session=getattr(message, "session", None), upload=getattr(message, "upload", None)))
+            reply = wire.failure(number, wire.FAILED, f"{call.name} failed inside the worker ({type(error).__name__})")
         if self._transport is not None and not self._is_lost:
-            self._transport.write(wire.reply(request.id, status, value))
+            self._transport.write(reply)
 
 
-def _trouble(reply: wire.Reply) -> RaftmftError:
-    if reply.status == wire.REJECTED and isinstance(reply.value, dict):
-        return Refused(str(reply.value.get("code")), str(reply.value.get("text")))
+def _error_of(reply: wire.Failure) -> RaftmftError:
+    if reply.status == wire.REJECTED:
+        return Refused(reply.code, reply.text)
     kind = {wire.NO_QUORUM: NoQuorum, wire.UNKNOWN: OutcomeUnknown}.get(reply.status, RaftmftError)
-    return kind(str(reply.value))
+    return kind(reply.text)

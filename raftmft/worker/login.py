@@ -3,11 +3,21 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Any
 
 from raftmft.files.node_link import NodeLink
 from raftmft.files.user_session import UserSession
 from raftmft.protocols.host import Client
+from raftmft.wire.worker.logins import (
+    CheckKey,
+    CheckPassword,
+    LoggedIn,
+    LogIn,
+    LogInByPassword,
+    LoginRefused,
+    Proof,
+    Verdict,
+)
+from raftmft.wire.worker.message import Request
 from raftmft.worker.connections import Connections
 
 
@@ -17,31 +27,33 @@ class NodeAuthenticator:
     def __init__(self, link: NodeLink, connections: Connections) -> None:
         self._link, self._connections = link, connections
 
-    async def check_key(self, client: Client, user: str, key: bytes) -> dict[str, Any]:
-        answer: dict[str, Any] = await self._link.request("auth.key", {
-            "user": user, "key": key, "address": client.address})
-        return answer
+    async def check_key(self, client: Client, user: str, key: bytes) -> Verdict:
+        return await self._link.request(CheckKey(user, key, client.address))
 
-    async def check_password(self, client: Client, user: str, password: str) -> dict[str, Any]:
-        answer: dict[str, Any] = await self._link.request("auth.check", {
-            "user": user, "password": password, "address": client.address})
-        return answer
+    async def check_password(self, client: Client, user: str, password: str) -> Verdict:
+        return await self._link.request(CheckPassword(user, password, client.address))
 
-    async def log_in(self, client: Client, user: str, operation: str, proof: dict[str, Any]) -> UserSession:
-        request = self._connections.spawn(self._link.request(operation, {
-            "user": user, "address": client.address, "connection": client.number, **proof}))
-        try:
-            answer = await asyncio.shield(request)
-        except asyncio.CancelledError:
-            request.add_done_callback(self._end_orphan)
-            raise
-        return UserSession(int(answer["session"]), user, int(answer["uid"]), client.address,
-                           self._connections.memory.budget())
+    async def log_in(self, client: Client, user: str, proof: Proof) -> UserSession:
+        return await self._commit(client, user, LogIn(user, client.address, client.number, proof))
+
+    async def log_in_by_password(self, client: Client, user: str, password: str,
+                                 new_password: str | None = None) -> UserSession:
+        request = LogInByPassword(user, client.address, client.number, password, new_password)
+        return await self._commit(client, user, request)
 
     def report_refusal(self, client: Client, user: str, reason: str) -> None:
-        self._link.notify("auth.refused", {"user": user, "address": client.address, "reason": reason})
+        self._link.notify(LoginRefused(user, client.address, reason))
 
-    def _end_orphan(self, request: asyncio.Future[Any]) -> None:
+    async def _commit(self, client: Client, user: str, request: Request[LoggedIn]) -> UserSession:
+        committing = self._connections.spawn(self._link.request(request))
+        try:
+            login = await asyncio.shield(committing)
+        except asyncio.CancelledError:
+            committing.add_done_callback(self._end_orphan)
+            raise
+        return UserSession(login.session, user, login.uid, client.address, self._connections.memory.budget())
+
+    def _end_orphan(self, committing: asyncio.Future[LoggedIn]) -> None:
         """Ends a session whose login was committed after its connection had closed."""
-        if not request.cancelled() and request.exception() is None:
-            self._connections.end_orphan(int(request.result()["session"]))
+        if not committing.cancelled() and committing.exception() is None:
+            self._connections.end_orphan(committing.result().session)

@@ -20,7 +20,6 @@ import socket
 import struct
 import sys
 import time
-from typing import Any
 
 import uvloop
 
@@ -30,13 +29,20 @@ from raftmft.files.read.content import ChunkReader
 from raftmft.files.write.chunk_writer import ChunkWriter
 from raftmft.logs.lines import LineFormatter, fields, log_what_nobody_catches
 from raftmft.protocols.host import Client
-from raftmft.protocols.ssh.options import server_options
+from raftmft.protocols.ssh.options import ServerOptions, server_options
 from raftmft.protocols.ssh.passwords import take_passwords_as_sent
 from raftmft.protocols.ssh.server import Connection, Server, assert_patched_names
 from raftmft.store import descriptors
 from raftmft.store.contentkeys import ContentKeys
-from raftmft.wire.frames import FrameError, unpack
+from raftmft.wire.frames import FrameError
 from raftmft.wire.refusal import refusal
+from raftmft.wire.worker import handover
+from raftmft.wire.worker.chunks import TidySegment
+from raftmft.wire.worker.control import Drain, Hello, Settings
+from raftmft.wire.worker.logins import KillConnections, KillSession
+from raftmft.wire.worker.message import Message
+from raftmft.wire.worker.routing import Routes, handles
+from raftmft.wire.worker.uploads import RevokeUpload
 from raftmft.worker.connections import Connections
 from raftmft.worker.link import Link
 from raftmft.worker.login import NodeAuthenticator
@@ -64,7 +70,8 @@ class Worker:
         self._writer: ChunkWriter | None = None
         self._keys = ContentKeys()
         self._banner = ""
-        self._options: Any = None
+        self._options: ServerOptions | None = None
+        self._routes = Routes(self)
         self._full_said_s = float("-inf")
         self._turning = 0
 
@@ -73,30 +80,30 @@ class Worker:
         loop = asyncio.get_running_loop()
         await loop.create_connection(lambda: self._link, sock=self._link_socket)
         try:
-            hello = await self._link.request("hello", {"pid": os.getpid()})
+            hello = await self._link.request(Hello(os.getpid()))
         except RaftmftError as trouble:
             log.error("the node refused this worker: %s", trouble)
             _leave(EXIT_REFUSED)
-        if hello.get("traces_endpoint"):
-            traces.start(hello["traces_endpoint"], "raftmft-worker", hello["name"])
+        if hello.traces_endpoint:
+            traces.start(hello.traces_endpoint, "raftmft-worker", hello.node_name)
         writer = self._writer = ChunkWriter(
-            self._link, hello["store_dir"], hello["writer"], int(hello["segment_bytes"]), self._disk_failed, self._keys)
-        reader = ChunkReader(self._link, hello["store_dir"], self._keys)
-        self._connections = Connections(self._link, writer, reader, int(hello["window_chunks"]))
+            self._link, hello.store_dir, hello.writer, hello.segment_bytes, self._disk_failed, self._keys)
+        reader = ChunkReader(self._link, hello.store_dir, self._keys)
+        self._connections = Connections(self._link, writer, reader, hello.window_chunks)
         self._link.on_told = self._connections.pacer.told
-        self._banner = str(hello["banner_version"])
-        self._go_by(hello["settings"])
+        self._banner = hello.banner_version
+        self._go_by(hello.settings)
         self._door.setblocking(False)
         loop.add_reader(self._door.fileno(), self._arrivals)
         await self._connections.tick()
 
-    def _go_by(self, settings: dict[str, Any]) -> None:
+    def _go_by(self, settings: Settings) -> None:
         """Connections that begin from now on use these host keys and algorithms; others go on as they are. The keys of
         stored content count at once.
         """
         connections = self._connections
         assert connections is not None
-        self._keys.go_by(settings["content_keys"], encrypts=settings["encrypts"] is True)
+        self._keys.go_by(settings.content_keys, encrypts=settings.encrypts)
         authenticator = NodeAuthenticator(self._link, connections)
         self._options = server_options(settings, self._banner, lambda: Server(connections, authenticator))
 
@@ -120,26 +127,25 @@ class Worker:
         for extra in fds[1:]:
             os.close(extra)
         try:
-            message = unpack(body)
+            message = handover.decode(body)
         except FrameError:
             message = None  # said below
         if not fds:  # the system gives none where no more files may be open
-            if isinstance(message, dict) and "connection" in message:
-                self._connections.ended_without_login(Client("", int(message["connection"]), 0))
+            if isinstance(message, handover.NewConnection):
+                self._connections.ended_without_login(Client("", message.connection, 0))
             return
-        if message == {"log": True}:
+        if isinstance(message, handover.NewLogFile):
             os.dup2(fds[0], 2)
             os.close(fds[0])
             log.info("lines go to the log file that was opened again")
             return
         connection = socket.socket(fileno=fds[0])
         self._connections.handed_over += 1
-        try:
-            client = Client(str(message["address"]), int(message["connection"]), float(message["limit_s"]))
-        except (KeyError, TypeError, ValueError) as error:
-            log.error("a message at the door makes no sense (%s)", type(error).__name__)
+        if message is None:
+            log.error("the node handed over a connection with a malformed message; the connection is closed")
             connection.close()
             return
+        client = Client(message.address, message.connection, message.limit_s)
         if self._is_full(connection, client):
             self._connections.ended_without_login(client)
         elif self._connections.has_room():
@@ -180,40 +186,50 @@ class Worker:
         connection.close()
 
     async def _serve(self, connection: socket.socket, client: Client) -> None:
-        assert self._connections is not None
-        loop = asyncio.get_running_loop()
+        assert self._connections is not None and self._options is not None
+        loop, options = asyncio.get_running_loop(), self._options
         connection.setblocking(False)
         try:
-            await loop.connect_accepted_socket(lambda: Connection(loop, self._options, client), connection)
+            await loop.connect_accepted_socket(lambda: Connection(loop, options, client), connection)
         except OSError as error:
             log.debug("a connection from %s was gone before it began: %s", client.address, error,
                       extra=fields(address=client.address))
             connection.close()
             self._connections.ended_without_login(client)
 
-    async def _asked(self, op: str, args: dict[str, Any]) -> Any:
-        if self._connections is None or self._writer is None:
+    async def _asked(self, request: Message) -> object:
+        if self._connections is None:
             raise RaftmftError("the worker is not ready")
-        if op == "session.kill":
-            await self._connections.kill(int(args["session"]), str(args.get("reason") or ""))
-        elif op == "upload.revoked":
-            self._connections.revoked(int(args["upload"]))
-        elif op == "settings":
-            self._go_by(args)
-        elif op == "store.roll":
-            await self._writer.tidy(finish=args["finish"] is True)
-        elif op == "conn.kill":
-            self._connections.kill_half_open([int(number) for number in args["connections"]], str(args.get("reason") or
-            ""))
-        elif op == "drain":
-            if self._door.fileno() >= 0:
-                await asyncio.sleep(LAST_ARRIVALS_S)
-                asyncio.get_running_loop().remove_reader(self._door.fileno())
-                self._door.close()
-            await self._connections.drain(float(args["timeout_s"]))
-        else:
-            raise RaftmftError(f"there is no operation {op[:40]!r}")
-        return {}
+        return await self._routes.handler_of(request)(self._connections, request)
+
+    @handles
+    async def _kill_session(self, connections: Connections, request: KillSession) -> None:
+        await connections.kill(request.session, request.reason)
+
+    @handles
+    async def _kill_connections(self, connections: Connections, request: KillConnections) -> None:
+        connections.kill_half_open(request.connections, request.reason)
+
+    @handles
+    async def _revoke_upload(self, connections: Connections, request: RevokeUpload) -> None:
+        connections.revoked(request.upload)
+
+    @handles
+    async def _apply_settings(self, _: Connections, settings: Settings) -> None:
+        self._go_by(settings)
+
+    @handles
+    async def _tidy_segment(self, _: Connections, request: TidySegment) -> None:
+        assert self._writer is not None
+        await self._writer.tidy(finish=request.finish)
+
+    @handles
+    async def _drain(self, connections: Connections, request: Drain) -> None:
+        if self._door.fileno() >= 0:
+            await asyncio.sleep(LAST_ARRIVALS_S)
+            asyncio.get_running_loop().remove_reader(self._door.fileno())
+            self._door.close()
+        await connections.drain(request.timeout_s)
 
     def _disk_failed(self, text: str) -> None:
         log.critical("%s", text)

@@ -17,37 +17,50 @@ import trio
 
 from raftmft.core import commands as c
 from raftmft.core.commands import Envelope
+from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Code, Outcome
+from raftmft.errors import RaftmftError
 from raftmft.node.chunks.chunks import _id, _location
 from raftmft.node.chunks.inuse import InUse
 from raftmft.node.errors import value_of
 from raftmft.node.services.bandwidth import Bandwidth
 from raftmft.node.services.dispatch import Dispatch
 from raftmft.node.services.files import Files
+from raftmft.node.services.reads import End
 from raftmft.node.workers.link import Link
 from raftmft.wire import frames
 from raftmft.wire import link as wire
 from raftmft.wire.commands import decode_envelope, encode_envelope
 from raftmft.wire.frames import FrameError
+from raftmft.wire.leases import UP, Amount, Note
+from raftmft.wire.worker import bandwidth, chunks, control, handover, logins, names, reads, uploads
+from raftmft.wire.worker.message import Message
+from raftmft.wire.worker.routing import handles
 from raftmft.worker.link import Link as WorkerLink
 from tests.core.machine_world import World
-from tests.fuzz.target import Target, chosen, comes_back, cut, for_choice, refused
+from tests.fuzz.target import Target, chosen, cut, for_choice, refused
 
 SESSION, UPLOAD = 4, 5
+SETTINGS = control.Settings("modern", [b"key"], [], 0.0, [b"k" * 32], True)
+GREETING = control.Greeting("n1", SETTINGS, "chunks", "w", 1 << 20, 8, "raftmft_test")
 MAX_MESSAGES = 8
 MAX_COMMANDS = 1000
 """Then the machine is made anew, so that an input finds nearly what the first one found."""
 
 
 def run(data: bytes) -> None:
-    """First byte 0: a stream of frames, in pieces; 1: what a worker says to its node; 2: the other way."""
-    choice, body = chosen(data, 3)
+    """First byte 0: a stream of frames, in pieces; 1: what a worker says to its node; 2: the other way; 3: a
+    hand-over.
+    """
+    choice, body = chosen(data, 4)
     if choice == 0:
         _stream(body)
     elif choice == 1:
         trio.run(_node_hears, _messages(body))
-    else:
+    elif choice == 2:
         asyncio.run(_worker_hears(frames._LENGTH.pack(len(body)) + body))
+    else:
+        refused(lambda: handover.decode(body), FrameError)
 
 
 def _messages(body: bytes) -> list[bytes]:
@@ -71,9 +84,10 @@ def _stream(data: bytes) -> None:
     # What came in one piece with garbage behind it is dropped with it: the link ends.
     assert repr(whole[0]) == repr(pieces[0][: len(whole[0])]) and (whole[1] or len(whole[0]) == len(pieces[0]))
     for value in whole[0]:
-        message = refused(lambda value=value: wire.parse(value), FrameError)  # type: ignore[misc]
-        if message is not None:
-            comes_back(message, _encoded, lambda frame: wire.parse(frames.FrameReader().feed(frame)[0]))
+        call = refused(lambda value=value: wire.parse(value), FrameError)  # type: ignore[misc]
+        if isinstance(call, wire.Call) and (message := refused(call.message, FrameError, RaftmftError)) is not None:
+            # Compared as bytes, because NaN equals nothing.
+            assert _encoded(_decoded(frame := _encoded(message))) == frame
 
 
 def _values(pieces: Sequence[bytes]) -> tuple[list[Any], bool]:
@@ -88,9 +102,14 @@ def _values(pieces: Sequence[bytes]) -> tuple[list[Any], bool]:
     return found, False
 
 
-def _encoded(message: wire.Request | wire.Reply | wire.Notification) -> bytes:
-    kind = {wire.Request: wire.request, wire.Reply: wire.reply, wire.Notification: wire.notification}
-    return kind[type(message)](*message)  # type: ignore[operator]
+def _encoded(message: Any) -> bytes:
+    return wire.request(7, message, "x.1")
+
+
+def _decoded(frame: bytes) -> Message:
+    call = wire.parse(frames.FrameReader().feed(frame)[0])
+    assert isinstance(call, wire.Call)
+    return call.message()
 
 
 class Node:
@@ -109,8 +128,8 @@ class Node:
         me: Any = self
         self.files = Files(state, me, me, me)
         alone: Any = SimpleNamespace(on_message=lambda *_: None, status=lambda: SimpleNamespace(leader=None))
-        bandwidth = Bandwidth("m", alone, alone, lambda user: (), list)
-        self.dispatch = Dispatch(me, me, self.files, me, bandwidth, lambda _: {}, trio.lowlevel.checkpoint)
+        limits = Bandwidth("m", alone, alone, lambda user: (), list)
+        self.dispatch = Dispatch(me, me, self.files, me, limits, lambda _: GREETING, trio.lowlevel.checkpoint)
 
     def worker(self) -> Any:
         """A worker with one session."""
@@ -137,8 +156,8 @@ class Node:
 
     async def finish(self) -> None: ...
 
-    def ended(self, session: int, number: int, size: int, is_ok: bool) -> None:
-        encode_envelope(Envelope(c.ReadEnd(((session, number, size, is_ok),))))
+    def ended(self, end: End) -> None:
+        encode_envelope(Envelope(c.ReadEnd((end.for_level_5,))))
 
     # Logins
     def known_as(self, user: str) -> str:
@@ -150,8 +169,8 @@ class Node:
     async def login(self, user: str, address: str, method: str, credential: int, *more: Any) -> dict[str, Any]:
         return await self.value(c.Login("id-n1", 1, user, address, method, credential))
 
-    async def offered(self, user: str, proof: bytes | str, address: str) -> dict[str, Any]:
-        return {"credential": 0}
+    async def offered(self, user: str, proof: bytes | str, address: str) -> logins.Verdict:
+        return logins.Verdict(0, False)
 
     check = offered
 
@@ -180,21 +199,29 @@ class Node:
     async def covered(self, upload: int, manifest: Any, is_prefix: bool) -> int:
         return self.world.placement
 
-    async def put(self, worker: Any, args: dict[str, Any]) -> Any:
-        return _id(args["id"]) and _location(args) and {}
+    @handles
+    async def put(self, worker: Any, request: chunks.PutChunk) -> None:
+        assert _id(request.id) and _location(request)
 
-    async def offer(self, worker: Any, args: dict[str, Any]) -> Any:
-        return _id(args["id"]) and {}
+    @handles
+    async def offer(self, worker: Any, request: chunks.OfferChunk) -> bool:
+        return not _id(request.id)
 
-    pass_on = offer
+    @handles
+    async def pass_on(self, worker: Any, request: chunks.PassChunk) -> None:
+        _id(request.id)
 
-    async def locate_request(self, args: dict[str, Any]) -> Any:
-        return {"locations": self.locate([_id(i) for i in args["ids"]])}
+    @handles
+    async def locate_request(self, worker: Any, request: chunks.LocateChunks) -> list[chunks.Place | None]:
+        return self.locate([_id(i) for i in request.ids])
 
-    async def fetch(self, args: dict[str, Any]) -> Any:
-        return _id(args["id"]) and {}
+    @handles
+    async def fetch(self, worker: Any, request: chunks.FetchChunk) -> chunks.Place | bytes:
+        return _id(request.id)
 
-    bad = fetch
+    @handles
+    async def bad(self, worker: Any, request: chunks.BadChunk) -> None:
+        _id(request.id)
 
 
 @cache
@@ -226,9 +253,9 @@ async def _node_hears(messages: list[bytes]) -> None:
     there = trio.SocketStream(trio.socket.from_stdlib_socket(other))
     link, worker, lacking = Link(here), node.worker(), list[str | None]()
 
-    async def handle(op: str, args: dict[str, Any]) -> Any:
+    async def handle(message: Message, call: wire.Call) -> object:
         try:
-            return await node.dispatch.handle(worker, op, args)
+            return await node.dispatch.handle(worker, message, call)
         except AttributeError as error:  # the link would answer it as a bad request, and nothing behind it be tried
             if error.obj is node or error.obj is worker:
                 lacking.append(error.name)
@@ -243,13 +270,13 @@ async def _node_hears(messages: list[bytes]) -> None:
             if message is None:
                 assert not await there.receive_some(), "the link goes on after garbage"
                 return
-            if isinstance(message, wire.Request):
+            if isinstance(message, wire.Call) and message.id is not None:
                 reader = frames.FrameReader()
                 while not (values := reader.feed(data := await there.receive_some())):
                     assert data, "the link ends without an answer"
                 answer = wire.parse(values[0])
-                assert isinstance(answer, wire.Reply) and answer.id == message.id
-                assert answer.status != wire.REJECTED or answer.value["code"] != Code.INTERNAL, "apply raised"
+                assert not isinstance(answer, wire.Call) and answer.id == message.id
+                assert isinstance(answer, wire.Success) or answer.code != Code.INTERNAL, "apply raised"
                 assert not lacking, f"the stand-ins for node and worker lack {lacking}"
         await there.aclose()
 
@@ -266,12 +293,13 @@ async def _worker_hears(frame: bytes) -> None:
     """An answer reaches who waits for it, whatever it is; garbage ends the link."""
     lost: list[bool] = []
 
-    async def handle(op: str, args: dict[str, Any]) -> Any:
-        return {"session": int(args["session"]), "timeout_s": float(args["timeout_s"])}
+    async def handle(message: Message) -> None:
+        if not isinstance(message, control.Drain | control.Settings):
+            raise RaftmftError("not served here")
 
     link, transport = WorkerLink(handle, lambda: lost.append(True)), _Transport()
     link.connection_made(transport)  # type: ignore[arg-type]
-    asked = asyncio.ensure_future(link.request("fs.stat", {}))
+    asked = asyncio.ensure_future(link.request(names.ListDirectory(SESSION, (), None, 500)))
     await asyncio.sleep(0)
     link.data_received(frame)
     served = list(link._served)
@@ -280,54 +308,44 @@ async def _worker_hears(frame: bytes) -> None:
     if not asked.done():
         link.connection_lost(None)
     await asyncio.wait([asked])
-    asked.exception()
+    assert isinstance(asked.exception(), RaftmftError | None)
     assert len(lost) <= 1
 
 
 def seeds() -> Sequence[bytes]:
     """Every request of a worker with sensible arguments, and what a node says."""
-    home: dict[str, Any] = {"session": SESSION, "op": "x.1"}
-    name, ids = [b"file"], bytes(32)
-    manifest = {"size": 5, "depth": 0, "ids": ids}
-    requests: list[tuple[str, dict[str, Any]]] = [
-        ("hello", {}), ("load", {"bytes_in": 1, "bytes_out": 2}), ("conn.end", {"connection": 1}),
-        ("auth.password", {"user": "anna", "password": "x", "address": "192.0.2.1", "connection": 1}),
-        ("auth.key", {"user": "anna", "key": b"\0\0\0\x0bssh-ed25519", "address": "192.0.2.1:5"}),
-        ("auth.check", {"user": "anna", "password": "x", "address": "192.0.2.1:5"}),
-        ("auth.login", {"user": "anna", "address": "a", "method": "publickey", "credential": 1, "connection": 1}),
-        ("auth.refused", {"user": "anna", "address": "a", "reason": "no key"}),
-        ("session.end", {**home, "reason": "closed"}),
-        ("fs.stat", {**home, "path": name, "follow": True, "own": [UPLOAD]}),
-        ("fs.list", {**home, "path": [], "after": None, "limit": 500, "own": True}),
-        ("fs.list", {**home, "path": [], "after": b"a", "limit": 500}),
-        ("fs.open", {**home, "path": name}),
-        ("fs.begin", {**home, "path": name, "create": True, "truncate": True, "exclusive": False, "append": False,
-                      "mode": 0o644}),
-        ("fs.checkpoint", {**home, "upload": UPLOAD, **manifest}),
-        ("fs.publish", {**home, "upload": UPLOAD, **manifest, "digest": "d", "attrs": {"mode": 1}, "base": 0}),
-        ("fs.end", {**home, "upload": UPLOAD, "keep": True}), ("fs.mkdir", {**home, "path": name, "mode": 0o755}),
-        ("fs.release", {**home, "upload": UPLOAD}),
-        ("fs.rmdir", {**home, "path": name}), ("fs.remove", {**home, "path": name}),
-        ("fs.rename", {**home, "source": name, "target": [b"b"], "replace": True}),
-        ("fs.setstat", {**home, "path": name, "file": 0, "attrs": {"mtime": 5, "atime": 5}, "follow": True}),
-        ("fs.symlink", {**home, "path": name, "target": b"to"}),
-        ("fs.link", {**home, "source": name, "target": [b"b"]}),
-        ("fs.copy", {**home, "upload": UPLOAD, "open": 1, **manifest, "bytes": 5}),
-        ("fs.base", {**home, "upload": UPLOAD}),
-        ("fs.statvfs", {**home, "path": []}), ("read.end", {**home, "open": 1, "bytes": 5, "size": 5,
-                                                        "ending": "closed", "ranges": [[0, 5]]}),
-        ("digest.told", {**home, "file": 1, "version": 1, "algorithm": "md5", "digest": "ab" * 16}),
-        ("chunk.put", {"upload": UPLOAD, "id": ids, "segment": "w", "offset": 80, "length": 5, "index": False}),
-        ("chunk.offer", {"upload": UPLOAD, "id": ids}), ("chunk.locate", {"ids": [ids]}), ("chunk.fetch", {"id": ids}),
-        ("chunk.bad", {"id": ids, "segment": "w", "offset": 80})]
-    asked = [wire.request(7, op, args) for op, args in requests]
-    told = [wire.reply(1, wire.OK, {"session": 1}), wire.reply(1, wire.REJECTED, {"code": "quota", "text": "full"}),
-            wire.reply(1, wire.UNKNOWN, "perhaps"), wire.request(1, "drain", {"session": 1, "timeout_s": 1.5})]
+    name, other, ids, address = (b"file",), (b"b",), bytes(32), "192.0.2.1:5"
+    manifest, note = Manifest(5, 0, ids), Note("", 1.5, [Amount(1, "anna", UP, 70_000)], [])
+    listing = names.ListDirectory(SESSION, (), None, 500, own=True)
+    ended = reads.ReadEnded(SESSION, 1, 5, 5, "closed", ((0, 5),))
+    requests: list[Message] = [
+        control.Hello(1), control.Load(1, 1, 2, 3, [(True, wire.OK, 0.5)]), logins.ConnectionEnded(1),
+        logins.LogInByPassword("anna", address, 1, "x"), logins.CheckKey("anna", b"\0\0\0\x0bssh-ed25519", address),
+        logins.CheckPassword("anna", "x", address), logins.LogIn("anna", address, 1, logins.Proof("publickey", 1)),
+        logins.LoginRefused("anna", address, "no key"), logins.EndSession(SESSION, "closed"),
+        names.Stat(SESSION, name, True, [UPLOAD]), listing, names.ListDirectory(SESSION, (), b"a", 500),
+        reads.OpenFile(SESSION, name), uploads.BeginUpload(SESSION, name, create=True, truncate=True, mode=0o644),
+        uploads.Checkpoint(SESSION, UPLOAD, name, manifest),
+        uploads.Publish(SESSION, UPLOAD, name, manifest, "d", c.Attrs(mode=1)),
+        uploads.EndUpload(SESSION, UPLOAD, name, True), names.MakeDirectory(SESSION, name, 0o755),
+        uploads.ReleaseUpload(SESSION, UPLOAD), names.RemoveDirectory(SESSION, name), names.Remove(SESSION, name),
+        names.Rename(SESSION, name, other, True), names.SetAttrs(SESSION, name, c.Attrs(atime=5, mtime=5)),
+        names.Symlink(SESSION, name, b"to"), names.HardLink(SESSION, name, other),
+        uploads.CopyData(SESSION, UPLOAD, 1, manifest, 5), uploads.CurrentBase(SESSION, UPLOAD),
+        names.StatSpace(SESSION, ()), ended, reads.DigestComputed(SESSION, 1, 1, "md5", "ab" * 16),
+        chunks.PutChunk(UPLOAD, ids, "w", 80, 5), chunks.PassChunk(UPLOAD, ids, b"data"),
+        chunks.OfferChunk(UPLOAD, ids), chunks.LocateChunks([ids]), chunks.FetchChunk(ids),
+        chunks.BadChunk(ids, "w", 80), control.AwaitSettings(), bandwidth.Want(note)]
+    asked = list(map(_encoded, requests))
+    page = names.Page([(b".", 0, 1, 1, 0o40755, 5, 5, 1), (b"a", 9, 1, 1, 0o100644, 5, 5, 1)], False, [(b"up", UPLOAD)])
+    told = [wire.success(1, listing, page), wire.failure(1, wire.REJECTED, "full", "quota"),
+            wire.failure(1, wire.UNKNOWN, "perhaps"), wire.request(1, control.Drain(1.5)), wire.request(1, SETTINGS),
+            wire.notification(bandwidth.Lease(note))]
     return [for_choice(0, b"".join(asked[:3])), for_choice(0, b"".join(told)),
-            *(for_choice(1, frame[4:]) for frame in asked),
-            for_choice(1, msgpack.packb([wire.NOTIFICATION, *requests[-7]])),
+            *(for_choice(1, frame[4:]) for frame in asked), for_choice(1, wire.notification(ended)[4:]),
             for_choice(1, b"".join(frame[4:] for frame in asked[8:15])),
-            *(for_choice(2, frame[4:]) for frame in told)]
+            *(for_choice(2, frame[4:]) for frame in told),
+            for_choice(3, handover.encode(handover.NewConnection(address, 1, 120.0)))]
 
 
 TARGETS = [Target("link", "the link between node and worker, both ends", run, seeds)]

@@ -27,6 +27,7 @@ from raftmft.protocols.ssh.sftp import handle_names
 from raftmft.protocols.ssh.sftp import packets as p
 from raftmft.protocols.ssh.sftp.engine import Engine
 from raftmft.protocols.ssh.sftp.operations import Buffers, Operations
+from raftmft.wire.worker.logins import EndSession
 from tests.fuzz.streams import ANSWER_LIMIT_S, SEPARATOR, Channel, Played, asked, check, examples, play, stream_of
 from tests.fuzz.target import Target, chosen, cut, for_choice
 from tests.table.world import TwoNodes
@@ -208,7 +209,7 @@ class House:
                 stack.enter_context(patch)
             yield session, is_clear
         assert session.handle_count == 0 and not session.uploads(), "something is left open"
-        await node.serve("session.end", {"session": number, "reason": "closed"})
+        await node.serve(EndSession(number, "closed"))
 
     def close(self) -> None:
         """Ends both nodes."""

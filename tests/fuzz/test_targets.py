@@ -11,6 +11,7 @@ import trio
 
 from raftmft.core.commands import Mkdir
 from raftmft.wire import link
+from raftmft.wire.worker.names import ListDirectory
 from tests.fuzz import links
 from tests.fuzz.links import SESSION, UPLOAD
 from tests.fuzz.mutate import mutants
@@ -50,12 +51,11 @@ def test_no_input_breaks_its_contract(target: Target) -> None:
 
 
 INFINITY = float("inf")
-WORKER = {"session": SESSION, "path": [b"a"]}
 FOUND = [
-    ("link", [0, 1, "load", {"bytes_in": INFINITY, "bytes_out": 0}]),
-    ("link", [0, 1, "fs.symlink", {**WORKER, "target": 1 << 62}]),
-    ("link", [0, 1, "fs.checkpoint", {"session": SESSION, "upload": UPLOAD, "size": 5, "depth": 0, "ids": 1 << 62}]),
-    ("link", [0, 1, "fs.list", {**WORKER, "path": [], "after": [[]], "limit": 5}]),
+    ("link", [0, 1, "load", [0, INFINITY, 0, 0, []], "", {}]),
+    ("link", [0, 1, "fs.symlink", [SESSION, [b"a"], 1 << 62], "", {}]),
+    ("link", [0, 1, "fs.checkpoint", [SESSION, UPLOAD, [], [5, 0, 1 << 62]], "", {}]),
+    ("link", [0, 1, "fs.list", [SESSION, [], [[]], 5, False], "", {}]),
 ]
 
 
@@ -71,9 +71,6 @@ def test_a_page_of_names_has_a_limit_whatever_a_worker_asks_for() -> None:
     for name in (b"x", b"y", b"z"):
         node.world.ok(Mkdir(SESSION, (name,), None))
 
-    async def ask() -> list[object]:
-        page = await node.files.operations["fs.list"](node.worker(), {**WORKER, "path": [], "limit": -9})
-        return list(page["entries"])
-
-    assert len(trio.run(ask)) == 1
+    page = trio.run(node.files._list, node.worker(), ListDirectory(SESSION, (), None, limit=-9))
+    assert [row[0] for row in page.rows] == [b".", b"..", b"x"]
     node.world.machine.close()

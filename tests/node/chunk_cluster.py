@@ -27,7 +27,7 @@ from raftmft.core.features import LEVELS
 from raftmft.core.fs.content_registry import all_contents
 from raftmft.core.machine.database import open_reader
 from raftmft.core.machine.state_machine import Entry
-from raftmft.core.manifest import CHUNK_SIZE
+from raftmft.core.manifest import CHUNK_SIZE, Manifest
 from raftmft.core.members import placement
 from raftmft.errors import OutcomeUnknown, RaftmftError
 from raftmft.node.chunks.chunks import Chunks
@@ -43,6 +43,9 @@ from raftmft.node.services.files import Files
 from raftmft.node.services.reads import Reads
 from raftmft.node.state import ReplicatedState
 from raftmft.store.format import Location
+from raftmft.wire.worker import names, reads, uploads
+from raftmft.wire.worker.chunks import OfferChunk, PutChunk
+from raftmft.wire.worker.routing import Routes
 from tests.core.machine_world import open_machine
 
 MEMBERS = 4
@@ -395,24 +398,28 @@ class Client:
         member.worker.sessions.pop(self.session, None)
         await member.execute(c.Logout(self.session))
 
-    async def ask(self, op: str, **args: Any) -> Any:
-        return await self.member.files.operations[op](self.member.worker, {"session": self.session, **args})
+    async def ask(self, kind: type[Any], *fields: Any, **named: Any) -> Any:
+        """Sends a message of this session."""
+        message = kind(self.session, *fields, **named)
+        return await Routes(self.member.files).handler_of(message)(self.member.worker, message)
 
-    async def begin(self, name: bytes, *, truncate: bool = True) -> dict[str, Any]:
-        return await self.ask("fs.begin", path=[name], create=True, truncate=truncate, exclusive=False, append=False)
+    async def begin(self, name: bytes, *, truncate: bool = True) -> uploads.Begun:
+        return await self.ask(uploads.BeginUpload, (name,), create=True, truncate=truncate)
+
+    async def checkpoint(self, upload: int, ids: bytes) -> None:
+        await self.ask(uploads.Checkpoint, upload, (), Manifest(len(ids) // 32 * CHUNK_SIZE, 0, ids))
 
     async def store(self, upload: int, number: int) -> bytes:
         """One chunk, offered first or not."""
         member, chunk_id, data = self.member, IDS[number], CONTENTS[number]
         if self.cluster.random.random() < 0.5:
-            offered = await member.chunks.offer(member.worker, {"upload": upload, "id": chunk_id})
+            offered = await member.chunks.offer(member.worker, OfferChunk(upload, chunk_id))
             await self.cluster.pause()
-            if offered["held"]:
+            if offered:
                 return chunk_id
         place = member.disk.place(chunk_id, data)
         await self.cluster.pause()
-        await member.chunks.put(member.worker, {"upload": upload, "id": chunk_id, "segment": place.segment,
-                                                "offset": place.offset, "length": place.length})
+        await member.chunks.put(member.worker, PutChunk(upload, chunk_id, *place))
         return chunk_id
 
     async def fill(self, upload: int) -> bytes:
@@ -420,29 +427,29 @@ class Client:
                          for _ in range(self.cluster.random.randint(1, 3))])
 
     async def publish(self, upload: int, ids: bytes, *, goes_on: bool = False) -> None:
-        await self.ask("fs.publish", upload=upload, size=len(ids) // 32 * CHUNK_SIZE, depth=0, ids=ids, digest="",
-                       attrs={}, goes_on=goes_on)
+        content = Manifest(len(ids) // 32 * CHUNK_SIZE, 0, ids)
+        await self.ask(uploads.Publish, upload, (), content, "", c.Attrs(), goes_on=goes_on)
 
     async def upload(self, name: bytes) -> None:
         """A file is put, given up, or left as a partial."""
-        upload = (await self.begin(name))["upload"]
+        upload = (await self.begin(name)).upload
         try:
             ids = await self.fill(upload)
             way = self.cluster.random.random()
             if way < 0.2:
-                await self.ask("fs.checkpoint", upload=upload, size=len(ids) // 32 * CHUNK_SIZE, depth=0, ids=ids)
+                await self.checkpoint(upload, ids)
             if way > 0.1:
                 await self.publish(upload, ids)
                 return
         except RaftmftError:
-            await self.ask("fs.end", upload=upload, keep=True)
+            await self.ask(uploads.EndUpload, upload, (), keep=True)
             raise
-        await self.ask("fs.end", upload=upload, keep=way < 0.05)
+        await self.ask(uploads.EndUpload, upload, (), keep=way < 0.05)
 
     async def sync(self, name: bytes) -> None:
         """A file that is published again and again while it is open; what it was continued from is read on."""
         begun = await self.begin(name, truncate=False)
-        upload, ids = begun["upload"], begun["ids"]
+        upload, ids = begun.upload, begun.base.content.ids
         try:
             for _ in range(3):
                 await self.read_all(ids)
@@ -452,7 +459,7 @@ class Client:
                 await self.cluster.pause(0.5)
             await self.read_all(ids)
         finally:
-            await self.ask("fs.end", upload=upload, keep=False)
+            await self.ask(uploads.EndUpload, upload, (), keep=False)
 
     async def read_all(self, ids: bytes) -> None:
         """Every chunk can be had, after whatever time."""
@@ -472,31 +479,30 @@ class Client:
 
     async def read(self, name: bytes) -> None:
         """A file is read whole, whatever becomes of its name meanwhile."""
-        opened = await self.ask("fs.open", path=[name])
+        opened = await self.ask(reads.OpenFile, (name,))
         await self.cluster.pause(4.0)
-        await self.read_all(opened["ids"])
-        await self.ask("read.end", open=opened["open"], bytes=opened["size"], size=opened["size"], ending="closed",
-                       ranges=[[0, opened["size"]]])
+        await self.read_all(opened.content.ids)
+        size = opened.content.size
+        await self.ask(reads.ReadEnded, opened.open, size, size, "closed", ((0, size),))
 
     async def remove(self, name: bytes) -> None:
-        await self.ask("fs.remove", path=[name])
+        await self.ask(names.Remove, (name,))
 
     async def rename(self, name: bytes) -> None:
-        await self.ask("fs.rename", source=[name], target=[self.cluster.random.choice(NAMES)], replace=True)
+        await self.ask(names.Rename, (name,), (self.cluster.random.choice(NAMES),), replace=True)
 
     async def copy(self, name: bytes) -> None:
         """copy-data: another file shares the chunks of an open one."""
-        opened = await self.ask("fs.open", path=[name])
-        upload = (await self.begin(self.cluster.random.choice(NAMES)))["upload"]
+        opened = await self.ask(reads.OpenFile, (name,))
+        upload = (await self.begin(self.cluster.random.choice(NAMES))).upload
         try:
             await self.cluster.pause(0.5)
-            await self.ask("fs.copy", upload=upload, open=opened["open"], size=opened["size"], depth=opened["depth"],
-                           ids=opened["ids"], bytes=opened["size"])
-            await self.ask("read.end", open=opened["open"], bytes=0, size=opened["size"], ending="closed", ranges=[])
+            await self.ask(uploads.CopyData, upload, opened.open, opened.content, opened.content.size)
+            await self.ask(reads.ReadEnded, opened.open, 0, opened.content.size, "closed", ())
             await self.cluster.pause(0.5)
-            await self.publish(upload, opened["ids"])
+            await self.publish(upload, opened.content.ids)
         except RaftmftError:
-            await self.ask("fs.end", upload=upload, keep=False)
+            await self.ask(uploads.EndUpload, upload, (), keep=False)
             raise
 
 

@@ -19,6 +19,7 @@ from raftmft.node.chunks.coverage import MAX_IDS, Coverage
 from raftmft.node.chunks.inuse import InUse
 from raftmft.store.disk import SegmentStore
 from raftmft.store.writer import SegmentWriter
+from raftmft.wire.worker.chunks import PutChunk
 
 IDS = [bytes([n]) * 32 for n in range(1, 9)]
 STORING = [placement.StorageMember(member, 100) for member in "abcd"]
@@ -198,8 +199,7 @@ async def test_a_put_whose_copies_were_under_way_when_members_changed_is_acknowl
     chunks.begin(1, worker, 7)  # type: ignore[arg-type]
     content = Manifest(len(data), 0, chunk_id)
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(chunks.put, worker, {"upload": 1, "id": chunk_id, "segment": place.segment,
-                                                "offset": place.offset, "length": place.length})
+        nursery.start_soon(chunks.put, worker, PutChunk(1, chunk_id, *place))
         await going.wait()
         cluster.epoch = 9
         assert await chunks.covered(1, content) == 7, "asked, but the put may yet end with the owners of before"

@@ -12,6 +12,7 @@ from raftmft.node.errors import Rejected
 from raftmft.node.services import digests
 from raftmft.node.services.digests import MAX_ALGORITHMS, Digests
 from raftmft.node.services.files import Files
+from raftmft.wire.worker.reads import DigestComputed
 from tests.core.machine_world import World
 
 MD5 = "00" * 16
@@ -51,8 +52,7 @@ async def test_only_of_the_own_users_present_files_a_worker_is_believed(tmp_path
     worker: Any = SimpleNamespace(sessions={ann: "ann", bob: "bob"})
 
     async def tell(session: int, file: int, version: int) -> bool:
-        await files.operations["digest.told"](worker, {
-            "session": session, "file": file, "version": version, "algorithm": "md5", "digest": MD5})
+        await files._digest_told(worker, DigestComputed(session, file, version, "md5", MD5))
         return bool(files._digests.known(file, version))
 
     assert not await tell(bob, first["file"], first["version"])

@@ -20,6 +20,7 @@ from raftmft.node.chunks.chunks import Chunks
 from raftmft.node.chunks.dedup import MAX_IDS, OPERATION, Deduplicator
 from raftmft.node.chunks.home_index import SLICE, HomeIndex
 from raftmft.node.chunks.inuse import InUse
+from raftmft.wire.worker.chunks import OfferChunk
 from tests.core.machine_world import World, content
 
 MIB = CHUNK_SIZE
@@ -214,19 +215,19 @@ async def test_an_offer_counts_under_its_placement_and_less_than_the_full_quorum
     number = cluster.world.begin(cluster.world.login("ann"), "upload")["upload"]
     worker: Any = object()
     chunks.begin(number, worker, 9)
-    args = {"upload": number, "id": chunk_id}
-    assert await chunks.offer(worker, args) == {"held": False}
+    args = OfferChunk(number, chunk_id)
+    assert await chunks.offer(worker, args) is False
     cluster.held["b"].add(chunk_id)
-    assert await chunks.offer(worker, args) == {"held": True}
+    assert await chunks.offer(worker, args) is True
     assert chunks._uploads[number].oldest == 7
     chunks.check_all_held(number)
     cluster.down, quorum = {"b", "c"}, 1
-    assert await chunks.offer(worker, args) == {"held": True}
+    assert await chunks.offer(worker, args) is True
     assert chunks._uploads[number].oldest == 0, "those who are away may be back when it is published"
     with pytest.raises(RaftmftError, match="has ended"):
         await chunks.offer(object(), args)  # type: ignore[arg-type]
     with pytest.raises(ValueError, match="32 bytes"):
-        await chunks.offer(worker, {"upload": number, "id": b"x"})
+        await chunks.offer(worker, OfferChunk(number, b"x"))
 
 
 # --- the sets ----------------------------------------------------------------------------------------------------

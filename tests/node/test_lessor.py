@@ -69,7 +69,7 @@ def test_nobody_else_leases(fate: str) -> None:
 
 def test_a_worker_is_told_of_limits_at_a_login_and_when_they_change() -> None:
     told: list[Any] = []
-    link: Any = SimpleNamespace(notify=lambda _, args: told.append(args["sessions"]), on_message=lambda *_: None)
+    link: Any = SimpleNamespace(notify=lambda limited: told.append(limited.sessions), on_message=lambda *_: None)
     worker: Any = SimpleNamespace(sessions={1: "anna", 2: "bert"}, limited=[], link=link)
     rates = {"anna": [("anna", RATE, 0)], "bert": []}
     bandwidth = Bandwidth("a", link, Raft(), rates.__getitem__, lambda: [worker])  # type: ignore[arg-type]

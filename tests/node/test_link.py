@@ -12,6 +12,13 @@ from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.node.errors import Rejected
 from raftmft.node.workers.link import MAX_FRAME_BYTES, Link
 from raftmft.wire import frames
+from raftmft.wire import link as wire
+from raftmft.wire.worker.chunks import FetchChunk
+from raftmft.wire.worker.control import Drain
+from raftmft.wire.worker.logins import EndSession
+from raftmft.wire.worker.message import Message
+from raftmft.wire.worker.names import Stat
+from raftmft.wire.worker.reads import ReadEnded
 from tests.sim.steady import GUARD_S, steady_clock  # noqa: F401
 
 
@@ -30,7 +37,7 @@ async def answers(stream: trio.SocketStream, count: int) -> list[Any]:
 @pytest.mark.parametrize(
     ("error", "status", "value"),
     [
-        (Rejected("not_found", "no such file"), "rejected", {"code": "not_found", "text": "no such file"}),
+        (Rejected("not_found", "no such file"), "rejected", ["not_found", "no such file"]),
         (NoQuorum("no quorum"), "no_quorum", "no quorum"),
         (OutcomeUnknown("outcome unknown"), "unknown", "outcome unknown"),
         (RaftmftError("broken"), "failed", "broken"),
@@ -41,13 +48,13 @@ async def answers(stream: trio.SocketStream, count: int) -> list[Any]:
 async def test_errors_become_statuses(error: Exception, status: str, value: Any) -> None:
     link, worker = pair()
 
-    async def handler(op: str, args: dict[str, Any]) -> Any:
+    async def handler(message: Any, call: wire.Call) -> Any:
         raise error
 
     with trio.fail_after(GUARD_S):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(link.run, handler)
-            await worker.send_all(frames.encode([0, 7, "fs.stat", {}]))
+            await worker.send_all(wire.request(7, Stat(1, (), True, [])))
             [answer] = await answers(worker, 1)
             assert answer[:3] == [1, 7, status]
             assert value is None or answer[3] == value
@@ -58,15 +65,15 @@ async def test_notifications_are_served_in_order_before_later_requests() -> None
     link, worker = pair()
     seen: list[Any] = []
 
-    async def handler(op: str, args: dict[str, Any]) -> Any:
-        seen.append((op, args["n"]))
+    async def handler(message: Any, call: wire.Call) -> Any:
+        seen.append((message.NAME, message.session))
 
     with trio.fail_after(GUARD_S):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(link.run, handler)
             await worker.send_all(
-                b"".join(frames.encode([2, "read.end", {"n": n}]) for n in range(50))
-                + frames.encode([0, 1, "session.end", {"n": 50}])
+                b"".join(wire.notification(ReadEnded(n, 1, 0, 0, "closed", ())) for n in range(50))
+                + wire.request(1, EndSession(50, "closed"))
             )
             await answers(worker, 1)
             nursery.cancel_scope.cancel()
@@ -80,7 +87,7 @@ async def test_notifications_are_served_in_order_before_later_requests() -> None
 async def test_garbage_ends_the_link_and_nothing_else(garbage: bytes) -> None:
     link, worker = pair()
 
-    async def handler(op: str, args: dict[str, Any]) -> Any:
+    async def handler(message: Any, call: wire.Call) -> Any:
         raise AssertionError("garbage reached a handler")
 
     with trio.fail_after(GUARD_S):
@@ -90,10 +97,29 @@ async def test_garbage_ends_the_link_and_nothing_else(garbage: bytes) -> None:
             assert await worker.receive_some(10) == b""
 
 
+@pytest.mark.parametrize(("name", "text"), [
+    ("fs.stat", "fs.stat failed inside the node (Malformed); see its log"),
+    ("fs.unheard", "there is no operation 'fs.unheard'")])
+async def test_a_malformed_request_fails_and_the_next_one_is_served(name: str, text: str) -> None:
+    link, worker = pair()
+
+    async def handler(message: Message, call: wire.Call) -> None:
+        assert (message, call.operation_id) == (EndSession(1, "closed"), "7f3a.12")
+
+    with trio.fail_after(GUARD_S):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(link.run, handler)
+            await worker.send_all(frames.encode([0, 1, name, [1, "no path", True, []], "", {}]))
+            assert await answers(worker, 1) == [[1, 1, "failed", text]]
+            await worker.send_all(wire.request(2, EndSession(1, "closed"), "7f3a.12"))
+            assert await answers(worker, 1) == [[1, 2, "ok", None]]
+            nursery.cancel_scope.cancel()
+
+
 async def test_a_request_to_a_worker_that_dies_ends() -> None:
     link, worker = pair()
 
-    async def handler(op: str, args: dict[str, Any]) -> Any:
+    async def handler(message: Any, call: wire.Call) -> Any:
         return None
 
     with trio.fail_after(GUARD_S):
@@ -106,9 +132,9 @@ async def test_a_request_to_a_worker_that_dies_ends() -> None:
 
             nursery.start_soon(die)
             with pytest.raises(trio.BrokenResourceError):
-                await link.request("drain", {})
+                await link.request(Drain(1))
         with pytest.raises(trio.BrokenResourceError):
-            await link.request("drain", {})
+            await link.request(Drain(1))
 
 
 @pytest.mark.parametrize("reads", [True, False])
@@ -116,15 +142,15 @@ async def test_what_the_kernel_does_not_take_waits_but_not_for_ever(reads: bool,
     monkeypatch.setattr("raftmft.node.workers.link.DEAF_AFTER_S", 30 if reads else 0.01)
     link, worker = pair()
 
-    async def handler(op: str, args: dict[str, Any]) -> Any:
-        return bytes([args["n"]]) * (1 << 20)
+    async def handler(message: Any, call: wire.Call) -> Any:
+        return message.id * (1 << 20)
 
     with trio.fail_after(30):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(link.run, handler)
-            await worker.send_all(b"".join(frames.encode([0, n, "chunk.fetch", {"n": n}]) for n in (1, 2, 3)))
+            await worker.send_all(b"".join(wire.request(n, FetchChunk(bytes([n]))) for n in (1, 2, 3)))
             if reads:
                 assert await answers(worker, 3) == [[1, n, "ok", bytes([n]) * (1 << 20)] for n in (1, 2, 3)]
                 await worker.aclose()
     with pytest.raises(trio.BrokenResourceError):
-        await link.request("drain", {})
+        await link.request(Drain(1))

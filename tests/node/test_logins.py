@@ -18,6 +18,7 @@ from raftmft.node.errors import Rejected
 from raftmft.node.services import logins
 from raftmft.node.services.logins import DUMMY_HASH, HASHER, Logins, hash_password, verify
 from raftmft.wire.commands import decode_outcome, encode_outcome
+from raftmft.wire.worker.logins import Verdict
 
 HASH = hash_password("right")
 
@@ -228,16 +229,15 @@ async def test_a_key_whose_time_counts_is_judged_by_the_present_one(
         verdicts: list[KeyDecision], problem: str, timed: int) -> None:
     service, epoch = make({"anna": user(uid=1000)})
     service._state.machine.sessions = SimpleNamespace(proofs=Judge(epoch, *verdicts))  # type: ignore[assignment]
-    assert await service.offered("anna", b"key", "1.2.3.4:5") == {
-        "problem": problem, "credential": 4, "code": False}
+    assert await service.offered("anna", b"key", "1.2.3.4:5") == Verdict(4, False, problem)
     assert epoch.timed_barriers == timed and not epoch.commands
 
 
 async def test_a_key_of_nobody_is_refused_and_a_refusal_at_the_commit_says_why() -> None:
     service, epoch = make({"bert": user(enabled=False)})
     service._state.machine.sessions = SimpleNamespace(proofs=None)  # type: ignore[assignment]
-    assert (await service.offered("anna", b"key", "a:1"))["problem"] == "unknown user"
-    assert (await service.offered("bert", b"key", "a:1"))["problem"] == "disabled"
+    assert (await service.offered("anna", b"key", "a:1")).problem == "unknown user"
+    assert (await service.offered("bert", b"key", "a:1")).problem == "disabled"
     epoch.answers = [Rejected(Code.PERMISSION, "an expired key")]
     with pytest.raises(Rejected):
         await service.login("anna", "1.2.3.4:5", "publickey", 4, b"key")

@@ -22,6 +22,7 @@ from raftmft.node.keys.hostkeys import LOOK_EVERY_S, HostKeys
 from raftmft.node.keys.sshkeys import join_keys, make_host_keys, make_ssh_key, read_ssh_key, split_keys
 from raftmft.node.keys.vault import HOST_KEY
 from raftmft.node.workers.settings import WorkerSettings
+from raftmft.wire.worker.control import Settings
 
 CLUSTER_KEY = b"k" * 32
 PASSPHRASE = "open sesame"
@@ -145,7 +146,7 @@ async def test_the_leader_lists_what_the_cluster_was_made_with(cluster: Cluster,
     assert [key.line for key in cluster.keys.list()] == lines and len(listed()) == 1
     ssh = WorkerSettings(cluster.state, cluster.host_keys, list, SimpleNamespace(live={}))  # type: ignore[arg-type]
     greeting = ssh.greet(Worker())  # type: ignore[arg-type]
-    assert greeting["host_keys"] == [private for private, _ in keys] and not greeting["next_host_keys"]
+    assert greeting.host_keys == [private for private, _ in keys] and not greeting.next_host_keys
     cluster.role = "follower"
     async with trio.open_nursery() as nursery:
         nursery.start_soon(cluster.keys.run)
@@ -181,13 +182,13 @@ class Worker:
     def __init__(self, trouble: int = 0) -> None:
         self.number, self.worker_settings, self.trouble, self.told, self.link = 1, -1, trouble, list[Any](), self
 
-    async def request(self, op: str, args: dict[str, Any]) -> None:
+    async def request(self, settings: Settings) -> None:
         await trio.lowlevel.checkpoint()
-        assert op == "settings"
+        assert isinstance(settings, Settings)
         if self.trouble:
             self.trouble -= 1
             raise RaftmftError("the worker is not ready")
-        self.told.append((args["algorithms"], len(args["host_keys"]), len(args["next_host_keys"])))
+        self.told.append((settings.algorithms, len(settings.host_keys), len(settings.next_host_keys)))
 
 
 async def test_every_worker_hears_of_each_change(cluster: Cluster, autojump_clock: Any) -> None:
@@ -202,7 +203,7 @@ async def test_every_worker_hears_of_each_change(cluster: Cluster, autojump_cloc
 
     ssh = WorkerSettings(cluster.state, private, list, workers)  # type: ignore[arg-type]
     greeted = Worker()
-    assert ssh.greet(greeted)["host_keys"] == list(cluster.host_keys().values())  # type: ignore[arg-type]
+    assert ssh.greet(greeted).host_keys == list(cluster.host_keys().values())  # type: ignore[arg-type]
     workers.live[3] = greeted
     async with trio.open_nursery() as nursery:
         nursery.start_soon(ssh.run)

@@ -21,6 +21,7 @@ from raftmft.node.keys.vault import VAULT, resealed
 from raftmft.node.services import logins, totp
 from raftmft.node.services.logins import Logins, hash_password
 from raftmft.node.services.totp import seed_of, step_of
+from raftmft.wire.worker.logins import Verdict
 
 OLD, NEW = bytes(32), b"n" * 32
 RFC_SEED = b"12345678901234567890"
@@ -134,12 +135,12 @@ async def test_clients_that_know_only_passwords_append_the_code(member: Member, 
 async def test_a_wrong_password_is_asked_for_a_code_and_goes_the_same_way(
         member: Member, codes: dict[int, str], monkeypatch: pytest.MonkeyPatch) -> None:
     check = member.logins.check
-    assert await check("ann", "wrong", ADDRESS) == {"credential": 0, "code": False}, "nobody needs codes yet"
+    assert await check("ann", "wrong", ADDRESS) == Verdict(0, False), "nobody needs codes yet"
     await member.codes_on()
     row = member.world.machine.users.get("ann")
     assert row is not None
-    assert await check("ann", "right", ADDRESS) == {"credential": row.credential, "code": True}
-    assert await check("bob", "right", ADDRESS) == {"credential": 1, "code": False}
+    assert await check("ann", "right", ADDRESS) == Verdict(row.credential, True)
+    assert await check("bob", "right", ADDRESS) == Verdict(1, False)
     verified: list[str] = []
     verify = logins.verify
     monkeypatch.setattr(logins, "verify", lambda stored, given: (verified.append(stored), verify(stored, given))[1])
@@ -147,8 +148,8 @@ async def test_a_wrong_password_is_asked_for_a_code_and_goes_the_same_way(
     for user, password in (("ann", "right"), ("ann", "wrong"), ("bob", "wrong"), ("nobody", "right")):
         member.world.commands.clear()
         checked = await check(user, password, ADDRESS)
-        assert checked["code"]
-        await member.refused(user, checked["credential"], "000000")
+        assert checked.needs_code
+        await member.refused(user, checked.credential, "000000")
         with pytest.raises(Rejected):
             await member.logins.password(user, f"{password}000000", ADDRESS)
         ways.append([type(command) for command in member.world.commands])

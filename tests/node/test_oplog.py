@@ -8,16 +8,22 @@ from typing import Any
 import pytest
 import trio
 
+from raftmft.core.command import Attrs
+from raftmft.core.manifest import EMPTY
 from raftmft.core.outcome import Code
 from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.node import oplog
 from raftmft.node.errors import Rejected
+from raftmft.wire.worker.logins import LoggedIn, LogInByPassword
+from raftmft.wire.worker.message import Message
+from raftmft.wire.worker.names import MakeDirectory, Rename, SetAttrs, Symlink
+from raftmft.wire.worker.uploads import Base, BeginUpload, Begun
 
-ARGS = {"op": "7f3a.12", "session": 41, "path": [b"a", b"b\n"], "password": "secret", "attrs": {"mode": 1}}
+MKDIR = MakeDirectory(41, (b"a",), None)
 
 
-async def told(work: Any, args: dict[str, Any] | None = None, operation: str = "fs.mkdir") -> Any:
-    return await oplog.logged(operation, ARGS if args is None else args, ("anna", "192.0.2.1:7"), work)
+async def told(work: Any, request: Message = MKDIR, operation_id: str = "7f3a.12") -> Any:
+    return await oplog.logged(request, operation_id, ("anna", "192.0.2.1:7"), work)
 
 
 async def apply(index: int, value: Any = None, error: Exception | None = None) -> Any:
@@ -30,11 +36,12 @@ async def apply(index: int, value: Any = None, error: Exception | None = None) -
 
 async def test_a_line_has_the_id_who_what_and_the_index(caplog):
     caplog.set_level(logging.INFO)
-    assert await told(apply(1234, {"upload": 9})) == {"upload": 9}
+    begun = Begun(9, 0, 0o644, Base(0, EMPTY, []))
+    assert await told(apply(1234, begun), BeginUpload(41, (b"a", b"b\n"))) is begun
     (record,) = caplog.records
     fields = record.fields
     assert fields.pop("ms") >= 0
-    assert record.getMessage() == "mkdir" and fields == {
+    assert record.getMessage() == "open to write" and fields == {
         "op": "7f3a.12", "session": 41, "user": "anna", "address": "192.0.2.1:7", "path": "/a/b\\u000a", "upload": 9,
         "index": 1234, "outcome": "ok"}
 
@@ -61,16 +68,22 @@ async def test_two_at_once_do_not_take_each_others_index(caplog):
     caplog.set_level(logging.INFO)
     async with trio.open_nursery() as nursery:
         for index in range(1, 20):
-            nursery.start_soon(told, apply(index), {"op": f"x.{index}"})
+            nursery.start_soon(told, apply(index), MKDIR, f"x.{index}")
     assert {(r.fields["op"], r.fields["index"]) for r in caplog.records} == {(f"x.{n}", n) for n in range(1, 20)}
 
 
-@pytest.mark.parametrize("args", [
-    {"path": "no list"}, {"path": [1]}, {"op": ["x"] * 99, "session": None}, {}, {"target": 5, "source": {}}])
-async def test_a_worker_that_sends_nonsense_hurts_nothing(args, caplog):
+@pytest.mark.parametrize(("message", "reply", "expected"), [
+    (Rename(41, (b"a",), (b"b",), False), None, {"path": "/a", "target": "/b"}),
+    (Symlink(41, (b"a",), b"../b"), None, {"path": "/a", "target": "../b"}),
+    (SetAttrs(41, (), Attrs()), None, {"path": "/"}), (SetAttrs(41, (), Attrs(), file=3), None, {}),
+    (LogInByPassword("anna", "192.0.2.1:7", 1, "secret"), LoggedIn(41, 1000), {})])
+async def test_a_line_has_only_the_fields_of_its_request_and_a_bounded_id(message, reply, expected, caplog):
     caplog.set_level(logging.INFO)
-    await told(apply(1), args)
-    assert len(caplog.records) == 1 and len(str(caplog.records[0].fields.get("op", ""))) <= oplog.MAX_ID_CHARS
+    await told(apply(1, reply), message, "x" * 99)
+    (record,) = caplog.records
+    del record.fields["ms"]
+    assert record.fields == {"op": "x" * oplog.MAX_ID_CHARS, "session": 41, "user": "anna", "address": "192.0.2.1:7",
+                             "index": 1, "outcome": "ok", **expected}
 
 
 def test_nothing_is_told_below_the_level_nor_of_reads_and_bytes(caplog):

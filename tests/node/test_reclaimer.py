@@ -12,6 +12,7 @@ from raftmft.node.chunks import reclaimer as module
 from raftmft.node.chunks.reclaimer import Pace, Reclaimer
 from raftmft.store.disk import SegmentStore
 from raftmft.store.writer import SegmentWriter
+from raftmft.wire.worker.chunks import TidySegment
 from tests.sim.steady import steady_clock  # noqa: F401
 
 MIB = 1 << 20
@@ -30,10 +31,10 @@ class Worker:
         self.writer = SegmentWriter(folder, name, 64 * MIB, reserve_bytes=0)
         self.asked: list[bool] = []
 
-    async def request(self, op, args):
-        assert op == "store.roll"
-        self.asked.append(args["finish"])
-        if args["finish"]:
+    async def request(self, message):
+        assert isinstance(message, TidySegment)
+        self.asked.append(message.finish)
+        if message.finish:
             self.writer.roll()
             self.writer.sync()
         else:

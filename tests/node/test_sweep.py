@@ -24,6 +24,7 @@ from raftmft.node.chunks.coverage import Coverage
 from raftmft.node.chunks.inuse import InUse
 from raftmft.node.chunks.surplus import Surplus
 from raftmft.node.chunks.sweep import Names, Sweeper
+from raftmft.wire.worker.chunks import OfferChunk
 from tests.node.chunk_cluster import CHUNK_SIZE, CONTENTS, IDS, Client, Cluster, Lost, storm, surplus_and_missing
 from tests.node.reference_storm import ReferenceStorm
 from tests.tiers import scaled
@@ -158,15 +159,16 @@ def test_each_part_of_the_rule_is_needed(tmp_path, monkeypatch, mutant):
 
 
 async def a_publish_comes_after_its_upload_was_given_up(cluster: Cluster, client: Client, begun: Any) -> None:
-    content = Manifest(CHUNK_SIZE, 0, await client.store(begun["upload"], 0))
-    client.member.chunks.end(begun["upload"])
+    placement = client.member.machine.settings.placement
+    content = Manifest(CHUNK_SIZE, 0, await client.store(begun.upload, 0))
+    client.member.chunks.end(begun.upload)
     assert any(surplus_and_missing(cluster))
     await trio.sleep(SETTLED_S)
-    cluster.append(Publish(client.session, begun["upload"], content, begun["placement"]))
+    cluster.append(Publish(client.session, begun.upload, content, placement))
 
 
 async def an_owner_is_late_to_fetch_its_new_share(cluster: Cluster, client: Client, begun: Any) -> None:
-    upload = begun["upload"]
+    upload = begun.upload
     await client.publish(upload, ids := b"".join([await client.store(upload, number) for number in range(len(IDS))]))
     await trio.sleep(10)
     cluster.append(MemberSet("n3", weight=1000))
@@ -184,15 +186,15 @@ async def refuse_is_counted_on_right_after_all_were_asked(cluster: Cluster, clie
 
     async def and_then_offer(condemned: Any) -> None:
         await ask_all(condemned)
-        answers.append(await member.chunks.offer(member.worker, {"upload": begun["upload"], "id": IDS[0]}))
+        answers.append(await member.chunks.offer(member.worker, OfferChunk(begun.upload, IDS[0])))
 
     owner.sweeper._spare_what_is_used = and_then_offer
     cluster.append(ConfigSet("dedup.scope", "cluster"))
     await owner.local_chunks.put(IDS[0], CONTENTS[0])
     assert any(surplus_and_missing(cluster))
     await trio.sleep(SETTLED_S)
-    assert answers[0] == {"held": True}
-    await client.publish(begun["upload"], IDS[0])
+    assert answers[0] is True
+    await client.publish(begun.upload, IDS[0])
 
 
 RARE = {
@@ -281,14 +283,14 @@ def test_a_checkpoint_under_a_new_placement_does_not_vouch_for_the_chunks_behind
             await cluster.start(background)
             client = Client(cluster.members[0], "ann")
             await client.log_in()
-            upload = (await client.begin(b"file"))["upload"]
+            upload = (await client.begin(b"file")).upload
             ids = b"".join([await client.store(upload, number) for number in range(len(IDS))])
             before = list(map(client.member.owners, IDS))
             cluster.append(MemberSet("n3", weight=1000))
             for member in cluster.members:
                 member.apply(len(cluster.log))
             assert list(map(client.member.owners, IDS))[1:] != before[1:]
-            await client.ask("fs.checkpoint", upload=upload, size=CHUNK_SIZE, depth=0, ids=IDS[0])
+            await client.checkpoint(upload, IDS[0])
             await client.publish(upload, ids)  # Lost, if an owner lacks its chunk
             background.cancel_scope.cancel()
 

@@ -11,17 +11,18 @@ from raftmft.core import commands as c
 from raftmft.core.machine.state_machine import Entry
 from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.node.services.takeovers import Takeovers
+from raftmft.wire.worker.uploads import RevokeUpload
 
 
 class FakeWorker:
     """Keeps what it was told; `trouble` is raised instead."""
 
     def __init__(self, trouble: Exception | None = None) -> None:
-        self.told: list[tuple[str, dict[str, Any]]] = []
+        self.told: list[RevokeUpload] = []
         self.link, self.trouble, self.number = self, trouble, 0
 
-    async def request(self, op: str, args: dict[str, Any]) -> Any:
-        self.told.append((op, args))
+    async def request(self, message: RevokeUpload) -> Any:
+        self.told.append(message)
         if self.trouble is not None:
             raise self.trouble
         return {}
@@ -51,6 +52,6 @@ async def test_the_worker_that_writes_here_is_told(autojump_clock: trio.testing.
         applied(takeovers, BEGIN, {"revoked": 5})
         del workers[6]  # it ended before it could be told
         await trio.sleep(1)
-        assert gone.told == [("upload.revoked", {"upload": 8})]
-        assert worker.told == [("upload.revoked", {"upload": 5})], "and the loop outlives a worker that is gone"
+        assert gone.told == [RevokeUpload(8)]
+        assert worker.told == [RevokeUpload(5)], "and the loop outlives a worker that is gone"
         nursery.cancel_scope.cancel()

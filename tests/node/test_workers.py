@@ -9,6 +9,7 @@ import trio
 
 from raftmft.errors import RaftmftError
 from raftmft.node.workers.workers import Worker, Workers
+from raftmft.wire.worker.message import Message
 
 
 async def never(*_: Any) -> None:
@@ -22,8 +23,8 @@ async def test_a_stop_is_clean_though_a_worker_is_not_ready_yet() -> None:
         def __init__(self, refusal: str) -> None:
             self.refusal = refusal
 
-        async def request(self, op: str, args: dict[str, Any]) -> None:
-            asked.append(op)
+        async def request(self, message: Message) -> None:
+            asked.append(message.NAME)
             if self.refusal:
                 raise RaftmftError(self.refusal)
 
@@ -37,7 +38,7 @@ async def test_a_stop_is_clean_though_a_worker_is_not_ready_yet() -> None:
 async def test_what_was_moved_counts_on_when_workers_end() -> None:
     seen: list[tuple[int, int]] = []
 
-    async def handle(worker: Worker, op: str, _: dict[str, Any]) -> None:
+    async def handle(worker: Worker, *_: object) -> None:
         seen.append(workers.moved)
         worker.bytes_in, worker.bytes_out = 1000, 10
         seen.append(workers.moved)

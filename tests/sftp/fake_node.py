@@ -8,6 +8,7 @@ one back until its event is set.
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import os
 import shutil
 import socket
@@ -21,14 +22,22 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 import asyncssh
-import msgpack
 
-from raftmft.core.fs.namespace import ROW
+from raftmft.core.command import Attrs
 from raftmft.core.manifest import CHUNK_SIZE, EMPTY, Manifest
+from raftmft.errors import RaftmftError
 from raftmft.store.contentkeys import ContentKeys
 from raftmft.store.segments import Location, SegmentReader
 from raftmft.wire import frames
 from raftmft.wire import link as wire
+from raftmft.wire.worker import handover
+from raftmft.wire.worker.chunks import Place
+from raftmft.wire.worker.control import Greeting, Settings
+from raftmft.wire.worker.logins import LoggedIn, Proof, Verdict
+from raftmft.wire.worker.message import Message, Notification, Request
+from raftmft.wire.worker.names import Entry, Found, Page, Row, Space
+from raftmft.wire.worker.reads import Opened
+from raftmft.wire.worker.uploads import Base, Begun, Published, ReleaseUpload, RevokeUpload
 from tests import forked
 
 T = TypeVar("T")
@@ -63,15 +72,14 @@ class File:
         self.digest = ""
         self.target: bytes | None = None
 
-    def entry(self) -> dict[str, Any]:
-        is_file = self.manifest is not None
+    def entry(self) -> Entry:
         if self.target is not None:
-            return {"id": self.id, "kind": "link", "uid": 1000, "gid": 1000, "nlink": 1, "size": len(self.target),
-                    "atime": 1000, "mtime": 1000, "mode": 0o120777, "target": self.target, "version": self.version}
-        return {"id": self.id, "kind": "file" if is_file else "dir", "uid": 1000, "gid": 1000, "nlink": 1,
-                "size": self.manifest.size if self.manifest is not None else 0, "atime": self.times[0],
-                "mtime": self.times[1], "version": self.version,
-                "mode": self.mode | (0o100000 if is_file else 0o040000)}
+            return Entry(self.id, self.version, "link", len(self.target), 1000, 1000, 0o120777, 1000, 1000, 1,
+                         self.target)
+        if self.manifest is None:
+            return Entry(self.id, self.version, "dir", 0, 1000, 1000, self.mode | 0o040000, *self.times, 1)
+        return Entry(self.id, self.version, "file", self.manifest.size, 1000, 1000, self.mode | 0o100000,
+                     *self.times, 1)
 
 
 class FakeNode:
@@ -87,8 +95,8 @@ class FakeNode:
                  new_interpreter: bool = False) -> None:
         self.keepalive_s = keepalive_s
         self.folder, self.window_chunks, self.login_timeout_s = folder, window_chunks, login_timeout_s
-        self.log: list[tuple[str, dict[str, Any]]] = []
-        self.notes: list[tuple[str, dict[str, Any]]] = []
+        self.log: list[tuple[str, Any]] = []
+        self.notes: list[tuple[str, Any]] = []
         self.op_ids: list[tuple[str, str]] = []
         self.trouble: dict[str, tuple[str, Any]] = {}
         self.gates: dict[str, asyncio.Event] = {}
@@ -139,7 +147,7 @@ class FakeNode:
         self._thread.start()
         asyncio.run_coroutine_threadsafe(self._begin(), self._loop).result(60)
         wait_for("hello", lambda: any(op == "hello" for op, _ in self.log))
-        wait_for("the worker", lambda: self.ask("upload.revoked", {"upload": 0})[0] == wire.OK)
+        wait_for("the worker", lambda: self.ask(RevokeUpload(0))[0] == wire.OK)
 
     def _start_worker(self, prelude: str, link_fd: int, door_fd: int) -> subprocess.Popen[bytes]:
         arguments = ["--link-fd", str(link_fd), "--door-fd", str(door_fd)]
@@ -170,15 +178,14 @@ class FakeNode:
 
     # --- for tests -------------------------------------------------------------------------------
     def ssh_settings(self, *keys: asyncssh.SSHKey, announced: tuple[asyncssh.SSHKey, ...] = (),
-                     algorithms: str = "modern") -> dict[str, Any]:
+                     algorithms: str = "modern") -> Settings:
         """As a node gives them; by default this node's one host key."""
-        return {"algorithms": algorithms, "host_keys": [key.export_private_key() for key in keys or (self.host_key,)],
-                "next_host_keys": [key.export_private_key() for key in announced], "keepalive_s": self.keepalive_s,
-                "content_keys": CONTENT_KEYS, "encrypts": True}
+        return Settings(algorithms, [key.export_private_key() for key in keys or (self.host_key,)],
+                        [key.export_private_key() for key in announced], self.keepalive_s, CONTENT_KEYS, True)
 
-    def ops(self, op: str) -> list[dict[str, Any]]:
-        """The arguments of all requests of this operation."""
-        return [args for name, args in self.log if name == op]
+    def ops(self, op: str) -> list[Any]:
+        """Returns all requests of this name."""
+        return [request for name, request in self.log if name == op]
 
     def content(self, path: str, user: str = "anna") -> bytes:
         """A published file's bytes, read from the segments, every hash verified."""
@@ -244,14 +251,14 @@ class FakeNode:
         """Lets it through."""
         self._loop.call_soon_threadsafe(self.gates.pop(op).set)
 
-    def ask(self, op: str, args: dict[str, Any], timeout_s: float = 60) -> Any:
-        """Asks the worker."""
-        return asyncio.run_coroutine_threadsafe(self._ask(op, args), self._loop).result(timeout_s)
+    def ask(self, request: Request[object], timeout_s: float = 60) -> Any:
+        """Asks the worker. Returns the status of its reply, and the value or the error text."""
+        return asyncio.run_coroutine_threadsafe(self._ask(request), self._loop).result(timeout_s)
 
-    def tell(self, op: str, args: dict[str, Any]) -> None:
+    def tell(self, notification: Notification) -> None:
         """Notifies the worker, and returns when it has heard."""
-        asyncio.run_coroutine_threadsafe(self._send(wire.notification(op, args)), self._loop).result(60)
-        self.ask("upload.revoked", {"upload": 0})
+        asyncio.run_coroutine_threadsafe(self._send(wire.notification(notification)), self._loop).result(60)
+        self.ask(RevokeUpload(0))
 
     def sftp(self, batch: str, *options: str, check: bool = True, timeout_s: float = 60, user: str = "anna",
              ) -> subprocess.CompletedProcess[bytes]:
@@ -294,50 +301,57 @@ class FakeNode:
     async def _accept(self) -> None:
         while True:
             connection, address = await self._loop.sock_accept(self.listener)
-            socket.send_fds(self.door, [msgpack.packb({
-                "address": f"{address[0]}:{address[1]}", "connection": address[1], "limit_s": self.login_timeout_s})],
-                            [connection.fileno()])
+            message = handover.NewConnection(f"{address[0]}:{address[1]}", address[1], self.login_timeout_s)
+            socket.send_fds(self.door, [handover.encode(message)], [connection.fileno()])
             connection.close()
 
     async def _serve_link(self) -> None:
         reader = frames.FrameReader()
         while data := await self._loop.sock_recv(self.link, 1 << 18):
             for value in reader.feed(data):
-                message = wire.parse(value)
-                if isinstance(message, wire.Notification):
-                    self.notes.append((message.op, message.args))
-                    if message.op == "fs.release":
-                        self.uploads.pop(message.args["upload"], None)
-                elif isinstance(message, wire.Reply):
-                    self._answers.pop(message.id).set_result((message.status, message.value))
+                arrived = wire.parse(value)
+                if not isinstance(arrived, wire.Call):
+                    self._answers.pop(arrived.id).set_result(arrived)
+                    continue
+                message = arrived.message()
+                if arrived.id is None:
+                    self.notes.append((message.NAME, message))
+                    if isinstance(message, ReleaseUpload):
+                        self.uploads.pop(message.upload, None)
                 else:
-                    # What is only for the node's log stands apart: no operation depends on it.
-                    if "op" in message.args:
-                        self.op_ids.append((message.op, message.args.pop("op")))
-                    if message.op in ("fs.publish", "fs.end", "fs.checkpoint"):
-                        del message.args["path"]
-                    self.log.append((message.op, message.args))
-                    self._spawn(self._answer(message))
+                    if arrived.operation_id:
+                        self.op_ids.append((message.NAME, arrived.operation_id))
+                    self.log.append((message.NAME, message))
+                    self._spawn(self._answer(arrived.id, message))
 
-    async def _answer(self, message: wire.Request) -> None:
-        gate = self.gates.get(message.op)
+    async def _answer(self, number: int, request: Message) -> None:
+        gate = self.gates.get(request.NAME)
         if gate is not None:
             await gate.wait()
-        if message.op in self.trouble:
-            status, value = self.trouble[message.op]
+        status, value = self.trouble.get(request.NAME) or self._serve(request)
+        if status == wire.OK:
+            await self._send(wire.success(number, request, value))
+        elif status == wire.REJECTED:
+            await self._send(wire.failure(number, status, value["text"], value["code"]))
         else:
-            try:
-                status, value = wire.OK, getattr(self, "_" + message.op.replace(".", "_"))(**message.args)
-            except Refuse as refusal:
-                status, value = wire.REJECTED, {"code": refusal.code, "text": str(refusal)}
-        await self._send(wire.reply(message.id, status, value))
+            await self._send(wire.failure(number, status, value))
 
-    async def _ask(self, op: str, args: dict[str, Any]) -> Any:
-        self.count += 1
-        number = self.count
+    def _serve(self, request: Any) -> tuple[str, Any]:
+        """Calls the method that is named after the request, with the request's fields as arguments."""
+        arguments = {field.name: getattr(request, field.name) for field in dataclasses.fields(request)}
+        try:
+            return wire.OK, getattr(self, "_" + request.NAME.replace(".", "_"))(**arguments)
+        except Refuse as refusal:
+            return wire.REJECTED, {"code": refusal.code, "text": str(refusal)}
+        except RaftmftError as error:
+            return wire.FAILED, str(error)
+
+    async def _ask(self, request: Request[object]) -> tuple[str, object]:
+        number = self._next()
         answer = self._answers[number] = self._loop.create_future()
-        await self._send(wire.request(number, op, args))
-        return await answer
+        await self._send(wire.request(number, request))
+        reply = await answer
+        return (wire.OK, reply.value(request)) if isinstance(reply, wire.Success) else (reply.status, reply.text)
 
     def _next(self) -> int:
         self.count += 1
@@ -346,92 +360,84 @@ class FakeNode:
     # --- operations ------------------------------------------------------------------------------
     def _hello(self, pid: int) -> Any:
         assert pid == self.process.pid
-        return {"member": "m1", "name": "n1", "settings": self.ssh_settings(),
-                "store_dir": str(self.store), "writer": "w0", "segment_bytes": 64 << 20,
-                "window_chunks": self.window_chunks,
-                "banner_version": "raftmft_test"}
+        return Greeting("n1", self.ssh_settings(), str(self.store), "w0", 64 << 20, self.window_chunks, "raftmft_test")
 
-    def _auth_password(self, user: str, password: str, address: str, connection: int) -> Any:
+    def _auth_password(self, user: str, address: str, connection: int, password: str, new_password: None) -> Any:
         if password != f"{user}-secret" or user not in self.files:
             raise Refuse("permission", "wrong user or password")
-        return self._auth_login(user, address, "password", 1, connection)
+        return self._auth_login(user, address, connection, Proof("password", 1))
 
     def _auth_key(self, user: str, key: bytes, address: str) -> Any:
         assert address.startswith("127.0.0.1:")
         known = user in self.files and (key == self.key.public_data or key in self.certificates)
-        return {"problem": "" if known else "no key of this user", "credential": 1 if known else 0,
-                "code": user in self.codes}
+        return Verdict(int(known), user in self.codes, "" if known else "no key of this user")
 
     def _auth_check(self, user: str, password: str, address: str) -> Any:
         right = user in self.files and password == f"{user}-secret"
-        return {"credential": int(right), "code": user in self.codes if right else bool(self.codes)}
+        return Verdict(int(right), user in self.codes if right else bool(self.codes))
 
-    def _auth_login(self, user: str, address: str, method: str, credential: int, connection: int,
-                    key: bytes | None = None, code: str | None = None) -> Any:
+    def _auth_login(self, user: str, address: str, connection: int, proof: Proof) -> Any:
         assert address.startswith("127.0.0.1:")
-        if not credential or code != self.codes.get(user):
+        if not proof.credential or proof.code != self.codes.get(user):
             raise Refuse("permission", "wrong user or password")
         number = self.last_session = self._next()
         self.sessions[number] = user
-        return {"session": number, "read_only": False, "uid": 1000}
+        return LoggedIn(number, 1000)
 
     def _session_end(self, session: int, reason: str) -> Any:
         self.ended.append((session, reason))
         del self.sessions[session]
-        return {}
 
     def _tree(self, session: int) -> dict[Key, File]:
         return self.files[self.sessions[session]]
 
-    def _fs_stat(self, session: int, path: list[bytes], follow: bool, own: bool) -> Any:
-        tree, key = self._tree(session), self._led(session, path) if follow else tuple(path)
+    def _fs_stat(self, session: int, path: Key, follow: bool, own: list[int]) -> Any:
+        tree, key = self._tree(session), self._led(session, path) if follow else path
         if key and key[:-1] not in tree:
             raise Refuse("not_found")
         partial = self.partials.get((self.sessions[session], key))
         file = tree.get(key) or (File(0, partial, 0o644) if partial is not None else None)
         mine = [n for n, about in self.uploads.items() if own and about["session"] == session and about["key"] == key]
-        return {"path": list(key), "entry": file and file.entry(), "upload": max(mine, default=0)}
+        return Found(key, file.entry() if file else None, max(mine, default=0))
 
-    def _led(self, session: int, path: list[bytes]) -> Key:
+    def _led(self, session: int, path: Key) -> Key:
         """Where a path leads: only a link at its end is followed here, and only one."""
-        file = self._tree(session).get(tuple(path))
-        return tuple(path) if file is None or file.target is None else key_of(file.target.decode())
+        file = self._tree(session).get(path)
+        return path if file is None or file.target is None else key_of(file.target.decode())
 
-    def _found(self, session: int, path: list[bytes]) -> File:
-        found = self._tree(session).get(tuple(path))
+    def _found(self, session: int, path: Key) -> File:
+        found = self._tree(session).get(path)
         if found is None:
             raise Refuse("not_found")
         return found
 
-    def _fs_list(self, session: int, path: list[bytes], after: bytes | None, limit: int,
+    def _fs_list(self, session: int, path: Key, after: bytes | None, limit: int,
                  own: bool = False) -> Any:
         if self._found(session, path).manifest is not None:
             raise Refuse("not_a_directory")
         names = sorted(key[-1] for key in self._tree(session)
-                       if len(key) == len(path) + 1 and list(key[:-1]) == path and key[-1] > (after or b""))
+                       if len(key) == len(path) + 1 and key[:-1] == path and key[-1] > (after or b""))
 
-        def row(name: bytes, at: list[bytes]) -> list[Any]:
-            return [name, *map(self._found(session, at).entry().get, ROW[1:])]
+        def row(name: bytes, at: Key) -> Row:
+            e = self._found(session, at).entry()
+            return name, e.size, e.uid, e.gid, e.mode, e.atime, e.mtime, e.nlink
 
-        return {"entries": [row(name, [*path, name]) for name in names[:limit]],
-                "more": len(names) > limit,
-                "dots": [] if after is not None else [row(b".", path), row(b"..", path[:-1])],
-                "uploads": [[about["key"][-1], n] for n, about in sorted(self.uploads.items())
-                            if own and about["session"] == session and list(about["key"][:-1]) == path]}
+        dots = [] if after is not None else [row(b".", path), row(b"..", path[:-1])]
+        return Page(dots + [row(name, (*path, name)) for name in names[:limit]], len(names) > limit,
+                    [(about["key"][-1], n) for n, about in sorted(self.uploads.items())
+                     if own and about["session"] == session and about["key"][:-1] == path])
 
-    def _content(self, manifest: Manifest) -> dict[str, Any]:
-        return {"size": manifest.size, "depth": manifest.depth, "ids": manifest.ids, "digest": "",
-                "locations": [self.places.get(i) for i in manifest.id_list()]}
+    def _places(self, manifest: Manifest) -> list[Place | None]:
+        return [self.places.get(i) for i in manifest.id_list()]
 
-    def _fs_open(self, session: int, path: list[bytes], checksum: bool = False) -> Any:
-        file = self._found(session, list(self._led(session, path)))
+    def _fs_open(self, session: int, path: Key, checksum: bool) -> Opened:
+        file = self._found(session, self._led(session, path))
         if file.manifest is None:
             raise Refuse("is_a_directory")
-        return {"open": self._next(), "file": file.id, "version": file.version, "attrs": file.entry(),
-                **self._content(file.manifest), "digest": file.digest,
-                "digests": self.digests.get((file.id, file.version), {})}
+        return Opened(self._next(), file.id, file.version, file.entry(), file.manifest, self._places(file.manifest),
+                      file.digest, self.digests.get((file.id, file.version), {}))
 
-    def _fs_begin(self, session: int, path: list[bytes], create: bool, truncate: bool, exclusive: bool, append: bool,
+    def _fs_begin(self, session: int, path: Key, create: bool, truncate: bool, exclusive: bool, append: bool,
                   mode: int | None) -> Any:
         user, key = self.sessions[session], self._led(session, path)
         if key[:-1] not in self._tree(session):
@@ -452,27 +458,24 @@ class FakeNode:
         manifest = EMPTY if truncate else (partial or (file.manifest if file else None) or EMPTY)
         self.uploads[number] = {"session": session, "user": user, "key": key, "file": file, "mode": mode,
                                 "base": file and file.version, "truncate": truncate, "append": append}
-        return {"upload": number, "file": file.id if file else 0, "version": file.version if file else 0,
-                "partial": partial is not None, "placement": 7,
-                "mode": 0o100000 | (file.mode if file else 0o644 if mode is None else mode), **self._content(manifest)}
+        mode = 0o100000 | (file.mode if file else 0o644 if mode is None else mode)
+        base = Base(file.version if file else 0, manifest, self._places(manifest))
+        return Begun(number, file.id if file else 0, mode, base)
 
     def _upload(self, upload: int) -> dict[str, Any]:
         if upload not in self.uploads:
             raise Refuse("stale_upload", "the upload has ended")
         return self.uploads[upload]
 
-    def _fs_checkpoint(self, session: int, upload: int, size: int, depth: int, ids: bytes, placement: int) -> Any:
-        manifest = Manifest(size, depth, ids)
-        assert placement == 7 and manifest.problem() is None, manifest.problem()
+    def _fs_checkpoint(self, session: int, upload: int, path: Key, content: Manifest) -> Any:
+        assert content.problem() is None, content.problem()
         about = self._upload(upload)
         if about["file"] is None:
-            self.partials[about["user"], about["key"]] = manifest
-        return {}
+            self.partials[about["user"], about["key"]] = content
 
-    def _fs_publish(self, session: int, upload: int, size: int, depth: int, ids: bytes, placement: int, digest: str,
-                    attrs: dict[str, Any], base: int, goes_on: bool) -> Any:
-        manifest = Manifest(size, depth, ids)
-        assert placement == 7 and manifest.problem() is None, manifest.problem()
+    def _fs_publish(self, session: int, upload: int, path: Key, content: Manifest, digest: str,
+                    attrs: Attrs, base: int, goes_on: bool) -> Any:
+        assert content.problem() is None, content.problem()
         about = self._upload(upload)
         tree = self.files[about["user"]]
         file = about["file"] or tree.get(about["key"])
@@ -481,37 +484,34 @@ class FakeNode:
             raise Refuse("conflict", "the file was changed by another session meanwhile")
         if file is None:
             file = tree[about["key"]] = File(upload, None, 0o644 if about["mode"] is None else about["mode"])
-        file.manifest, file.version, file.digest = manifest, self._next(), digest
-        file.mode = attrs.get("mode", file.mode)
-        file.times = (attrs.get("atime", 2000), attrs.get("mtime", 2000))
+        file.manifest, file.version, file.digest = content, self._next(), digest
+        file.mode = file.mode if attrs.mode is None else attrs.mode
+        file.times = (2000 if attrs.atime is None else attrs.atime, 2000 if attrs.mtime is None else attrs.mtime)
         self.partials.pop((about["user"], about["key"]), None)
         if goes_on:
             about.update(file=file, base=file.version, truncate=False)
         else:
             del self.uploads[upload]
-        return {"file": file.id, "version": file.version, "mtime": file.times[1], "mode": file.mode}
+        return Published(file.id, file.version, file.mode, file.times[1]) if goes_on else None
 
-    def _fs_end(self, session: int, upload: int, keep: bool) -> Any:
+    def _fs_end(self, session: int, upload: int, path: Key, keep: bool) -> Any:
         self._upload(upload)
         del self.uploads[upload]
-        return {}
 
-    def _fs_mkdir(self, session: int, path: list[bytes], mode: int | None) -> Any:
-        if tuple(path) in self._tree(session):
+    def _fs_mkdir(self, session: int, path: Key, mode: int | None) -> Any:
+        if path in self._tree(session):
             raise Refuse("exists", "it exists")
         self._found(session, path[:-1])
-        self._tree(session)[tuple(path)] = File(self._next(), None, 0o755 if mode is None else mode)
-        return {}
+        self._tree(session)[path] = File(self._next(), None, 0o755 if mode is None else mode)
 
-    def _fs_rmdir(self, session: int, path: list[bytes]) -> Any:
+    def _fs_rmdir(self, session: int, path: Key) -> Any:
         self._found(session, path)
-        if any(key[: len(path)] == tuple(path) and len(key) > len(path) for key in self._tree(session)):
+        if any(key[: len(path)] == path and len(key) > len(path) for key in self._tree(session)):
             raise Refuse("not_empty", "it is not empty")
-        del self._tree(session)[tuple(path)]
-        return {}
+        del self._tree(session)[path]
 
-    def _fs_remove(self, session: int, path: list[bytes]) -> Any:
-        key, user = tuple(path), self.sessions[session]
+    def _fs_remove(self, session: int, path: Key) -> Any:
+        key, user = path, self.sessions[session]
         gone = [number for number, about in self.uploads.items() if about["key"] == key]
         if key not in self._tree(session) and not gone and (user, key) not in self.partials:
             raise Refuse("not_found")
@@ -519,76 +519,70 @@ class FakeNode:
         self.partials.pop((user, key), None)
         for number in gone:
             del self.uploads[number]
-        return {"uploads": gone}
+        return gone
 
-    def _fs_rename(self, session: int, source: list[bytes], target: list[bytes], replace: bool) -> Any:
+    def _fs_rename(self, session: int, source: Key, target: Key, replace: bool) -> Any:
         tree, user = self._tree(session), self.sessions[session]
-        moving = [about for about in self.uploads.values() if about["key"] == tuple(source) and about["user"] == user]
-        if tuple(source) not in tree and not moving and (user, tuple(source)) not in self.partials:
+        moving = [about for about in self.uploads.values() if about["key"] == source and about["user"] == user]
+        if source not in tree and not moving and (user, source) not in self.partials:
             raise Refuse("not_found")
-        if tuple(target) in tree and not replace:
+        if target in tree and not replace:
             raise Refuse("exists", "it exists")
         for about in self.uploads.values():
-            if about["user"] == user and about["key"][: len(source)] == tuple(source):
-                about["key"] = tuple(target) + about["key"][len(source):]
-        if (user, tuple(source)) in self.partials:
-            self.partials[user, tuple(target)] = self.partials.pop((user, tuple(source)))
-        for key in [key for key in tree if key[: len(source)] == tuple(source)]:
-            tree[tuple(target) + key[len(source):]] = tree.pop(key)
-        return {}
+            if about["user"] == user and about["key"][: len(source)] == source:
+                about["key"] = target + about["key"][len(source):]
+        if (user, source) in self.partials:
+            self.partials[user, target] = self.partials.pop((user, source))
+        for key in [key for key in tree if key[: len(source)] == source]:
+            tree[target + key[len(source):]] = tree.pop(key)
 
     def _fs_base(self, session: int, upload: int) -> Any:
         file = self._upload(upload)["file"]
-        return {"version": file.version, "placement": 7, **self._content(file.manifest)}
+        return Base(file.version, file.manifest, self._places(file.manifest))
 
-    def _fs_copy(self, session: int, upload: int, open: int, size: int, depth: int, ids: bytes, bytes: int) -> Any:
+    def _fs_copy(self, session: int, upload: int, open: int, content: Manifest, count: int) -> Any:
         self._upload(upload)
-        assert Manifest(size, depth, ids).problem() is None
-        return {}
+        assert content.problem() is None
 
-    def _fs_symlink(self, session: int, path: list[bytes], target: bytes) -> Any:
-        if tuple(path) in self._tree(session):
+    def _fs_symlink(self, session: int, path: Key, target: bytes) -> Any:
+        if path in self._tree(session):
             raise Refuse("exists", "it exists")
-        file = self._tree(session)[tuple(path)] = File(self._next(), None, 0o777)
+        file = self._tree(session)[path] = File(self._next(), None, 0o777)
         file.target = target
-        return {}
 
-    def _fs_link(self, session: int, source: list[bytes], target: list[bytes]) -> Any:
-        if tuple(target) in self._tree(session):
+    def _fs_link(self, session: int, source: Key, target: Key) -> Any:
+        if target in self._tree(session):
             raise Refuse("exists", "it exists")
-        self._tree(session)[tuple(target)] = self._found(session, source)
-        return {}
+        self._tree(session)[target] = self._found(session, source)
 
-    def _fs_statvfs(self, session: int, path: list[bytes]) -> Any:
+    def _fs_statvfs(self, session: int, path: Key) -> Any:
         self._found(session, path)
-        return {"total": 100_000, "free": 3000, "files": 5, "read_only": True}
+        return Space(total=100_000, free=3000, files=5, read_only=True)
 
-    def _fs_setstat(self, session: int, path: list[bytes], file: int, attrs: dict[str, Any],
+    def _fs_setstat(self, session: int, path: Key, file: int, attrs: Attrs,
                     follow: bool = True) -> Any:
         found = next((f for f in self._tree(session).values() if f.id == file), None) if file else None
         found = found or self._found(session, path)
-        found.mode = attrs.get("mode", found.mode)
-        if "mtime" in attrs:
-            found.times = (attrs["atime"], attrs["mtime"])
-        return {}
+        found.mode = found.mode if attrs.mode is None else attrs.mode
+        if attrs.atime is not None and attrs.mtime is not None:
+            found.times = (attrs.atime, attrs.mtime)
 
-    def _chunk_put(self, upload: int, id: bytes, segment: str, offset: int, length: int, index: bool) -> Any:
+    def _chunk_put(self, upload: int, id: bytes, segment: str, offset: int, length: int, is_index: bool) -> Any:
         self.places[id] = Location(segment, offset, length)
-        return {}
 
     def _chunk_offer(self, upload: int, id: bytes) -> Any:
-        return {"held": id in self.known}
+        return id in self.known
 
-    def _worker_settle(self) -> Any:
-        return {}
+    def _worker_settle(self) -> None:
+        """The tests send the settings themselves."""
 
     def _chunk_locate(self, ids: list[bytes]) -> Any:
-        return {"locations": [self.places.get(i) for i in ids]}
+        return [self.places.get(i) for i in ids]
 
     def _chunk_fetch(self, id: bytes) -> Any:
         if id not in self.places:
-            return {"location": None}
-        return {"location": list(self.places[id])}
+            raise RaftmftError("a chunk of this file cannot be found on any member")
+        return self.places[id]
 
 
 def key_of(path: str) -> Key:

@@ -19,6 +19,7 @@ from raftmft.files.digests import ALGORITHMS, LEAST_BLOCK, MAX_REPLY
 from raftmft.protocols.ssh.sftp import packets as p
 from raftmft.protocols.ssh.sftp.engine import MAX_ASIDE
 from raftmft.protocols.ssh.sftp.extended import OFFERED
+from raftmft.wire.worker.reads import DigestComputed
 from tests.sftp.fake_node import FakeNode, wait_for
 from tests.sftp.raw_client import PUT, RW_CREAT, RawSftp, s
 from tests.sftp.test_uploads import expect, run
@@ -155,7 +156,7 @@ def test_a_check_by_name_is_an_open_to_read_that_ends(node: FakeNode) -> None:
         opens, ends = len(node.ops("fs.open")), _ends(node)
         await check(sftp, "data", "sha1", 1)
         await expect(4, "at least", check(sftp, "data", "sha1", 0, 0, 1))
-        assert [args["path"] for args in node.ops("fs.open")[opens:]] == [[b"data"]] * 2
+        assert [args.path for args in node.ops("fs.open")[opens:]] == [(b"data",)] * 2
         await asyncio.to_thread(wait_for, "both ends", lambda: _ends(node) == ends + 2)
     run(node, test)
 
@@ -169,9 +170,8 @@ def test_the_published_digest_and_what_was_computed_are_told_without_reading(own
         assert (await check(sftp, "data", "md5"))[1] == hashlib.md5(DATA).digest()
         (told,) = await asyncio.to_thread(
             wait_for, "the digest", lambda: [args for op, args in node.notes if op == "digest.told"])
-        assert told == {"session": told["session"], "file": file.id, "version": file.version, "algorithm": "md5",
-                        "digest": hashlib.md5(DATA).hexdigest()}
-        node.digests[file.id, file.version] = {"md5": told["digest"]}
+        assert told == DigestComputed(told.session, file.id, file.version, "md5", hashlib.md5(DATA).hexdigest())
+        node.digests[file.id, file.version] = {"md5": told.digest}
         node.places.clear()  # nothing can be read from now on
         handle = await sftp.open_file("data", p.FXF_READ)
         for block in (0, len(DATA)):

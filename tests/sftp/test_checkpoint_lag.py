@@ -12,6 +12,8 @@ import pytest
 
 from raftmft.files.limits import MAX_DATA
 from raftmft.files.write import checkpoint
+from raftmft.wire.worker.message import Request
+from raftmft.wire.worker.uploads import Checkpoint
 from tests.sftp.test_order import Account, make
 
 MIB = 1 << 20
@@ -32,12 +34,12 @@ class SlowCommits(Account):
     def kept_bytes(self) -> int:
         return self.committed[-1][1].size if self.committed else 0
 
-    async def request(self, op: str, args: dict[str, Any]) -> Any:
-        if op == "fs.checkpoint":
+    async def request(self, message: Request[Any], operation_id: str = "") -> Any:
+        if isinstance(message, Checkpoint):
             self._done_ms = self.now_ms + self._commit_ms
             while self.now_ms < self._done_ms:
                 await asyncio.sleep(0.001)
-        return await super().request(op, args)
+        return await super().request(message)
 
     async def step(self) -> None:
         """Advances the clock, ticks as a worker does, and waits until only the clock could change anything."""

@@ -49,7 +49,7 @@ def connect(node: FakeNode, person: Person, **options: Any) -> bool:
 def test_a_password_is_enough_where_nobody_needs_codes(own_node: FakeNode) -> None:
     assert connect(own_node, person := Person("anna-secret")) and person.asked == ["Password"]
     assert not connect(own_node, person := Person("wrong")) and set(person.asked) == {"Password"}
-    assert own_node.ops("auth.login")[0]["method"] == "password"
+    assert own_node.ops("auth.login")[0].proof.method == "password"
 
 
 def test_a_code_is_asked_for_after_the_password_and_after_every_wrong_one(own_node: FakeNode) -> None:
@@ -68,7 +68,7 @@ def test_a_key_is_half_a_login(own_node: FakeNode) -> None:
     own_node.codes["anna"] = "123456"
     key = {"client_keys": [own_node.key]}
     assert connect(own_node, person := Person("123456"), **key) and person.asked == ["One-time code"]
-    assert own_node.ops("auth.login")[-1]["method"] == "publickey"
+    assert own_node.ops("auth.login")[-1].proof.method == "publickey"
     assert not connect(own_node, Person("654321"), **key)
     assert not connect(own_node, Person(), **key), "the key alone"
     told = own_node.sftp("pwd", "-v", check=False).stderr.decode()

@@ -78,7 +78,7 @@ def test_symbolic_and_other_links(node: FakeNode) -> None:
         await sftp.hardlink("real", "hard")
         assert await sftp.read_all("hard") == b"12345"
         await sftp.extended("lsetstat@openssh.com", s("link"), struct.pack(">III", 8, 1, 2))
-        assert node.ops("fs.setstat")[-1]["follow"] is False
+        assert node.ops("fs.setstat")[-1].follow is False
         await expect(5, "Bad message", sftp.extended("lsetstat@openssh.com", s("link"), struct.pack(">IQ", 1, 2)))
     run(node, test)
 
@@ -133,7 +133,7 @@ def test_a_whole_file_moves_no_bytes_and_keeps_its_digest(node: FakeNode, source
     assert copied(node, b"", 0, 0, 0) == 0
     assert node.files["anna"][b"copy",].digest == blake3.blake3(DATA).hexdigest()
     asked = node.ops("fs.copy")[-1]
-    assert (asked["bytes"], asked["size"]) == (len(DATA), len(DATA))
+    assert (asked.count, asked.content.size) == (len(DATA), len(DATA))
 
 
 @pytest.mark.parametrize(("before", "offset", "length", "to", "most_puts"), [

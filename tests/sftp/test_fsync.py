@@ -159,7 +159,7 @@ def test_an_fsync_that_fails_is_never_made_good_by_a_later_one(own_node: FakeNod
         for work in (sftp.fsync(handle), sftp.write(handle, 4, b"more"), sftp.close_handle(handle)):
             await expect(4, "no quorum", work)
     run(own_node, test)
-    assert not own_node.has("unsure") and own_node.ops("fs.end")[-1]["keep"] is True
+    assert not own_node.has("unsure") and own_node.ops("fs.end")[-1].keep is True
 
 
 def test_a_close_after_an_fsync_waits_for_nothing_unless_it_would_hide_another_upload(own_node: FakeNode) -> None:

@@ -162,7 +162,7 @@ def test_links_of_every_client_lead_the_right_way(node: FakeNode, client: Callab
     link = f"link_{client.__name__}"
     client(node, "target", link)
     made = node.ops("fs.symlink")[-1]
-    assert (made["path"], made["target"]) == ([link.encode()], b"target")
+    assert (made.path, made.target) == ((link.encode(),), b"target")
 
 
 @pytest.mark.parametrize(("version", "is_link_first"), [
@@ -176,6 +176,6 @@ def test_whose_links_come_first(node: FakeNode, version: str, is_link_first: boo
         await sftp.call(p.SYMLINK, *map(s, paths))
         await sftp.close()
         made = node.ops("fs.symlink")[-1]
-        assert (made["path"], made["target"]) == ([b"link"], b"target")
+        assert (made.path, made.target) == ((b"link",), b"target")
         del node.files["anna"][(b"link",)]
     asyncio.run(main())

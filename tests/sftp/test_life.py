@@ -17,13 +17,15 @@ import pytest
 
 from raftmft.files.write.checkpoint import TICK_S
 from raftmft.protocols.ssh.server import IDLE_S
+from raftmft.wire.worker.control import Drain
+from raftmft.wire.worker.logins import KillSession
 from tests import tiers
 from tests.sftp.fake_node import CONNECTION_ENDED, FakeNode, key_of, random_file, wait_for
 from tests.sftp.raw_client import PUT, RawSftp
 from tests.sftp.worker_changes import HANG_LIMIT_S
 
 MIB = 1 << 20
-LONG_DRAIN = {"timeout_s": 10 * HANG_LIMIT_S}
+LONG_DRAIN = Drain(10 * HANG_LIMIT_S)
 
 
 @pytest.fixture
@@ -83,7 +85,7 @@ def test_a_session_is_killed_with_its_partial_kept(own_node: FakeNode) -> None:
         await sftp.write(handle, 0, data)
         (number, _) = sorted(own_node.sessions)
         with own_node.disconnects("no more"):
-            await asyncio.to_thread(own_node.ask, "session.kill", {"session": number, "reason": "no more"})
+            await asyncio.to_thread(own_node.ask, KillSession(number, "no more"))
         assert own_node.ended == [(number, "no more")], "the answer comes after the end"
         with pytest.raises(CONNECTION_ENDED):
             await sftp.stat("/")
@@ -91,7 +93,7 @@ def test_a_session_is_killed_with_its_partial_kept(own_node: FakeNode) -> None:
         await bystander.close()
     asyncio.run(main())
     assert own_node.bytes_of(own_node.partials["anna", key_of("killed")]) == data
-    assert own_node.ask("session.kill", {"session": 4711, "reason": ""}) == ("ok", {})
+    assert own_node.ask(KillSession(4711, "")) == ("ok", None)
 
 
 def test_drain_checkpoints_and_ends_everything(own_node: FakeNode) -> None:
@@ -102,7 +104,7 @@ def test_drain_checkpoints_and_ends_everything(own_node: FakeNode) -> None:
         for number, sftp in enumerate(sessions):
             await sftp.write(await sftp.open_file(f"drain{number}", PUT), 0, data)
         # All but half a second is reserved for the last checkpoints.
-        assert await asyncio.to_thread(own_node.ask, "drain", {"timeout_s": HANG_LIMIT_S + 0.5}) == ("ok", {})
+        assert await asyncio.to_thread(own_node.ask, Drain(HANG_LIMIT_S + 0.5)) == ("ok", None)
         assert sorted(reason for _, reason in own_node.ended) == ["drained"] * 3
     asyncio.run(main())
     for number in range(3):
@@ -117,7 +119,7 @@ def test_drain_lets_an_open_file_be_finished(clocked_node: FakeNode) -> None:
         handle = await busy.open_file("finished", PUT)
         await busy.write(handle, 0, data)
         clocked_node.advance(IDLE_S + 1)
-        draining = asyncio.create_task(asyncio.to_thread(clocked_node.ask, "drain", LONG_DRAIN))
+        draining = asyncio.create_task(asyncio.to_thread(clocked_node.ask, LONG_DRAIN))
         await asyncio.to_thread(wait_for, "the end of the idle session", lambda: clocked_node.ended)
         with pytest.raises(CONNECTION_ENDED):
             await idle.stat("/")
@@ -125,7 +127,7 @@ def test_drain_lets_an_open_file_be_finished(clocked_node: FakeNode) -> None:
         await busy.write(handle, MIB, data)
         await busy.close_handle(handle)
         clocked_node.advance(IDLE_S + 1)
-        assert await draining == ("ok", {})
+        assert await draining == ("ok", None)
     asyncio.run(main())
     assert clocked_node.content("finished") == data + data
 
@@ -136,7 +138,7 @@ def test_drain_does_not_cut_a_batch_between_two_files(clocked_node: FakeNode) ->
         held = await other.open_file("held", PUT)  # keeps the drain going
         clocked_node.advance(IDLE_S + 1)  # a recent login would protect the session, too
         first = await sftp.open_file("first", PUT)
-        draining = asyncio.create_task(asyncio.to_thread(clocked_node.ask, "drain", LONG_DRAIN))
+        draining = asyncio.create_task(asyncio.to_thread(clocked_node.ask, LONG_DRAIN))
         # Longer than a look of the drain, shorter than the silence that ends a session; no file is open meanwhile.
         await sftp.close_handle(first)
         clocked_node.advance(IDLE_S - 1)
@@ -147,7 +149,7 @@ def test_drain_does_not_cut_a_batch_between_two_files(clocked_node: FakeNode) ->
         await sftp.close_handle(second)
         await other.close_handle(held)
         clocked_node.advance(IDLE_S + 1)
-        assert await draining == ("ok", {})
+        assert await draining == ("ok", None)
     asyncio.run(main())
     assert clocked_node.content("first") == clocked_node.content("second") == b""
 
@@ -156,8 +158,8 @@ def test_the_load_is_told(node: FakeNode, tmp_path: Path) -> None:
     data = random_file(tmp_path / "s", 100_000)
     node.sftp(f"put {tmp_path}/s load\nget load {tmp_path}/b\n")
     load = wait_for("the load", lambda: next(
-        (args for op, args in reversed(node.notes) if op == "load" and args["bytes_out"] >= len(data)), None))
-    assert load["bytes_in"] >= len(data)
+        (args for op, args in reversed(node.notes) if op == "load" and args.bytes_out >= len(data)), None))
+    assert load.bytes_in >= len(data)
 
 
 @pytest.mark.slow
@@ -214,7 +216,7 @@ def test_lftp_continues_a_partial(node: FakeNode, tmp_path: Path) -> None:
                           env={**os.environ, "HOME": str(tmp_path)})
     assert done.returncode == 0, done.stderr.decode()
     assert node.content("lftp") == data == (tmp_path / "back").read_bytes()
-    assert sum(args["length"] for args in node.ops("chunk.put")[-2:]) < 2_500_000, "it began again"
+    assert sum(args.length for args in node.ops("chunk.put")[-2:]) < 2_500_000, "it began again"
 
 
 def test_openssh_continues_a_partial(node: FakeNode, tmp_path: Path) -> None:

@@ -14,7 +14,14 @@ from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.files.errors import Refused
 from raftmft.wire import frames
 from raftmft.wire import link as wire
+from raftmft.wire.worker.chunks import LocateChunks
+from raftmft.wire.worker.control import Drain, Load
+from raftmft.wire.worker.message import Message
+from raftmft.wire.worker.names import Remove
+from raftmft.wire.worker.uploads import RevokeUpload
 from raftmft.worker.link import MAX_REQUESTS, Link, LinkLost
+
+ASK, LOAD = Remove(1, (b"a",)), Load(1, 0, 0, 0, [])
 
 
 class Node:
@@ -41,10 +48,9 @@ def run(test: Callable[[Link, Node, list[str]], Awaitable[None]]) -> None:
         there.setblocking(False)
         lost: list[str] = []
 
-        async def handler(op: str, args: dict[str, Any]) -> Any:
-            if op == "fails":
+        async def handler(message: Message) -> None:
+            if message != Drain(1.5):
                 raise RaftmftError("it cannot")
-            return {"op": op, **args}
 
         link = Link(handler, lambda: lost.append("lost"))
         await asyncio.get_running_loop().create_connection(lambda: link, sock=here)
@@ -57,21 +63,20 @@ def run(test: Callable[[Link, Node, list[str]], Awaitable[None]]) -> None:
 
 def test_replies_find_their_requests_in_any_order() -> None:
     async def test(link: Link, node: Node, lost: list[str]) -> None:
-        asked = [asyncio.create_task(link.request("op", {"n": n})) for n in range(5)]
+        asked = [asyncio.create_task(link.request(Remove(n, ()))) for n in range(5)]
         requests = [await node.next() for _ in range(5)]
         for request in reversed(requests):
-            await node.send(wire.reply(request.id, wire.OK, request.args["n"]))
-        assert await asyncio.gather(*asked) == [0, 1, 2, 3, 4]
+            await node.send(wire.success(request.id, ASK, [request.message().session]))
+        assert await asyncio.gather(*asked) == [[0], [1], [2], [3], [4]]
     run(test)
 
 
-@pytest.mark.parametrize(("status", "value", "kind"), [
-    (wire.REJECTED, {"code": "quota", "text": "full"}, Refused), (wire.NO_QUORUM, "none", NoQuorum),
-    (wire.UNKNOWN, "perhaps", OutcomeUnknown), (wire.FAILED, "no", RaftmftError)])
-def test_trouble_is_told_apart(status: str, value: Any, kind: type[Exception]) -> None:
+@pytest.mark.parametrize(("status", "kind"), [
+    (wire.REJECTED, Refused), (wire.NO_QUORUM, NoQuorum), (wire.UNKNOWN, OutcomeUnknown), (wire.FAILED, RaftmftError)])
+def test_trouble_is_told_apart(status: str, kind: type[Exception]) -> None:
     async def test(link: Link, node: Node, lost: list[str]) -> None:
-        asked = asyncio.create_task(link.request("op", {}))
-        await node.send(wire.reply((await node.next()).id, status, value))
+        asked = asyncio.create_task(link.request(ASK))
+        await node.send(wire.failure((await node.next()).id, status, "full", "quota"))
         with pytest.raises(kind) as caught:
             await asked
         assert type(caught.value) is kind
@@ -81,25 +86,25 @@ def test_trouble_is_told_apart(status: str, value: Any, kind: type[Exception]) -
 
 def test_a_cancelled_request_is_forgotten() -> None:
     async def test(link: Link, node: Node, lost: list[str]) -> None:
-        asked = asyncio.create_task(link.request("op", {}))
+        asked = asyncio.create_task(link.request(ASK))
         first = await node.next()
         asked.cancel()
         await asyncio.gather(asked, return_exceptions=True)
-        await node.send(wire.reply(first.id, wire.OK, "late"))
-        second = asyncio.create_task(link.request("op", {}))
-        await node.send(wire.reply((await node.next()).id, wire.OK, "mine"))
-        assert await second == "mine" and not lost
+        await node.send(wire.success(first.id, ASK, [1]))
+        second = asyncio.create_task(link.request(ASK))
+        await node.send(wire.success((await node.next()).id, ASK, [2]))
+        assert await second == [2] and not lost
     run(test)
 
 
 def test_requests_under_way_are_bounded() -> None:
     async def test(link: Link, node: Node, lost: list[str]) -> None:
-        asked = [asyncio.create_task(link.request("op", {})) for _ in range(MAX_REQUESTS + 10)]
+        asked = [asyncio.create_task(link.request(ASK)) for _ in range(MAX_REQUESTS + 10)]
         requests = [await node.next() for _ in range(MAX_REQUESTS)]
         with pytest.raises(TimeoutError):
             await asyncio.wait_for(node.next(), 0.1)
         for request in requests[:10]:
-            await node.send(wire.reply(request.id, wire.OK, None))
+            await node.send(wire.success(request.id, ASK, []))
         for _ in range(10):
             await node.next()
         for task in asked:
@@ -107,10 +112,11 @@ def test_requests_under_way_are_bounded() -> None:
     run(test)
 
 
-@pytest.mark.parametrize("end", [b"", b"\xff\xff\xff\xff", frames.encode([9, 9])])
+@pytest.mark.parametrize("end", [b"", b"\xff\xff\xff\xff", frames.encode([9, 9]), frames.encode([2, "load", []]),
+                                 frames.encode([2, "no such message", []])])
 def test_everything_fails_when_the_link_ends(end: bytes) -> None:
     async def test(link: Link, node: Node, lost: list[str]) -> None:
-        asked = asyncio.create_task(link.request("op", {}))
+        asked = asyncio.create_task(link.request(ASK))
         await node.next()
         if end:
             await node.send(end)
@@ -119,17 +125,30 @@ def test_everything_fails_when_the_link_ends(end: bytes) -> None:
         with pytest.raises(LinkLost, match="outcome unknown"):
             await asked
         with pytest.raises(LinkLost):
-            await link.request("op", {})
-        link.notify("load", {})
+            await link.request(ASK)
+        link.notify(LOAD)
         assert lost == ["lost"]
     run(test)
 
 
 def test_the_nodes_requests_are_answered() -> None:
     async def test(link: Link, node: Node, lost: list[str]) -> None:
-        await node.send(wire.request(1, "drain", {"x": 1}) + wire.request(2, "fails", {}))
-        assert await node.next() == wire.Reply(1, wire.OK, {"op": "drain", "x": 1})
-        assert await node.next() == wire.Reply(2, wire.FAILED, "it cannot")
-        link.notify("load", {"sessions": 1})
-        assert await node.next() == wire.Notification("load", {"sessions": 1})
+        await node.send(wire.request(1, Drain(1.5)) + wire.request(2, RevokeUpload(1)))
+        assert await node.next() == wire.Success(1, None)
+        assert await node.next() == wire.Failure(2, wire.FAILED, "it cannot")
+        link.notify(LOAD)
+        call = await node.next()
+        assert call.id is None and call.message() == LOAD
+    run(test)
+
+
+def test_a_malformed_request_or_reply_fails_alone() -> None:
+    async def test(link: Link, node: Node, lost: list[str]) -> None:
+        await node.send(frames.encode([0, 1, "drain", ["soon"], "", {}]))
+        assert await node.next() == wire.Failure(1, wire.FAILED, "drain failed inside the worker (Malformed)")
+        asked = asyncio.create_task(link.request(LocateChunks([])))
+        await node.send(frames.encode([1, (await node.next()).id, wire.OK, [["segment", 80]]]))
+        with pytest.raises(OutcomeUnknown, match="the reply to chunk.locate is malformed"):
+            await asked
+        assert not lost
     run(test)

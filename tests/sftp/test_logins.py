@@ -35,7 +35,7 @@ def test_password_and_key(node: FakeNode) -> None:
             assert (await sftp.stat("/")).mode
             await sftp.close()
     asyncio.run(main())
-    assert node.ops("auth.login")[-1]["method"] == "publickey"
+    assert node.ops("auth.login")[-1].proof.method == "publickey"
 
 
 def test_openssh_with_a_password(node: FakeNode, tmp_path: Path) -> None:
@@ -74,7 +74,7 @@ def test_a_refused_key_is_told_to_the_node_once(own_node: FakeNode) -> None:
             await own_node.connect(client_keys=keys)
     asyncio.run(main())
     refusals = wait_for("the refusal", lambda: [args for op, args in own_node.notes if op == "auth.refused"])
-    assert len(refusals) == 1 and refusals[0]["user"] == "anna" and refusals[0]["address"].startswith("127.0.0.1:")
+    assert len(refusals) == 1 and refusals[0].user == "anna" and refusals[0].address.startswith("127.0.0.1:")
 
 
 def test_guessing_passwords_ends_the_connection(own_node: FakeNode) -> None:

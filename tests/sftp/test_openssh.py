@@ -82,7 +82,7 @@ def test_many_names(node: FakeNode, tmp_path: Path) -> None:
     random_file(tmp_path / "s", 1)
     node.sftp("mkdir many\n")
     for number in range(1203):
-        node._fs_mkdir(session=_a_session(node), path=[b"many", b"%05d" % number], mode=None)
+        node._fs_mkdir(session=_a_session(node), path=(b"many", b"%05d" % number), mode=None)
     names = [line for line in node.sftp("ls -1 many\n").stdout.split() if line.startswith(b"many/")]
     assert names == [b"many/%05d" % number for number in range(1203)]
 

@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from raftmft.core.manifest import CHUNK_SIZE, Manifest
+from raftmft.core.manifest import CHUNK_SIZE, EMPTY, Manifest
 from raftmft.errors import RaftmftError
 from raftmft.files.read.content import ChunkReader
 from raftmft.files.write.buffers import Budget
@@ -22,6 +22,8 @@ from raftmft.files.write.chunk_writer import ChunkWriter
 from raftmft.files.write.upload import Upload
 from raftmft.store.errors import StoreBroken, StoreFull
 from raftmft.store.segments import Location, SegmentReader, SegmentWriter
+from raftmft.wire.worker.message import Notification
+from raftmft.wire.worker.uploads import Base, Begun
 
 MIB = CHUNK_SIZE
 
@@ -62,39 +64,40 @@ class Account:
             self.durable |= covered
 
     # the link
-    async def request(self, op: str, args: dict[str, Any]) -> Any:
+    async def request(self, message: Any, operation_id: str = "") -> Any:
+        op = message.NAME
         for _ in range(self.rng.randrange(4)):
             await asyncio.sleep(0)
         if op == "chunk.put":
-            self.places[args["id"]] = Location(args["segment"], args["offset"], args["length"])
+            self.places[message.id] = Location(message.segment, message.offset, message.length)
             await asyncio.sleep(self.rng.random() * 0.003)
-            self.held.add(args["id"])
+            self.held.add(message.id)
         elif op == "chunk.offer":
             with self.lock:
-                return {"held": args["id"] in self.durable & self.held}
+                return message.id in self.durable & self.held
         elif op == "chunk.locate":
-            return {"locations": [self.places.get(i) for i in args["ids"]]}
+            return [self.places.get(i) for i in message.ids]
         elif op == "chunk.pass":
             if self.others_are_full:
                 raise RaftmftError("No space left: no other member could keep a chunk")
             await asyncio.sleep(self.rng.random() * 0.003)
-            self.elsewhere[args["id"]] = bytes(args["data"])
+            self.elsewhere[message.id] = bytes(message.data)
             with self.lock:
-                self.durable.add(args["id"])
-            self.held.add(args["id"])
+                self.durable.add(message.id)
+            self.held.add(message.id)
         elif op == "chunk.fetch":
-            return {"data": self.elsewhere[args["id"]]}
+            return self.elsewhere[message.id]
         elif op in ("fs.publish", "fs.checkpoint"):
-            manifest = Manifest(args["size"], args["depth"], args["ids"])
+            manifest = message.content
             assert manifest.problem() is None, manifest.problem()
             ids = set(self.all_ids(manifest))
             with self.lock:
                 assert ids <= self.durable, f"{op} before the chunks are durable"
             assert ids <= self.held, f"{op} before the chunks are held by enough members"
             self.committed.append((op, manifest))
-        return {}
+        return None
 
-    def notify(self, op: str, args: dict[str, Any]) -> None:
+    def notify(self, message: Notification) -> None:
         pass
 
     def all_ids(self, manifest: Manifest) -> list[bytes]:
@@ -120,7 +123,7 @@ def make(account: Account, folder: Path, broken: list[str], *, window: int = 4) 
     link: Any = account
     writer = ChunkWriter(link, str(folder), "other", 64 << 20, broken.append)
     writer._segments = account  # type: ignore[assignment]
-    begun = {"upload": 1, "file": 0, "version": 0, "size": 0, "depth": 0, "ids": b"", "placement": 1, "mode": 0o100644}
+    begun = Begun(1, 0, 0o100644, Base(0, EMPTY, []))
     return Upload(link, writer, ChunkReader(link, str(folder)), Budget(3), 1, begun, window=window,
                   is_append=False, is_truncated=True)
 

@@ -12,8 +12,10 @@ import pytest
 from raftmft.coordination.bandwidth import LEASE_S
 from raftmft.files.pacing import Pacer
 from raftmft.protocols.ssh.sftp import packets as p
-from raftmft.wire import leases
-from raftmft.wire.leases import DOWN, LEASE, LIMITED, UP, WANT, Amount, Note
+from raftmft.wire.leases import DOWN, UP, Amount, Note
+from raftmft.wire.worker.bandwidth import Lease, Limited, Want
+from raftmft.wire.worker.control import Drain
+from raftmft.wire.worker.logins import KillSession
 from tests.sftp.fake_node import FakeNode, wait_for
 from tests.sftp.raw_client import PUT, RawSftp, s
 
@@ -25,21 +27,21 @@ async def until(condition: Callable[[], Any]) -> Any:
     return await asyncio.to_thread(wait_for, "the condition", condition, 60)
 
 
-def lease(asked_s: float, amount: Amount) -> dict[str, Any]:
-    return {"note": leases.encode(Note("", asked_s, [amount], []))}
+def lease(asked_s: float, amount: Amount) -> Lease:
+    return Lease(Note("", asked_s, [amount], []))
 
 
 async def limited(node: FakeNode, direction: int) -> RawSftp:
     """A session that has the file `data`, and then gets a limit."""
     sftp = await RawSftp.open(node)
     await sftp.put("data", DATA)
-    node.tell(LIMITED, {"sessions": [[max(node.sessions), "anna", direction]]})
+    node.tell(Limited([(max(node.sessions), "anna", direction)]))
     node.notes.clear()
     return sftp
 
 
 async def wanted(node: FakeNode) -> Amount:
-    amounts = await until(lambda: [a for op, args in node.notes if op == WANT for a in leases.decode(args["note"])[2]])
+    amounts = await until(lambda: [a for _, want in node.notes if isinstance(want, Want) for a in want.note.amounts])
     return amounts[-1]
 
 
@@ -63,8 +65,8 @@ def test_a_session_waits_for_its_last_byte_and_can_be_killed(node: FakeNode, pro
         await begin(await limited(node, direction), protocol, direction)
         session, want = max(node.sessions), await wanted(node)
         assert want[1:] == ("anna", direction, len(DATA))
-        node.tell(LEASE, lease(FOR_EVER, want._replace(size=len(DATA) - 1)))
-        node.ask("session.kill", {"session": session})
+        node.tell(lease(FOR_EVER, want._replace(size=len(DATA) - 1)))
+        node.ask(KillSession(session))
         await until(lambda: (session, "killed") in node.ended)
         assert not node.has("new") and not any(partial.size for partial in node.partials.values())
     asyncio.run(test())
@@ -74,7 +76,7 @@ def test_a_waiting_session_is_drained(own_node: FakeNode) -> None:
     async def test() -> None:
         await begin(await limited(own_node, UP), "sftp", UP)
         await wanted(own_node)
-        own_node.ask("drain", {"timeout_s": 1})
+        own_node.ask(Drain(1))
         await until(lambda: [reason for _, reason in own_node.ended] == ["drained"])
     asyncio.run(test())
 
@@ -86,11 +88,11 @@ def test_a_reply_leaves_in_pieces_with_no_other_between_them(node: FakeNode) -> 
         node.gate("fs.open")
         check = sftp.send(p.EXTENDED, s("check-file-name"), s("data"), s("md5"), bytes(20))
         sftp.send(p.READ, s(handle), struct.pack(">QI", 0, 32768))
-        node.tell(LEASE, lease(FOR_EVER, (await wanted(node))._replace(size=10)))
+        node.tell(lease(FOR_EVER, (await wanted(node))._replace(size=10)))
         assert (await sftp.stdout.readexactly(13 + 10))[13:] == DATA[:10]
         node.open_gate("fs.open")
         await until(lambda: any(op == "read.end" for op, _ in node.notes))
-        node.tell(LIMITED, {"sessions": []})
+        node.tell(Limited([]))
         assert await sftp.stdout.readexactly(990) == DATA[10:], "a limit that is lifted needs no lease"
         await sftp.answer(check)
         await sftp.close()
@@ -100,17 +102,17 @@ def test_a_reply_leaves_in_pieces_with_no_other_between_them(node: FakeNode) -> 
 def test_leases_run_out_and_an_idle_worker_falls_silent() -> None:
     async def test() -> None:
         now, notes = 0.0, list[Note]()
-        pacer = Pacer(lambda _, args: notes.append(leases.decode(args["note"])), lambda: now)
-        pacer.told(LIMITED, {"sessions": [[1, "anna", UP]]})
+        pacer = Pacer(lambda want: notes.append(want.note), lambda: now)
+        pacer.told(Limited([(1, "anna", UP)]))
         up, down = pacer.paces(1)
         assert await down.pay(10**9) and pacer._timer is None
         paying = asyncio.create_task(up.pay(100))
         (want,) = (await until(lambda: notes))[0].amounts
         now = LEASE_S
-        pacer.told(LEASE, lease(0.0, want._replace(size=120)))
+        pacer.told(lease(0.0, want._replace(size=120)))
         await until(lambda: paying.done() or any(note.unused for note in notes))
         assert not paying.done()
-        pacer.told(LEASE, lease(now, want._replace(size=130)))
+        pacer.told(lease(now, want._replace(size=130)))
         assert await paying
         now += LEASE_S / 2
         await until(lambda: pacer._timer is None)

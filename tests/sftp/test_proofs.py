@@ -8,6 +8,7 @@ from typing import Any
 import asyncssh
 import pytest
 
+from raftmft.wire.worker.logins import Verdict
 from tests.sftp.fake_node import FakeNode, wait_for
 
 RSA = asyncssh.generate_private_key("ssh-rsa", key_size=2048)
@@ -28,13 +29,13 @@ def reason(node: FakeNode) -> str:
     """What the node is told of the one connection that was refused."""
     wait_for("the refusal", lambda: [op for op, _ in node.notes if op == "auth.refused"])
     (args,) = [args for op, args in node.notes if op == "auth.refused"]
-    assert args["user"] == "anna"
-    return str(args["reason"])
+    assert args.user == "anna"
+    return str(args.reason)
 
 
 def test_a_login_carries_the_key_that_was_proven(own_node: FakeNode) -> None:
     assert connects(own_node)
-    assert own_node.ops("auth.login")[-1]["key"] == own_node.key.public_data
+    assert own_node.ops("auth.login")[-1].proof.key == own_node.key.public_data
     assert len(own_node.ops("auth.key")) == 1, "asked once, for offer and signature"
 
 
@@ -43,7 +44,7 @@ def test_a_certificate_is_proven_by_its_key_and_signed_by_its_authority(own_node
     good = authority.generate_user_certificate(key, "id", principals=["anna"])
     own_node.certificates = {good.public_data}
     assert connects(own_node, client_keys=[(key, good)])
-    assert own_node.ops("auth.login")[-1]["key"] == good.public_data
+    assert own_node.ops("auth.login")[-1].proof.key == good.public_data
 
 
 def test_a_certificate_that_its_authority_did_not_sign_is_refused(own_node: FakeNode) -> None:
@@ -71,7 +72,7 @@ def test_a_signature_of_another_key_is_refused(own_node: FakeNode) -> None:
 
 
 def test_the_reason_that_tells_most_is_told(own_node: FakeNode) -> None:
-    own_node.trouble["auth.key"] = ("ok", {"problem": "an expired key", "credential": 1})
+    own_node.trouble["auth.key"] = ("ok", Verdict(1, False, "an expired key"))
     assert not connects(own_node)
     assert reason(own_node) == "an expired key"
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 from contextlib import closing
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -51,9 +52,9 @@ def test_a_damaged_chunk_is_never_served(own_node: FakeNode) -> None:
         await expect(4, "damaged", sftp.read(handle, MIB, 1000))
         await sftp.close_handle(handle)
         bad = [args for op, args in own_node.notes if op == "chunk.bad"]
-        assert bad[0]["segment"] == place.segment and bad[0]["offset"] == place.offset
+        assert bad[0].segment == place.segment and bad[0].offset == place.offset
         (end,) = wait_for("the end of the read", lambda: [a for op, a in own_node.notes if op == "read.end"])
-        assert end["ending"] == "failed" and end["bytes"] == 1000
+        assert end.ending == "failed" and end.sent == 1000
     run(own_node, test)
 
 
@@ -68,27 +69,27 @@ def test_a_damaged_or_missing_chunk_is_fetched_from_elsewhere(own_node: FakeNode
             moved = {i: copies.append(i, reader.read(own_node.places[i], i)) for i in ids}
         damage(own_node, own_node.places[ids[1]])
         del own_node.places[ids[2]]
-        own_node._chunk_fetch = lambda id: {"location": list(moved[id])}  # type: ignore[method-assign]
-        own_node._chunk_locate = lambda ids: {"locations": [None] * len(ids)}  # type: ignore[method-assign]
+        own_node._chunk_fetch = lambda id: moved[id]  # type: ignore[method-assign]
+        own_node._chunk_locate = lambda ids: [None] * len(ids)  # type: ignore[method-assign]
         assert await sftp.read_all("repaired") == data
-        assert {args["id"] for args in own_node.ops("chunk.fetch")} == {ids[1], ids[2]}
+        assert {args.id for args in own_node.ops("chunk.fetch")} == {ids[1], ids[2]}
     run(own_node, test)
     copies.close()
 
 
 def test_a_key_of_which_only_others_have_heard_is_waited_for(own_node: FakeNode) -> None:
     data, settings = os.urandom(3000), own_node.ssh_settings()
-    without = {**settings, "content_keys": [b"o" * 32]}
+    without = replace(settings, content_keys=[b"o" * 32])
 
     async def test(sftp: RawSftp) -> None:
         await put(sftp, "new", data)
-        await asyncio.to_thread(own_node.ask, "settings", without)
+        await asyncio.to_thread(own_node.ask, without)
         with pytest.raises(AssertionError, match="encrypted with a key that this cluster does not have"):
             await sftp.read_all("new")
         own_node.gate("worker.settle")
         reading = asyncio.create_task(sftp.read_all("new"))
         await asyncio.to_thread(wait_for, "its question", lambda: len(own_node.ops("worker.settle")) == 2)
-        await asyncio.to_thread(own_node.ask, "settings", settings)
+        await asyncio.to_thread(own_node.ask, settings)
         own_node.open_gate("worker.settle")
         assert await reading == data
     run(own_node, test)
@@ -118,7 +119,7 @@ def test_a_read_that_was_not_closed_is_told_too(own_node: FakeNode) -> None:
     run(own_node, test)
     wait_for("the end", lambda: own_node.ended)
     (end,) = [args for op, args in own_node.notes if op == "read.end"]
-    assert end["bytes"] == 4 and end["ending"] == "lost"
+    assert end.sent == 4 and end.ending == "lost"
 
 
 def test_the_cache_is_bounded_over_all_files() -> None:

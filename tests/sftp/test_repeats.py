@@ -47,14 +47,14 @@ def test_a_hit_is_neither_appended_nor_put_and_its_bytes_count_in_the_digest(own
 
     async def test(sftp: RawSftp) -> None:
         await sftp.put("first", data)
-        puts = {args["id"]: args for args in node.ops("chunk.put")}
+        puts = {args.id: args for args in node.ops("chunk.put")}
         assert len(puts) == 6
         node.known = set(puts)
         await sftp.put("second", data)
         assert len(node.ops("chunk.put")) == 6, "the second time nothing is put"
-        assert [args["id"] for args in node.ops("chunk.offer")[-6:]] == list(puts)
+        assert [args.id for args in node.ops("chunk.offer")[-6:]] == list(puts)
         assert node.content("second") == data
-        assert node.ops("fs.publish")[-1]["digest"] == blake3(data).hexdigest()
+        assert node.ops("fs.publish")[-1].digest == blake3(data).hexdigest()
         # Own bytes that were a hit are read back, changed, and cut.
         node.known = set(puts)
         handle = await sftp.open_file("third", p.FXF_READ | p.FXF_WRITE | p.FXF_CREAT)
@@ -71,7 +71,7 @@ def test_a_hit_says_nothing_of_the_chunks_beside_it(own_node: FakeNode) -> None:
 
     async def test(sftp: RawSftp) -> None:
         await sftp.put("first", data)
-        ids = [args["id"] for args in node.ops("chunk.put")]
+        ids = [args.id for args in node.ops("chunk.put")]
         node.known = set(ids)
         changed = data[: 2 * CHUNK_SIZE] + os.urandom(CHUNK_SIZE) + data[3 * CHUNK_SIZE :]
         await sftp.put("second", changed)
@@ -87,5 +87,5 @@ def test_repeated_blocks_of_one_upload_are_put_once(own_node: FakeNode) -> None:
         await sftp.put("zeros", data)
         assert len(node.ops("chunk.put")) <= 2 * node.window_chunks
         assert node.content("zeros") == data
-        assert node.ops("fs.publish")[-1]["digest"] == blake3(data).hexdigest()
+        assert node.ops("fs.publish")[-1].digest == blake3(data).hexdigest()
     run(node, test)

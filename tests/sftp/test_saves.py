@@ -14,6 +14,7 @@ from raftmft.files.write.buffers import Budget
 from raftmft.files.write.chunk_writer import ChunkWriter
 from raftmft.files.write.saves import Saves
 from raftmft.files.write.slots import SlotTable
+from raftmft.wire.worker.chunks import OfferChunk, PutChunk
 
 WINDOW = 4
 
@@ -28,12 +29,12 @@ class SlowOwners:
     def __init__(self) -> None:
         self.asked, self.answer = 0, asyncio.Event()
 
-    async def request(self, kind: str, _: dict[str, Any]) -> dict[str, Any]:
-        if kind == "chunk.offer":
-            return {"held": False}
+    async def request(self, message: OfferChunk | PutChunk) -> bool | None:
+        if isinstance(message, OfferChunk):
+            return False
         self.asked += 1
         await self.answer.wait()
-        return {}
+        return None
 
 
 async def run(folder: Path) -> None:

@@ -209,8 +209,8 @@ def test_a_download_is_closed_by_the_clients_last_answer(node: FakeNode, home: P
                                                          endings: set[str]) -> None:
     assert b"alpha" in send(node, "scp -f a", b"\0\0" + last_answer)[0]
     (end,) = wait_for("the end of the read", lambda: [
-        args for op, args in node.notes if op == "read.end" and args["session"] == node.last_session])
-    assert end["ending"] in endings and end["ranges"] == [[0, 5]]
+        args for op, args in node.notes if op == "read.end" and args.session == node.last_session])
+    assert end.ending in endings and end.ranges == ((0, 5),)
 
 
 def test_a_client_that_is_killed_leaves_a_partial(node: FakeNode) -> None:

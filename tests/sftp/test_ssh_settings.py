@@ -30,7 +30,7 @@ def line(key: asyncssh.SSHKey) -> str:
 def fresh(node: FakeNode) -> Iterator[FakeNode]:
     """The shared node, as it began."""
     yield node
-    node.ask("settings", node.ssh_settings())
+    node.ask(node.ssh_settings())
 
 
 def knows(node: FakeNode, *keys: asyncssh.SSHKey) -> str:
@@ -52,7 +52,7 @@ def known(node: FakeNode) -> set[str]:
 
 @pytest.mark.parametrize("key", [ED25519, ECDSA, RSA], ids=["ed25519", "ecdsa", "rsa"])
 def test_who_knows_one_key_of_several_is_not_warned(fresh: FakeNode, key: asyncssh.SSHKey) -> None:
-    fresh.ask("settings", fresh.ssh_settings(ED25519, ECDSA, RSA))
+    fresh.ask(fresh.ssh_settings(ED25519, ECDSA, RSA))
     fresh.sftp("pwd\n", "-o", knows(fresh, key))
     assert fresh.sftp("pwd\n", "-o", knows(fresh, NEXT), check=False).returncode == 255
 
@@ -60,18 +60,18 @@ def test_who_knows_one_key_of_several_is_not_warned(fresh: FakeNode, key: asyncs
 @pytest.mark.parametrize("by", [ED25519, RSA], ids=["ed25519", "rsa"])
 def test_openssh_learns_the_next_keys_and_drops_the_old(fresh: FakeNode, by: asyncssh.SSHKey) -> None:
     learn = "-o", "UpdateHostKeys=yes", "-o", knows(fresh, by)
-    fresh.ask("settings", fresh.ssh_settings(ED25519, RSA, announced=(NEXT, ECDSA)))
+    fresh.ask(fresh.ssh_settings(ED25519, RSA, announced=(NEXT, ECDSA)))
     assert "Unable to negotiate" in said(fresh, "-o", "HostKeyAlgorithms=ecdsa-sha2-nistp256")
     fresh.sftp("pwd\n", *learn)
     assert known(fresh) == {line(key) for key in (ED25519, RSA, NEXT, ECDSA)}
-    fresh.ask("settings", fresh.ssh_settings(NEXT, ECDSA))
+    fresh.ask(fresh.ssh_settings(NEXT, ECDSA))
     fresh.sftp("pwd\n", *learn)
     assert known(fresh) == {line(NEXT), line(ECDSA)}
 
 
 def test_an_rsa_key_proves_itself_by_sha2(fresh: FakeNode) -> None:
     """asyncssh's client verifies any; so what is signed is looked at."""
-    fresh.ask("settings", fresh.ssh_settings(ED25519, RSA))
+    fresh.ask(fresh.ssh_settings(ED25519, RSA))
     seen: list[bytes] = []
 
     class Client(asyncssh.SSHClientConnection):
@@ -92,7 +92,7 @@ def test_an_rsa_key_proves_itself_by_sha2(fresh: FakeNode) -> None:
 
 def test_each_connection_signs_by_what_was_agreed_with_it(fresh: FakeNode, monkeypatch: pytest.MonkeyPatch) -> None:
     """Those that begin at once share the RSA key, and not the note of how it signs. OpenSSH insists on that."""
-    fresh.ask("settings", fresh.ssh_settings(RSA))
+    fresh.ask(fresh.ssh_settings(RSA))
     signed: Counter[bytes] = Counter()
     verify = type(RSA).verify_ssh
 
@@ -117,7 +117,7 @@ def test_a_connection_keeps_what_it_began_with(fresh: FakeNode) -> None:
     async def main() -> None:
         sftp = await RawSftp.open(fresh, rekey_bytes=2000)  # each time by the same host key, or it would leave
         await asyncio.get_running_loop().run_in_executor(
-            None, fresh.ask, "settings", fresh.ssh_settings(ECDSA, algorithms="fips"))
+            None, fresh.ask, fresh.ssh_settings(ECDSA, algorithms="fips"))
         before = sftp.connection._recv_encryption
         for _ in range(200):
             assert (await sftp.stat("/")).mode
@@ -140,7 +140,7 @@ def test_dropbear_guesses_and_gets_in(fresh: FakeNode, keys: tuple[asyncssh.SSHK
         pytest.skip("dbclient is missing: apt-get install dropbear-bin")
     if algorithms == "fips":
         keys = (*keys, ECDSA)
-    fresh.ask("settings", fresh.ssh_settings(*keys, algorithms=algorithms))
+    fresh.ask(fresh.ssh_settings(*keys, algorithms=algorithms))
     monkeypatch.setattr(fresh, "key", ECDSA)
     key, converted = tmp_path / "key", tmp_path / "dropbear"
     ECDSA.write_private_key(str(key), "pkcs1-pem")
@@ -169,7 +169,7 @@ def test_dropbear_guesses_and_gets_in(fresh: FakeNode, keys: tuple[asyncssh.SSHK
     ("modern", "Ciphers=aes128-ctr -o MACs=hmac-sha1", False),
 ])
 def test_what_a_profile_takes(fresh: FakeNode, algorithms: str, options: str, is_in: bool) -> None:
-    fresh.ask("settings", fresh.ssh_settings(ED25519, RSA, algorithms=algorithms))
+    fresh.ask(fresh.ssh_settings(ED25519, RSA, algorithms=algorithms))
     told = said(fresh, "-o", knows(fresh, ED25519, RSA), "-o", *options.split(), "-o", "PubkeyAuthentication=no")
     assert ("Unable to negotiate" in told, "Permission denied" in told) == (not is_in, is_in), told
 
@@ -181,7 +181,7 @@ def test_users_sign_by_what_is_offered(fresh: FakeNode, monkeypatch: pytest.Monk
                                        signature: str, is_in: bool) -> None:
     key = fresh.key if signature == "ssh-ed25519" else RSA
     monkeypatch.setattr(fresh, "key", key)
-    fresh.ask("settings", fresh.ssh_settings(ECDSA, algorithms=algorithms))
+    fresh.ask(fresh.ssh_settings(ECDSA, algorithms=algorithms))
 
     def choose(_: Any, pair: Any) -> bool:
         pair.set_sig_algorithm(signature.encode())
@@ -200,7 +200,7 @@ def test_users_sign_by_what_is_offered(fresh: FakeNode, monkeypatch: pytest.Monk
 
 
 def test_the_post_quantum_exchange_is_taken_by_who_prefers_it(fresh: FakeNode) -> None:
-    fresh.ask("settings", fresh.ssh_settings())
+    fresh.ask(fresh.ssh_settings())
 
     async def main() -> None:
         connection = await fresh.connect(kex_algs=["mlkem768x25519-sha256"])

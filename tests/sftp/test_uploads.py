@@ -14,6 +14,7 @@ import pytest
 from raftmft.core.manifest import EMPTY
 from raftmft.files.attrs import FileAttrs
 from raftmft.protocols.ssh.sftp import packets as p
+from raftmft.wire.worker.uploads import RevokeUpload
 from tests import tiers
 from tests.sftp.fake_node import FakeNode, key_of, wait_for
 from tests.sftp.raw_client import PUT, RESUME, RW_CREAT, RawSftp, Status, s
@@ -75,8 +76,8 @@ def test_no_other_end_publishes(node: FakeNode, how: str) -> None:
     # What was acknowledged is kept whole when the worker lives.
     assert node.bytes_of(node.partials["anna", key_of(name)]) == data
     upload = node.ops("fs.begin")[-1]
-    assert upload["path"] == [name.encode()]
-    assert node.ops("fs.end")[-1]["keep"] is True
+    assert upload.path == (name.encode(),)
+    assert node.ops("fs.end")[-1].keep is True
 
 
 def test_requests_before_an_eof_are_done(node: FakeNode) -> None:
@@ -135,7 +136,7 @@ def test_a_chunk_that_cannot_be_copied_fails_the_close(own_node: FakeNode) -> No
         await expect(4, "too few members", sftp.close_handle(handle))
     run(own_node, test)
     assert not own_node.has("few") and not own_node.ops("fs.publish")
-    assert own_node.ops("fs.end")[-1]["keep"] is True
+    assert own_node.ops("fs.end")[-1].keep is True
 
 
 @pytest.mark.parametrize(("status", "value", "says"), [
@@ -153,7 +154,7 @@ def test_a_publish_that_fails_fails_the_close(own_node: FakeNode, status: str, v
         await expect(4, says, sftp.close_handle(handle))
         await expect(2, "No such file", sftp.close_handle(handle))
     run(own_node, test)
-    assert own_node.ops("fs.end")[-1]["keep"] is True and len(own_node.ops("fs.publish")) == 1
+    assert own_node.ops("fs.end")[-1].keep is True and len(own_node.ops("fs.publish")) == 1
 
 
 def test_a_failed_checkpoint_poisons_the_handle(own_node: FakeNode) -> None:
@@ -319,12 +320,12 @@ def test_readers_keep_the_version_they_opened(node: FakeNode) -> None:
         await other.close()
 
     def told() -> list[Any]:
-        return [args for op, args in node.notes if op == "read.end" and args["session"] == node.last_session]
+        return [args for op, args in node.notes if op == "read.end" and args.session == node.last_session]
     run(node, test)
     wait_for("both ends", lambda: len(told()) == 2)
     ends = told()
-    assert ends[-2]["bytes"] == 3000 and ends[-1]["bytes"] == 6000
-    assert {end["ending"] for end in ends} == {"closed"}
+    assert ends[-2].sent == 3000 and ends[-1].sent == 6000
+    assert {end.ending for end in ends} == {"closed"}
 
 
 def test_an_open_that_writes_nothing(node: FakeNode) -> None:
@@ -401,7 +402,7 @@ def test_bytes_that_a_failed_upload_lost_are_not_read_as_zeros(own_node: FakeNod
         reading = await sftp.open_file("lost", p.FXF_READ)
         await sftp.write(writing, 0, b"some bytes")
         (upload,) = own_node.uploads
-        await asyncio.to_thread(own_node.ask, "upload.revoked", {"upload": upload})
+        await asyncio.to_thread(own_node.ask, RevokeUpload(upload))
         await expect(4, "taken over", sftp.write(writing, 10, b"more"))
         assert await sftp.read(reading, 0, 99) == b"some bytes", "they are still here"
         other = await sftp.open_file("other", PUT)
@@ -472,7 +473,7 @@ def test_a_large_file_has_index_chunks_and_can_be_continued(own_node: FakeNode) 
     changed = data[: 40 * MIB - 2] + b"HERE" + data[40 * MIB + 2 :]
     assert own_node.files["anna"][key_of("large")].manifest.depth == 1  # type: ignore[union-attr]
     assert own_node.content("large") == changed
-    assert any(args["index"] for args in own_node.ops("chunk.put"))
+    assert any(args.is_index for args in own_node.ops("chunk.put"))
 
 
 def test_an_upload_that_was_taken_over_fails_at_once_and_is_seen_no_more(node: FakeNode) -> None:
@@ -481,12 +482,12 @@ def test_an_upload_that_was_taken_over_fails_at_once_and_is_seen_no_more(node: F
         await sftp.write(handle, 0, b"x" * 100)
         await sftp.checkpoint("taken")
         (number,) = [number for number, about in node.uploads.items() if about["key"] == (b"taken",)]
-        await asyncio.to_thread(node.ask, "upload.revoked", {"upload": number})
+        await asyncio.to_thread(node.ask, RevokeUpload(number))
         await expect(4, "taken over", sftp.write(handle, 100, b"late"))
         node.partials["anna", (b"taken",)] = EMPTY
         assert (await sftp.stat("taken")).size == 0, "as everybody else sees it"
         await expect(4, "taken over", sftp.close_handle(handle))
-        await asyncio.to_thread(node.ask, "upload.revoked", {"upload": 999_999})
+        await asyncio.to_thread(node.ask, RevokeUpload(999_999))
     run(node, test)
     assert not node.has("taken")
 

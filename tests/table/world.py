@@ -29,6 +29,13 @@ from raftmft.protocols.ssh.sftp.operations import Operations
 from raftmft.protocols.ssh.sftp.status import status_of
 from raftmft.store.contentkeys import ContentKeys
 from raftmft.store.segments import Location, SegmentReader
+from raftmft.wire import frames
+from raftmft.wire import link as wire
+from raftmft.wire.worker.chunks import BadChunk, FetchChunk, LocateChunks, OfferChunk, PutChunk
+from raftmft.wire.worker.logins import EndSession
+from raftmft.wire.worker.message import Message
+from raftmft.wire.worker.reads import ReadEnded
+from raftmft.wire.worker.routing import Routes
 from raftmft.worker.connections import Connections
 from tests.core.machine_world import World
 from tests.sftp.raw_client import RawSftp, Status
@@ -90,6 +97,7 @@ class Node:
         state = SimpleNamespace(machine=cluster.world.machine, subscribe=lambda _: None)
         epoch = _Epoch(cluster)
         self.files = Files(state, epoch, _Chunks(self), _Reads(epoch))  # type: ignore[arg-type]
+        self._routes = Routes(self.files)
         link: Any = _Link(self)
         keys = ContentKeys()
         keys.go_by([b"k" * 32], encrypts=name == "n1")  # what one stores encrypted and the other plain, both read
@@ -123,28 +131,29 @@ class Node:
         self.connections.disconnected(server, [engine.task for engine in server.engines])
         await server.session.ended.wait()
 
-    async def serve(self, op: str, args: dict[str, Any]) -> Any:
+    async def serve(self, request: Message) -> object:
         """A request of the worker."""
-        if op in self.files.operations:
-            return await self.files.operations[op](self.worker, args)  # type: ignore[arg-type]
-        if op == "session.end":
-            self.worker.sessions.pop(args["session"])
-            return self.cluster.apply(c.Logout(args["session"], args["reason"]))
-        gate = self.gates.get(op)
+        if request in self._routes:
+            return await self._routes.handler_of(request)(self.worker, request)
+        if isinstance(request, EndSession):
+            self.worker.sessions.pop(request.session)
+            self.cluster.apply(c.Logout(request.session, request.reason))
+            return None
+        gate = self.gates.get(request.NAME)
         if gate is not None:
-            self.held.append(op)
+            self.held.append(request.NAME)
             await gate.wait()
-        if op == "chunk.put":
-            self.places[args["id"]] = Location(args["segment"], args["offset"], args["length"])
-            return {}
-        if op == "chunk.offer":
-            return {"held": any(args["id"] in node.places for node in self.cluster.nodes)}
-        if op == "chunk.locate":
-            return {"locations": [self.places.get(i) for i in args["ids"]]}
-        assert op == "chunk.fetch", op
-        return {"location": await self._fetch(args["id"])}
+        if isinstance(request, PutChunk):
+            self.places[request.id] = Location(request.segment, request.offset, request.length)
+            return None
+        if isinstance(request, OfferChunk):
+            return any(request.id in node.places for node in self.cluster.nodes)
+        if isinstance(request, LocateChunks):
+            return [self.places.get(i) for i in request.ids]
+        assert isinstance(request, FetchChunk), request
+        return await self._fetch(request.id)
 
-    async def _fetch(self, chunk_id: bytes) -> Location | None:
+    async def _fetch(self, chunk_id: bytes) -> Location:
         for other in self.cluster.nodes:
             if chunk_id in other.places:
                 reader = SegmentReader(other.store)
@@ -154,7 +163,7 @@ class Node:
                 assert place is not None
                 self.places[chunk_id] = place
                 return place
-        return None
+        raise RaftmftError("a chunk of this file cannot be found on any member")
 
 
 class Client(RawSftp):
@@ -229,23 +238,30 @@ class _Stdin:
 
 
 class _Link:
+    """Requests and replies pass through the real encoding, so that every value must have its declared type."""
+
     def __init__(self, node: Node) -> None:
         self._node = node
 
-    async def request(self, op: str, args: dict[str, Any]) -> Any:
+    async def request(self, message: Any, operation_id: str = "") -> Any:
         await self._node.cluster.pause()
         try:
-            value = await self._node.serve(op, args)
+            value = await self._node.serve(_arrived(wire.request(1, message)).message())
             await self._node.cluster.pause()
-            return value
+            return _arrived(wire.success(1, message, value)).value(message)
         except Rejected as refusal:
             raise Refused(refusal.code, str(refusal)) from None
 
-    def notify(self, op: str, args: dict[str, Any]) -> None:
-        if op == "read.end":
-            self._node.cluster.apply(c.ReadEnd(((args["session"], args["open"], args["bytes"], True),)))
+    def notify(self, message: Any) -> None:
+        assert _arrived(wire.notification(message)).message() == message
+        if isinstance(message, ReadEnded):
+            self._node.cluster.apply(c.ReadEnd(((message.session, message.open, message.sent, True),)))
         # fs.release is passed over: no client may notice how late such an upload ends.
-        assert op != "chunk.bad", "a chunk is damaged"
+        assert not isinstance(message, BadChunk), "a chunk is damaged"
+
+
+def _arrived(frame: bytes) -> Any:
+    return wire.parse(frames.unpack(frame[4:]))
 
 
 class _Epoch:

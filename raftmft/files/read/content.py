@@ -11,7 +11,6 @@ import asyncio
 import threading
 from collections import OrderedDict
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any
 
 from raftmft.core.manifest import CHUNK_SIZE, ID_SIZE, IDS_PER_INDEX, Manifest, chunk_count
 from raftmft.errors import RaftmftError
@@ -19,8 +18,11 @@ from raftmft.files.node_link import NodeLink
 from raftmft.files.read.chunk_memory import ChunkMemory
 from raftmft.store.contentkeys import Bytes, ContentKeys, KeyUnknown
 from raftmft.store.errors import ChunkCorrupt
+from raftmft.store.format import Location, make_location
 from raftmft.store.reader import LARGEST_RECORD
-from raftmft.store.segments import Location, SegmentReader
+from raftmft.store.segments import SegmentReader
+from raftmft.wire.worker.chunks import BadChunk, FetchChunk, LocateChunks, Place
+from raftmft.wire.worker.control import AwaitSettings
 
 CACHE_BYTES = 192 << 20
 """What all open files of one worker keep of verified chunks, index chunks among them."""
@@ -80,7 +82,7 @@ class ChunkReader:
             return await self._load(chunk_id, place, length)
         except KeyUnknown:
             # Another member may have heard of a new key before this worker; what names the chunk came after the key.
-            await self._link.request("worker.settle", {})
+            await self._link.request(AwaitSettings())
             return await self._load(chunk_id, None, length)
 
     async def _load(self, chunk_id: bytes, place: Location | None, length: int | None) -> Bytes:
@@ -96,7 +98,7 @@ class ChunkReader:
             try:
                 return await loop.run_in_executor(self._threads, self._read, place, chunk_id, length)
             except ChunkCorrupt:
-                self._link.notify("chunk.bad", {"id": chunk_id, "segment": place.segment, "offset": place.offset})
+                self._link.notify(BadChunk(chunk_id, place.segment, place.offset))
                 place = None
             except OSError as error:
                 raise RaftmftError(f"this node cannot read its disk: {error.strerror}") from error
@@ -117,18 +119,12 @@ class ChunkReader:
 
     async def locate(self, ids: list[bytes]) -> list[Location | None]:
         """Where chunks lie on this node, as far as the node knows."""
-        answer = await self._link.request("chunk.locate", {"ids": ids})
-        return places_of(answer["locations"])
+        return places_of(await self._link.request(LocateChunks(ids)))
 
     async def _fetch(self, chunk_id: bytes) -> Location | bytes:
         """Where the node has put it, or its verified content if this disk is full."""
-        answer = await self._link.request("chunk.fetch", {"id": chunk_id})
-        if "data" in answer:
-            return bytes(answer["data"])
-        (place,) = places_of([answer["location"]])
-        if place is None:
-            raise RaftmftError("a chunk of this file cannot be found on any member")
-        return place
+        found = await self._link.request(FetchChunk(chunk_id))
+        return found if isinstance(found, bytes) else make_location(found)
 
 
 class Content:
@@ -250,6 +246,6 @@ class Content:
         self._places.update(zip(slots, await self._reader.locate(ids), strict=True))
 
 
-def places_of(value: list[Any]) -> list[Location | None]:
+def places_of(places: list[Place | None]) -> list[Location | None]:
     """Locations as the link carries them."""
-    return [None if place is None else Location(*place) for place in value]
+    return [None if place is None else make_location(place) for place in places]

@@ -14,16 +14,18 @@ from __future__ import annotations
 import asyncio
 import math
 import time
-from typing import Any, Protocol
+from typing import Protocol
 
 from raftmft.core.manifest import CHUNK_SIZE, chunk_count
 from raftmft.errors import RaftmftError
 from raftmft.files.limits import MAX_DATA
 from raftmft.files.node_link import NodeLink
+from raftmft.files.paths import Path
 from raftmft.files.write.buffers import Prefix, Slot
 from raftmft.files.write.chunk_writer import Buffer, ChunkWriter
 from raftmft.files.write.saves import Saves
 from raftmft.files.write.slots import UNCHANGED, SlotTable
+from raftmft.wire.worker.uploads import Checkpoint
 
 EVERY_BYTES = 8 << 20
 EVERY_S = 1.0
@@ -39,7 +41,8 @@ class Checkpointed(Protocol):
 
     id: int
     size: int
-    placement: int
+    session: int
+    path: Path
     is_removed: bool
     begun_by: str
     link: NodeLink
@@ -48,10 +51,6 @@ class Checkpointed(Protocol):
     prefix: Prefix
     slots: dict[int, Slot]
     saves: Saves
-
-    @property
-    def told(self) -> dict[str, Any]:
-        """By what the node knows the upload."""
 
     async def store_index(self, content: bytes) -> bytes:
         """Stores an index chunk; its id."""
@@ -192,9 +191,7 @@ class Checkpoints:
                 table.lowest_change = min(table.lowest_change, changed_before)
         size = end
         await upload.writer.sync()
-        await upload.link.request("fs.checkpoint", {
-            **upload.told, "op": upload.begun_by, "size": size, "depth": manifest.depth, "ids": manifest.ids,
-            "placement": upload.placement})
+        await upload.link.request(Checkpoint(upload.session, upload.id, upload.path, manifest), upload.begun_by)
         self._done = size
 
     # --- the prefix in the store -----------------------------------------------------------------

@@ -22,6 +22,7 @@ from raftmft.files.node_link import NodeLink
 from raftmft.store.contentkeys import ContentKeys
 from raftmft.store.errors import StoreBroken, StoreFull
 from raftmft.store.segments import Location, SegmentWriter
+from raftmft.wire.worker.chunks import OfferChunk, PassChunk, PutChunk
 
 log = logging.getLogger(__name__)
 
@@ -74,9 +75,7 @@ class ChunkWriter:
 
     async def put(self, upload: int, chunk_id: bytes, place: Location, *, is_index: bool = False) -> None:
         """Returns once enough other owners hold the chunk durably. Raises what the node answers."""
-        await self._link.request("chunk.put", {
-            "upload": upload, "id": chunk_id, "segment": place.segment, "offset": place.offset, "length": place.length,
-            "index": is_index})
+        await self._link.request(PutChunk(upload, chunk_id, place.segment, place.offset, place.length, is_index))
 
     async def pass_on(self, upload: int, data: Buffer, *, is_index: bool = False) -> bytes:
         """For a chunk that was refused by `append` since this disk is full: enough other members hold it durably when
@@ -84,12 +83,12 @@ class ChunkWriter:
         """
         chunk_id, stored = await asyncio.get_running_loop().run_in_executor(
             self._appending, self._copy, data, is_index)
-        await self._link.request("chunk.pass", {"upload": upload, "id": chunk_id, "data": stored, "index": is_index})
+        await self._link.request(PassChunk(upload, chunk_id, stored, is_index))
         return chunk_id
 
     async def offer(self, upload: int, chunk_id: bytes) -> bool:
         """Whether a write quorum of the owners has the chunk durably, and the user may know: then it is stored."""
-        return (await self._link.request("chunk.offer", {"upload": upload, "id": chunk_id}))["held"] is True
+        return await self._link.request(OfferChunk(upload, chunk_id))
 
     async def store(self, upload: int, data: Buffer, *, is_index: bool = False) -> bytes:
         """append and put, within the bound of chunks in flight; gives the id."""

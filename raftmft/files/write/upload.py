@@ -19,8 +19,8 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from typing import Any
 
+from raftmft.core.command import Attrs
 from raftmft.core.manifest import CHUNK_SIZE, Manifest, chunk_count
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
@@ -37,6 +37,7 @@ from raftmft.files.write.saves import Saves, SessionOver, StreamDigest
 from raftmft.files.write.slots import UNCHANGED, SlotTable, check_size
 from raftmft.logs.lines import fields
 from raftmft.store.contentkeys import Bytes
+from raftmft.wire.worker.uploads import Base, Begun, EndUpload, Publish, ReleaseUpload
 
 log = logging.getLogger(__name__)
 
@@ -45,22 +46,22 @@ class Upload:
     """One upload. Its methods are called by one session's engine, one at a time; checkpoints run beside them."""
 
     def __init__(self, link: NodeLink, writer: ChunkWriter, reader: ChunkReader, budget: Budget, session: int,
-                 begun: dict[str, Any], *, window: int, is_append: bool, is_truncated: bool, path: Path = ()) -> None:
+                 begun: Begun, *, window: int, is_append: bool, is_truncated: bool, path: Path = ()) -> None:
         """`begun` is the node's answer to fs.begin, `path` what was opened, for the log only: others may rename it."""
-        self._path, self.begun_by = list(path), operation_ids.present()
-        self.id, self.file = int(begun["upload"]), int(begun["file"])
-        self.mode, self.session = int(begun["mode"]), session
-        self.size, self.placement = int(begun["size"]), int(begun["placement"])
-        self._most = int(begun.get("most", 0))
+        self.path, self.begun_by = path, operation_ids.present()
+        self.id, self.file = begun.upload, begun.file
+        self.mode, self.session = begun.mode, session
+        self.size = begun.base.content.size
+        self._most = begun.max_size
         self.attrs: dict[str, int] = {}
         # A new name is published by any CLOSE, an existing file only if something changed.
         self.is_changed = is_truncated or not self.file
         self.is_removed = self._is_over = False
-        self.is_told_at_close = bool(begun.get("told_at_close"))
+        self.is_told_at_close = begun.reports_close
         """Rules wait for its CLOSE: an fsync has published it, or it reopens an empty placeholder."""
         self.is_too_large = False
         """It is a new file that exceeds the user's limit, so that no resume could finish its partial."""
-        self._taken_size = int(begun.get("taken_size", 0))
+        self._taken_size = begun.taken_size
         """The size that STAT reported for a file that a rule has taken from this name; 0 after the first write."""
         self.is_ended = False
         """The writing handle is closed."""
@@ -69,11 +70,10 @@ class Upload:
         self.appends = is_append and bool(self.file)
         # Where the bytes begin that were only ever appended; None once anything else was changed.
         self.appended_from = self.size if self.appends and not is_truncated else None
-        self.version, self._copied_digest, self._window = int(begun["version"]), "", window
-        self._touched_s = time.time() if begun.get("mtime") is None else int(begun["mtime"])
+        self.version, self._copied_digest, self._window = begun.base.version, "", window
+        self._touched_s = time.time() if begun.mtime is None else begun.mtime
         self.link, self.writer, self._reader, self._budget = link, writer, reader, budget
-        self._base = Content(reader, Manifest(self.size, int(begun["depth"]), bytes(begun["ids"])),
-                             places_of(begun.get("locations") or []))
+        self._base = Content(reader, begun.base.content, places_of(begun.base.places))
         self.table = SlotTable(self._base)
         self.prefix = Prefix(self.size)
         self.slots: dict[int, Slot] = {}
@@ -237,11 +237,11 @@ class Upload:
         self.prefix.add(number * CHUNK_SIZE, number * CHUNK_SIZE + length)
         self.checkpoints.written()
 
-    def over_base(self, base: dict[str, Any]) -> Upload:
+    def over_base(self, base: Base) -> Upload:
         """The same appending upload, with nothing appended, over another version of its file (`base`: see fs.base)."""
-        begun = {**base, "upload": self.id, "file": self.file, "mode": self.mode}
+        begun = Begun(self.id, self.file, self.mode, base)
         fresh = Upload(self.link, self.writer, self._reader, self._budget, self.session, begun,
-                       window=self._window, is_append=True, is_truncated=False, path=tuple(self._path))
+                       window=self._window, is_append=True, is_truncated=False, path=self.path)
         fresh.attrs, fresh.is_changed = self.attrs, True
         return fresh
 
@@ -260,10 +260,9 @@ class Upload:
         self._goes_on(other._published, other.file, other.version, other.mode, other._touched_s)
 
     @property
-    def told(self) -> dict[str, Any]:
-        """What every request about this upload says of it; outside of any operation it is of the one that began it."""
-        return {"session": self.session, "upload": self.id, "path": self._path,
-                "op": operation_ids.present() or self.begun_by}
+    def _operation_id(self) -> str:
+        """The client operation that is being served, or outside of any the one that began the upload."""
+        return operation_ids.present() or self.begun_by
 
     # --- looking ---------------------------------------------------------------------------------
     async def read(self, offset: int, length: int) -> bytes:
@@ -304,15 +303,14 @@ class Upload:
         self.table.lowest_change = UNCHANGED
         manifest = await self.table.manifest(self.size, zero_id, self.store_index)
         await asyncio.gather(self.writer.sync(), self.saves.acknowledged())
-        published = await self.link.request("fs.publish", {
-            **self.told, "size": manifest.size, "depth": manifest.depth, "ids": manifest.ids,
-            "placement": self.placement, "attrs": self.attrs,
-            "base": self.version if self.appended_from is not None else 0, "goes_on": goes_on,
-            "digest": self._copied_digest or digest.hex(chunk_count(self.size))})
-        if goes_on:
-            self._published, self.is_told_at_close = manifest, bool(published.get("told_at_close"))
-            self._goes_on(manifest, int(published["file"]), int(published["version"]),
-                          self.mode & ~MODE_BITS | int(published["mode"]), int(published["mtime"]))
+        request = Publish(
+            self.session, self.id, self.path, manifest, self._copied_digest or digest.hex(chunk_count(self.size)),
+            Attrs(**self.attrs), base=self.version if self.appended_from is not None else 0, goes_on=goes_on)
+        published = await self.link.request(request, self._operation_id)
+        if published is not None:
+            self._published, self.is_told_at_close = manifest, published.reports_close
+            self._goes_on(manifest, published.file, published.version, self.mode & ~MODE_BITS | published.mode,
+                          published.mtime)
 
     def _goes_on(self, content: Manifest, file: int, version: int, mode: int, mtime: float) -> None:
         """It is unchanged since it was published as this version, which has this content."""
@@ -328,14 +326,18 @@ class Upload:
     async def end(self, *, keep: bool) -> None:
         """The upload ends unpublished; nothing is raised. The state machine ends it anyway with its session."""
         try:
-            await self.link.request("fs.end", {**self.told, "keep": keep and not self.is_too_large})
+            await self.commit_end(keep=keep and not self.is_too_large)
         except RaftmftError as trouble:
             log.debug("upload %d is ended with its session: %s", self.id, trouble,
                       extra=fields(upload=self.id, session=self.session, op=operation_ids.present()))
 
+    async def commit_end(self, *, keep: bool) -> None:
+        """Ends the upload unpublished. Raises RaftmftError if the node does not confirm that."""
+        await self.link.request(EndUpload(self.session, self.id, self.path, keep), self._operation_id)
+
     def release(self) -> None:
         """As `end`, for one on a published file that has changed nothing: nobody need wait for that."""
-        self.link.notify("fs.release", self.told)
+        self.link.notify(ReleaseUpload(self.session, self.id))
 
     def reader_came(self) -> None:
         """Another handle reads what is written here; it may outlive the writing one."""

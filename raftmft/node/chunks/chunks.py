@@ -16,7 +16,6 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from typing import Any
 
 import trio
 
@@ -36,6 +35,8 @@ from raftmft.store.disk import SegmentStore
 from raftmft.store.errors import StoreFull
 from raftmft.store.format import Location
 from raftmft.text.display import counted
+from raftmft.wire.worker.chunks import BadChunk, FetchChunk, LocateChunks, OfferChunk, PassChunk, Place, PutChunk
+from raftmft.wire.worker.routing import handles
 
 log = logging.getLogger(__name__)
 
@@ -81,10 +82,9 @@ class Chunks:
         self._members, self._replicas = members, replicas
         self._uploads: dict[int, Upload] = {}
 
-    def locate(self, ids: list[bytes]) -> list[list[Any] | None]:
-        """[segment, offset, length] of each chunk that lies here, else None."""
-        found = (self._storage.find(i) for i in ids)
-        return [None if location is None else list(location) for location in found]
+    def locate(self, ids: list[bytes]) -> list[Place | None]:
+        """Returns the place of each chunk, or None for a chunk that this node does not store."""
+        return list(map(self._storage.find, ids))
 
     def begin(self, upload: int, worker: Worker, placement: int, content: Manifest = EMPTY) -> None:
         """Registers an upload of this worker. `content` is the version that it continues, and `placement` is the epoch
@@ -154,18 +154,19 @@ class Chunks:
         if known.failed or known.pending:
             raise RaftmftError(known.failed or f"{counted(known.pending, 'chunk')} not replicated yet")
 
-    async def put(self, worker: Worker, args: dict[str, Any]) -> dict[str, Any]:
+    @handles
+    async def put(self, worker: Worker, request: PutChunk) -> None:
         """Takes a chunk that the worker appended into the index and onto enough other owners.
 
         Returns when a write quorum holds it, the worker's own copy counted if this member is an owner. Raises
         RaftmftError, and the upload can no longer be published, if too few owners can be reached.
         """
-        chunk_id, location = _id(args["id"]), _location(args)
+        chunk_id, location = _id(request.id), _location(request)
         if not location.segment.startswith(f"{worker.name}-"):
             raise RaftmftError("a worker may only name segments of its own")
-        upload = self._live(worker, args)
-        self.in_use.stores(int(args["upload"]), chunk_id)
-        owners = self._owners(chunk_id, self._members(), args)
+        upload = self._live(worker, request.upload)
+        self.in_use.stores(request.upload, chunk_id)
+        owners = self._owners(chunk_id, self._members(), request.is_index)
 
         def content() -> bytes:
             # What a worker says is looked at before the index believes it: a place that is not there would later fail a
@@ -179,23 +180,22 @@ class Chunks:
             return data
 
         await self._copy(upload, chunk_id, content, owners, own=1 if self._me in owners else 0)
-        return {}
 
-    async def pass_on(self, worker: Worker, args: dict[str, Any]) -> dict[str, Any]:
+    @handles
+    async def pass_on(self, worker: Worker, request: PassChunk) -> None:
         """chunk.pass: takes a chunk for which there is no room here, as `put` does, and has others keep all copies."""
-        chunk_id, data = _id(args["id"]), args["data"]
-        if not isinstance(data, bytes) or not 0 < len(data) <= MAX_STORED:
+        chunk_id, data = _id(request.id), request.data
+        if not 0 < len(data) <= MAX_STORED:
             raise ValueError("not the content of a chunk")
-        upload = self._live(worker, args)
-        self.in_use.stores(int(args["upload"]), chunk_id)
+        upload = self._live(worker, request.upload)
+        self.in_use.stores(request.upload, chunk_id)
         others = [member for member in self._members() if member.id != self._me]
-        await self._copy(upload, chunk_id, lambda: data, self._owners(chunk_id, others, args), own=0)
-        return {}
+        await self._copy(upload, chunk_id, lambda: data, self._owners(chunk_id, others, request.is_index), own=0)
 
-    def _owners(self, chunk_id: bytes, members: placement.Members, args: dict[str, Any]) -> Sequence[str]:
+    def _owners(self, chunk_id: bytes, members: placement.Members, is_index: bool) -> Sequence[str]:
         """Which of these members should keep the chunk that a request is about."""
         return placement.owners(chunk_id, members,
-                                len(members) if args.get("index") else min(self._replicas(), len(members)))
+                                len(members) if is_index else min(self._replicas(), len(members)))
 
     async def _copy(self, upload: Upload, chunk_id: bytes, content: Callable[[], bytes], owners: Sequence[str], *,
                     own: int) -> None:
@@ -214,20 +214,21 @@ class Chunks:
                 upload.failed = f"a chunk could not be copied to {need()} other members: {error}"
                 raise
 
-    async def offer(self, worker: Worker, args: dict[str, Any]) -> dict[str, Any]:
-        """chunk.offer: "held" is True if a write quorum of the chunk's owners holds it durably, and the upload's user
+    @handles
+    async def offer(self, worker: Worker, request: OfferChunk) -> bool:
+        """chunk.offer: True if a write quorum of the chunk's owners holds it durably, and the upload's user
         may know that. Then it counts for the upload as if it had been put; else nothing has happened.
         """
-        chunk_id, upload, members = _id(args["id"]), self._live(worker, args), self._members()
-        self.in_use.stores(int(args["upload"]), chunk_id)
+        chunk_id, upload, members = _id(request.id), self._live(worker, request.upload), self._members()
+        self.in_use.stores(request.upload, chunk_id)
         if upload.uid is None:
-            upload.uid = await self._hits.begin(int(args["upload"]))
+            upload.uid = await self._hits.begin(request.upload)
         owners = placement.owners(chunk_id, members, min(self._replicas(), len(members)))
         with self._under_way(upload):
-            return {"held": await self._hits.hit(upload.uid, chunk_id, owners, self._quorum(upload))}
+            return await self._hits.hit(upload.uid, chunk_id, owners, self._quorum(upload))
 
-    def _live(self, worker: Worker, args: dict[str, Any]) -> Upload:
-        upload = self._uploads.get(int(args["upload"]))
+    def _live(self, worker: Worker, number: int) -> Upload:
+        upload = self._uploads.get(number)
         if upload is None or upload.worker is not worker:
             raise RaftmftError("the upload has ended")
         return upload
@@ -254,31 +255,34 @@ class Chunks:
             upload.under_way[epoch] -= 1
             upload.under_way += Counter()  # drops what is none
 
-    async def locate_request(self, args: dict[str, Any]) -> dict[str, Any]:
+    @handles
+    async def locate_request(self, _: Worker, request: LocateChunks) -> list[Place | None]:
         """chunk.locate."""
-        ids = [_id(i) for i in args["ids"]]
+        ids = [_id(i) for i in request.ids]
         if len(ids) > MAX_IDS_A_REQUEST:
             raise RaftmftError(f"at most {MAX_IDS_A_REQUEST} ids a request")
-        return {"locations": self.locate(ids)}
+        return self.locate(ids)
 
-    async def fetch(self, args: dict[str, Any]) -> dict[str, Any]:
+    @handles
+    async def fetch(self, _: Worker, request: FetchChunk) -> Place | bytes:
         """chunk.fetch: brings a chunk here from any member that holds it; RaftmftError if none does. If there is no
         room for it here, the answer has its content.
         """
-        chunk_id = _id(args["id"])
+        chunk_id = _id(request.id)
         with trio.move_on_after(FETCH_LIMIT_S):
             try:
                 place = await self._fetcher.fetch(chunk_id)
             except StoreFull:
-                return {"data": bytes(await self._fetcher.read(chunk_id))}
-            return {"location": [place.segment, place.offset, place.length]}
+                return bytes(await self._fetcher.read(chunk_id))
+            return place.segment, place.offset, place.length
         raise RaftmftError(f"a chunk of this file did not come within {FETCH_LIMIT_S:.0f} s; try again")
 
-    async def bad(self, args: dict[str, Any]) -> None:
+    @handles
+    async def bad(self, _: Worker, request: BadChunk) -> None:
         """chunk.bad: the copy at this place fails its hash. It is forgotten, and repaired from another member."""
-        chunk_id = _id(args["id"])
+        chunk_id = _id(request.id)
         location = self._storage.find(chunk_id)
-        if location is not None and (location.segment, location.offset) == (args["segment"], args["offset"]):
+        if location is not None and (location.segment, location.offset) == (request.segment, request.offset):
             log.error("chunk %s at %s:%d is damaged; it is repaired from another member",
                       chunk_id.hex()[:16], location.segment, location.offset,
                       extra=fields(chunk=chunk_id, file=location.segment))
@@ -286,14 +290,14 @@ class Chunks:
             self._repairer.damaged(chunk_id)
 
 
-def _id(value: Any) -> bytes:
-    if not isinstance(value, bytes) or len(value) != ID_SIZE:
+def _id(value: bytes) -> bytes:
+    if len(value) != ID_SIZE:
         raise ValueError("a chunk id must be 32 bytes")
     return value
 
 
-def _location(args: dict[str, Any]) -> Location:
-    segment, offset, length = str(args["segment"]), int(args["offset"]), int(args["length"])
+def _location(request: PutChunk) -> Location:
+    segment, offset, length = request.segment, request.offset, request.length
     if "/" in segment or offset < 0 or not 0 < length <= MAX_STORED:
         raise ValueError("not a place of a chunk")
     return Location(segment, offset, length)

@@ -20,6 +20,7 @@ from raftmft.node.workers.workers import Worker
 from raftmft.store.disk import SegmentStore
 from raftmft.store.errors import StoreBroken
 from raftmft.store.format import parse_segment_name
+from raftmft.wire.worker.chunks import TidySegment
 
 log = logging.getLogger(__name__)
 
@@ -114,7 +115,7 @@ class Reclaimer:
             if worker.name in wishes:
                 try:
                     with trio.fail_after(ANSWER_LIMIT_S):
-                        await worker.link.request("store.roll", {"finish": wishes[worker.name]})
+                        await worker.link.request(TidySegment(wishes[worker.name]))
                 except (RaftmftError, trio.TooSlowError, trio.BrokenResourceError, trio.ClosedResourceError) as error:
                     log.info("worker %d did not close its open segment: %s", worker.number, error,
                              extra=fields(worker=worker.number))

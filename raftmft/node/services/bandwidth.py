@@ -10,7 +10,6 @@ from __future__ import annotations
 import random
 from collections.abc import Callable, Iterable
 from functools import partial
-from typing import Any
 
 import trio
 
@@ -20,7 +19,9 @@ from raftmft.errors import RaftmftError
 from raftmft.node.workers.workers import Worker
 from raftmft.raft.driver import RaftDriver
 from raftmft.wire import leases
-from raftmft.wire.leases import DIRECTIONS, LEASE, LIMITED, WANT, Note
+from raftmft.wire.leases import DIRECTIONS, LEASE, WANT, Note
+from raftmft.wire.worker.bandwidth import Lease, Limited, Want
+from raftmft.wire.worker.routing import handles
 
 LOOK_AGAIN_S = 0.25
 """However often the state changes, the sessions' limits are looked at once in this time."""
@@ -119,9 +120,10 @@ class Bandwidth:
         if self._directions(user):
             self._tell_limited(worker)
 
-    async def want(self, worker: Worker, args: dict[str, Any]) -> None:
+    @handles
+    async def want(self, worker: Worker, want: Want) -> None:
         """A worker's WANT; it is dropped if no leader can be reached."""
-        note, leader = leases.decode(args["note"])._replace(worker=worker.name), self._driver.status().leader
+        note, leader = leases.checked(want.note)._replace(worker=worker.name), self._driver.status().leader
         if leader == self._me:
             self._lessor.wanted(leader, note)
         elif leader is not None:
@@ -133,7 +135,7 @@ class Bandwidth:
             return
         for worker in self._workers():
             if worker.name == note.worker:
-                worker.link.notify(LEASE, {"note": leases.encode(note)})
+                worker.link.notify(Lease(note))
 
     def _directions(self, user: str) -> list[int]:
         return sorted({way for _, *both in self._rates(user) for way in DIRECTIONS if both[way]})
@@ -143,7 +145,7 @@ class Bandwidth:
         limited = [(session, user, way) for session, user in worker.sessions.items() for way in directions[user]]
         if limited != worker.limited:
             worker.limited = limited
-            worker.link.notify(LIMITED, {"sessions": limited})
+            worker.link.notify(Limited(limited))
 
 
 def _limits(rates: Rates, direction: int, user: str) -> dict[str, int]:

@@ -21,13 +21,25 @@ from raftmft.node.services.bandwidth import Bandwidth
 from raftmft.node.services.files import Files
 from raftmft.node.services.logins import Logins
 from raftmft.node.workers.workers import Worker
-from raftmft.wire.leases import WANT
+from raftmft.wire.link import Call
+from raftmft.wire.worker.control import AwaitSettings, Greeting, Hello, Load
+from raftmft.wire.worker.logins import (
+    CheckKey,
+    CheckPassword,
+    ConnectionEnded,
+    EndSession,
+    LoggedIn,
+    LogIn,
+    LogInByPassword,
+    LoginRefused,
+    Verdict,
+)
+from raftmft.wire.worker.message import Message
+from raftmft.wire.worker.routing import Routes, handles
 
 log = logging.getLogger(__name__)
 
 SETTLE_LIMIT_S = 4.0
-
-Operation = Callable[[Worker, dict[str, Any]], Awaitable[Any]]
 
 
 class Dispatch:
@@ -36,33 +48,22 @@ class Dispatch:
     """
 
     def __init__(self, epoch: Epoch, logins: Logins, files: Files, chunks: Chunks, bandwidth: Bandwidth,
-                 greeting: Callable[[Worker], dict[str, Any]], settled: Callable[[], Awaitable[None]]) -> None:
+                 greeting: Callable[[Worker], Greeting], settled: Callable[[], Awaitable[None]]) -> None:
         self._epoch, self._logins, self._files, self._chunks = epoch, logins, files, chunks
         self._greeting, self._settled, self._bandwidth = greeting, settled, bandwidth
         self.operations = 0
         """Requests of clients, as workers count them."""
-        self._operations: dict[str, Operation] = {
-            "hello": self._hello, "worker.settle": self._settle, "load": self._load, "session.end": self._session_end,
-            "conn.end": self._connection_end, WANT: bandwidth.want,
-            "auth.password": self._password, "auth.key": self._key, "auth.login": self._login,
-            "auth.refused": self._refused, "auth.check": self._check,
-            "chunk.put": chunks.put, "chunk.pass": chunks.pass_on, "chunk.offer": chunks.offer,
-            "chunk.locate": lambda _, args: chunks.locate_request(args),
-            "chunk.fetch": lambda _, args: chunks.fetch(args), "chunk.bad": lambda _, args: chunks.bad(args),
-            **files.operations,
-        }
+        self._routes = Routes(self, files, chunks, bandwidth)
 
-    async def handle(self, worker: Worker, op: str, args: dict[str, Any]) -> Any:
+    async def handle(self, worker: Worker, message: Message, call: Call) -> object:
         """Answers one request; Rejected or another RaftmftError becomes the answer's status."""
-        operation = self._operations.get(op)
-        if operation is None:
-            raise RaftmftError(f"there is no operation {op[:40]!r}")
-        with traces.continued(op, args):
-            if not oplog.is_logged(op):
-                return await operation(worker, args)
-            session = args.get("session")
-            who = (worker.sessions.get(session, ""), worker.addresses.get(session, "")) if session else ("", "")
-            return await oplog.logged(op, args, who, operation(worker, args))
+        handler = self._routes.handler_of(message)
+        with traces.continued(message.NAME, call.trace):
+            if not oplog.is_logged(message.NAME):
+                return await handler(worker, message)
+            session = getattr(message, "session", 0)
+            who = worker.sessions.get(session, ""), worker.addresses.get(session, "")
+            return await oplog.logged(message, call.operation_id, who, handler(worker, message))
 
     async def worker_gone(self, worker: Worker) -> None:
         """A worker crashed: its sessions end, what they checkpointed stays."""
@@ -75,64 +76,70 @@ class Dispatch:
                 log.warning("the end of session %d is not committed (%s); it expires with this node's epoch",
                             session, trouble, extra=fields(worker=worker.number, **about))
 
-    async def _hello(self, worker: Worker, _: dict[str, Any]) -> Any:
+    @handles
+    async def _hello(self, worker: Worker, _: Hello) -> Greeting:
         await self._epoch.begun.wait()
         return self._greeting(worker)
 
-    async def _settle(self, _: Worker, __: dict[str, Any]) -> Any:
+    @handles
+    async def _settle(self, _: Worker, __: AwaitSettings) -> None:
         with trio.move_on_after(SETTLE_LIMIT_S):
             await self._settled()
-        return {}
 
-    async def _load(self, worker: Worker, args: dict[str, Any]) -> None:
+    @handles
+    async def _load(self, worker: Worker, load: Load) -> None:
         # Counters, whatever a worker says: they never fall.
-        worker.bytes_in = max(worker.bytes_in, int(args["bytes_in"]))
-        worker.bytes_out = max(worker.bytes_out, int(args["bytes_out"]))
-        self.operations += max(0, int(args.get("operations", 0)))
-        meters.transferred(args.get("transfers", ()))
+        worker.bytes_in = max(worker.bytes_in, load.bytes_in)
+        worker.bytes_out = max(worker.bytes_out, load.bytes_out)
+        self.operations += max(0, load.operations)
+        meters.transferred(load.transfers)
 
-    async def _connection_end(self, worker: Worker, args: dict[str, Any]) -> None:
-        worker.half_open.pop(int(args["connection"]), None)  # it ended without a login
+    @handles
+    async def _connection_end(self, worker: Worker, ended: ConnectionEnded) -> None:
+        worker.half_open.pop(ended.connection, None)
 
-    def _user(self, args: dict[str, Any]) -> str:
-        return self._logins.known_as(str(args["user"]))
+    @handles
+    async def _password(self, worker: Worker, request: LogInByPassword) -> LoggedIn:
+        user = self._logins.known_as(request.user)
+        value = await self._logins.password(user, request.password, request.address, request.new_password)
+        return self._entered(worker, user, value, request)
 
-    async def _password(self, worker: Worker, args: dict[str, Any]) -> Any:
-        user = self._user(args)
-        value = await self._logins.password(user, str(args["password"]), str(args["address"]), _text(args, "new"))
-        return self._entered(worker, user, value, args)
+    @handles
+    async def _key(self, _: Worker, request: CheckKey) -> Verdict:
+        return await self._logins.offered(self._logins.known_as(request.user), request.key, request.address)
 
-    async def _key(self, _: Worker, args: dict[str, Any]) -> Any:
-        return await self._logins.offered(self._user(args), bytes(args["key"]), str(args["address"]))
+    @handles
+    async def _check(self, _: Worker, request: CheckPassword) -> Verdict:
+        return await self._logins.check(self._logins.known_as(request.user), request.password, request.address)
 
-    async def _check(self, _: Worker, args: dict[str, Any]) -> Any:
-        return await self._logins.check(self._user(args), str(args["password"]), str(args["address"]))
+    @handles
+    async def _login(self, worker: Worker, request: LogIn) -> LoggedIn:
+        user, proof = self._logins.known_as(request.user), request.proof
+        value = await self._logins.login(
+            user, request.address, proof.method, proof.credential, proof.key, proof.code, proof.new_password)
+        return self._entered(worker, user, value, request)
 
-    async def _login(self, worker: Worker, args: dict[str, Any]) -> Any:
-        user = self._user(args)
-        return self._entered(worker, user, await self._logins.login(
-            user, str(args["address"]), str(args["method"]), int(args["credential"]),
-            None if (key := args.get("key")) is None else bytes(key), _text(args, "code"), _text(args, "new")), args)
+    @handles
+    async def _refused(self, _: Worker, refused: LoginRefused) -> None:
+        self._logins.refused(refused.user, refused.address, refused.reason)
 
-    async def _refused(self, _: Worker, args: dict[str, Any]) -> None:
-        self._logins.refused(str(args["user"]), str(args["address"]), str(args["reason"]))
-
-    def _entered(self, worker: Worker, user: str, value: dict[str, Any], args: dict[str, Any]) -> dict[str, Any]:
+    def _entered(self, worker: Worker, user: str, value: dict[str, Any], request: LogIn | LogInByPassword) -> LoggedIn:
+        """Registers the session that the state machine has begun. `value` is the outcome of its Login command."""
         meters.LOGINS_OK.inc()
         user = value.get("user", user)  # a directory's account, in whichever letter case it was asked for
-        worker.sessions[int(value["session"])] = user
-        worker.addresses[int(value["session"])] = str(args["address"])
-        worker.half_open.pop(int(args["connection"]), None)
+        session = value["session"]
+        worker.sessions[session] = user
+        worker.addresses[session] = request.address
+        worker.half_open.pop(request.connection, None)
         self._bandwidth.entered(worker, user)
-        return value
+        return LoggedIn(session, value["uid"])
 
-    async def _session_end(self, worker: Worker, args: dict[str, Any]) -> Any:
-        session = int(args["session"])
-        if session not in worker.sessions:
+    @handles
+    async def _session_end(self, worker: Worker, request: EndSession) -> None:
+        if request.session not in worker.sessions:
             raise Rejected(Code.NO_SESSION, "the session has ended")
         await self._files.finish()
-        await self._end(worker, session, str(args.get("reason") or "closed")[:64])
-        return {}
+        await self._end(worker, request.session, (request.reason or "closed")[:64])
 
     async def _end(self, worker: Worker, session: int, reason: str) -> None:
         about = worker.about(session)
@@ -142,7 +149,3 @@ class Dispatch:
         outcome = await self._epoch.execute(Logout(session, reason))
         if outcome.rejection is not None and outcome.rejection.code not in (Code.NO_SESSION, Code.STALE_EPOCH):
             log.warning("session %d: %s", session, outcome.rejection.text, extra=fields(index=outcome.index, **about))
-
-
-def _text(args: dict[str, Any], name: str) -> str | None:
-    return None if args.get(name) is None else str(args[name])

@@ -6,19 +6,20 @@ trusted with more than its own sessions), and adds the locations of chunks that 
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
+from operator import itemgetter
 from typing import Any
 
 import trio
 
 from raftmft.core import commands as c
 from raftmft.core.fs import downloads
-from raftmft.core.fs.namespace import ROW
+from raftmft.core.fs.namespace import ROW, Entry
 from raftmft.core.identity.access.rights import READ
 from raftmft.core.inspection.commands import ScreenedPublish, ScreenedRename
-from raftmft.core.manifest import Manifest, split_ids
+from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Code, Rejection
 from raftmft.core.rules.actions.commands import OpenChecksum
 from raftmft.errors import RaftmftError
@@ -33,6 +34,8 @@ from raftmft.node.services.reads import End, Reads
 from raftmft.node.services.takeovers import Takeovers
 from raftmft.node.state import ReplicatedState
 from raftmft.node.workers.workers import Worker
+from raftmft.wire.worker import names, reads, uploads
+from raftmft.wire.worker.routing import handles
 
 MAX_NAMES_A_PAGE = 1000
 PUBLISH_LIMIT_S = 4.5
@@ -47,30 +50,22 @@ UMASK = 0o022
 """Taken from the mode that is asked for what is new, as sshd is usually started: OpenSSH's sftp asks for 0777 for every
 directory, ssh2 of node.js for 0666 for every file. A mode that is set afterwards is taken as it is.
 """
-_ATTRS = ("size", "mode", "uid", "gid", "atime", "mtime")
+_row_of = itemgetter(*ROW)
 
 
 class Files:
     """Serves the fs.* and read.end requests of all workers."""
 
-    def __init__(self, state: ReplicatedState, epoch: Epoch, chunks: Chunks, reads: Reads,
+    def __init__(self, state: ReplicatedState, epoch: Epoch, chunks: Chunks, read_service: Reads,
                  inspection_runner: InspectionRunner | None = None) -> None:
         """Without a `screener`, what a rule wants inspected is refused."""
         self._inspection_runner = inspection_runner
-        self._state, self._epoch, self._chunks, self._reads = state, epoch, chunks, reads
+        self._state, self._epoch, self._chunks, self._reads = state, epoch, chunks, read_service
         self._takeovers = Takeovers(chunks.worker_of)
         self._digests = Digests()
         self._released: Batcher[c.EndUpload] = Batcher(
             self._end_all, delay_s=RELEASE_DELAY_S, most_at_once=RELEASES_AT_ONCE, most_waiting=MAX_RELEASED)
         state.subscribe(self._takeovers.applied)
-        self.operations: dict[str, Callable[[Worker, dict[str, Any]], Awaitable[Any]]] = {
-            "fs.stat": self._stat, "fs.list": self._list, "fs.open": self._open, "fs.begin": self._begin,
-            "fs.checkpoint": self._checkpoint, "fs.publish": self._publish, "fs.end": self._end,
-            "fs.mkdir": self._mkdir, "fs.rmdir": self._rmdir, "fs.remove": self._remove, "fs.rename": self._rename,
-            "fs.setstat": self._setstat, "fs.symlink": self._symlink, "fs.link": self._link, "fs.copy": self._copy,
-            "fs.base": self._base, "fs.statvfs": self._statvfs, "read.end": self._read_end,
-            "fs.release": self._release, "digest.told": self._digest_told,
-        }
 
     async def run(self) -> None:
         """Records reads, ends released uploads, and tells workers of those that were taken over, until cancelled."""
@@ -83,81 +78,94 @@ class Files:
         """Commits what is to be recorded of reads, at the end of a session and at a clean stop."""
         await self._reads.finish()
 
-    async def _stat(self, worker: Worker, args: dict[str, Any]) -> Any:
-        user, path, follow = _user(worker, args), _path(args["path"]), bool(args.get("follow", True))
+    @handles
+    async def _stat(self, worker: Worker, request: names.Stat) -> names.Found:
+        user, path, follow = _user(worker, request.session), request.path, request.follow
         await self._epoch.barrier()
         machine = self._state.machine
-        known = args.get("own")
-        own = machine.uploads.seen_at(user, int(args["session"]), path, follow=follow, among=known) if known else 0
+        known = request.own
+        own = machine.uploads.seen_at(user, request.session, path, follow=follow, among=known) if known else 0
         looked = _answer(machine.namespace.look(user, path, follow=follow))
+        entry = looked["entry"]
         if (held := machine.inspection.held.own(user, path, follow=follow)) is not None:
-            looked["entry"] = held.entry
-        elif looked["entry"] is None and (found := machine.tombstones.at(user, path, now_ms())) is not None:
-            looked["entry"] = found[0].entry
-        return {**looked, "upload": own}
+            entry = held.entry
+        elif entry is None and (found := machine.tombstones.at(user, path, now_ms())) is not None:
+            entry = found[0].entry
+        return names.Found(tuple(looked["path"]), None if entry is None else _entry(entry), own)
 
-    async def _list(self, worker: Worker, args: dict[str, Any]) -> Any:
-        user, path = _user(worker, args), _path(args["path"])
-        after = None if args.get("after") is None else _bytes(args["after"])
+    @handles
+    async def _list(self, worker: Worker, request: names.ListDirectory) -> names.Page:
+        user, path, after = _user(worker, request.session), request.path, request.after
         if after is None:
             await self._epoch.barrier()  # later pages go on from what the first one was promised
-        limit = max(1, min(int(args["limit"]), MAX_NAMES_A_PAGE))  # to SQLite, a negative one is none
+        limit = max(1, min(request.limit, MAX_NAMES_A_PAGE))  # to SQLite, a negative one is none
         machine = self._state.machine
-        entries = _answer(machine.namespace.rows(user, path, after, limit + 1))
-        own = machine.uploads.seen_in(user, int(args["session"]), path) if args.get("own") else []
+        rows = _answer(machine.namespace.rows(user, path, after, limit + 1))
+        own = machine.uploads.seen_in(user, request.session, path) if request.own else []
         dots = _answer(machine.namespace.dots(user, path)) if after is None else []
-        return {"entries": entries[:limit], "more": len(entries) > limit, "uploads": own,
-                "dots": [[entry[key] for key in ROW] for entry in dots]}
+        return names.Page([*map(_row_of, dots), *rows[:limit]], len(rows) > limit,
+                          [(name, upload) for name, upload in own])
 
-    async def _open(self, worker: Worker, args: dict[str, Any]) -> Any:
-        session, in_use = _session(worker, args), self._chunks.in_use
-        await self._settled(worker, args)
+    @handles
+    async def _open(self, worker: Worker, request: reads.OpenFile) -> reads.Opened:
+        session, in_use = _session(worker, request.session), self._chunks.in_use
+        await self._settled(worker, request)
         with in_use.asking():
-            value = await self._open_version(worker, args)
-            in_use.opened(session, int(value["open"]), int(value["file"]), int(value["version"]), _content(value))
-        return {**value, "locations": self._chunks.locate(split_ids(value["ids"])),
-                "digests": self._digests.known(value["file"], value["version"])}
+            value = await self._open_version(worker, request)
+            file, version, content = value["file"], value["version"], _content(value)
+            in_use.opened(session, value["open"], file, version, content)
+        return reads.Opened(
+            value["open"], file, version, _entry(value["attrs"]), content, self._chunks.locate(content.id_list()),
+            value["digest"], self._digests.known(file, version), bool(value.get("checksum_only")))
 
-    async def _open_version(self, worker: Worker, args: dict[str, Any]) -> Any:
+    async def _open_version(self, worker: Worker, request: reads.OpenFile) -> dict[str, Any]:
         """A sender may ask for the checksum of its fresh upload: by name, or through a handle if it may read there."""
-        session, path = _session(worker, args), _path(args["path"])
+        session, path = _session(worker, request.session), request.path
         try:
             return await self._reads.open(session, path)
         except Rejected as refusal:
-            allowed = (Code.NOT_FOUND, Code.PERMISSION) if args.get("checksum") else (Code.NOT_FOUND,)
+            allowed = (Code.NOT_FOUND, Code.PERMISSION) if request.checksum else (Code.NOT_FOUND,)
             if refusal.code not in allowed or not self._state.machine.senders.may_checksum(
-                    _user(worker, args), path, now_ms()):
+                    _user(worker, session), path, now_ms()):
                 raise
         return await self._epoch.value(OpenChecksum(session, path))
 
-    async def _begin(self, worker: Worker, args: dict[str, Any]) -> Any:
-        await self._settled(worker, args)
+    @handles
+    async def _begin(self, worker: Worker, request: uploads.BeginUpload) -> uploads.Begun:
+        await self._settled(worker, request)
         with self._chunks.in_use.asking():
             value = await self._epoch.value(c.BeginUpload(
-                _session(worker, args), _path(args["path"]), create=bool(args["create"]),
-                truncate=bool(args["truncate"]), exclusive=bool(args["exclusive"]), append=bool(args["append"]),
-                mode=_mode_of_new(args)))
-            is_old = bool(value["ids"]) and (value["partial"] or int(value["version"]) < int(value["placement"]))
-            self._chunks.begin(int(value["upload"]), worker, 0 if is_old else int(value["placement"]), _content(value))
-        return {**value, "locations": self._chunks.locate(split_ids(value["ids"]))}
+                _session(worker, request.session), request.path, create=request.create, truncate=request.truncate,
+                exclusive=request.exclusive, append=request.append, mode=_mode_of_new(request.mode)))
+            content = _content(value)
+            is_old = bool(content.ids) and (value["partial"] or value["version"] < value["placement"])
+            self._chunks.begin(value["upload"], worker, 0 if is_old else value["placement"], content)
+        base = uploads.Base(value["version"], content, self._chunks.locate(content.id_list()))
+        return uploads.Begun(
+            value["upload"], value["file"], value["mode"], base, mtime=value.get("mtime"),
+            max_size=value.get("most", 0), taken_size=value.get("taken_size", 0),
+            reports_close=bool(value.get("told_at_close")))
 
-    async def _checkpoint(self, worker: Worker, args: dict[str, Any]) -> Any:
-        upload, manifest, session = int(args["upload"]), _manifest(args), _session(worker, args)
-        return await self._under_one_placement(
+    @handles
+    async def _checkpoint(self, worker: Worker, request: uploads.Checkpoint) -> None:
+        upload, manifest, session = request.upload, _valid(request.content), _session(worker, request.session)
+        await self._under_one_placement(
             upload, manifest, lambda placement: c.Checkpoint(session, upload, manifest, placement), is_prefix=True)
 
-    async def _publish(self, worker: Worker, args: dict[str, Any]) -> Any:
-        upload = int(args["upload"])
+    @handles
+    async def _publish(self, worker: Worker, request: uploads.Publish) -> uploads.Published | None:
+        upload = request.upload
         self._chunks.check_all_held(upload)
-        manifest, session, digest = _manifest(args), _session(worker, args), str(args["digest"])
-        attrs, base, goes_on = _attrs(args["attrs"]), int(args.get("base") or 0), bool(args.get("goes_on"))
+        manifest, session = _valid(request.content), _session(worker, request.session)
         stored = self._chunks.in_use.stored(upload)
-        value = await self._publish_inspected(c.Publish(session, upload, manifest, 0, digest, attrs, base, goes_on))
-        if goes_on:
-            self._chunks.in_use.goes_on(upload, manifest, stored)
-        else:
+        value = await self._publish_inspected(
+            c.Publish(session, upload, manifest, 0, request.digest, request.attrs, request.base, request.goes_on))
+        if not request.goes_on:
             self._chunks.end(upload)
-        return value
+            return None
+        self._chunks.in_use.goes_on(upload, manifest, stored)
+        return uploads.Published(
+            value["file"], value["version"], value["mode"], value["mtime"], bool(value.get("told_at_close")))
 
     async def _publish_inspected(self, plain: c.Publish, attempts: int = MAX_INSPECTIONS) -> Any:
         command: c.Publish | ScreenedPublish = plain
@@ -183,9 +191,9 @@ class Files:
             plain.session, plain.source, plain.target, plain.replace, case.version,
             await self._inspection_runner.verdict(case))))
 
-    async def _settled(self, worker: Worker, args: dict[str, Any]) -> None:
+    async def _settled(self, worker: Worker, request: reads.OpenFile | uploads.BeginUpload) -> None:
         if self._inspection_runner:
-            await self._inspection_runner.settled(_user(worker, args), _path(args["path"]))
+            await self._inspection_runner.settled(_user(worker, request.session), request.path)
 
     async def _under_one_placement(self, upload: int, manifest: Manifest, command: Callable[[int], c.Command], *,
                                    is_prefix: bool = False) -> Any:
@@ -202,14 +210,16 @@ class Files:
             await self._epoch.barrier()  # until the change is applied here, too
         raise AssertionError("the last attempt returns or raises")
 
-    async def _end(self, worker: Worker, args: dict[str, Any]) -> Any:
-        upload = int(args["upload"])
+    @handles
+    async def _end(self, worker: Worker, request: uploads.EndUpload) -> None:
+        upload = request.upload
         self._chunks.end(upload)
-        return await self._epoch.value(c.EndUpload(_session(worker, args), upload, bool(args["keep"])))
+        await self._epoch.value(c.EndUpload(_session(worker, request.session), upload, request.keep))
 
-    async def _release(self, worker: Worker, args: dict[str, Any]) -> None:
+    @handles
+    async def _release(self, worker: Worker, request: uploads.ReleaseUpload) -> None:
         """A CLOSE after an fsync changes nothing that a client can see: many of them share a commit, later."""
-        command = c.EndUpload(_session(worker, args), int(args["upload"]), False)
+        command = c.EndUpload(_session(worker, request.session), request.upload, False)
         self._chunks.end(command.upload)
         self._released.add(command)
 
@@ -222,148 +232,140 @@ class Files:
             for command in commands:
                 nursery.start_soon(end, command)
 
-    async def _mkdir(self, worker: Worker, args: dict[str, Any]) -> Any:
-        return await self._epoch.value(
-            c.Mkdir(_session(worker, args), _path(args["path"]), _mode_of_new(args)))
+    @handles
+    async def _mkdir(self, worker: Worker, request: names.MakeDirectory) -> None:
+        await self._epoch.value(
+            c.Mkdir(_session(worker, request.session), request.path, _mode_of_new(request.mode)))
 
-    async def _rmdir(self, worker: Worker, args: dict[str, Any]) -> Any:
-        return await self._epoch.value(c.Rmdir(_session(worker, args), _path(args["path"])))
+    @handles
+    async def _rmdir(self, worker: Worker, request: names.RemoveDirectory) -> None:
+        await self._epoch.value(c.Rmdir(_session(worker, request.session), request.path))
 
-    async def _remove(self, worker: Worker, args: dict[str, Any]) -> Any:
-        return await self._epoch.value(c.Remove(_session(worker, args), _path(args["path"])))
+    @handles
+    async def _remove(self, worker: Worker, request: names.Remove) -> list[int]:
+        value = await self._epoch.value(c.Remove(_session(worker, request.session), request.path))
+        return list(value.get("uploads") or ())
 
-    async def _rename(self, worker: Worker, args: dict[str, Any]) -> Any:
-        command = c.Rename(_session(worker, args), _path(args["source"]), _path(args["target"]), bool(args["replace"]))
+    @handles
+    async def _rename(self, worker: Worker, request: names.Rename) -> None:
+        command = c.Rename(_session(worker, request.session), request.source, request.target, request.replace)
         try:
-            return await self._rename_inspected(command)
+            await self._rename_inspected(command)
+            return
         except Rejected as refusal:
             if refusal.code != Code.CONFLICT:
                 raise
         await self._released.finish()  # a closed upload whose end is not committed keeps its file in its tree
-        return await self._rename_inspected(command)
+        await self._rename_inspected(command)
 
-    async def _setstat(self, worker: Worker, args: dict[str, Any]) -> Any:
-        if args.get("file"):
-            await self._reads.settle(_session(worker, args))  # the state must know what the session has open
-        return await self._epoch.value(c.SetStat(
-            _session(worker, args), _path(args["path"]), _attrs(args["attrs"]), int(args.get("file") or 0),
-            bool(args.get("follow", True))))
+    @handles
+    async def _setstat(self, worker: Worker, request: names.SetAttrs) -> None:
+        if request.file:
+            await self._reads.settle(_session(worker, request.session))  # the state must know what the session has open
+        await self._epoch.value(c.SetStat(
+            _session(worker, request.session), request.path, request.attrs, request.file, request.follow))
 
-    async def _symlink(self, worker: Worker, args: dict[str, Any]) -> Any:
-        return await self._epoch.value(c.Symlink(_session(worker, args), _path(args["path"]), _bytes(args["target"])))
+    @handles
+    async def _symlink(self, worker: Worker, request: names.Symlink) -> None:
+        await self._epoch.value(c.Symlink(_session(worker, request.session), request.path, request.target))
 
-    async def _link(self, worker: Worker, args: dict[str, Any]) -> Any:
-        return await self._epoch.value(c.Link(_session(worker, args), _path(args["source"]), _path(args["target"])))
+    @handles
+    async def _link(self, worker: Worker, request: names.HardLink) -> None:
+        await self._epoch.value(c.Link(_session(worker, request.session), request.source, request.target))
 
-    async def _copy(self, worker: Worker, args: dict[str, Any]) -> Any:
-        upload = int(args["upload"])
-        await self._reads.settle(_session(worker, args))
-        await self._chunks.require_source(upload, _manifest(args))
+    @handles
+    async def _copy(self, worker: Worker, request: uploads.CopyData) -> None:
+        upload = request.upload
+        await self._reads.settle(_session(worker, request.session))
+        await self._chunks.require_source(upload, _valid(request.content))
         try:
             value = await self._epoch.value(c.CopyData(
-                _session(worker, args), upload, int(args["open"]), _manifest(args), int(args["bytes"])))
+                _session(worker, request.session), upload, request.open, request.content, request.count))
         except BaseException:
             self._chunks.inherits(upload)
             raise
         # What was published under the present placement need not be asked for again, chunk by chunk.
         placement = self._state.machine.settings.placement
         self._chunks.inherits(upload, placement if int(value["version"]) >= placement else 0)
-        return {}
 
-    async def _base(self, worker: Worker, args: dict[str, Any]) -> Any:
-        """The present version of the file that an upload appends to, in the shape of fs.begin's answer."""
-        session, machine = _session(worker, args), self._state.machine
+    @handles
+    async def _base(self, worker: Worker, request: uploads.CurrentBase) -> uploads.Base:
+        """The present version of the file that an upload appends to."""
+        session, machine = _session(worker, request.session), self._state.machine
         await self._epoch.barrier()
-        upload = machine.uploads.get(int(args["upload"]))
+        upload = machine.uploads.get(request.upload)
         if upload is None or upload.session != session:
             raise Rejected(Code.STALE_UPLOAD, "the upload has ended or was taken over by another session")
         content = machine.namespace.content(upload.file)
         where = machine.namespace.where(upload.file, upload.parent, upload.name)
         if content is None or where is None:
             raise Rejected(Code.NOT_FOUND, "the file was removed while it was being written")
-        if not machine.namespace.place(_user(worker, args), *where).rights & READ:
+        if not machine.namespace.place(_user(worker, request.session), *where).rights & READ:
             raise Rejected(Code.PERMISSION, "no rule gives the right to read what another session wrote")
-        version, manifest, digest = content
+        version, manifest, _ = content
         self._chunks.inherits(upload.id, content=manifest)
-        return {"version": version, "size": manifest.size, "depth": manifest.depth, "ids": manifest.ids,
-                "digest": digest, "placement": machine.settings.placement,
-                "locations": self._chunks.locate(manifest.id_list())}
+        return uploads.Base(version, manifest, self._chunks.locate(manifest.id_list()))
 
-    async def _statvfs(self, worker: Worker, args: dict[str, Any]) -> Any:
+    @handles
+    async def _statvfs(self, worker: Worker, request: names.StatSpace) -> names.Space:
         """Room in bytes: the quota of the home or folder, or that of the whole cluster where there is none."""
-        session, path = _session(worker, args), _path(args["path"])
+        session, path = _session(worker, request.session), request.path
         await self._epoch.barrier()
         room, read_only = _answer(self._state.machine.namespace.room_at(session, path))
         total, free = self._chunks.disk_bytes()
         if room.quota_bytes:
             total, free = room.quota_bytes, max(0, room.quota_bytes - room.used_bytes)
-        return {"total": total, "free": free, "files": room.files, "read_only": read_only}
+        return names.Space(total, free, room.files, bool(read_only))
 
-    async def _read_end(self, worker: Worker, args: dict[str, Any]) -> None:
-        session, number = _session(worker, args), int(args["open"])
+    @handles
+    async def _read_end(self, worker: Worker, request: reads.ReadEnded) -> None:
+        session, number = _session(worker, request.session), request.open
         self._chunks.in_use.closed(session, number)
-        ranges = tuple((_count(start), _count(end)) for start, end in args["ranges"][:downloads.MAX_REPORTED_RANGES])
-        if args["ending"] not in downloads.ENDINGS:
+        ranges = tuple((_count(start), _count(end)) for start, end in request.ranges[:downloads.MAX_REPORTED_RANGES])
+        if request.ending not in downloads.ENDINGS:
             raise ValueError("no read ends like this")
-        self._reads.ended(End(session, number, _count(args["bytes"]), _count(args["size"]), args["ending"], ranges))
+        self._reads.ended(End(session, number, _count(request.sent), _count(request.size), request.ending, ranges))
 
-    async def _digest_told(self, worker: Worker, args: dict[str, Any]) -> None:
-        row = self._state.machine.users.get(_user(worker, args))
-        file, version = int(args["file"]), int(args["version"])
+    @handles
+    async def _digest_told(self, worker: Worker, request: reads.DigestComputed) -> None:
+        row = self._state.machine.users.get(_user(worker, request.session))
+        file, version = request.file, request.version
         # Of other users' files, and of what is out of date already, nothing is believed.
         if row is not None and self._state.machine.references.is_current(row.uid, file, version):
-            self._digests.told(file, version, str(args["algorithm"]), str(args["digest"]))
+            self._digests.told(file, version, request.algorithm, request.digest)
 
 
-def _session(worker: Worker, args: dict[str, Any]) -> int:
-    session = int(args["session"])
+def _session(worker: Worker, session: int) -> int:
     if session not in worker.sessions:
         raise Rejected(Code.NO_SESSION, "the session has ended")
     return session
 
 
-def _user(worker: Worker, args: dict[str, Any]) -> str:
-    return worker.sessions[_session(worker, args)]
+def _user(worker: Worker, session: int) -> str:
+    return worker.sessions[_session(worker, session)]
 
 
-def _path(value: Any) -> tuple[bytes, ...]:
-    if not isinstance(value, list) or not all(isinstance(name, bytes) for name in value):
-        raise ValueError("a path must be a list of byte strings")
-    return tuple(value)
-
-
-def _bytes(value: Any) -> bytes:
-    if not isinstance(value, bytes):  # bytes(n) would be n zeros, however many
-        raise ValueError("a target, ids and a name must be byte strings")
+def _count(value: int) -> int:
+    if not 0 <= value < 1 << 63:
+        raise ValueError("a number of bytes is out of range")
     return value
 
 
-def _count(value: Any) -> int:
-    if not 0 <= int(value) < 1 << 63:
-        raise ValueError("a number of bytes is out of range")
-    return int(value)
-
-
-def _optional_int(value: Any) -> int | None:
-    return None if value is None else int(value)
-
-
-def _mode_of_new(args: dict[str, Any]) -> int | None:
-    mode = _optional_int(args.get("mode"))
+def _mode_of_new(mode: int | None) -> int | None:
     return None if mode is None else mode & ~UMASK
 
 
-def _attrs(value: dict[str, Any]) -> c.Attrs:
-    return c.Attrs(**{key: _optional_int(value.get(key)) for key in _ATTRS})
+def _entry(entry: Entry) -> names.Entry:
+    return names.Entry(entry["id"], entry["version"], entry["kind"], entry["size"], entry["uid"], entry["gid"],
+                       entry["mode"], entry["atime"], entry["mtime"], entry["nlink"], entry.get("target", b""))
 
 
 def _content(value: dict[str, Any]) -> Manifest:
     """What an answer of the state machine lets the worker read."""
-    return Manifest(int(value["size"]), int(value["depth"]), bytes(value["ids"]))
+    return Manifest(value["size"], value["depth"], value["ids"])
 
 
-def _manifest(args: dict[str, Any]) -> Manifest:
-    manifest = Manifest(int(args["size"]), int(args["depth"]), _bytes(args["ids"]))
+def _valid(manifest: Manifest) -> Manifest:
     problem = manifest.problem()
     if problem:
         raise RaftmftError(f"the worker sent a malformed manifest: {problem}")

@@ -45,6 +45,7 @@ from raftmft.node.services.totp import DIGITS, Codes
 from raftmft.node.state import ReplicatedState
 from raftmft.node.tenants.proposing import arrange
 from raftmft.node.tenants.session_policy import shut_out
+from raftmft.wire.worker.logins import Verdict
 
 log = logging.getLogger(__name__)
 
@@ -115,14 +116,14 @@ class Logins:
                     raise
         raise Rejected(Code.STALE_CREDENTIAL, "the user is being changed; try again")
 
-    async def check(self, user: str, password: str, address: str) -> dict[str, Any]:
+    async def check(self, user: str, password: str, address: str) -> Verdict:
         """The `credential` that a password was right for, 0 if it was wrong; and whether `login` wants a `code`, too.
         So as not to tell which passwords are right, it does after every wrong one if any user needs codes.
         """
         await self._epoch.barrier()
         user = self.directories.account(user)
         credential = await self._proven(user, password, address)
-        return {"credential": credential, "code": self.codes.is_needed(user) if credential else self.codes.is_used}
+        return Verdict(credential, self.codes.is_needed(user) if credential else self.codes.is_used)
 
     async def _proven(self, user: str, password: str, address: str) -> int:
         """The user's credential number, or 0 if the password is wrong, which is recorded."""
@@ -157,7 +158,7 @@ class Logins:
         self.refused(user, address, _problem(vouched) or ("disabled" if vouched.entry.is_proven else "wrong password"))
         return 0
 
-    async def offered(self, user: str, key: bytes, address: str) -> dict[str, Any]:
+    async def offered(self, user: str, key: bytes, address: str) -> Verdict:
         """Whether a key or certificate would let the user in: the reason why not, or "", the credential number, and
         whether `login` wants a `code`, too.
         """
@@ -167,16 +168,16 @@ class Logins:
             vouched = await self.directories.vouch(user, None, address)
             if not await self.directories.follow(user, vouched, may_add=False):
                 problem = _problem(vouched) or await self._problem_of_newcomer(user, key, address, vouched)
-                return {"problem": problem, "credential": 0 if problem else NEWCOMER, "code": False}
+                return Verdict(0 if problem else NEWCOMER, False, problem)
         row, proofs = self._state.machine.users.get(user), self._state.machine.sessions.proofs
         if row is None or not row.enabled:
-            return {"problem": "unknown user" if row is None else "disabled", "credential": 0, "code": False}
+            return Verdict(0, False, "unknown user" if row is None else "disabled")
         verdict = proofs.judge(row.uid, user, key, address)
         if verdict.is_timed:
             # The state's time stands still while nothing is committed. Wait for the present one only where it counts.
             await self._epoch.barrier(timed=True)
             verdict = proofs.judge(row.uid, user, key, address)
-        return {"problem": verdict.problem, "credential": row.credential, "code": self.codes.is_needed(user)}
+        return Verdict(row.credential, self.codes.is_needed(user), verdict.problem)
 
     async def _problem_of_newcomer(self, user: str, key: bytes, address: str, vouched: Vouched) -> str:
         if not is_certificate(key):

@@ -17,6 +17,7 @@ from raftmft.core.outcome import Outcome
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.workers.workers import Worker
+from raftmft.wire.worker.uploads import RevokeUpload
 
 log = logging.getLogger(__name__)
 
@@ -54,7 +55,7 @@ class Takeovers:
                     continue
                 try:
                     with trio.move_on_after(TELL_LIMIT_S):
-                        await worker.link.request("upload.revoked", {"upload": upload})
+                        await worker.link.request(RevokeUpload(upload))
                 except (OSError, RaftmftError, trio.BrokenResourceError, trio.ClosedResourceError) as trouble:
                     log.debug("upload %d was taken over, and its worker cannot be told: %s", upload, trouble,
                               extra=fields(upload=upload, worker=worker.number))

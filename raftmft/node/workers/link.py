@@ -11,7 +11,7 @@ import logging
 import socket
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import Any
+from typing import TypeVar
 
 import trio
 
@@ -20,6 +20,7 @@ from raftmft.logs.lines import fields
 from raftmft.node.errors import Rejected
 from raftmft.wire import frames
 from raftmft.wire import link as wire
+from raftmft.wire.worker.message import Message, Notification, Request
 
 log = logging.getLogger(__name__)
 
@@ -32,6 +33,10 @@ MAX_FRAME_BYTES = (1 << 20) + (64 << 10)
 its size.
 """
 
+Handler = Callable[[Message, wire.Call], Awaitable[object]]
+"""Returns the reply to a message. The call in which it arrived has its operation id and trace context."""
+_Reply = TypeVar("_Reply")
+
 
 class Link:
     """One link. `run` serves it until the worker is gone; `request` and `notify` go the other way."""
@@ -41,11 +46,11 @@ class Link:
         self._sock = sock
         self._unsent, self._has_unsent = bytearray(), trio.Event()
         self._next_id = 0
-        self._replies: dict[int, list[Any]] = {}
+        self._replies: dict[int, wire.Success | wire.Failure] = {}
         self._arrived: dict[int, trio.Event] = {}
         self._gone = False
 
-    async def run(self, handler: Callable[[str, dict[str, Any]], Awaitable[Any]]) -> None:
+    async def run(self, handler: Handler) -> None:
         """Serves requests until EOF, an error or cancellation; requests in work are cancelled then."""
         reader = frames.FrameReader(MAX_FRAME_BYTES)
         slots = trio.Semaphore(MAX_REQUESTS)
@@ -53,10 +58,10 @@ class Link:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._write_rest)
                 while data := await self._receive():
-                    for number, message in enumerate(reader.feed(data)):
+                    for number, frame in enumerate(reader.feed(data)):
                         if number:  # tasks that are started in one turn of the loop begin in any order
                             await trio.lowlevel.checkpoint()
-                        await self._take(message, handler, nursery, slots)
+                        await self._take(wire.parse(frame), handler, nursery, slots)
                 nursery.cancel_scope.cancel()
         except* (trio.BrokenResourceError, trio.ClosedResourceError):
             pass  # the worker died with bytes on the way: the same as EOF
@@ -68,7 +73,7 @@ class Link:
                 event.set()
             self._sock.close()
 
-    async def request(self, op: str, args: dict[str, Any]) -> Any:
+    async def request(self, message: Request[_Reply]) -> _Reply:
         """Asks the worker; trio.BrokenResourceError if it is gone, RaftmftError if it failed. Cancelled: the answer
         is dropped when it comes.
         """
@@ -78,61 +83,61 @@ class Link:
         number = self._next_id
         event = self._arrived[number] = trio.Event()
         try:
-            self._send(wire.request(number, op, args))
+            self._send(wire.request(number, message))
             await event.wait()
             if number not in self._replies:
                 raise trio.BrokenResourceError("the worker is gone")
-            status, value = self._replies[number]
-            if status != wire.OK:
-                raise RaftmftError(str(value))
-            return value
+            reply = self._replies[number]
+            if isinstance(reply, wire.Failure):
+                raise RaftmftError(reply.text)
+            return reply.value(message)
         finally:
             self._arrived.pop(number, None)
             self._replies.pop(number, None)
 
-    def notify(self, op: str, args: dict[str, Any]) -> None:
+    def notify(self, message: Notification) -> None:
         """Tells the worker something, before whatever is sent later; lost if it is gone."""
         if not self._gone:
             with suppress(trio.BrokenResourceError):
-                self._send(wire.notification(op, args))
+                self._send(wire.notification(message))
 
-    async def _take(self, message: Any, handler: Callable[[str, dict[str, Any]], Awaitable[Any]],
-                    nursery: trio.Nursery, slots: trio.Semaphore) -> None:
-        match wire.parse(message):
-            case wire.Request(number, op, args):
-                await _take_slot(slots)
-                nursery.start_soon(self._serve, number, op, args, handler, slots)
-            case wire.Reply(number, status, value):
-                if number in self._arrived:
-                    self._replies[number] = [status, value]
-                    self._arrived[number].set()
-            case wire.Notification(op, args):
+    async def _take(self, arrived: wire.Call | wire.Success | wire.Failure, handler: Handler, nursery: trio.Nursery,
+                    slots: trio.Semaphore) -> None:
+        if isinstance(arrived, wire.Call):
+            await _take_slot(slots)
+            if arrived.id is None:
                 # In order and before anything that was sent later: a read's end precedes its session's end.
-                await _take_slot(slots)
-                await self._serve(None, op, args, handler, slots)
+                await self._serve(arrived, handler, slots)
+            else:
+                nursery.start_soon(self._serve, arrived, handler, slots)
+        elif arrived.id in self._arrived:
+            self._replies[arrived.id] = arrived
+            self._arrived[arrived.id].set()
 
-    async def _serve(self, number: int | None, op: str, args: dict[str, Any],
-                     handler: Callable[[str, dict[str, Any]], Awaitable[Any]], slots: trio.Semaphore) -> None:
-        status, value = wire.OK, None
+    async def _serve(self, call: wire.Call, handler: Handler, slots: trio.Semaphore) -> None:
+        number, message = call.id or 0, None
         try:
-            value = await handler(op, args)
+            message = call.message()
+            reply = wire.success(number, message, await handler(message, call))
         except Rejected as refusal:
-            status, value = wire.REJECTED, {"code": refusal.code, "text": str(refusal)}
+            reply = wire.failure(number, wire.REJECTED, str(refusal), refusal.code)
         except NoQuorum as trouble:
-            status, value = wire.NO_QUORUM, str(trouble)
+            reply = wire.failure(number, wire.NO_QUORUM, str(trouble))
         except OutcomeUnknown as trouble:
-            status, value = wire.UNKNOWN, str(trouble)
+            reply = wire.failure(number, wire.UNKNOWN, str(trouble))
         except RaftmftError as trouble:
-            status, value = wire.FAILED, str(trouble)
+            reply = wire.failure(number, wire.FAILED, str(trouble))
         except frames.NONSENSE as error:
             # Either the worker sent nonsense or we have a bug: say so loudly, answer, and live.
-            log.exception("request %s from a worker failed", op, extra=fields(
-                request=op, op=args.get("op") or "", session=args.get("session"), upload=args.get("upload")))
-            status, value = wire.FAILED, f"{op} failed inside the node ({type(error).__name__}); see its log"
+            log.exception("request %s from a worker failed", call.name, extra=fields(
+                request=call.name, op=call.operation_id, session=getattr(message, "session", None),
+                upload=getattr(message, "upload", None)))
+            reply = wire.failure(
+                number, wire.FAILED, f"{call.name} failed inside the node ({type(error).__name__}); see its log")
         finally:
             slots.release()
-        if number is not None:
-            self._send(wire.reply(number, status, value))
+        if call.id is not None:
+            self._send(reply)
 
     async def _receive(self) -> bytes:
         while True:

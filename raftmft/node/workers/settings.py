@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any
 
 import trio
 
@@ -22,6 +21,7 @@ from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.state import ReplicatedState
 from raftmft.node.workers.workers import Worker, Workers
+from raftmft.wire.worker.control import Settings
 
 log = logging.getLogger(__name__)
 
@@ -38,19 +38,21 @@ class WorkerSettings:
     def __init__(self, state: ReplicatedState, private: Callable[[], Mapping[str, bytes]],
                  content_keys: Callable[[], Sequence[bytes]], workers: Workers) -> None:
         self._state, self._private, self._content_keys, self._workers = state, private, content_keys, workers
-        self._table: dict[str, Any] = {}
-        self._read = -1  # the version that _table is of
+        self._settings: Settings | None = None
+        self._read = -1  # the version that _settings is of
         self._version = 0
         self._changed = trio.Event()
         self._sending = trio.Lock()
         state.subscribe(self._applied)
         state.on_installed(self._change)
 
-    def greet(self, worker: Worker) -> dict[str, Any]:
-        """The settings for a worker that begins."""
+    def greet(self, worker: Worker) -> Settings:
+        """Returns the settings for a worker that starts. Raises RaftmftError if they could never be read yet."""
         self._refresh()
+        if self._settings is None:
+            raise RaftmftError("this node does not have the cluster key yet")
         worker.worker_settings = self._read
-        return self._table
+        return self._settings
 
     def outdated(self) -> int:
         """How many live workers have not yet received the settings that are applied here."""
@@ -65,7 +67,8 @@ class WorkerSettings:
                 late = [worker for worker in list(self._workers.live.values()) if worker.worker_settings < self._read]
                 async with trio.open_nursery() as nursery:
                     for worker in late:
-                        nursery.start_soon(self._tell, worker, self._read, self._table)
+                        assert self._settings is not None, "a worker can only be behind settings that were read"
+                        nursery.start_soon(self._tell, worker, self._read, self._settings)
                 if self._read >= wanted and all(w.worker_settings >= wanted for w in self._workers.live.values()):
                     return
             await trio.sleep(TRY_AGAIN_S)
@@ -96,17 +99,18 @@ class WorkerSettings:
             return
         machine = self._state.machine
         following = {key.line for key in machine.host_keys.list() if key.state == NEXT}
-        self._table = {"algorithms": machine.options.get(ALGORITHMS_KEY),
-                       "host_keys": [key for line, key in private.items() if line not in following],
-                       "next_host_keys": [key for line, key in private.items() if line in following],
-                       "keepalive_s": machine.options.get(KEEPALIVE_KEY),
-                       "content_keys": content_keys, "encrypts": machine.options.get(ENCRYPTION_KEY) == ON}
+        self._settings = Settings(
+            algorithms=machine.options.get(ALGORITHMS_KEY),
+            host_keys=[key for line, key in private.items() if line not in following],
+            next_host_keys=[key for line, key in private.items() if line in following],
+            keepalive_s=machine.options.get(KEEPALIVE_KEY), content_keys=list(content_keys),
+            encrypts=machine.options.get(ENCRYPTION_KEY) == ON)
         self._read = self._version
 
-    async def _tell(self, worker: Worker, version: int, table: dict[str, Any]) -> None:
+    async def _tell(self, worker: Worker, version: int, settings: Settings) -> None:
         try:
             with trio.fail_after(ANSWER_LIMIT_S):
-                await worker.link.request("settings", table)
+                await worker.link.request(settings)
             worker.worker_settings = version
         except (RaftmftError, trio.TooSlowError, trio.BrokenResourceError, trio.ClosedResourceError) as trouble:
             # One that is not ready yet, or ends; a live one is told again.

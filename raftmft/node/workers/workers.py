@@ -15,13 +15,17 @@ import sys
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-import msgpack
 import trio
 
 from raftmft.errors import RaftmftError
 from raftmft.interpreter import python_command
 from raftmft.logs.lines import fields
 from raftmft.node.workers.link import Link
+from raftmft.wire.link import Call
+from raftmft.wire.worker import handover
+from raftmft.wire.worker.control import Drain, Hello
+from raftmft.wire.worker.logins import KillConnections, KillSession
+from raftmft.wire.worker.message import Message
 
 log = logging.getLogger(__name__)
 
@@ -39,7 +43,7 @@ _ALLOCATOR = {"MALLOC_ARENA_MAX": "1", "MALLOC_MMAP_THRESHOLD_": "262144"}
 first that is freed raises glibc's threshold, and what later ones leave behind in the heap is never given back: 40 MiB
 and more of a worker with eight sessions (bench/transfer/memory.py).
 """
-Handler = Callable[["Worker", str, dict[str, Any]], Awaitable[Any]]
+Handler = Callable[["Worker", Message, Call], Awaitable[object]]
 
 
 class Worker:
@@ -85,7 +89,7 @@ class Worker:
         self._handed_over += 1
         number = self._handed_over
         limit_s = max(LEAST_LIMIT_S, deadline - trio.current_time())
-        message = msgpack.packb({"address": address, "connection": number, "limit_s": limit_s})
+        message = handover.NewConnection(address, number, limit_s)
         self.half_open[number] = (address, deadline)
         is_taken = False
         try:
@@ -98,15 +102,15 @@ class Worker:
 
     async def write_to(self, log_fd: int) -> None:
         """The worker's log lines go to this open file from now on. OSError if the worker is gone or does not listen."""
-        await self._pass(msgpack.packb({"log": True}), log_fd)
+        await self._pass(handover.NewLogFile(), log_fd)
 
-    async def _pass(self, message: bytes, fd: int) -> None:
+    async def _pass(self, message: handover.Handover, fd: int) -> None:
         """Sends a message with one descriptor. Cancelled: it was not sent."""
         rights = [(socket.SOL_SOCKET, socket.SCM_RIGHTS, fd.to_bytes(4, sys.byteorder))]
         try:
             with trio.fail_after(DOOR_LIMIT_S):
                 async with self._at_door:
-                    await self.door.sendmsg([message], rights)
+                    await self.door.sendmsg([handover.encode(message)], rights)
         except trio.TooSlowError:
             raise OSError("the worker takes nothing from its door") from None
 
@@ -114,7 +118,7 @@ class Worker:
         """Ends these connections if they have not logged in."""
         try:
             with trio.move_on_after(5):
-                await self.link.request("conn.kill", {"connections": numbers, "reason": reason})
+                await self.link.request(KillConnections(numbers, reason))
         except (RaftmftError, trio.BrokenResourceError, trio.ClosedResourceError) as trouble:
             # They end at the latest when their time to log in is over, and no login of theirs is taken.
             log.warning("worker %d did not end %d connections: %s", self.number, len(numbers), trouble,
@@ -167,7 +171,7 @@ class Workers:
 
         async def one(worker: Worker) -> None:
             try:
-                await worker.link.request("drain", {"timeout_s": timeout_s})
+                await worker.link.request(Drain(timeout_s))
             except (OSError, RaftmftError, trio.BrokenResourceError, trio.ClosedResourceError):
                 pass  # a worker that is gone, or not ready yet, has no sessions
 
@@ -203,7 +207,7 @@ class Workers:
             if session in worker.sessions:
                 try:
                     with trio.move_on_after(5):
-                        await worker.link.request("session.kill", {"session": session, "reason": reason})
+                        await worker.link.request(KillSession(session, reason))
                 except (RaftmftError, trio.BrokenResourceError, trio.ClosedResourceError) as trouble:
                     log.warning("worker %d did not end session %d: %s", worker.number, session, trouble,
                                 extra=fields(worker=worker.number, reason=reason, **worker.about(session)))
@@ -252,10 +256,10 @@ class Workers:
         worker = Worker(number, self._name_of(self._starts), process, link,
                         trio.socket.from_stdlib_socket(door_here))
 
-        async def handle(op: str, args: dict[str, Any]) -> Any:
-            if op == "hello":
+        async def handle(message: Message, call: Call) -> object:
+            if type(message) is Hello:
                 self.live[number] = worker
-            return await self._handler(worker, op, args)
+            return await self._handler(worker, message, call)
 
         self._started.add(worker)
         try:

@@ -28,6 +28,7 @@ from asyncssh.packet import SSHPacket
 
 from raftmft.files.write.buffers import WorkerBudget
 from raftmft.protocols.ssh.encryption import EncryptedConnection
+from raftmft.protocols.ssh.options import ServerOptions
 
 TURN_S = 0.005
 MAX_UNPARSED_BYTES = 1 << 20
@@ -67,7 +68,7 @@ class HardenedConnection(EncryptedConnection):
 
     budget: WorkerBudget
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, options: Any) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop, options: ServerOptions) -> None:
         self._held: set[str] = set()
         self._turn_ends: float | None = None
         self._login_requests = self._taken_before = 0

@@ -12,9 +12,11 @@ credential 0, and is refused there.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import Any
+from dataclasses import replace
 
 from asyncssh import PasswordChangeRequired
+
+from raftmft.wire.worker.logins import Proof, Verdict
 
 Challenge = tuple[str, str, str, list[tuple[str, bool]]]
 """Name, instruction, language, and the prompts, each with whether what is typed may be seen."""
@@ -23,9 +25,9 @@ CODE: Challenge = ("", "", "", [("One-time code: ", False)])
 NEW = [("New password: ", False), ("New password again: ", False)]
 MAX_NEW_PASSWORDS = 3
 
-CheckPassword = Callable[[str], Awaitable[dict[str, Any] | None]]
+CheckPassword = Callable[[str], Awaitable[Verdict | None]]
 """The node's answer to auth.check; None if there is none."""
-LogIn = Callable[[dict[str, Any]], Awaitable[bool]]
+LogIn = Callable[[Proof], Awaitable[bool]]
 """True once the login is committed that this proof is for. Raises PasswordChangeRequired."""
 
 
@@ -34,8 +36,8 @@ class KeyboardInteractive:
 
     def __init__(self, check_password: CheckPassword, log_in: LogIn) -> None:
         self._check_password, self._log_in = check_password, log_in
-        self._key: dict[str, Any] | None = None
-        self._first: dict[str, Any] | None = None
+        self._key: Proof | None = None
+        self._first: Proof | None = None
         self._asked: Challenge | None = None
         self._asked_new = 0
 
@@ -44,7 +46,7 @@ class KeyboardInteractive:
         """Whether a key was proven and only a code is missing."""
         return self._key is not None
 
-    def key_proven(self, proof: dict[str, Any]) -> None:
+    def key_proven(self, proof: Proof) -> None:
         """The user needs a code beside the key that was proven; `proof` is what the node is told of that."""
         self._key = proof
 
@@ -65,13 +67,15 @@ class KeyboardInteractive:
             checked = await self._check_password(answers[0])
             if checked is None:
                 return False
-            self._first = {"method": "password", "credential": int(checked["credential"])}
-            if checked["code"]:
+            self._first = Proof("password", checked.credential)
+            if checked.needs_code:
                 self._asked = CODE
                 return CODE
         assert self._first is not None, "a code is asked for after the first factor"
-        if asked is not PASSWORD:
-            self._first = {**self._first, "code" if asked is CODE else "new": answers[0]}
+        if asked is CODE:
+            self._first = replace(self._first, code=answers[0])
+        elif asked is not PASSWORD:
+            self._first = replace(self._first, new_password=answers[0])
         try:
             return await self._log_in(self._first) if answers[0] == answers[-1] else self._ask_new("The two differ.")
         except PasswordChangeRequired as why:

@@ -10,19 +10,21 @@ compat   modern, and SHA-1 where clients from before 2018 know nothing else: wea
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any
 
 import asyncssh
 from asyncssh.kex import get_kex_algs
 
 from raftmft.core.identity.credentials.host_keys import COMPAT, FIPS, MODERN, TYPES
 from raftmft.protocols.ssh.channel import WINDOW_BYTES
+from raftmft.wire.worker.control import Settings
 
 MAX_PKTSIZE = 261120
 KEEPALIVES_MISSED = 3
 """As sshd's ClientAliveCountMax."""
+
+ServerOptions = asyncssh.SSHServerConnectionOptions
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,24 +56,22 @@ PROFILES = {
 }
 
 
-def server_options(settings: Mapping[str, Any], banner: str, make_server: Callable[[], asyncssh.SSHServer]) -> Any:
+def server_options(settings: Settings, banner: str, make_server: Callable[[], asyncssh.SSHServer]) -> ServerOptions:
     """The options of all connections that begin from now on; each has its own time to log in (server.py: Client).
 
-    `settings`: {"algorithms": of PROFILES, "host_keys": those that identify this server, "next_host_keys": those that
-    clients are only told of, private keys; "keepalive_s": after how long a silence a client is asked whether it is
-    there, 0 for never}. ValueError, KeyError if these are none.
+    Raises KeyError for an unknown profile of algorithms, and ValueError for a key that cannot be read.
     """
-    algorithms = PROFILES[settings["algorithms"]]
+    algorithms = PROFILES[settings.algorithms]
     # They were checked when they came into the cluster; an RSA key takes a third of a second.
     used, announced = (sorted((asyncssh.import_private_key(key, unsafe_skip_rsa_key_validation=True)
-                               for key in settings[name]), key=lambda key: TYPES.index(key.get_algorithm()))
-                       for name in ("host_keys", "next_host_keys"))
-    options = asyncssh.SSHServerConnectionOptions(
+                               for key in keys), key=lambda key: TYPES.index(key.get_algorithm()))
+                       for keys in (settings.host_keys, settings.next_host_keys))
+    options = ServerOptions(
         server_factory=make_server, server_host_keys=[*used, *announced], send_server_host_keys=True,
         server_version=banner, encryption_algs=algorithms.encryption, mac_algs=algorithms.macs,
         kex_algs=[name for name in algorithms.kex if name.encode() in get_kex_algs()],
         signature_algs=algorithms.signatures, compression_algs=None, login_timeout=0,
-        keepalive_interval=settings["keepalive_s"], keepalive_count_max=KEEPALIVES_MISSED,
+        keepalive_interval=settings.keepalive_s, keepalive_count_max=KEEPALIVES_MISSED,
         line_editor=False, encoding=None, window=WINDOW_BYTES,
         max_pktsize=MAX_PKTSIZE, allow_pty=False, agent_forwarding=False, x11_forwarding=False, allow_scp=False,
         gss_host=None, host_based_auth=False, kbdint_auth=True, public_key_auth=True, password_auth=True)

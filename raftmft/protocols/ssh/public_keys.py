@@ -76,8 +76,8 @@ class KeyVerifier:
         except RaftmftError:
             self._refuse(user, "no answer")
             raise
-        if answer["problem"]:
-            return str(answer["problem"])
+        if answer.problem:
+            return answer.problem
         try:
             plain = key
             if is_certificate(key):
@@ -91,7 +91,7 @@ class KeyVerifier:
             public.set_touch_required(True)  # of security keys, for each login
         except (ValueError, asyncssh.KeyImportError):
             return "a damaged key"
-        self._offered = Proven(user, key, int(answer["credential"]), bool(answer["code"])), public
+        self._offered = Proven(user, key, answer.credential, answer.needs_code), public
         return ""
 
     def _refuse(self, user: str, reason: str) -> None:

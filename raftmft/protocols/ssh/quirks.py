@@ -21,6 +21,7 @@ from asyncssh.constants import MSG_REQUEST_FAILURE, MSG_REQUEST_SUCCESS, MSG_SER
 from asyncssh.packet import SSHPacket, String
 
 from raftmft.protocols.ssh.hardening import HardenedConnection
+from raftmft.protocols.ssh.options import ServerOptions
 
 MAX_UNASKED_ANSWERS = 16
 """To requests that want none, over the whole connection: there is one, which tells of the host keys."""
@@ -41,7 +42,7 @@ def assert_patched_names() -> None:
 class TolerantConnection(HardenedConnection):
     """The part of a connection that this module is about."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, options: Any) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop, options: ServerOptions) -> None:
         self._unasked_answers = self._service_requests = 0
         super().__init__(loop, options)
 

@@ -13,6 +13,7 @@ import functools
 import inspect
 import logging
 import time
+from collections.abc import Awaitable, Sequence
 from typing import Any
 
 import asyncssh
@@ -28,7 +29,7 @@ from raftmft.protocols.ssh import channel, encryption, hardening, negotiation, q
 from raftmft.protocols.ssh.channel import WINDOW_BYTES, WindowedChannel
 from raftmft.protocols.ssh.keyboard_interactive import Challenge, KeyboardInteractive
 from raftmft.protocols.ssh.negotiation import NegotiatingConnection
-from raftmft.protocols.ssh.options import MAX_PKTSIZE
+from raftmft.protocols.ssh.options import MAX_PKTSIZE, ServerOptions
 from raftmft.protocols.ssh.public_keys import KeyVerifier
 from raftmft.protocols.ssh.scp.command_line import Command
 from raftmft.protocols.ssh.scp.transfer import Scp
@@ -36,6 +37,7 @@ from raftmft.protocols.ssh.sftp.engine import Engine
 from raftmft.protocols.ssh.sftp.operations import Operations
 from raftmft.protocols.ssh.subsystem import Serving, SftpChannel
 from raftmft.text.wording import reworded
+from raftmft.wire.worker.logins import Proof, Verdict
 
 log = logging.getLogger(__name__)
 
@@ -75,7 +77,7 @@ def assert_patched_names() -> None:
 class Connection(NegotiatingConnection):
     """One SSH connection. `is_clear` is set while it can send: no key exchange runs and the peer takes what is sent."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, options: Any, client: Client) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop, options: ServerOptions, client: Client) -> None:
         self.client, self.address = client, client.address
         self.is_clear = asyncio.Event()
         self._is_full = False
@@ -177,7 +179,7 @@ class Server(asyncssh.SSHServer):
     def begin_auth(self, username: str) -> bool:
         """Everyone must prove who they are, and begins anew under another name."""
         self.dialogue = KeyboardInteractive(functools.partial(self._check_password, username),
-                                            functools.partial(self._log_in, "auth.login", username))
+                                            functools.partial(self._log_in, username))
         return True
 
     def password_auth_supported(self) -> bool:
@@ -196,20 +198,21 @@ class Server(asyncssh.SSHServer):
         """The first question."""
         return self._may_try() and self.dialogue.begin()
 
-    async def validate_kbdint_response(self, username: str, responses: Any) -> Challenge | bool:
+    async def validate_kbdint_response(self, username: str, responses: Sequence[str]) -> Challenge | bool:
         """The next one, or whether the login is committed."""
         return self.session is None and await self.dialogue.answered(list(responses))
 
     async def validate_password(self, username: str, password: str) -> bool:
         """True once the login is committed. Any trouble is the same refusal to the client."""
-        return self._may_try() and await self._log_in("auth.password", username, {"password": password})
+        return self._may_try() and await self._begin_session(
+            username, self._authenticator.log_in_by_password(self.client, username, password))
 
     async def change_password(self, username: str, old_password: str, new_password: str) -> bool:
         """The same, with the new password that was asked for."""
-        proof = {"password": old_password, "new": new_password}
-        return self._may_try() and await self._log_in("auth.password", username, proof)
+        return self._may_try() and await self._begin_session(
+            username, self._authenticator.log_in_by_password(self.client, username, old_password, new_password))
 
-    def session_requested(self) -> Any:
+    def session_requested(self) -> SftpChannel | bool:
         """A channel, up to MAX_CHANNELS at once."""
         if self.session is None or self._channels >= MAX_CHANNELS:
             return False
@@ -241,14 +244,14 @@ class Server(asyncssh.SSHServer):
         one-time code beside it.
         """
         if self.session is None and (proven := self.proofs.take()) is not None:
-            proof = {"method": "publickey", "credential": proven.credential, "key": proven.key}
+            proof = Proof("publickey", proven.credential, proven.key)
             if proven.needs_code:
                 self.dialogue.key_proven(proof)
                 return False
-            return await self._log_in("auth.login", proven.user, proof)
+            return await self._log_in(proven.user, proof)
         return self.session is not None
 
-    def channel_opened(self, channel: asyncssh.SSHServerChannel, command: Command | None) -> Serving:
+    def channel_opened(self, channel: asyncssh.SSHServerChannel[bytes], command: Command | None) -> Serving:
         """A channel begins: for SFTP, or for an scp command."""
         assert self.session is not None and self._connection is not None
         files, is_clear = self._host.file_session(self.session), self._connection.is_clear
@@ -289,17 +292,20 @@ class Server(asyncssh.SSHServer):
         self._passwords += 1
         return self.session is None and self._passwords <= MAX_PASSWORDS
 
-    async def _check_password(self, user: str, password: str) -> dict[str, Any] | None:
+    async def _check_password(self, user: str, password: str) -> Verdict | None:
         try:
             return await self._authenticator.check_password(self.client, user, password)
         except RaftmftError as trouble:
             self._not_judged(user, trouble)
             return None
 
-    async def _log_in(self, operation: str, user: str, proof: dict[str, Any]) -> bool:
+    async def _log_in(self, user: str, proof: Proof) -> bool:
+        return await self._begin_session(user, self._authenticator.log_in(self.client, user, proof))
+
+    async def _begin_session(self, user: str, login: Awaitable[UserSession]) -> bool:
         """Has the node commit a login. Cancelled (the connection is gone): the session ends as soon as it begins."""
         try:
-            self.session = await self._authenticator.log_in(self.client, user, operation, proof)
+            self.session = await login
         except RaftmftError as trouble:
             if isinstance(trouble, Refused) and trouble.code == MUST_CHANGE:
                 raise asyncssh.PasswordChangeRequired(reworded(str(trouble))) from None
