@@ -125,11 +125,11 @@ class FileBrowser:
         """Returns all users' partial uploads in and below the directory `where`, in ID order after the ID `after`."""
         try:
             tree, view, names = self.locate(where)
-            spot = self._namespace.find(view, names)
+            resolved = self._namespace.find(view, names)
         except Refuse as refusal:
             return refusal.rejection
-        if spot.kind != DIRECTORY:
-            code = Code.NOT_FOUND if spot.kind is None else Code.NOT_A_DIRECTORY
+        if resolved.kind != DIRECTORY:
+            code = Code.NOT_FOUND if resolved.kind is None else Code.NOT_A_DIRECTORY
             return Rejection(code, f"{tree} has no directory {path_text(names)}")
         # Few directories have partial uploads, so walking up from them is cheaper than walking down a large tree.
         rows = self._state.db.execute(
@@ -138,7 +138,7 @@ class FileBrowser:
             "SELECT p.begun, u.name, p.parent, p.name, p.size, p.touched_ms, p.upload "
             "FROM partials p JOIN users u USING (uid) "
             "WHERE p.begun > :after AND p.parent IN (SELECT origin FROM above WHERE directory = :top) "
-            "ORDER BY p.begun LIMIT :limit", {"top": spot.inode, "after": after, "limit": limit}).fetchall()
+            "ORDER BY p.begun LIMIT :limit", {"top": resolved.inode, "after": after, "limit": limit}).fetchall()
         return [PartialRow(begun, uploader, "/" + "".join(self._named(parent, name)), size, touched_ms,
                            None if upload else touched_ms + EXPIRE_AFTER_MS)
                 for begun, uploader, parent, name, size, touched_ms, upload in rows]

@@ -30,26 +30,26 @@ class DataCopies:
 
         Until this command, the open read protects that version from deletion; afterward, the upload does.
         """
-        who = writer(self._state, command.session)
-        upload = self._uploads.live(command.upload, who.session)
+        principal = writer(self._state, command.session)
+        upload = self._uploads.live(command.upload, principal.session)
         row = self._state.db.execute("SELECT inode, version, path, digest FROM opens WHERE id = ? AND session = ?",
-                                     (command.open, who.session)).fetchone()
+                                     (command.open, principal.session)).fetchone()
         if row is None:
             raise Refuse(Code.NOT_FOUND, "the session does not have this file open")
         problem = command.content.problem()
         if problem is not None or not 0 <= command.size <= command.content.size:
             raise Refuse(Code.INVALID, problem or "more bytes copied than there are")
         # Some clients, such as OpenSSH's cp, ignore the result of CLOSE, so a copy that cannot be published fails here.
-        place = self._namespace.place(who.user, upload.parent, upload.name)
+        place = self._namespace.place(principal.user, upload.parent, upload.name)
         if not place.rights & OVERWRITE:
             need(place.rights, WRITE)
-        self._namespace.profiles.of(who.user).check_size(command.size)
-        self._namespace.room(who, place.tree).check(command.size - self._replaced(upload))
+        self._namespace.profiles.of(principal.user).check_size(command.size)
+        self._namespace.quota(principal, place.tree).check(command.size - self._replaced(upload))
         inode, version, path, digest = row
         self._uploads.add_source(upload.id, inode, version, command.content)
         self._audit.record(
-            "copy", user=who.user, path=path, target=place.text, member=who.member,
-            address=who.address, session=who.session, size=command.size, digest=digest)
+            "copy", user=principal.user, path=path, target=place.text, member=principal.member,
+            address=principal.address, session=principal.session, size=command.size, digest=digest)
         return {"version": version}
 
     def _replaced(self, upload: Upload) -> int:

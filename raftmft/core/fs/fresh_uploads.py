@@ -119,24 +119,24 @@ class FreshUploads:
         return fresh if fresh is not None and fresh.uid == fresh.maker == uid else None
 
     # --- apply ---------------------------------------------------------------------------------------------------
-    def published(self, who: Principal, file: int, name: bytes, rights: int) -> None:
+    def published(self, principal: Principal, file: int, name: bytes, rights: int) -> None:
         """Marks the file's current content as a fresh upload. This is skipped if it cannot matter: when the user has
         all rights, no rules exist, and the tree has no retention policy.
         """
         if self.is_on and (rights != ALL or self._state.db.execute(
                 "SELECT 1 FROM rules UNION ALL SELECT 1 FROM policies JOIN inodes ON tree = uid WHERE id = ? LIMIT 1",
                 (file,)).fetchone()):
-            self._put(file, who.uid, who.session, TEMPORARY_MS if self.is_temporary(name) else FRESH_MS)
+            self._put(file, principal.uid, principal.session, TEMPORARY_MS if self.is_temporary(name) else FRESH_MS)
 
-    def renamed(self, who: Principal, file: int, source: bytes, target: bytes) -> None:
+    def renamed(self, principal: Principal, file: int, source: bytes, target: bytes) -> None:
         """Updates a fresh upload after a user has renamed it. The period restarts when the file gets its final name."""
         fresh = self.get(file)
         if fresh is None:
             return
-        if fresh.uid != who.uid or (self.is_temporary(target) and not self.is_temporary(source)):
+        if fresh.uid != principal.uid or (self.is_temporary(target) and not self.is_temporary(source)):
             self.forget(file)
         elif self.is_temporary(source) and not self.is_temporary(target):
-            self._put(file, who.uid, who.session, FRESH_MS)
+            self._put(file, principal.uid, principal.session, FRESH_MS)
 
     def delivered_empty(self, file: int, uid: int) -> None:
         """Records that a rule has delivered this user's empty upload as `file`. The uid is stored negated, so that it

@@ -37,31 +37,32 @@ class Moves:
             fresh.get(source.inode) is not None and fresh.names.is_provisional(source.name)
             and not fresh.is_temporary(target.name)))
 
-    def _is_part_of_upload(self, who: Principal, source: Resolved, target: Resolved) -> bool:
+    def _is_part_of_upload(self, principal: Principal, source: Resolved, target: Resolved) -> bool:
         """Returns whether the write right is sufficient for the rename."""
         namespace = self._namespace
         if not source.rights & WRITE:
             return False
         if source.kind is None:  # the source is the session's own unpublished upload, or does not exist
             return namespace.fresh.is_on
-        return ((self.finishes(source, target) and namespace.maker(source.inode) == who.uid)
-                or namespace.fresh.may_rename(who.uid, source.inode, target.name, source.rights))
+        return ((self.finishes(source, target) and namespace.maker(source.inode) == principal.uid)
+                or namespace.fresh.may_rename(principal.uid, source.inode, target.name, source.rights))
 
-    def check(self, who: Principal, source: Resolved, target: Resolved, *, replace: bool) -> None:
+    def check(self, principal: Principal, source: Resolved, target: Resolved, *, replace: bool) -> None:
         """Raises Refuse unless the user may request this rename.
 
         If nothing is published at the source, the rename is checked as that of the session's own unpublished upload.
         """
-        profile = self._namespace.profiles.of(who.user)
-        for spot in (source, target):
-            if spot.path in profile.view.ways or spot.path in profile.view.mounts:
+        profile = self._namespace.profiles.of(principal.user)
+        for resolved in (source, target):
+            if resolved.path in profile.view.ways or resolved.path in profile.view.mounts:
                 raise Refuse(Code.PERMISSION, "a mount, and what leads to a mount or rule, stays where it is")
         if source.rule != target.rule:
             need(source.rights, RENAME | READ | DELETE | (LIST if source.kind == DIRECTORY else 0))
             need(target.rights, MKDIR if source.kind == DIRECTORY else WRITE)
-        elif not self._is_part_of_upload(who, source, target):
+        elif not self._is_part_of_upload(principal, source, target):
             need(source.rights & target.rights, RENAME)
-        is_placeholder = source.kind == FILE and self._namespace.fresh.may_replace(who.uid, target.inode, target.rights)
+        is_placeholder = source.kind == FILE and self._namespace.fresh.may_replace(
+            principal.uid, target.inode, target.rights)
         if replace and target.kind is not None and not is_placeholder:
             need(target.rights, DELETE if target.kind == DIRECTORY else OVERWRITE)
         if source.kind != DIRECTORY:
@@ -69,11 +70,11 @@ class Moves:
         if source.kind is None and source.tree != target.tree:
             raise Refuse(Code.NOT_FOUND, "only a finished file can be moved to another folder")
 
-    def carry(self, who: Principal, source: Resolved, target: Resolved) -> None:
+    def carry(self, principal: Principal, source: Resolved, target: Resolved) -> None:
         """Checks the source and everything below it against the target's rule, and transfers it to the target's tree
         and quota if the tree changes. Raises Refuse. The caller must already have removed anything that it replaces.
         """
-        db, profile = self._state.db, self._namespace.profiles.of(who.user)
+        db, profile = self._state.db, self._namespace.profiles.of(principal.user)
         rows = db.execute(_BELOW, (source.inode, target.name, MAX_MOVED + 1)).fetchall()
         if len(rows) > MAX_MOVED:
             raise Refuse(Code.LIMIT, f"at most {MAX_MOVED} names are moved there at once; move them in parts")
@@ -91,14 +92,14 @@ class Moves:
         if any(row[0] in written for row in rows):
             raise Refuse(Code.CONFLICT, "an upload there is not finished; finish or remove it first")
         sizes = [size for _, _, kind, size, _ in rows if kind == FILE]
-        self._namespace.room(who, target.tree).check(sum(sizes), len(sizes))
+        self._namespace.quota(principal, target.tree).check(sum(sizes), len(sizes))
         self._namespace.directories.check(target.tree, len(rows) - len(sizes))
         gate = self._namespace.gate
         # A file that is pending inspection has no name yet, so retention does not apply to it.
         files = [inode for inode, _, kind, _, names in rows if kind == FILE and names]
         gate.leaving(source.tree, lambda: self._paths(source, files))
         self._state.for_ids("UPDATE inodes SET uid = ?, gid = ? WHERE id IN ({ids})", [row[0] for row in rows],
-                            target.tree, who.uid)
+                            target.tree, principal.uid)
         gate.arrived_all(files, source.tree, target.tree)
         charge(self._state, source.tree, files=-len(sizes), file_bytes=-sum(sizes))
         charge(self._state, target.tree, files=len(sizes), file_bytes=sum(sizes))

@@ -53,19 +53,19 @@ class NameChanges:
 
     def mkdir(self, command: Mkdir) -> dict[str, Any]:
         """Creates an empty directory."""
-        who = writer(self._state, command.session)
+        principal = writer(self._state, command.session)
         if not command.path:
             raise Refuse(Code.EXISTS, "the home exists")
-        spot = self._free_spot(who, command.path, MKDIR)
+        resolved = self._resolve_free(principal, command.path, MKDIR)
         mode = DIRECTORY_MODE if command.mode is None else command.mode & PERMISSION_BITS
-        inode = self._namespace.add_inode(DIRECTORY, mode, spot.tree, who.uid)
-        self._put_name(spot.parent, spot.name, inode, DIRECTORY)
-        self._record("mkdir", who, spot.path)
+        inode = self._namespace.add_inode(DIRECTORY, mode, resolved.tree, principal.uid)
+        self._put_name(resolved.parent, resolved.name, inode, DIRECTORY)
+        self._record("mkdir", principal, resolved.path)
         return {}
 
     def symlink(self, command: Symlink) -> dict[str, Any]:
         """Creates a symbolic link. Its target is not resolved until the link is followed."""
-        who = writer(self._state, command.session)
+        principal = writer(self._state, command.session)
         if not command.path:
             raise Refuse(Code.EXISTS, "the home exists")
         target = command.target
@@ -75,23 +75,23 @@ class NameChanges:
             raise Refuse(Code.BAD_NAME, "a link's target cannot hold a NUL byte")
         if len(target) > MAX_PATH_BYTES:
             raise Refuse(Code.NAME_TOO_LONG, f"a link's target has at most {MAX_PATH_BYTES} bytes, not {len(target)}")
-        spot = self._free_spot(who, command.path, WRITE | READ)
-        inode = self._namespace.add_inode(LINK, LINK_MODE, spot.tree, who.uid, target)
-        self._put_name(spot.parent, spot.name, inode, LINK)
-        self._record("symlink", who, spot.path, target=text_of(target))
+        resolved = self._resolve_free(principal, command.path, WRITE | READ)
+        inode = self._namespace.add_inode(LINK, LINK_MODE, resolved.tree, principal.uid, target)
+        self._put_name(resolved.parent, resolved.name, inode, LINK)
+        self._record("symlink", principal, resolved.path, target=text_of(target))
         return {}
 
     def link(self, command: Link) -> dict[str, Any]:
         """Creates a hard link to a file or symbolic link. The content is stored and counted toward the quota once."""
-        who = writer(self._state, command.session)
-        source = self._namespace.find(who.user, command.source, follow=False)
+        principal = writer(self._state, command.session)
+        source = self._namespace.find(principal.user, command.source, follow=False)
         need(source.rights, READ)
         if source.kind is None:
             raise not_found(command.source)
         if not command.target:
             raise Refuse(Code.EXISTS, "the home exists")
-        spot = self._free_spot(who, command.target, WRITE)
-        if spot.rule != source.rule:  # otherwise one name could be used to bypass the access rule of the other
+        resolved = self._resolve_free(principal, command.target, WRITE)
+        if resolved.rule != source.rule:  # otherwise one name could be used to bypass the access rule of the other
             raise Refuse(Code.PERMISSION, "all names of a file are under one rule of one mount; copy it")
         if source.kind == DIRECTORY:
             raise Refuse(Code.PERMISSION, "a directory has one name only")
@@ -99,106 +99,109 @@ class NameChanges:
         db = self._state.db
         if self._namespace.count_names(source.inode) >= MAX_NAMES_PER_FILE:
             raise Refuse(Code.LIMIT, f"a file has at most {MAX_NAMES_PER_FILE} names")
-        self._put_name(spot.parent, spot.name, source.inode, source.kind)
+        self._put_name(resolved.parent, resolved.name, source.inode, source.kind)
         db.execute("UPDATE inodes SET nlink = nlink + 1, ctime = ? WHERE id = ?", (self._state.now_s, source.inode))
-        self._record("link", who, source.path, target=path_text(spot.path))
+        self._record("link", principal, source.path, target=path_text(resolved.path))
         return {}
 
     def rmdir(self, command: Rmdir) -> dict[str, Any]:
         """Removes a directory that has no published entries, together with any partial uploads in it."""
-        who = writer(self._state, command.session)
+        principal = writer(self._state, command.session)
         if not command.path:
             raise Refuse(Code.BUSY, "the home cannot be removed")
-        spot = self._namespace.find(who.user, command.path, follow=False)
-        need(spot.rights, DELETE)
-        if spot.path == spot.rule.mount.at or spot.path in self._namespace.view(who.user).above_mounts:
+        resolved = self._namespace.find(principal.user, command.path, follow=False)
+        need(resolved.rights, DELETE)
+        if (resolved.path == resolved.rule.mount.at
+                or resolved.path in self._namespace.view(principal.user).above_mounts):
             raise Refuse(Code.BUSY, "a mount, and what leads to it, cannot be removed")
-        if spot.kind is None:
+        if resolved.kind is None:
             raise not_found(command.path)
-        if spot.kind != DIRECTORY:
-            raise not_a_directory(spot.name)
-        self._remove_directory(spot.parent, spot.name, spot.inode)
-        self._namespace.changed(spot.parent)
-        self._record("rmdir", who, spot.path)
+        if resolved.kind != DIRECTORY:
+            raise not_a_directory(resolved.name)
+        self._remove_directory(resolved.parent, resolved.name, resolved.inode)
+        self._namespace.changed(resolved.parent)
+        self._record("rmdir", principal, resolved.path)
         return {}
 
     def remove(self, command: Remove) -> dict[str, Any]:
         """Removes the name of a file or link, the user's partial upload to it, and this session's uploads to it."""
-        who = writer(self._state, command.session)
+        principal = writer(self._state, command.session)
         if not command.path:
             raise Refuse(Code.IS_A_DIRECTORY, "the home is a directory")
-        spot = self._namespace.find(who.user, command.path, follow=False)
-        parent, name = spot.parent, spot.name
-        is_unfinished = self._namespace.fresh.may_remove(who.uid, spot.inode, name, spot.rights)
-        need(spot.rights, WRITE if (spot.kind is None or is_unfinished) and spot.rights & WRITE else DELETE)
-        if spot.kind == DIRECTORY:
+        resolved = self._namespace.find(principal.user, command.path, follow=False)
+        parent, name = resolved.parent, resolved.name
+        is_unfinished = self._namespace.fresh.may_remove(principal.uid, resolved.inode, name, resolved.rights)
+        need(resolved.rights, WRITE if (resolved.kind is None or is_unfinished) and resolved.rights & WRITE else DELETE)
+        if resolved.kind == DIRECTORY:
             raise Refuse(Code.IS_A_DIRECTORY, f"{text_of(name)} is a directory")
         # If the file has another name, uploads that overwrite it continue.
-        is_last = spot.kind == FILE and self._namespace.count_names(spot.inode) == 1
-        gone = set(self._uploads.of_session_at(who.session, parent, name, spot.inode if is_last else 0))
-        partial = self._partials.drop(who.uid, parent, name)
+        is_last = resolved.kind == FILE and self._namespace.count_names(resolved.inode) == 1
+        gone = set(self._uploads.of_session_at(principal.session, parent, name, resolved.inode if is_last else 0))
+        partial = self._partials.drop(principal.uid, parent, name)
         if partial is not None and partial.upload:
             gone.add(partial.upload)
-        if spot.kind is None and partial is None and not gone:
+        if resolved.kind is None and partial is None and not gone:
             raise not_found(command.path)
         uploads = sorted(gone)
         for upload in uploads:
             self._uploads.revoke(upload)
         size = partial.size if partial is not None else None
-        if spot.kind is not None:
-            size = self._namespace.unlink(parent, name, spot.inode, finisher=who.uid if is_unfinished else 0)
+        if resolved.kind is not None:
+            size = self._namespace.unlink(parent, name, resolved.inode, finisher=principal.uid if is_unfinished else 0)
             self._namespace.changed(parent)
-        self._record("remove", who, spot.path, size=size)
+        self._record("remove", principal, resolved.path, size=size)
         return {"uploads": uploads}
 
     def rename(self, command: Rename) -> dict[str, Any]:
         """Renames an entry. Without `replace`, the target must not exist (SFTP v3); with it, rename(2) applies."""
-        who = writer(self._state, command.session)
+        principal = writer(self._state, command.session)
         if not command.source or not command.target:
             raise Refuse(Code.BUSY, "the home can be neither renamed nor replaced")
         namespace = self._namespace
-        source = namespace.find(who.user, command.source, follow=False)
-        target = namespace.find(who.user, command.target, follow=False)
-        self._moves.check(who, source, target, replace=command.replace)
+        source = namespace.find(principal.user, command.source, follow=False)
+        target = namespace.find(principal.user, command.target, follow=False)
+        self._moves.check(principal, source, target, replace=command.replace)
         if source.kind is None:
-            self._rename_partial(command, who, source[2:4], target[2:4], target.kind is not None)
+            self._rename_partial(command, principal, source[2:4], target[2:4], target.kind is not None)
         elif not (command.replace and source.inode == target.inode):  # rename(2) does nothing for the same inode
             if not command.replace:
                 self._check_free(target)
             if source.inode in target.chain or source.inode in namespace.mount_chain(target.rule.mount):
                 raise Refuse(Code.INVALID, "a directory cannot be moved into itself")
             if target.kind is not None:
-                self._clear_target(who, source.kind, target)
-            namespace.drop_name(source.parent, source.name, who.uid if self._moves.finishes(source, target) else 0)
+                self._clear_target(principal, source.kind, target)
+            namespace.drop_name(source.parent, source.name,
+                                principal.uid if self._moves.finishes(source, target) else 0)
             if source.rule != target.rule:
-                self._moves.carry(who, source, target)
+                self._moves.carry(principal, source, target)
             self._put_name(target.parent, target.name, source.inode, source.kind)
             if target.parent != source.parent:
                 namespace.changed(source.parent)
             self._state.db.execute("UPDATE inodes SET ctime=? WHERE id=?", (self._state.now_s, source.inode))
-            namespace.fresh.renamed(who, source.inode, source.name, target.name)
-        self._record("rename", who, source.path, target=path_text(target.path))
+            namespace.fresh.renamed(principal, source.inode, source.name, target.name)
+        self._record("rename", principal, source.path, target=path_text(target.path))
         return {}
 
     def setstat(self, command: SetStat) -> dict[str, Any]:
         """Sets the attributes of a path, or of a file that this session has open."""
-        who = writer(self._state, command.session)
+        principal = writer(self._state, command.session)
         state = self._state
         if command.file:
-            inode, (text, label, rights, _) = self._open_file(who, command.file), self._place_of_file(who, command)
+            inode = self._open_file(principal, command.file)
+            text, label, rights, _ = self._place_of_file(principal, command)
         else:
-            spot = self._namespace.find(who.user, command.path, follow=command.follow)
-            if spot.kind is None:
-                need(spot.rights, ATTRIBUTES)
+            resolved = self._namespace.find(principal.user, command.path, follow=command.follow)
+            if resolved.kind is None:
+                need(resolved.rights, ATTRIBUTES)
                 raise not_found(command.path)
-            inode, text, rights = spot.inode, path_text(spot.path), spot.rights
-            label = self._namespace.view(who.user).label(spot.path)
-        if not rights & ATTRIBUTES and not self._is_part_of_upload(who, inode, rights, command):
+            inode, text, rights = resolved.inode, path_text(resolved.path), resolved.rights
+            label = self._namespace.view(principal.user).label(resolved.path)
+        if not rights & ATTRIBUTES and not self._is_part_of_upload(principal, inode, rights, command):
             need(rights, ATTRIBUTES)
         kind, size = state.db.execute("SELECT kind, size FROM inodes WHERE id=?", (inode,)).fetchone()
         if kind != DIRECTORY:
-            self._namespace.gate.check(inode, finisher=who.uid)
-        check_attrs(command.attrs, uid=who.uid, gid=who.uid)
+            self._namespace.gate.check(inode, finisher=principal.uid)
+        check_attrs(command.attrs, uid=principal.uid, gid=principal.uid)
         if command.attrs.size is not None and (kind != FILE or command.attrs.size != size):
             raise Refuse(Code.INVALID, "a size is changed by opening the file to write")
         columns = {**columns_of(command.attrs), "ctime": state.now_s}
@@ -206,12 +209,12 @@ class NameChanges:
             columns.pop("mode", None)
         state.db.execute(f"UPDATE inodes SET {', '.join(f'{column}=?' for column in columns)} WHERE id=?",
                          (*columns.values(), inode))
-        self._audit.record("setstat", user=who.user, path=text, target=label, member=who.member, address=who.address,
-                           session=who.session)
+        self._audit.record("setstat", user=principal.user, path=text, target=label, member=principal.member,
+                           address=principal.address, session=principal.session)
         return {}
 
     # --- helpers -------------------------------------------------------------------------------------------------
-    def _is_part_of_upload(self, who: Principal, inode: int, rights: int, command: SetStat) -> bool:
+    def _is_part_of_upload(self, principal: Principal, inode: int, rights: int, command: SetStat) -> bool:
         """Returns whether the write right is sufficient for this SetStat, in which case the mode is ignored.
 
         Clients routinely set times and modes after CLOSE, and on the directories that they create.
@@ -219,15 +222,15 @@ class NameChanges:
         namespace = self._namespace
         if not rights & WRITE:
             return False
-        if namespace.maker(inode) == who.uid and (command.attrs.mtime is not None or (
+        if namespace.maker(inode) == principal.uid and (command.attrs.mtime is not None or (
                 namespace.fresh.is_on and namespace.content(inode) is None)):
             return True
-        return namespace.fresh.is_sender(who.uid, inode, rights)
+        return namespace.fresh.is_sender(principal.uid, inode, rights)
 
-    def _rename_partial(self, command: Rename, who: Principal, source: tuple[int, bytes], target: tuple[int, bytes],
-                        is_target_published: bool) -> None:
+    def _rename_partial(self, command: Rename, principal: Principal, source: tuple[int, bytes],
+                        target: tuple[int, bytes], is_target_published: bool) -> None:
         # Only the writing session can rename an unpublished file. Other sessions cannot, even those of the same user.
-        uploads = self._uploads.of_session_at(who.session, *source, 0)
+        uploads = self._uploads.of_session_at(principal.session, *source, 0)
         if not uploads:
             raise not_found(command.source)
         if source == target:
@@ -236,17 +239,19 @@ class NameChanges:
             raise Refuse(Code.EXISTS, "an unfinished upload cannot take the place of a file; finish or remove it first")
         if not command.replace:
             self._uploads.check_unheld(*target)
-        partial = self._partials.get(who.uid, *source)
+        partial = self._partials.get(principal.uid, *source)
         if partial is not None and partial.upload in uploads:
-            self._partials.move(who.uid, *source, *target)
+            self._partials.move(principal.uid, *source, *target)
         self._uploads.rebind(uploads, *target)
 
-    def _clear_target(self, who: Principal, kind: int, target: Resolved) -> None:
+    def _clear_target(self, principal: Principal, kind: int, target: Resolved) -> None:
         if kind != DIRECTORY:
             if target.kind == DIRECTORY:
                 raise Refuse(Code.IS_A_DIRECTORY, f"{text_of(target.name)} is a directory")
-            is_placeholder = kind == FILE and self._namespace.fresh.may_replace(who.uid, target.inode, target.rights)
-            self._namespace.unlink(target.parent, target.name, target.inode, finisher=who.uid if is_placeholder else 0)
+            is_placeholder = kind == FILE and self._namespace.fresh.may_replace(
+                principal.uid, target.inode, target.rights)
+            self._namespace.unlink(target.parent, target.name, target.inode,
+                                   finisher=principal.uid if is_placeholder else 0)
             return
         if target.kind != DIRECTORY:
             raise not_a_directory(target.name)
@@ -265,48 +270,48 @@ class NameChanges:
         self._namespace.add_name(parent, name, inode, kind)
         self._namespace.changed(parent)
 
-    def _free_spot(self, who: Principal, path: Path, rights: int) -> Resolved:
-        spot = self._namespace.find(who.user, path, follow=False)
-        if not (spot.kind == DIRECTORY and spot.rights):  # `mkdir -p` expects EXISTS for an existing directory
-            need(spot.rights, rights)
+    def _resolve_free(self, principal: Principal, path: Path, rights: int) -> Resolved:
+        resolved = self._namespace.find(principal.user, path, follow=False)
+        if not (resolved.kind == DIRECTORY and resolved.rights):  # `mkdir -p` expects EXISTS for an existing directory
+            need(resolved.rights, rights)
         if rights & WRITE:
-            self._namespace.profiles.of(who.user).check_name(spot.name)
-        self._check_free(spot)
-        self._namespace.directories.check(spot.tree)
-        return spot
+            self._namespace.profiles.of(principal.user).check_name(resolved.name)
+        self._check_free(resolved)
+        self._namespace.directories.check(resolved.tree)
+        return resolved
 
-    def _check_free(self, spot: Resolved) -> None:
-        if spot.kind is not None:
-            raise Refuse(Code.EXISTS, f"{text_of(spot.name)} exists")
-        self._uploads.check_unheld(spot.parent, spot.name)
+    def _check_free(self, resolved: Resolved) -> None:
+        if resolved.kind is not None:
+            raise Refuse(Code.EXISTS, f"{text_of(resolved.name)} exists")
+        self._uploads.check_unheld(resolved.parent, resolved.name)
 
-    def _place_of_file(self, who: Principal, command: SetStat) -> Place:
+    def _place_of_file(self, principal: Principal, command: SetStat) -> Place:
         """Returns the current location of an open file. For a removed file, this is the path by which it was opened, if
         that is known.
         """
         where = self._namespace.where(command.file, 0, b"")
         if where is not None:
-            return self._namespace.place(who.user, *where)
+            return self._namespace.place(principal.user, *where)
         row = self._state.db.execute("SELECT path FROM opens WHERE session = ? AND inode = ? "
                                      "ORDER BY at DESC, id LIMIT 1",
-                                     (who.session, command.file)).fetchone()
+                                     (principal.session, command.file)).fetchone()
         if self._namespace.profiles.catalog.rows("SELECT count(*) FROM inodes WHERE id = ?", command.file) == [(0,)]:
             raise Refuse(Code.NOT_FOUND, "the file is gone with its folder")
         return Place(path_text(command.path) if row is None else str(row[0]), None, ATTRIBUTES, 0)
 
-    def _open_file(self, who: Principal, file: int) -> int:
+    def _open_file(self, principal: Principal, file: int) -> int:
         """Returns `file` if this session has it open, and raises Refuse otherwise. Without this check, a client could
         guess the IDs of files in other homes.
         """
         row = self._state.db.execute(
             "SELECT 1 FROM opens WHERE session = ?1 AND inode = ?2 UNION ALL "
-            "SELECT 1 FROM uploads WHERE session = ?1 AND file = ?2 LIMIT 1", (who.session, file)).fetchone()
+            "SELECT 1 FROM uploads WHERE session = ?1 AND file = ?2 LIMIT 1", (principal.session, file)).fetchone()
         if row is None:
             raise Refuse(Code.NOT_FOUND, "the session does not have this file open")
         return file
 
-    def _record(self, kind: str, who: Principal, path: Path, *, target: str | None = None,
+    def _record(self, kind: str, principal: Principal, path: Path, *, target: str | None = None,
                 size: int | None = None) -> None:
-        target = target or self._namespace.view(who.user).label(path)
-        self._audit.record(kind, user=who.user, path=path_text(path), target=target, member=who.member,
-                           address=who.address, session=who.session, size=size)
+        target = target or self._namespace.view(principal.user).label(path)
+        self._audit.record(kind, user=principal.user, path=path_text(path), target=target, member=principal.member,
+                           address=principal.address, session=principal.session, size=size)

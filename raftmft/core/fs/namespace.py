@@ -137,8 +137,8 @@ class Namespace:
         exists but the last name does not.
         """
         def ask() -> Look:
-            spot, entry = self._stat(user, path, follow)
-            return {"path": list(spot.path), "entry": entry}
+            resolved, entry = self._stat(user, path, follow)
+            return {"path": list(resolved.path), "entry": entry}
         return self._answer(ask)
 
     def list(self, user: Viewer, path: Path, after: bytes | None = None, limit: int = 1000) -> Entries | Rejection:
@@ -159,9 +159,9 @@ class Namespace:
     def dots(self, user: str, path: Path) -> Entries | Rejection:
         """Returns the entries "." and ".." of a directory. In the root, both describe the root."""
         def ask() -> Entries:
-            spot = self.find(view := self.view(user), path)
+            resolved = self.find(view := self.view(user), path)
             return [{**self._entry(view, inode), "name": name}
-                    for name, inode in ((b".", spot.inode), (b"..", spot.parent))]
+                    for name, inode in ((b".", resolved.inode), (b"..", resolved.parent))]
         return self._answer(ask)
 
     def content(self, inode: int) -> tuple[int, Manifest, str] | None:
@@ -188,20 +188,20 @@ class Namespace:
 
     def _stat(self, user: Viewer, path: Path, follow: bool) -> tuple[Resolved, Entry | None]:
         view = self.view(user)
-        spot, uid = self.find(view, path, follow=follow), view.uid
-        _check_open(view, spot.path)
-        if spot.inode:
+        resolved, uid = self.find(view, path, follow=follow), view.uid
+        _check_open(view, resolved.path)
+        if resolved.inode:
             # A drop box hides other users' files. Users can stat their own, because clients check their uploads.
-            is_seen = spot.kind == DIRECTORY or spot.rights & ~MAKING or self.maker(spot.inode) == uid
-            return spot, self._entry(view, spot.inode) if is_seen else None
+            is_seen = resolved.kind == DIRECTORY or resolved.rights & ~MAKING or self.maker(resolved.inode) == uid
+            return resolved, self._entry(view, resolved.inode) if is_seen else None
         partial = self._state.db.execute(
             "SELECT size, mode, touched_ms, version FROM partials WHERE uid=? AND parent=? AND name=?",
-            (uid, spot.parent, spot.name)).fetchone()
+            (uid, resolved.parent, resolved.name)).fetchone()
         if partial is None:
-            return spot, None
+            return resolved, None
         size, mode, touched_ms, version = partial
         entry = entry_of((0, FILE, mode, uid, uid, touched_ms // 1000, touched_ms // 1000, size, 1, version), uid)
-        return spot, {**entry, "partial": True}
+        return resolved, {**entry, "partial": True}
 
     def _page(self, columns: str, view: View, path: Path, after: bytes | None, limit: int) -> tuple[Rows, Entries]:
         """Returns one page of a directory in two parts: the rows under the directory's own access rule, and the entries
@@ -210,20 +210,20 @@ class Namespace:
         If the user has some rights in the directory but not the list right, it appears empty. An error would stop most
         clients, because they list a directory before they do anything else.
         """
-        spot, entry = self._stat(view, path, True)
-        if spot.kind != DIRECTORY:
-            raise not_found(path) if spot.kind is None or entry is None else not_a_directory(spot.name)
-        ways = view.ways.get(spot.path, ())
-        rows = [] if not spot.rights & LIST else self._state.db.execute(
+        resolved, entry = self._stat(view, path, True)
+        if resolved.kind != DIRECTORY:
+            raise not_found(path) if resolved.kind is None or entry is None else not_a_directory(resolved.name)
+        ways = view.ways.get(resolved.path, ())
+        rows = [] if not resolved.rights & LIST else self._state.db.execute(
             f"SELECT {columns} FROM dentries d JOIN inodes i ON i.id = d.inode "
             "WHERE d.parent = :parent AND d.name > :after ORDER BY d.name LIMIT :limit",
-            {"uid": view.uid, "parent": spot.inode, "after": after or b"",
+            {"uid": view.uid, "parent": resolved.inode, "after": after or b"",
              "limit": max(0, min(limit, MAX_LIST_ENTRIES)) + len(ways)}).fetchall()
         ruled = []
         for name in ways:
-            below = (*spot.path, name)
+            below = (*resolved.path, name)
             is_shown = below in view.open_ways or (view.rules[below].rights if below in view.rules
-                                                   else spot.rights & LIST)
+                                                   else resolved.rights & LIST)
             if name > (after or b"") and is_shown and (entry := self._stat(view, below, False)[1]) and entry["id"]:
                 ruled.append({**entry, "name": name})
         return [row for row in rows if row[0] not in ways] if ways else rows, ruled
@@ -239,13 +239,13 @@ class Namespace:
         """Returns the user's view. Raises Refuse(NO_USER) if the user does not exist."""
         return self.profiles.of(user).view if isinstance(user, str) else user
 
-    def room(self, who: Principal, tree: int) -> Quota:
+    def quota(self, principal: Principal, tree: int) -> Quota:
         """Returns the current limits and usage of `tree`, which is the user's home or a shared folder."""
         db = self._state.db
-        if tree == who.uid:
+        if tree == principal.uid:
             quota, *used = db.execute("SELECT quota_bytes, file_bytes + partial_bytes, files FROM users WHERE uid = ?",
                                       (tree,)).fetchone()
-            return Quota(quota, self.profiles.of(who.user).own.get("max_files", 0), *used)
+            return Quota(quota, self.profiles.of(principal.user).own.get("max_files", 0), *used)
         name, *used = db.execute("SELECT name, file_bytes + partial_bytes, files FROM folders WHERE id = ?",
                                  (tree,)).fetchone()
         terms = self.profiles.catalog.terms(FOLDER, name)
@@ -254,11 +254,12 @@ class Namespace:
     def room_at(self, session: int, path: Path) -> tuple[Quota, bool] | Rejection:
         """Returns the quota that applies at a path, and whether the path is read-only for the session (statvfs)."""
         def ask() -> tuple[Quota, bool]:
-            who = session_of(self._state, session)
-            spot, entry = self._stat(who.user, path, True)
+            principal = session_of(self._state, session)
+            resolved, entry = self._stat(principal.user, path, True)
             if entry is None:
                 raise not_found(path)
-            return self.room(who, spot.tree), bool(who.read_only or not spot.rights & ~(LIST | READ))
+            return (self.quota(principal, resolved.tree),
+                    bool(principal.read_only or not resolved.rights & ~(LIST | READ)))
         return self._answer(ask)
 
     def maker(self, inode: int) -> int:

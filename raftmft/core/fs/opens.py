@@ -97,22 +97,22 @@ class Opens:
     # --- apply ---------------------------------------------------------------------------------------------------
     def open(self, command: OpenRead) -> dict[str, Any]:
         """Resolves a path to the published version, pins it, and audits the open."""
-        value, who, path = self._resolve(command.session, command.path)
-        return self.pin(who, path, value)
+        value, principal, path = self._resolve(command.session, command.path)
+        return self.pin(principal, path, value)
 
-    def pin(self, who: Principal, path: str, value: dict[str, Any], outcome: str = "ok") -> dict[str, Any]:
+    def pin(self, principal: Principal, path: str, value: dict[str, Any], outcome: str = "ok") -> dict[str, Any]:
         """Records an open of the version in `value`, which has the format of `describe`. Raises Refuse(LIMIT)."""
         state = self._state
-        (count,) = state.db.execute("SELECT count(*) FROM opens WHERE session = ?", (who.session,)).fetchone()
+        (count,) = state.db.execute("SELECT count(*) FROM opens WHERE session = ?", (principal.session,)).fetchone()
         if count >= MAX_OPENS_PER_SESSION:
             raise Refuse(Code.LIMIT, f"a session has at most {MAX_OPENS_PER_SESSION} files open to read")
         digest = value["digest"]
         state.db.execute("INSERT INTO opens VALUES (?,?,?,?,?,?,?,?,?,?,0)",
-                         (who.session, state.index, who.member, who.user, who.address, value["file"], value["version"],
-                          path, digest, state.index))
-        self._audit.record("open", user=who.user, path=path, member=who.member, address=who.address,
-                           session=who.session, size=value["size"], digest=digest, target=self._label(who.user, path),
-                           outcome=outcome)
+                         (principal.session, state.index, principal.member, principal.user, principal.address,
+                          value["file"], value["version"], path, digest, state.index))
+        self._audit.record("open", user=principal.user, path=path, member=principal.member, address=principal.address,
+                           session=principal.session, size=value["size"], digest=digest,
+                           target=self._label(principal.user, path), outcome=outcome)
         return {"open": state.index, **value}
 
     def record(self, command: RecordOpens) -> dict[str, Any]:
@@ -203,24 +203,24 @@ class Opens:
 
     # --- helpers -------------------------------------------------------------------------------------------------
     def _resolve(self, session: int, path: Path) -> tuple[dict[str, Any], Principal, str]:
-        who = reader(self._state, session)
+        principal = reader(self._state, session)
         if not path:
             raise Refuse(Code.IS_A_DIRECTORY, "the home is a directory")
-        spot = self._namespace.find(who.user, path)
-        need(spot.rights, READ)
-        if spot.kind is None:
+        resolved = self._namespace.find(principal.user, path)
+        need(resolved.rights, READ)
+        if resolved.kind is None:
             raise not_found(path)
-        if spot.kind != FILE:
-            raise Refuse(Code.IS_A_DIRECTORY, f"{text_of(spot.name)} is a directory")
-        return self.describe(who, spot.inode), who, path_text(spot.path)
+        if resolved.kind != FILE:
+            raise Refuse(Code.IS_A_DIRECTORY, f"{text_of(resolved.name)} is a directory")
+        return self.describe(principal, resolved.inode), principal, path_text(resolved.path)
 
-    def describe(self, who: Principal, file: int) -> dict[str, Any]:
+    def describe(self, principal: Principal, file: int) -> dict[str, Any]:
         """Returns the file's current version in the format of OpenRead's value, without the ID of the open."""
         row = self._state.db.execute(
             "SELECT id, kind, mode, uid, gid, atime, mtime, size, nlink, version, depth, ids, digest "
             "FROM inodes WHERE id = ?", (file,)).fetchone()
         depth, ids, digest = row[10:]
-        attrs = entry_of(row, who.uid)
+        attrs = entry_of(row, principal.uid)
         return {"file": file, "version": attrs["version"], "size": attrs["size"], "depth": depth, "ids": ids,
                 "digest": digest, "attrs": attrs}
 

@@ -31,12 +31,12 @@ class Publisher:
 
     def publish(self, command: Publish) -> dict[str, Any]:
         """Publishes an upload to the file that it is bound to, or to its name, where a file may exist by now."""
-        who = writer(self._state, command.session)
-        upload = self._uploads.live(command.upload, who.session)
-        self.check(command, who)
-        return self.finish(command, who, upload)
+        principal = writer(self._state, command.session)
+        upload = self._uploads.live(command.upload, principal.session)
+        self.check(command, principal)
+        return self.finish(command, principal, upload)
 
-    def write(self, command: Publish, who: Principal, upload: Upload) -> tuple[int, int, Place]:
+    def write(self, command: Publish, principal: Principal, upload: Upload) -> tuple[int, int, Place]:
         """Writes the content to a new or existing file, and returns the file's ID, mtime and location. Raises Refuse.
         """
         if command.base not in (0, upload.base) and not (upload.append and upload.file):
@@ -46,27 +46,27 @@ class Publisher:
             file: int | None = upload.file
         else:
             parent, name = upload.parent, upload.name
-            file = self._file_in_the_way(who, upload)
+            file = self._file_in_the_way(principal, upload)
         self._uploads.check_settled(parent, name)
-        place = self._namespace.place(who.user, parent, name)
-        self._namespace.profiles.of(who.user).check_size(command.manifest.size)
+        place = self._namespace.place(principal.user, parent, name)
+        self._namespace.profiles.of(principal.user).check_size(command.manifest.size)
         if file is None:
-            file, mtime = self._write_new(command, who, upload, place)
+            file, mtime = self._write_new(command, principal, upload, place)
         else:
-            mtime = self._write_over(command, who, upload, file, name, place)
-        self._namespace.fresh.published(who, file, name, place.rights)
+            mtime = self._write_over(command, principal, upload, file, name, place)
+        self._namespace.fresh.published(principal, file, name, place.rights)
         return file, mtime, place
 
-    def finish(self, command: Publish, who: Principal, upload: Upload, closed_at: int = 0) -> dict[str, Any]:
+    def finish(self, command: Publish, principal: Principal, upload: Upload, closed_at: int = 0) -> dict[str, Any]:
         """Publishes and audits an upload that has passed `check`.
 
         For a file that was pending inspection, `closed_at` is the Raft index of its CLOSE.
         """
-        file, mtime, place = self.write(command, who, upload)
+        file, mtime, place = self.write(command, principal, upload)
         self._uploads.forget(upload.id)
         self._audit.record(
-            "publish", user=who.user, path=place.text, target=place.label,
-            member=who.member, address=who.address, session=who.session, size=command.manifest.size,
+            "publish", user=principal.user, path=place.text, target=place.label,
+            member=principal.member, address=principal.address, session=principal.session, size=command.manifest.size,
             digest=command.digest, subject=Subject(file, closed_at))
         value = {"file": file, "version": self._state.index, "mtime": mtime}
         if command.goes_on:
@@ -74,14 +74,14 @@ class Publisher:
             value["mode"] = self._state.db.execute("SELECT mode FROM inodes WHERE id = ?", (file,)).fetchone()[0]
         return value
 
-    def check(self, command: Publish, who: Principal) -> None:
+    def check(self, command: Publish, principal: Principal) -> None:
         """Raises Refuse if the command is malformed or its placement epoch is not the current one."""
         self._uploads.check_content(command.manifest, command.placement)
         if command.manifest.depth > 1:
             raise Refuse(Code.INVALID, "a manifest of depth 2 is for checkpoints only")
         if len(command.digest) > MAX_DIGEST_CHARS:
             raise Refuse(Code.INVALID, f"a digest has at most {MAX_DIGEST_CHARS} characters")
-        check_attrs(command.attrs, uid=who.uid, gid=who.uid)
+        check_attrs(command.attrs, uid=principal.uid, gid=principal.uid)
         if command.attrs.size is not None and command.attrs.size != command.manifest.size:
             raise Refuse(Code.INVALID, "the size asked for is not the content's")
 
@@ -91,7 +91,7 @@ class Publisher:
             raise Refuse(Code.NOT_FOUND, "the file was removed while it was being written")
         return where
 
-    def _file_in_the_way(self, who: Principal, upload: Upload) -> int | None:
+    def _file_in_the_way(self, principal: Principal, upload: Upload) -> int | None:
         found = self._uploads.find(upload.parent, upload.name)
         if found is None:
             return None
@@ -104,15 +104,15 @@ class Publisher:
             return file
         # A symbolic link that was created during the upload is replaced, as by a rename, so that the last CLOSE wins
         # and the uploaded data is not lost.
-        need(self._namespace.place(who.user, upload.parent, upload.name).rights, OVERWRITE)
+        need(self._namespace.place(principal.user, upload.parent, upload.name).rights, OVERWRITE)
         self._namespace.unlink(upload.parent, upload.name, file)
         return None
 
-    def _write_new(self, command: Publish, who: Principal, upload: Upload, place: Place) -> tuple[int, int]:
+    def _write_new(self, command: Publish, principal: Principal, upload: Upload, place: Place) -> tuple[int, int]:
         manifest, state = command.manifest, self._state
-        partial = self._partials.get(who.uid, upload.parent, upload.name)
+        partial = self._partials.get(principal.uid, upload.parent, upload.name)
         need(place.rights, WRITE)
-        self._namespace.room(who, place.tree).check(manifest.size - (partial.size if partial else 0), 1)
+        self._namespace.quota(principal, place.tree).check(manifest.size - (partial.size if partial else 0), 1)
         if partial is not None or place.label:
             self._partials.drop_all(parent=upload.parent, name=upload.name)
         now, file = state.now_s, state.index
@@ -120,29 +120,29 @@ class Publisher:
         mtime = columns.get("mtime", now)
         state.db.execute(
             "INSERT INTO inodes VALUES (?,?,?,?,?,?,?,?,?,?,?,?,?,1,x'')",
-            (file, FILE, columns.get("mode", upload.mode), place.tree, who.uid, columns.get("atime", now), mtime, now,
-             manifest.size, manifest.depth, manifest.ids, command.digest, state.index))
+            (file, FILE, columns.get("mode", upload.mode), place.tree, principal.uid, columns.get("atime", now), mtime,
+             now, manifest.size, manifest.depth, manifest.ids, command.digest, state.index))
         self._namespace.add_name(upload.parent, upload.name, file, FILE)
         self._namespace.changed(upload.parent)
         charge(state, place.tree, files=1, file_bytes=manifest.size)
         return file, mtime
 
-    def _write_over(self, command: Publish, who: Principal, upload: Upload, file: int, name: bytes,
+    def _write_over(self, command: Publish, principal: Principal, upload: Upload, file: int, name: bytes,
                     place: Place) -> int:
         manifest, state = command.manifest, self._state
         old_size, old_version, mode, atime, maker = state.db.execute(
             "SELECT size, version, mode, atime, gid FROM inodes WHERE id = ?", (file,)).fetchone()
         # After an fsync, an upload continues with the file that it has created, which still counts as new.
-        is_new = upload.file > upload.id and old_version == upload.base and maker == who.uid
+        is_new = upload.file > upload.id and old_version == upload.base and maker == principal.uid
         fresh, is_synced = self._namespace.fresh, upload.id < upload.base == old_version
-        is_own = fresh.may_rewrite(who.uid, file, name, place.rights, is_being_written=True)
-        is_new = is_new or (is_synced and fresh.may_continue(who.uid, file, place.rights))
+        is_own = fresh.may_rewrite(principal.uid, file, name, place.rights, is_being_written=True)
+        is_new = is_new or (is_synced and fresh.may_continue(principal.uid, file, place.rights))
         need(place.rights, WRITE if is_new or is_own else OVERWRITE)
         if upload.file and not upload.truncate and old_version != (command.base or upload.base):
             raise Refuse(Code.CONFLICT, f"{text_of(upload.name)} was changed by another session meanwhile")
-        self._namespace.room(who, place.tree).check(manifest.size - old_size)
+        self._namespace.quota(principal, place.tree).check(manifest.size - old_size)
         self._namespace.gate.replacing(file, goes_on=is_synced or (is_own and not old_size),
-                                          finisher=who.uid if is_own else 0, author=who.uid)
+                                          finisher=principal.uid if is_own else 0, author=principal.uid)
         columns = columns_of(command.attrs)
         if not is_new and not place.rights & ATTRIBUTES:
             columns.pop("mode", None)

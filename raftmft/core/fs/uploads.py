@@ -105,57 +105,57 @@ class Uploads:
     # --- apply ---------------------------------------------------------------------------------------------------
     def begin(self, command: BeginUpload) -> dict[str, Any]:
         """Begins an upload that overwrites a published file, resumes a partial upload, or creates a new file."""
-        who = writer(self._state, command.session)
+        principal = writer(self._state, command.session)
         path = command.path
         if not path:
             raise Refuse(Code.IS_A_DIRECTORY, "the home is a directory")
         # As in open(2), CREAT creates the target of a dangling link, but CREAT with EXCL fails on the link.
-        spot = self._namespace.find(who.user, path, follow=not (command.create and command.exclusive))
-        profile = self._namespace.profiles.of(who.user)
+        resolved = self._namespace.find(principal.user, path, follow=not (command.create and command.exclusive))
+        profile = self._namespace.profiles.of(principal.user)
         # An upload that does not truncate the file gets its content, so it also requires the read right.
-        is_own = self._namespace.fresh.may_rewrite(who.uid, spot.inode, spot.name, spot.rights)
-        need(spot.rights, WRITE if spot.kind != FILE or (command.create and command.exclusive) or is_own
+        is_own = self._namespace.fresh.may_rewrite(principal.uid, resolved.inode, resolved.name, resolved.rights)
+        need(resolved.rights, WRITE if resolved.kind != FILE or (command.create and command.exclusive) or is_own
              else OVERWRITE if command.truncate else OVERWRITE | READ)
-        profile.check_name(spot.name)
-        self.check_settled(spot.parent, spot.name)
-        if spot.kind is None and (spot.tree != who.uid or profile.own):
-            self._namespace.room(who, spot.tree).check(0, 1)
-        if spot.kind == LINK:
-            raise Refuse(Code.EXISTS, f"{text_of(spot.name)} exists")
-        if spot.kind not in (FILE, None):
-            raise Refuse(Code.IS_A_DIRECTORY, f"{text_of(spot.name)} is a directory")
+        profile.check_name(resolved.name)
+        self.check_settled(resolved.parent, resolved.name)
+        if resolved.kind is None and (resolved.tree != principal.uid or profile.own):
+            self._namespace.quota(principal, resolved.tree).check(0, 1)
+        if resolved.kind == LINK:
+            raise Refuse(Code.EXISTS, f"{text_of(resolved.name)} exists")
+        if resolved.kind not in (FILE, None):
+            raise Refuse(Code.IS_A_DIRECTORY, f"{text_of(resolved.name)} is a directory")
         (count,) = self._state.db.execute(
-            "SELECT count(*) FROM uploads WHERE session = ?", (who.session,)).fetchone()
+            "SELECT count(*) FROM uploads WHERE session = ?", (principal.session,)).fetchone()
         if count >= MAX_UPLOADS_PER_SESSION:
             raise Refuse(Code.LIMIT, f"a session has at most {MAX_UPLOADS_PER_SESSION} files open to write")
-        value = (self._begin_new(command, who, spot.parent, spot.name) if spot.kind is None
-                 else self._begin_overwrite(command, who, spot.parent, spot.name, spot.inode, is_own))
-        self._audit.record("open", user=who.user, path=path_text(spot.path), member=who.member, address=who.address,
-                           session=who.session, size=value["size"], outcome="ok, to write",
-                           target=profile.view.label(spot.path))
+        value = (self._begin_new(command, principal, resolved.parent, resolved.name) if resolved.kind is None
+                 else self._begin_overwrite(command, principal, resolved.parent, resolved.name, resolved.inode, is_own))
+        self._audit.record("open", user=principal.user, path=path_text(resolved.path), member=principal.member,
+                           address=principal.address, session=principal.session, size=value["size"],
+                           outcome="ok, to write", target=profile.view.label(resolved.path))
         return {**value, "most": profile.max_upload_bytes} if profile.max_upload_bytes else value
 
-    def _begin_overwrite(self, command: BeginUpload, who: Principal, parent: int, name: bytes, file: int,
+    def _begin_overwrite(self, command: BeginUpload, principal: Principal, parent: int, name: bytes, file: int,
                          is_own: bool) -> dict[str, Any]:
         if command.create and command.exclusive:
             raise Refuse(Code.EXISTS, f"{text_of(name)} exists")
-        self._namespace.gate.check(file, finisher=who.uid if is_own else 0, discards=True)
+        self._namespace.gate.check(file, finisher=principal.uid if is_own else 0, discards=True)
         mode, size, depth, ids, digest, version, mtime = self._state.db.execute(
             "SELECT mode, size, depth, ids, digest, version, mtime FROM inodes WHERE id = ?", (file,)).fetchone()
         if command.truncate:
             size, depth, ids, digest, mtime = 0, 0, b"", "", None
-        value = self._insert(command, who, parent, name, file=file, base=version, mode=mode,
+        value = self._insert(command, principal, parent, name, file=file, base=version, mode=mode,
                              content=Manifest(size, depth, ids), digest=digest)
         return {**value, "mtime": mtime}
 
-    def _begin_new(self, command: BeginUpload, who: Principal, parent: int, name: bytes) -> dict[str, Any]:
-        partial = self._partials.get(who.uid, parent, name)
+    def _begin_new(self, command: BeginUpload, principal: Principal, parent: int, name: bytes) -> dict[str, Any]:
+        partial = self._partials.get(principal.uid, parent, name)
         # For the session that is writing it, a file exists even before its first checkpoint.
         is_exclusive = command.create and command.exclusive
         if is_exclusive and self._settings.level >= SECOND:
             self._check_unwritten(parent, name)
         elif is_exclusive or (partial is None and not command.create):
-            is_own = bool(self.of_session_at(who.session, parent, name, 0))
+            is_own = bool(self.of_session_at(principal.session, parent, name, 0))
             if is_own and is_exclusive:
                 raise Refuse(Code.EXISTS, f"{text_of(name)} is being written by this session")
             if not is_own and not is_exclusive:
@@ -164,21 +164,22 @@ class Uploads:
         if partial is not None and not command.truncate and not is_exclusive:
             if partial.upload:
                 self.forget(partial.upload)
-            self._partials.take_over(who.uid, parent, name, self._state.index)
-            value = self._insert(command, who, parent, name, mode=partial.mode, is_partial=True,
+            self._partials.take_over(principal.uid, parent, name, self._state.index)
+            value = self._insert(command, principal, parent, name, mode=partial.mode, is_partial=True,
                                  content=Manifest(partial.size, partial.depth, partial.ids))
             return {**value, "revoked": partial.upload} if partial.upload else value
         if partial is not None:
             # The upload starts over. If the old prefix were kept, a later resume would join it to different content.
-            self._partials.drop(who.uid, parent, name)
-        return self._insert(command, who, parent, name, mode=mode, content=Manifest(0))
+            self._partials.drop(principal.uid, parent, name)
+        return self._insert(command, principal, parent, name, mode=mode, content=Manifest(0))
 
-    def _insert(self, command: BeginUpload, who: Principal, parent: int, name: bytes, *, mode: int, content: Manifest,
-                file: int = 0, base: int = 0, digest: str = "", is_partial: bool = False) -> dict[str, Any]:
+    def _insert(self, command: BeginUpload, principal: Principal, parent: int, name: bytes, *, mode: int,
+                content: Manifest, file: int = 0, base: int = 0, digest: str = "",
+                is_partial: bool = False) -> dict[str, Any]:
         upload = self._state.index
         self._state.db.execute(
             "INSERT INTO uploads VALUES (?,?,?,?,?,?,?,?,?,?,?)",
-            (upload, who.session, who.uid, parent, name, file, base, int(command.truncate),
+            (upload, principal.session, principal.uid, parent, name, file, base, int(command.truncate),
              int(command.create and command.exclusive), int(command.append), mode))
         return {"upload": upload, "file": file, "version": base, "size": content.size, "depth": content.depth,
                 "ids": content.ids, "partial": is_partial, "digest": digest,
@@ -190,8 +191,8 @@ class Uploads:
         Does nothing if the upload overwrites a file, if the name has been published in the meantime, or if the name has
         the prefix of a later upload.
         """
-        who = writer(self._state, command.session)
-        upload = self.live(command.upload, who.session)
+        principal = writer(self._state, command.session)
+        upload = self.live(command.upload, principal.session)
         self.check_content(command.manifest, command.placement)
         if upload.file:
             return {}
@@ -204,10 +205,10 @@ class Uploads:
         if size == 0:
             self._partials.drop(upload.uid, upload.parent, upload.name)
             return {}
-        place = self._namespace.place(who.user, upload.parent, upload.name)
+        place = self._namespace.place(principal.user, upload.parent, upload.name)
         need(place.rights, WRITE)
-        self._namespace.profiles.of(who.user).check_size(size)
-        self._namespace.room(who, place.tree).check(size - (partial.size if partial else 0))
+        self._namespace.profiles.of(principal.user).check_size(size)
+        self._namespace.quota(principal, place.tree).check(size - (partial.size if partial else 0))
         self._partials.put(upload.uid, upload.parent, upload.name, upload.id, command.manifest, upload.mode, partial)
         return {}
 
@@ -224,17 +225,17 @@ class Uploads:
 
     def end(self, command: EndUpload) -> dict[str, Any]:
         """Ends an upload without publishing it."""
-        who = session_of(self._state, command.session)
-        self._end(self.live(command.upload, who.session), who, keep=command.keep)
+        principal = session_of(self._state, command.session)
+        self._end(self.live(command.upload, principal.session), principal, keep=command.keep)
         return {}
 
     # --- for other handlers --------------------------------------------------------------------------------------
-    def end_session(self, who: Principal) -> None:
+    def end_session(self, principal: Principal) -> None:
         """Ends all uploads of a session. Their checkpoints remain as partial uploads."""
         rows = self._state.db.execute(
-            f"SELECT {_COLUMNS} FROM uploads WHERE session = ? ORDER BY id", (who.session,)).fetchall()
+            f"SELECT {_COLUMNS} FROM uploads WHERE session = ? ORDER BY id", (principal.session,)).fetchall()
         for row in rows:
-            self._end(Upload._make(row), who, keep=True)
+            self._end(Upload._make(row), principal, keep=True)
 
     def discard(self, session: int, upload: int) -> None:
         """Ends an upload that can never be published, and deletes its partial upload. Does nothing if it has none."""
@@ -295,22 +296,23 @@ class Uploads:
         yet.
         """
         try:
-            spot = self._namespace.find(user, path, follow=follow)
+            resolved = self._namespace.find(user, path, follow=follow)
         except Refuse:
             return 0
-        ids = self.of_session_at(session, spot.parent, spot.name, spot.inode if spot.kind == FILE else 0)
+        ids = self.of_session_at(session, resolved.parent, resolved.name,
+                                 resolved.inode if resolved.kind == FILE else 0)
         return max((upload for upload in ids if among is None or upload in among), default=0)
 
     def seen_in(self, user: str, session: int, directory: Path) -> list[list[Any]]:
         """Returns [name, upload] for each of the session's live uploads in a directory, oldest first."""
         try:
-            spot = self._namespace.find(user, directory)
+            resolved = self._namespace.find(user, directory)
         except Refuse:
             return []
         rows = self._state.db.execute(
             "SELECT name, id FROM uploads WHERE session = ?1 AND file = 0 AND parent = ?2 UNION ALL "
             "SELECT d.name, u.id FROM uploads u JOIN dentries d ON d.inode = u.file AND d.parent = ?2 "
-            "WHERE u.session = ?1 AND u.file > 0 ORDER BY 2, 1", (session, spot.inode))
+            "WHERE u.session = ?1 AND u.file > 0 ORDER BY 2, 1", (session, resolved.inode))
         return [list(row) for row in rows]
 
     def add_source(self, upload: int, inode: int, version: int, manifest: Manifest) -> None:
@@ -333,7 +335,7 @@ class Uploads:
         self._state.db.executemany("UPDATE uploads SET parent = ?, name = ? WHERE id = ? AND file = 0",
                                    [(parent, name, upload) for upload in uploads])
 
-    def _end(self, upload: Upload, who: Principal, *, keep: bool) -> None:
+    def _end(self, upload: Upload, principal: Principal, *, keep: bool) -> None:
         self.forget(upload.id)
         if upload.file:
             self._namespace.forget_if_unused(upload.file)
@@ -344,8 +346,8 @@ class Uploads:
         if not keep:
             self._partials.drop(upload.uid, upload.parent, upload.name)
         self._audit.record(
-            "partial", user=who.user, path=self._namespace.place(who.user, upload.parent, upload.name).text,
-            member=who.member, address=who.address, session=who.session, size=size,
+            "partial", user=principal.user, path=self._namespace.place(principal.user, upload.parent, upload.name).text,
+            member=principal.member, address=principal.address, session=principal.session, size=size,
             outcome="kept" if keep else "dropped")
 
     def go_on(self, upload: Upload, file: int, version: int) -> None:

@@ -51,43 +51,44 @@ class Guards:
     def _rename(self, command: Rename, screened: ScreenedRename | None = None) -> Value:
         if not (command.source and command.target) or (not self._scope.is_on and self._held.is_empty()):
             return self._inner[Rename](command)
-        who, source, target = self._ends(command)
-        if (row := self._held.own(who.user, command.source, follow=False)) is not None and source.kind is None:
-            return self._rename_held(row, who, source._replace(inode=row.id, kind=FILE), target, command.replace)
-        self._moves.check(who, source, target, replace=command.replace)
-        for spot in (source, target):
-            self._uploads.check_settled(spot.parent, spot.name)
+        principal, source, target = self._ends(command)
+        if (row := self._held.own(principal.user, command.source, follow=False)) is not None and source.kind is None:
+            return self._rename_held(row, principal, source._replace(inode=row.id, kind=FILE), target, command.replace)
+        self._moves.check(principal, source, target, replace=command.replace)
+        for resolved in (source, target):
+            self._uploads.check_settled(resolved.parent, resolved.name)
         leaving = self._scope.below(source.inode) if source.kind == DIRECTORY and source.rule != target.rule else []
         if any(map(self._held.at, [target.inode, *(one[0] for one in leaving if one[2] == DIRECTORY)])):
             raise Refuse(Code.CONFLICT, _HOLDS)
-        case = self._scope.of_move(who, source, target)
+        case = self._scope.of_move(principal, source, target)
         if case.rules:
             if source.kind != FILE:
                 raise Refuse(Code.CONFLICT, "files are inspected there; move them one by one"
                              if source.kind == DIRECTORY else _NO_LINK)
             verdict = screened.verdict if screened is not None and screened.version == case.version else Verdict()
             if verdict.rule:
-                return self._inspection.refuse(who, case, verdict)
+                return self._inspection.refuse(principal, case, verdict)
             if case.without(verdict.passed).rules:
                 raise uninspected()
-            self._inspection.accept(who, case)
+            self._inspection.accept(principal, case)
         return self._inner[Rename](command)
 
-    def _rename_held(self, row: PendingFile, who: Principal, source: Resolved, target: Resolved,
+    def _rename_held(self, row: PendingFile, principal: Principal, source: Resolved, target: Resolved,
                      replace: bool) -> Value:
-        self._moves.check(who, source, target, replace=replace)
+        self._moves.check(principal, source, target, replace=replace)
         if replace and (target.parent, target.name) == (row.parent, row.name):
             return {}
         if target.kind is not None and not replace:
             raise Refuse(Code.EXISTS, f"{text_of(target.name)} exists")
         self._uploads.check_unheld(target.parent, target.name)
         if source.rule != target.rule:
-            self._moves.carry(who, source, target)
-        self._inspection.record(who, self._inspection.case_of_held(row), "renamed while held", path_text(target.path))
+            self._moves.carry(principal, source, target)
+        self._inspection.record(principal, self._inspection.case_of_held(row), "renamed while held",
+                                path_text(target.path))
         self._state.db.execute("UPDATE held SET parent = ?, name = ? WHERE id = ?",
                                (target.parent, target.name, row.id))
-        self._held.record_uploader(row.id, who.user, target.parent, target.name)
-        self._namespace.fresh.renamed(who, row.id, row.name, target.name)
+        self._held.record_uploader(row.id, principal.user, target.parent, target.name)
+        self._namespace.fresh.renamed(principal, row.id, row.name, target.name)
         self._inspection.check_release(row.id)
         return {}
 
@@ -100,51 +101,53 @@ class Guards:
     def _symlink(self, command: Symlink) -> Value:
         value = self._inner[Symlink](command)
         if self._scope.is_on:
-            who = writer(self._state, command.session)
-            if self._scope.of_symlink(who, self._namespace.find(who.user, command.path, follow=False)):
+            principal = writer(self._state, command.session)
+            if self._scope.of_symlink(principal, self._namespace.find(principal.user, command.path, follow=False)):
                 raise Refuse(Code.CONFLICT, _NO_LINK)
         return value
 
     def _setstat(self, command: SetStat) -> Value:
         if command.file or (own := self._own(command, follow=command.follow)) is None:
             return self._inner[SetStat](command)
-        (who, row, spot), columns = own, columns_of(command.attrs)
-        if not spot.rights & ATTRIBUTES:  # as in fs/name_changes.py
-            need(spot.rights, ATTRIBUTES if command.attrs.mtime is None and not self._namespace.fresh.is_on else WRITE)
+        (principal, row, resolved), columns = own, columns_of(command.attrs)
+        if not resolved.rights & ATTRIBUTES:  # as in fs/name_changes.py
+            need(resolved.rights,
+                 ATTRIBUTES if command.attrs.mtime is None and not self._namespace.fresh.is_on else WRITE)
             columns.pop("mode", None)
-        check_attrs(command.attrs, uid=who.uid, gid=who.uid)
+        check_attrs(command.attrs, uid=principal.uid, gid=principal.uid)
         if command.attrs.size not in (None, row.size):
             raise Refuse(Code.INVALID, "a size is changed by opening the file to write")
         self._held.set(row.id, ctime=self._state.now_s, **columns)
-        self._inspection.record(who, self._inspection.case_of_held(row), "attributes set while held")
+        self._inspection.record(principal, self._inspection.case_of_held(row), "attributes set while held")
         return {}
 
     def _remove(self, command: Remove) -> Value:
         if (own := self._own(command, follow=False)) is not None:
-            who, row, spot = own
-            if not self._namespace.fresh.may_remove(who.uid, row.id, row.name, spot.rights):
-                need(spot.rights, DELETE)
+            principal, row, resolved = own
+            if not self._namespace.fresh.may_remove(principal.uid, row.id, row.name, resolved.rights):
+                need(resolved.rights, DELETE)
             self._inspection.drop(row, "removed while held")
-            if spot.kind is None:
+            if resolved.kind is None:
                 return {"uploads": []}
         return self._inner[Remove](command)
 
     def _rmdir(self, command: Rmdir) -> Value:
         if not self._held.is_empty():
-            spot = self._namespace.find(writer(self._state, command.session).user, command.path, follow=False)
-            if spot.rights & DELETE and self._held.at(spot.inode):
+            resolved = self._namespace.find(writer(self._state, command.session).user, command.path, follow=False)
+            if resolved.rights & DELETE and self._held.at(resolved.inode):
                 raise Refuse(Code.CONFLICT, _HOLDS)
         return self._inner[Rmdir](command)
 
     def _own(self, command: SetStat | Remove, *, follow: bool) -> tuple[Principal, PendingFile, Resolved] | None:
         if self._held.is_empty():
             return None
-        who = writer(self._state, command.session)
-        row = self._held.own(who.user, command.path, follow=follow)
-        return None if row is None else (who, row, self._namespace.find(who.user, command.path, follow=follow))
+        principal = writer(self._state, command.session)
+        row = self._held.own(principal.user, command.path, follow=follow)
+        return None if row is None else (
+            principal, row, self._namespace.find(principal.user, command.path, follow=follow))
 
     def _ends(self, command: Rename | Link) -> tuple[Principal, Resolved, Resolved]:
-        who = writer(self._state, command.session)
-        source, target = (self._namespace.find(who.user, path, follow=False)
+        principal = writer(self._state, command.session)
+        source, target = (self._namespace.find(principal.user, path, follow=False)
                           for path in (command.source, command.target))
-        return who, source, target
+        return principal, source, target

@@ -54,7 +54,7 @@ class PendingFile(NamedTuple):
     digest: str
 
     @property
-    def who(self) -> Principal:
+    def principal(self) -> Principal:
         """The uploader, as at the time of the CLOSE."""
         return Principal(self.session, self.member, self.address, self.uid, self.user, 0, 1)
 
@@ -116,10 +116,10 @@ class PendingFiles:
         if self.is_empty():
             return None
         try:
-            spot = self._namespace.find(user, path, follow=follow)
+            resolved = self._namespace.find(user, path, follow=follow)
         except Refuse:
             return None
-        row = self.at(spot.parent, spot.name)
+        row = self.at(resolved.parent, resolved.name)
         return row if row is not None and row.uid == self._namespace.view(user).uid else None
 
     def is_orphan(self, row: PendingFile) -> bool:
@@ -135,16 +135,18 @@ class PendingFiles:
         return uploaders.as_uploader(self._namespace, self._uploader(row), row.user, row.uid, row.parent)
 
     # --- apply ---------------------------------------------------------------------------------------------------
-    def add(self, who: Principal, where: tuple[int, bytes], mode: int, command: Publish,
+    def add(self, principal: Principal, where: tuple[int, bytes], mode: int, command: Publish,
             passed: tuple[int, ...]) -> None:
         """Adds a pending file at `where`, which is (parent, name). Its ID is the current Raft index."""
         state = self._state
-        number = self.add_inode(self._namespace.tree_of(where[0]), who.uid, mode, command.manifest, command.digest)
+        number = self.add_inode(self._namespace.tree_of(where[0]), principal.uid, mode, command.manifest,
+                                command.digest)
         self.set(number, nlink=0, **columns_of(command.attrs))
         state.db.execute("INSERT INTO held (id, parent, name, session, member, address, user, passed, since_ms, error) "
-                         "VALUES (?,?,?,?,?,?,?,?,?,'')", (number, *where, who.session, who.member, who.address,
-                                                           who.user, json.dumps(passed), state.now_ms))
-        self.record_uploader(number, who.user, *where)
+                         "VALUES (?,?,?,?,?,?,?,?,?,'')",
+                         (number, *where, principal.session, principal.member, principal.address, principal.user,
+                          json.dumps(passed), state.now_ms))
+        self.record_uploader(number, principal.user, *where)
         self.is_stirred = True
 
     def record_uploader(self, number: int, user: str, parent: int, name: bytes) -> None:

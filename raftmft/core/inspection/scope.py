@@ -49,25 +49,26 @@ class Scope:
         """Whether any inspection rule is enabled."""
         return bool(self._registry.on(INSPECT))
 
-    def of_upload(self, who: Principal, upload: Upload, content: Manifest, digest: str) -> Case:
+    def of_upload(self, principal: Principal, upload: Upload, content: Manifest, digest: str) -> Case:
         """Returns the case of an upload. The content will be visible under all names of the file, so the rules for each
         of those names apply.
         """
         parent, name = self._namespace.where(upload.file, upload.parent, upload.name) or (upload.parent, upload.name)
-        place = self._namespace.place(who.user, parent, name)
-        facts = {**self._facts(who, place.text, content.size, place.label), "digest": digest}
+        place = self._namespace.place(principal.user, parent, name)
+        facts = {**self._facts(principal, place.text, content.size, place.label), "digest": digest}
         file = upload.file or (self._namespace.lookup(parent, name) or (0,))[0]
         rows = self._state.db.execute("SELECT name FROM dentries WHERE inode = ? LIMIT ?", (file, MAX_NAMES + 1))
         names = [text_of(one) for one, in rows]
         if len(names) > MAX_NAMES:
-            return Case(self._fitting(facts, "names"), facts, content)
-        found = {rule.name: rule for one in {facts["name"], *names} for rule in self._fitting({**facts, "name": one})}
+            return Case(self._matching(facts, "names"), facts, content)
+        found = {rule.name: rule for one in {facts["name"], *names} for rule in self._matching({**facts, "name": one})}
         return Case([found[one] for one in sorted(found)], facts, content)
 
-    def of_move(self, who: Principal, source: Resolved, target: Resolved) -> Case:
+    def of_move(self, principal: Principal, source: Resolved, target: Resolved) -> Case:
         """Returns the case of a rename or hard link: the rules that match the new name but not the old one."""
         version, content, digest = self._namespace.content(source.inode) or (0, Manifest(0), "")
-        before, after = (self._facts(who, path_text(spot.path), content.size) for spot in (source, target))
+        before, after = (self._facts(principal, path_text(resolved.path), content.size)
+                         for resolved in (source, target))
         rules = self._gained(source.kind, before, after)
         if source.kind == DIRECTORY and source.tree != target.tree:
             among = [rule for rule in self._registry.on(INSPECT) if not self._registry.unmet(for_any_file(rule), after)]
@@ -83,15 +84,15 @@ class Scope:
         For content that is copied or moved from `source`, an inspection rule is omitted if it already applied there
         when this `version` was published.
         """
-        rules = [rule for rule in self._fitting(facts)
+        rules = [rule for rule in self._matching(facts)
                  if source is None or rule.version > version or self._registry.unmet(rule, source)]
         return Case(rules, facts, content)
 
-    def of_symlink(self, who: Principal, spot: Resolved) -> list[Rule]:
+    def of_symlink(self, principal: Principal, resolved: Resolved) -> list[Rule]:
         """Returns the rules that match a new symbolic link. Size conditions are ignored, because the link can later
         point to any content.
         """
-        return self._gained(LINK, {}, self._facts(who, path_text(spot.path), 0))
+        return self._gained(LINK, {}, self._facts(principal, path_text(resolved.path), 0))
 
     def below(self, directory: int) -> list[tuple[int, bytes, int, int]]:
         """Returns (inode, name, kind, size) for a directory and everything in it, up to MAX_MOVED + 1 rows."""
@@ -99,14 +100,15 @@ class Scope:
 
     def _gained(self, kind: int | None, before: Facts, after: Facts, among: Sequence[Rule] = ()) -> list[Rule]:
         if kind == LINK:
-            return self._fitting(after, "min_bytes", "max_bytes", among=among)
+            return self._matching(after, "min_bytes", "max_bytes", among=among)
         if kind != FILE:
             return []
-        return [rule for rule in self._fitting(after, among=among) if self._registry.unmet(rule, before)]
+        return [rule for rule in self._matching(after, among=among) if self._registry.unmet(rule, before)]
 
-    def _fitting(self, facts: Facts, *ignored: str, among: Sequence[Rule] = ()) -> list[Rule]:
+    def _matching(self, facts: Facts, *ignored: str, among: Sequence[Rule] = ()) -> list[Rule]:
         return [rule for rule in among or self._registry.on(INSPECT)
                 if not self._registry.unmet(rule._replace(spec=rule.spec | dict.fromkeys(ignored)), facts)]
 
-    def _facts(self, who: Principal, path: str, size: int, label: str | None = None) -> Facts:
-        return self._registry.facts(user=who.user, address=who.address, path=path, size=size, file=label or "")
+    def _facts(self, principal: Principal, path: str, size: int, label: str | None = None) -> Facts:
+        return self._registry.facts(user=principal.user, address=principal.address, path=path, size=size,
+                                    file=label or "")

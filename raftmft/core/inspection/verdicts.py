@@ -72,12 +72,12 @@ class Inspection:
         if self.held.is_orphan(row):
             return Case([], {"path": text_of(row.name), "file": "", "folder": "", "digest": row.digest}, content)
         with self.held.as_uploader(row):
-            return self.scope.of_upload(row.who, row.upload, content, row.digest).without(json.loads(row.passed))
+            return self.scope.of_upload(row.principal, row.upload, content, row.digest).without(json.loads(row.passed))
 
     def _look(self, command: Publish) -> tuple[Principal, Upload, Case]:
-        who = writer(self._state, command.session)
-        upload = self._uploads.live(command.upload, who.session)
-        return who, upload, self.scope.of_upload(who, upload, command.manifest, command.digest)
+        principal = writer(self._state, command.session)
+        upload = self._uploads.live(command.upload, principal.session)
+        return principal, upload, self.scope.of_upload(principal, upload, command.manifest, command.digest)
 
     def _awaited(self, command: Publish, upload: Upload, case: Case) -> Case:
         """Limits a case to the rules whose verdicts the client must wait for.
@@ -98,25 +98,25 @@ class Inspection:
     def _screened(self, screened: ScreenedPublish) -> Value:
         command = Publish(screened.session, screened.upload, screened.manifest, screened.placement, screened.digest,
                           screened.attrs, screened.base, screened.goes_on)
-        (who, upload, case), verdict = self._look(command), screened.verdict
-        self._publisher.check(command, who)
+        (principal, upload, case), verdict = self._look(command), screened.verdict
+        self._publisher.check(command, principal)
         if verdict.rule:
             self._end(upload)
-            return self.refuse(who, case, verdict)
+            return self.refuse(principal, case, verdict)
         left = case.without(verdict.passed)
         if not left.rules:
-            self.accept(who, case)
+            self.accept(principal, case)
             return self._publish(command)
         if self._awaited(command, upload, left).rules:
             raise uninspected()
         with self._attempt(keep=False):  # a dry run, so that the client learns now if publishing would fail
-            self._publisher.write(command, who, upload)
+            self._publisher.write(command, principal, upload)
         parent, name = self._namespace.where(upload.file, upload.parent, upload.name) or (upload.parent, upload.name)
         self._end(upload)
-        self._namespace.room(who, self._namespace.tree_of(parent)).check(command.manifest.size)
-        self.held.add(who, (parent, name), upload.mode, command, verdict.passed)
-        self._namespace.fresh.published(who, self._state.index, name, WRITE)
-        self.record(who, case, f"held as {self._state.index} for {', '.join(rule.name for rule in left.rules)}")
+        self._namespace.quota(principal, self._namespace.tree_of(parent)).check(command.manifest.size)
+        self.held.add(principal, (parent, name), upload.mode, command, verdict.passed)
+        self._namespace.fresh.published(principal, self._state.index, name, WRITE)
+        self.record(principal, case, f"held as {self._state.index} for {', '.join(rule.name for rule in left.rules)}")
         return {}
 
     def _end(self, upload: Upload) -> None:
@@ -142,15 +142,15 @@ class Inspection:
                 with self._attempt(keep=True):
                     if verdict.rule:
                         self.held.drop(row)
-                        self._put_away(row.who, case, verdict)
+                        self._quarantine(row.principal, case, verdict)
                     else:
-                        self.accept(row.who, case)
+                        self.accept(row.principal, case)
                         self._release(row)
             except Refuse as refusal:
                 error = refusal.rejection.text
         if error and error != row.error:
             self._state.db.execute("UPDATE held SET error = ? WHERE id = ?", (error, row.id))
-            self.record(row.who, case, f"still held: {error}")
+            self.record(row.principal, case, f"still held: {error}")
         return {}
 
     def _decided(self, command: HeldDecide) -> Value:
@@ -161,7 +161,7 @@ class Inspection:
         elif self.held.is_orphan(row):
             raise Refuse(Code.CONFLICT, "its user or folder was removed; drop it")
         else:
-            self.record(row.who, self.case_of_held(row), f"released without a verdict by {command.actor}")
+            self.record(row.principal, self.case_of_held(row), f"released without a verdict by {command.actor}")
             self._release(row)
         return {"id": row.id}
 
@@ -169,17 +169,17 @@ class Inspection:
         """Raises Refuse if the pending file could not currently be published. Changes nothing."""
         with self._attempt(keep=False):
             self.held.drop(row := self._known(number))
-            self._publisher.write(row.publish, row.who, row.upload)
+            self._publisher.write(row.publish, row.principal, row.upload)
 
     def drop(self, row: PendingFile, why: str) -> None:
         """Deletes a pending file, and records the reason in the audit log."""
-        self.record(row.who, self.case_of_held(row), why)
+        self.record(row.principal, self.case_of_held(row), why)
         self.held.drop(row)
 
     def _release(self, row: PendingFile) -> None:
         with self.held.as_uploader(row):
             self.held.drop(row)
-            self._publisher.finish(row.publish, row.who, row.upload, row.id)
+            self._publisher.finish(row.publish, row.principal, row.upload, row.id)
 
     def _known(self, number: int) -> PendingFile:
         if (row := self.held.get(number)) is None:
@@ -187,44 +187,45 @@ class Inspection:
         return row
 
     # --- helpers -------------------------------------------------------------------------------------------------
-    def accept(self, who: Principal, case: Case) -> None:
+    def accept(self, principal: Principal, case: Case) -> None:
         """Records in the audit log that all rules of the case have accepted the content."""
         names = ", ".join(rule.name for rule in case.rules)
-        self.record(who, case, f"accepted by {names}" if names else "accepted: no rule fits it any more")
+        self.record(principal, case, f"accepted by {names}" if names else "accepted: no rule fits it any more")
 
-    def refuse(self, who: Principal, case: Case, verdict: Verdict) -> Value:
+    def refuse(self, principal: Principal, case: Case, verdict: Verdict) -> Value:
         """Records a refusal or an inconclusive result, and quarantines a refused file if its rule says so. Returns the
         value for the waiting client, which does not reveal why an inspector failed.
         """
         if verdict.is_doubt:
-            self.record(who, case, f"not inspected by {verdict.text}")
+            self.record(principal, case, f"not inspected by {verdict.text}")
             return {"refused": IN_DOUBT}
         try:
-            self._put_away(who, case, verdict)
+            self._quarantine(principal, case, verdict)
         except Refuse as refusal:
-            self.record(who, case, f"refused by {verdict.text} ({refusal.rejection.text})")
+            self.record(principal, case, f"refused by {verdict.text} ({refusal.rejection.text})")
         return {"refused": f"the file is refused: {clipped(verdict.reason)}"}
 
-    def record(self, who: Principal, case: Case, outcome: str, target: str | None = None) -> None:
+    def record(self, principal: Principal, case: Case, outcome: str, target: str | None = None) -> None:
         """Writes an audit record of the kind `inspect`."""
         facts = case.facts
-        self._audit.record(INSPECT, user=who.user, path=facts["path"], member=who.member, address=who.address,
-                           target=target or (facts["file"] if facts["folder"] else None), session=who.session,
+        self._audit.record(INSPECT, user=principal.user, path=facts["path"], member=principal.member,
+                           address=principal.address,
+                           target=target or (facts["file"] if facts["folder"] else None), session=principal.session,
                            size=case.content.size, digest=facts["digest"], outcome=clipped(outcome, 512))
 
-    def _put_away(self, who: Principal, case: Case, verdict: Verdict) -> None:
+    def _quarantine(self, principal: Principal, case: Case, verdict: Verdict) -> None:
         """Records a refusal, and stores the content in the rule's quarantine folder if it has one. Raises Refuse,
         without changing anything, if the file cannot be stored there.
         """
         rule, namespace = self._registry.all.get(verdict.rule), self._namespace
         if not (folder := rule and rule.spec.get("quarantine")):
-            self.record(who, case, f"refused by {verdict.text}")
+            self.record(principal, case, f"refused by {verdict.text}")
             return
-        name = (f"{self._state.index}-{who.user}-".encode() + bytes_of(case.facts["name"]))[:MAX_NAME_BYTES]
+        name = (f"{self._state.index}-{principal.user}-".encode() + bytes_of(case.facts["name"]))[:MAX_NAME_BYTES]
         try:
             namespace.profiles.catalog.require(FOLDER, str(folder))
             (root,) = self._state.db.execute("SELECT id FROM folders WHERE name = ?", (str(folder),)).fetchone()
-            namespace.room(who, root).check(case.content.size, 1)
+            namespace.quota(principal, root).check(case.content.size, 1)
             if namespace.lookup(root, name) is not None:
                 raise Refuse(Code.EXISTS, f"{text_of(name)} exists")
         except Refuse as refusal:
@@ -233,7 +234,7 @@ class Inspection:
         namespace.add_name(root, name, self.held.add_inode(root, 0, FILE_MODE, case.content, case.facts["digest"]),
                            FILE)
         namespace.changed(root)
-        self.record(who, case, f"quarantined by {verdict.text}", f"/:{folder}/{text_of(name)}")
+        self.record(principal, case, f"quarantined by {verdict.text}", f"/:{folder}/{text_of(name)}")
 
     @contextmanager
     def _attempt(self, *, keep: bool) -> Iterator[None]:

@@ -20,7 +20,7 @@ from raftmft.core.retention.trash import TrashStore
 from raftmft.core.state import Refuse, State
 
 FILES_AT_ONCE = 100
-MAX_PUT_OFF_MS = 86_400_000
+MAX_POSTPONE_MS = 86_400_000
 
 
 class Expiry:
@@ -80,8 +80,8 @@ class Expiry:
                     "LIMIT ?", policy.tree, now - policy.life_ms, FILES_AT_ONCE):
                 if policy.holds and self._gate.latest_hold(file):
                     self._rows("UPDATE ages SET turn_ms = NULL WHERE file = ?", file)
-                elif trouble := self._try_expire(policy, file):
-                    self._put_off(policy, file, since, now, trouble if turn == since else "")
+                elif error := self._try_expire(policy, file):
+                    self._postpone(policy, file, since, now, error if turn == since else "")
         return {}
 
     def _due_ms(self, policy: Policy, now: int) -> int:
@@ -134,16 +134,16 @@ class Expiry:
         """Deletes or archives a file. Returns "" on success, and otherwise the reason why the file is unchanged."""
         if self._rows("SELECT 1 FROM uploads WHERE file = ? AND file > 0 LIMIT 1", file):
             return "it is being written"
-        db, mark, trouble = self._state.db, self._state.mark(), ""
+        db, mark, error = self._state.db, self._state.mark(), ""
         db.execute("SAVEPOINT expiry")
         try:
             (self._trash_store.archive if policy.archive else self._delete)(policy, file)
         except Refuse as refusal:
             db.execute("ROLLBACK TO expiry")
             self._state.rewind(mark)
-            trouble = str(refusal)
+            error = str(refusal)
         db.execute("RELEASE expiry")
-        return trouble
+        return error
 
     def _delete(self, policy: Policy, file: int) -> None:
         """Removes one name of an expired file. If the file has other names, it remains due."""
@@ -157,16 +157,16 @@ class Expiry:
         self._namespace.unlink(parent, name, file, restorable=is_restorable)
         self._namespace.changed(parent)
 
-    def _put_off(self, policy: Policy, file: int, since: int, now: int, news: str) -> None:
-        """Postpones a file's expiry by as long as it has been overdue, so that the intervals double. `news` is a reason
-        to record in the audit log, or "".
+    def _postpone(self, policy: Policy, file: int, since: int, now: int, reason: str) -> None:
+        """Postpones a file's expiry by as long as it has been overdue, so that the intervals double. A non-empty
+        `reason` is recorded in the audit log.
         """
         turn = now - policy.life_ms
-        pause = max(TICK_MS, min(turn - since, MAX_PUT_OFF_MS))
+        pause = max(TICK_MS, min(turn - since, MAX_POSTPONE_MS))
         self._rows("UPDATE ages SET turn_ms = ? WHERE file = ?", turn + pause, file)
-        if news:
+        if reason:
             self._audit.record("retention", path=self._path(policy, file), target=policy.archive or None,
-                               outcome=f"put off: {news}")
+                               outcome=f"put off: {reason}")
 
     def _forget(self, policy: Policy) -> None:
         files = self._rows("SELECT file FROM ages WHERE tree = ? ORDER BY turn_ms, file LIMIT ?",

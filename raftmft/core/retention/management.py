@@ -90,15 +90,15 @@ class Retention:
         if self._rows("SELECT count(*) FROM holds")[0][0] >= MAX_HOLDS:
             raise Refuse(Code.LIMIT, f"there are {MAX_HOLDS} holds already; hold directories in place of their files")
         tree, view, names = self._locate(command.path)
-        spot = self._namespace.find(view, names)
-        path = tree + path_text(spot.path).rstrip("/")
-        if spot.kind is None:
+        resolved = self._namespace.find(view, names)
+        path = tree + path_text(resolved.path).rstrip("/")
+        if resolved.kind is None:
             raise Refuse(Code.NOT_FOUND, f"there is no {clipped(path)}; see raftmft file list")
         self.keepers.require()
         policy = self._policy(tree, view.uid)
         self.policies.put(policy._replace(holds=policy.holds + 1))
-        self._rows("INSERT INTO holds VALUES (?,?,?,?,?,?,?,?)", self._state.index, name, view.uid, spot.inode, path,
-                   reason, clipped(command.actor), self._state.now_ms)
+        self._rows("INSERT INTO holds VALUES (?,?,?,?,?,?,?,?)", self._state.index, name, view.uid, resolved.inode,
+                   path, reason, clipped(command.actor), self._state.now_ms)
         self._audit.admin(f"hold add {name} {path}{reason and ': '}{reason}", actor=command.actor)
         return {}
 

@@ -72,7 +72,7 @@ class TrashStore:
                                          "see raftmft file versions and raftmft file trash")
         version, maker, mode, mtime, size, depth, ids, digest = rows[0]
         tree, view, names = self._locate(command.to or command.path)
-        target, parent = tree + path_text(names), self._make_way(view, names, maker)
+        target, parent = tree + path_text(names), self._make_parent(view, names, maker)
         there = namespace.lookup(parent, names[-1]) if names else (parent, DIRECTORY)
         if there is not None:
             if there[1] == DIRECTORY:
@@ -80,7 +80,7 @@ class TrashStore:
             if not command.overwrite:
                 raise Refuse(Code.EXISTS, f"{clipped(target)} exists; give --overwrite, or another path by --to")
             namespace.unlink(parent, names[-1], there[0])
-        self._take_room(tree, view, size)
+        self._charge_quota(tree, view, size)
         file = namespace.add_inode(FILE, mode, view.uid, maker)
         self._rows("UPDATE inodes SET mtime = ?, size = ?, depth = ?, ids = ?, digest = ?, version = ? WHERE id = ?",
                    mtime, size, depth, ids, digest, state.index, file)
@@ -101,7 +101,7 @@ class TrashStore:
         if count > MAX_ARCHIVED_NAMES:
             raise Refuse(Code.LIMIT, f"it has more than {MAX_ARCHIVED_NAMES} names; remove some")
         tree, view, _ = self._locate(policy.archive)
-        self._take_room(tree, view, size)
+        self._charge_quota(tree, view, size)
         charge(self._state, policy.tree, files=-1, file_bytes=-size)
         places = self._rows("SELECT parent, name FROM dentries WHERE inode = ? ORDER BY parent, name", file)
         for parent, name in places:
@@ -110,7 +110,7 @@ class TrashStore:
         self._rows("UPDATE inodes SET uid = ?, ctime = ? WHERE id = ?", view.uid, self._state.now_s, file)
         for parent, name in places:
             path, suffix = (*namespace.gate.path_of(parent), name), b".%d" % version
-            directory = self._make_way(view, path, maker)
+            directory = self._make_parent(view, path, maker)
             free = [one for one in (name, name[: MAX_NAME_BYTES - len(suffix)] + suffix)
                     if namespace.lookup(directory, one) is None]
             if not free:
@@ -123,7 +123,7 @@ class TrashStore:
         return ("version IN (SELECT version FROM kept WHERE tree = ? AND path = ? UNION SELECT version FROM kept "
                 "WHERE file = ? AND file > 0)", (view.uid, path_text(names), self.inode_at(view, names)))
 
-    def _make_way(self, view: View, path: Path, maker: int) -> int:
+    def _make_parent(self, view: View, path: Path, maker: int) -> int:
         """Returns the parent directory of a path, after creating it if necessary."""
         check_path(path)
         return self.make_directories(view, path[:-1], maker)
@@ -152,7 +152,7 @@ class TrashStore:
         self._namespace.add_name(parent, name, inode, kind)
         self._namespace.changed(parent)
 
-    def _take_room(self, tree: str, view: View, size: int) -> None:
+    def _charge_quota(self, tree: str, view: View, size: int) -> None:
         owner = Principal(0, "", "", max(view.uid, 0), tree[1:], read_only=0, enabled=1)
-        self._namespace.room(owner, view.uid).check(size, 1)
+        self._namespace.quota(owner, view.uid).check(size, 1)
         charge(self._state, view.uid, files=1, file_bytes=size)

@@ -184,8 +184,9 @@ class Events:
         for number, (facts, file) in enumerate(taken, first):
             content = db.execute("SELECT id, version, uid, size, depth, ids FROM inodes WHERE id = ? AND version > 0",
                                  (file,)).fetchone() or (0, 0, 0, 0, 0, b"")
-            told = {**facts, "event": trigger, "key": f"{cluster}-{number}", "index": state.index, "time": state.now_ms}
-            rows.append((number, _encode(told), *content, *columns.values()))
+            stored = {**facts, "event": trigger, "key": f"{cluster}-{number}", "index": state.index,
+                      "time": state.now_ms}
+            rows.append((number, _encode(stored), *content, *columns.values()))
         db.executemany("INSERT INTO events (id, facts, file, file_version, tree, size, depth, ids, "
                        f"{', '.join(columns)}) VALUES ({','.join('?' * len(rows[0]))})", rows)
         self._count(rule.name, waiting=len(rows))

@@ -50,30 +50,31 @@ class MoveBudget:
         return self._inner[type(command)](command)
 
     def _check(self, command: Rename | ScreenedRename) -> None:
-        who = writer(self._state, command.session)
-        source = self._namespace.find(who.user, command.source, follow=False)
+        principal = writer(self._state, command.session)
+        source = self._namespace.find(principal.user, command.source, follow=False)
         if source.kind != DIRECTORY:
             return
-        target = self._namespace.find(who.user, command.target, follow=False)
+        target = self._namespace.find(principal.user, command.target, follow=False)
         if source.rule == target.rule:
             return
-        self._moves.check(who, source, target, replace=command.replace)
+        self._moves.check(principal, source, target, replace=command.replace)
         rows = self._state.db.execute(_BELOW, (source.inode, MAX_MOVED + 1)).fetchall()
-        work_ns = self._work_ns(who, source, target, rows)
+        work_ns = self._work_ns(principal, source, target, rows)
         if work_ns > MAX_WORK_NS and 2 < len(rows) <= MAX_MOVED:
             raise Refuse(Code.LIMIT, f"too many name patterns and rules apply to move {len(rows) - 1} names at once; "
                                      f"move at most {max(1, len(rows) * MAX_WORK_NS // work_ns)} at a time")
 
-    def _work_ns(self, who: Principal, source: Resolved, target: Resolved, rows: list[tuple[int, int, int]]) -> int:
-        lists, rules, is_kept = self._namespace.profiles.of(who.user).each("names"), [], False
+    def _work_ns(self, principal: Principal, source: Resolved, target: Resolved,
+                 rows: list[tuple[int, int, int]]) -> int:
+        lists, rules, is_kept = self._namespace.profiles.of(principal.user).each("names"), [], False
         if source.tree != target.tree:
-            facts = self._registry.facts(user=who.user, address=who.address, path=path_text(target.path))
+            facts = self._registry.facts(user=principal.user, address=principal.address, path=path_text(target.path))
             rules = [rule for trigger in (UPLOAD, INSPECT) for rule in self._registry.on(trigger)
                      if not self._registry.unmet(for_any_file(rule), facts)]
             lists += [rule.spec["names"] for rule in rules if rule.spec["names"]]
             is_kept = (policy := self._namespace.gate.policies.get(source.tree)) is not None and policy.trash_ms > 0
         names = [name_bytes for kind, name_bytes, _ in rows if kind != DIRECTORY]
-        above = max(len(path_text(spot.path)) for spot in (source, target))
+        above = max(len(path_text(resolved.path)) for resolved in (source, target))
         long_paths = sum(max(0, above + path_bytes - ORDINARY_PATH_BYTES) for _, _, path_bytes in rows)
         return (len(names) * (len(rules) * RULE_NS + is_kept * KEEP_NS)
                 + long_paths * (len(rules) + is_kept) * PATH_BYTE_NS

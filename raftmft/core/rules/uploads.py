@@ -80,19 +80,19 @@ class UploadEvents:
         if not self._registry.on(UPLOAD) and not self._registry.on(RENAME):
             return
         try:
-            spot = self._namespace.find(facts["user"], tuple(bytes_of(facts["path"]).split(b"/")[1:]), follow=False)
+            resolved = self._namespace.find(facts["user"], tuple(bytes_of(facts["path"]).split(b"/")[1:]), follow=False)
         except Refuse:
             return
-        before, file, told = self._before(facts), 0, set[str]()
-        if spot.kind == FILE and (content := self._namespace.content(spot.inode)) is not None:
-            file, facts = spot.inode, {**facts, "size": content[1].size, "digest": content[2]}
-            told = self._file_renamed(facts, before, file)
-        elif spot.kind == DIRECTORY and before["folder"] != facts["folder"]:
-            told = self._directory_moved(facts, spot.inode)
-        is_unfinished = spot.kind in (FILE, None) and self._is_temporary(before) and self._is_temporary(facts)
+        before, file, notified = self._before(facts), 0, set[str]()
+        if resolved.kind == FILE and (content := self._namespace.content(resolved.inode)) is not None:
+            file, facts = resolved.inode, {**facts, "size": content[1].size, "digest": content[2]}
+            notified = self._file_renamed(facts, before, file)
+        elif resolved.kind == DIRECTORY and before["folder"] != facts["folder"]:
+            notified = self._directory_moved(facts, resolved.inode)
+        is_unfinished = resolved.kind in (FILE, None) and self._is_temporary(before) and self._is_temporary(facts)
         if not is_unfinished and not (file and is_level_5_finish(before["path"], facts["path"])):
             for rule in self._registry.matching(RENAME, facts):
-                if rule.name not in told:
+                if rule.name not in notified:
                     self._events.add(rule, RENAME, facts, file)
 
     def _file_renamed(self, facts: Facts, before: Facts, file: int) -> set[str]:
@@ -130,7 +130,7 @@ class UploadEvents:
         rules = [rule for rule in self._registry.on(UPLOAD) if not self._registry.unmet(for_any_file(rule), facts)]
         if not rules:
             return set()
-        told, source, files = set[str](), self._before(facts), []
+        notified, source, files = set[str](), self._before(facts), []
         for _, file, below, size, digest in sorted(self._files_below(directory)):
             own = {"name": below.rpartition("/")[2], "size": size, "digest": digest}
             paths = {key: facts[key] + below for key in ("path", "file", "before")}
@@ -139,8 +139,8 @@ class UploadEvents:
             arrivals = [(after, file) for after, before, file in files if self._arrives(rule, before, after, False)]
             if arrivals:
                 self._events.add_all(rule, UPLOAD, arrivals)
-                told.add(rule.name)
-        return told
+                notified.add(rule.name)
+        return notified
 
     def _files_below(self, directory: int) -> list[tuple[int, int, str, int, str]]:
         """Returns (version, inode, "/path/below", size, digest) for the files in and below a directory. It stops after

@@ -99,9 +99,9 @@ class RetentionGate:
         """Records a refusal in the audit log. The state machine calls this after it has rolled the command back."""
         outcome = f"refused {type(command).__name__}: {refusal}"
         if session := getattr(command, "session", 0):
-            who = session_of(self._state, session)
-            self._audit.record("retention", user=who.user, path=refusal.path, member=who.member, address=who.address,
-                               session=session, outcome=outcome)
+            principal = session_of(self._state, session)
+            self._audit.record("retention", user=principal.user, path=refusal.path, member=principal.member,
+                               address=principal.address, session=session, outcome=outcome)
         else:
             self._audit.record("retention", user=clipped(getattr(command, "actor", "")) or None, path=refusal.path,
                                outcome=outcome)

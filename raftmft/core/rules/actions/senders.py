@@ -51,25 +51,26 @@ class Senders:
     def may_checksum(self, user: str, path: Path, now_ms: int) -> bool:
         """Returns whether OpenChecksum can succeed for a path. The node asks this after an open was refused."""
         with suppress(Refuse):
-            spot = self._namespace.find(user, path)
-            if self._fresh.is_sender(self._namespace.view(user).uid, spot.inode, spot.rights):
+            resolved = self._namespace.find(user, path)
+            if self._fresh.is_sender(self._namespace.view(user).uid, resolved.inode, resolved.rights):
                 return True
         return self._tombstones.at(user, path, now_ms) is not None
 
     # --- tombstones ------------------------------------------------------------------------------------------------
     def _open_checksum(self, command: OpenChecksum) -> Value:
-        who = reader(self._state, command.session)
-        spot = self._namespace.find(who.user, command.path)
-        if self._fresh.is_sender(who.uid, spot.inode, spot.rights):
-            value = self._opens.describe(who, spot.inode)
-        elif (found := self._tombstone(who, command.path)) is not None:
+        principal = reader(self._state, command.session)
+        resolved = self._namespace.find(principal.user, command.path)
+        if self._fresh.is_sender(principal.uid, resolved.inode, resolved.rights):
+            value = self._opens.describe(principal, resolved.inode)
+        elif (found := self._tombstone(principal, command.path)) is not None:
             tombstone = found[0]
             value = {"file": tombstone.file, "version": tombstone.version, "size": tombstone.size,
                      "depth": tombstone.depth, "ids": tombstone.ids, "digest": tombstone.digest,
                      "attrs": tombstone.entry}
         else:
             raise not_found(command.path)
-        return self._opens.pin(who, path_text(spot.path), value, "ok, for a checksum") | {"checksum_only": True}
+        return (self._opens.pin(principal, path_text(resolved.path), value, "ok, for a checksum")
+                | {"checksum_only": True})
 
     def _begin(self, command: BeginUpload) -> Value:
         """Adds "taken_size" to the value if the upload could be an attempt to resume a tombstone. Such an upload would
@@ -85,27 +86,27 @@ class Senders:
     def _setstat(self, command: SetStat) -> Value:
         if self._tombstones.is_empty():
             return self._inner[SetStat](command)
-        who = writer(self._state, command.session)
+        principal = writer(self._state, command.session)
         if command.file:
-            tombstone = self._tombstones.of_file(who.uid, command.file)
+            tombstone = self._tombstones.of_file(principal.uid, command.file)
         else:
-            found = self._tombstone(who, command.path)
+            found = self._tombstone(principal, command.path)
             tombstone = found[0] if found is not None and self._is_vacant(found[1]) else None
         if tombstone is None:
             return self._inner[SetStat](command)
-        check_attrs(command.attrs, uid=who.uid, gid=who.uid)
+        check_attrs(command.attrs, uid=principal.uid, gid=principal.uid)
         if command.attrs.size not in (None, tombstone.size):
             raise Refuse(Code.INVALID, "a size is changed by opening the file to write")
         columns = columns_of(command.attrs)
         self._tombstones.set(tombstone, columns)
-        self._set_times(who, tombstone, columns)
-        self._record("setstat", who, tombstone.parent, tombstone.name, "ok, after a rule took the file")
+        self._set_times(principal, tombstone, columns)
+        self._record("setstat", principal, tombstone.parent, tombstone.name, "ok, after a rule took the file")
         return {}
 
-    def _set_times(self, who: Principal, tombstone: Tombstone, columns: dict[str, Any]) -> None:
+    def _set_times(self, principal: Principal, tombstone: Tombstone, columns: dict[str, Any]) -> None:
         """Gives the moved file the times that it would have if the sender had set them before the rule ran."""
         with suppress(Protected):
-            self._namespace.gate.check(tombstone.file, finisher=who.uid)
+            self._namespace.gate.check(tombstone.file, finisher=principal.uid)
             self._state.db.execute(
                 "UPDATE inodes SET atime = coalesce(?, atime), mtime = coalesce(?, mtime) WHERE id = ? AND version = ?",
                 (columns.get("atime"), columns.get("mtime"), tombstone.file, tombstone.version))
@@ -116,8 +117,8 @@ class Senders:
         """
         if self._tombstones.is_empty():
             return self._inner[Remove](command)
-        who = writer(self._state, command.session)
-        if (found := self._tombstone(who, command.path)) is None:
+        principal = writer(self._state, command.session)
+        if (found := self._tombstone(principal, command.path)) is None:
             return self._inner[Remove](command)
         tombstone = found[0]
         self._tombstones.drop(tombstone)
@@ -126,14 +127,14 @@ class Senders:
         except Refuse as refusal:
             if refusal.rejection.code != Code.NOT_FOUND:
                 raise
-        self._record("remove", who, tombstone.parent, tombstone.name, "no effect: a rule had taken the file")
+        self._record("remove", principal, tombstone.parent, tombstone.name, "no effect: a rule had taken the file")
         return {"uploads": []}
 
-    def _tombstone(self, who: Principal, path: Path) -> tuple[Tombstone, Resolved] | None:
-        return self._tombstones.at(who.user, path, self._state.stamp_ms)
+    def _tombstone(self, principal: Principal, path: Path) -> tuple[Tombstone, Resolved] | None:
+        return self._tombstones.at(principal.user, path, self._state.stamp_ms)
 
-    def _is_vacant(self, spot: Resolved) -> bool:
-        return spot.kind is None and self._inspection.held.at(spot.parent, spot.name) is None
+    def _is_vacant(self, resolved: Resolved) -> bool:
+        return resolved.kind is None and self._inspection.held.at(resolved.parent, resolved.name) is None
 
     # --- refusals ------------------------------------------------------------------------------------------------
     def _store(self, command: Checkpoint | Publish | ScreenedPublish) -> Value:
@@ -154,11 +155,11 @@ class Senders:
             if refusal.rejection.code in _FINAL:
                 refusal.cleanup = partial(self._after_refusal, command, refusal.rejection.code, str(refusal))
             raise
-        who = writer(self._state, command.session)
+        principal = writer(self._state, command.session)
         if "refused" in value:
-            self._after_inspection(who, command, value["refused"])
+            self._after_inspection(principal, command, value["refused"])
             return value
-        if (found := self._tombstone(who, command.source)) is not None:
+        if (found := self._tombstone(principal, command.source)) is not None:
             self._tombstones.drop(found[0])
         if placeholder and self._namespace.content(placeholder) is None:
             self._events.withdraw(placeholder)
@@ -171,21 +172,21 @@ class Senders:
         if not command.replace:
             return 0
         with suppress(Refuse):
-            who = writer(self._state, command.session)
-            target = self._namespace.find(who.user, command.target, follow=False)
-            if self._fresh.may_replace(who.uid, target.inode, target.rights):
+            principal = writer(self._state, command.session)
+            target = self._namespace.find(principal.user, command.target, follow=False)
+            if self._fresh.may_replace(principal.uid, target.inode, target.rights):
                 return target.inode
         return 0
 
-    def _after_inspection(self, who: Principal, command: Rename | ScreenedRename, why: str) -> None:
+    def _after_inspection(self, principal: Principal, command: Rename | ScreenedRename, why: str) -> None:
         """Removes the sender's file after inspection has refused its rename, if that rename was the end of the upload.
         That is the case if the name is temporary, or if the sender lacks the rename right.
         """
-        source = self._namespace.find(who.user, command.source, follow=False)
-        if self._fresh.is_sender(who.uid, source.inode, source.rights) and (
+        source = self._namespace.find(principal.user, command.source, follow=False)
+        if self._fresh.is_sender(principal.uid, source.inode, source.rights) and (
                 self._fresh.is_temporary(source.name) or not source.rights & RENAME):
             with suppress(Protected):
-                self._discard(who, source, why)
+                self._discard(principal, source, why)
 
     def _after_refusal(self, command: Rename | ScreenedRename, code: Code, why: str) -> None:
         """Removes the sender's temporary file after its final rename was refused.
@@ -193,45 +194,46 @@ class Senders:
         The file remains if the sender may delete it, or may delete or overwrite the target, because clients then clean
         up or retry themselves. This exception does not apply if retention protects the target.
         """
-        who = writer(self._state, command.session)
-        source = self._namespace.find(who.user, command.source, follow=False)
-        target = self._namespace.find(who.user, command.target, follow=False)
-        held = self._inspection.held.own(who.user, command.source, follow=False)
+        principal = writer(self._state, command.session)
+        source = self._namespace.find(principal.user, command.source, follow=False)
+        target = self._namespace.find(principal.user, command.target, follow=False)
+        held = self._inspection.held.own(principal.user, command.source, follow=False)
         file = source.inode or (held.id if held is not None else 0)
         is_final = source.rule == target.rule and not self._fresh.is_temporary(target.name)
         is_unlisted = (not source.rights & RENAME and _is_derived(source.name, target.name)
-                       and self._fresh.may_rename(who.uid, file, target.name, source.rights))
-        if not is_final or not (is_unlisted or self._fresh.may_remove(who.uid, file, source.name, source.rights)):
+                       and self._fresh.may_rename(principal.uid, file, target.name, source.rights))
+        if not is_final or not (is_unlisted or self._fresh.may_remove(principal.uid, file, source.name, source.rights)):
             return
         can_replace = code == Code.EXISTS and target.rights & (DELETE | OVERWRITE)
         if (can_replace or source.rights & DELETE) and not self._is_protected(target):
             return
         if source.kind == FILE:
-            self._discard(who, source, why)
+            self._discard(principal, source, why)
         elif held is not None:
             self._inspection.drop(held, clipped(f"dropped, since its final rename was refused: {why}"))
 
-    def _is_protected(self, spot: Resolved) -> bool:
+    def _is_protected(self, resolved: Resolved) -> bool:
         try:
-            self._namespace.gate.check(spot.inode)
+            self._namespace.gate.check(resolved.inode)
         except Protected:
             return True
         return False
 
-    def _discard(self, who: Principal, source: Resolved, why: str) -> None:
+    def _discard(self, principal: Principal, source: Resolved, why: str) -> None:
         """Removes and audits a file whose final rename was refused. Raises Protected, before anything changes, if
         retention protects the file; a write-once period does so unless the name is temporary.
         """
-        finisher = who.uid if self._fresh.is_temporary(source.name) else 0
+        finisher = principal.uid if self._fresh.is_temporary(source.name) else 0
         size = self._namespace.unlink(source.parent, source.name, source.inode, finisher=finisher)
         self._namespace.changed(source.parent)
-        self._record("remove", who, source.parent, source.name, clipped(f"its final rename was refused: {why}"), size)
+        self._record("remove", principal, source.parent, source.name, clipped(f"its final rename was refused: {why}"),
+                     size)
 
-    def _record(self, kind: str, who: Principal, parent: int, name: bytes, outcome: str,
+    def _record(self, kind: str, principal: Principal, parent: int, name: bytes, outcome: str,
                 size: int | None = None) -> None:
-        place = self._namespace.place(who.user, parent, name)
-        self._audit.record(kind, user=who.user, path=place.text, target=place.label, member=who.member,
-                           address=who.address, session=who.session, size=size, outcome=outcome)
+        place = self._namespace.place(principal.user, parent, name)
+        self._audit.record(kind, user=principal.user, path=place.text, target=place.label, member=principal.member,
+                           address=principal.address, session=principal.session, size=size, outcome=outcome)
 
 
 def _is_derived(source: bytes, target: bytes) -> bool:

@@ -69,12 +69,12 @@ class Tombstones:
         if self.is_empty():
             return None
         try:
-            spot = self._namespace.find(user, path)
+            resolved = self._namespace.find(user, path)
         except Refuse:
             return None
         tombstone = self._one("parent = :parent AND name = :name", now=now_ms, uid=self._namespace.view(user).uid,
-                            parent=spot.parent, name=spot.name)
-        return (tombstone, spot) if tombstone is not None and spot.rights & WRITE else None
+                            parent=resolved.parent, name=resolved.name)
+        return (tombstone, resolved) if tombstone is not None and resolved.rights & WRITE else None
 
     def of_file(self, uid: int, file: int) -> Tombstone | None:
         """Returns the user's valid tombstone for a file ID, or None. This serves requests on an open handle."""
