@@ -153,7 +153,7 @@ def test_a_member_comes_back_whatever_happens_meanwhile_but_not_once_it_was_remo
     damage_journal(leader, dice)
     logged = len(leader.log.read_text())  # it may have had to wait at its first return, too
     hosts.start(leader)
-    wait_for("it to say on what it waits", lambda: "cannot take this one back yet" in leader.log.read_text()[logged:])
+    wait_for("it to log why it waits", lambda: "cannot readmit this node yet" in leader.log.read_text()[logged:])
     assert ticket.exists()
     hosts.start(absent)
     hosts.settle(a, b, c)
@@ -179,7 +179,7 @@ def test_who_waits_for_others_that_never_come_can_be_recovered(hosts: Hosts) -> 
     data = journal.read_bytes()
     journal.write_bytes(data[:-1] + bytes([data[-1] ^ 1]))  # the last record: what stands before it is whole
     hosts.start(a)
-    wait_for("it to wait", lambda: "cannot take this one back yet" in a.log.read_text())
+    wait_for("it to wait", lambda: "cannot readmit this node yet" in a.log.read_text())
     hosts.end(a)
     recover(hosts, a)
     hosts.start(a)

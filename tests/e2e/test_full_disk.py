@@ -195,7 +195,7 @@ def test_a_node_that_is_started_on_a_full_disk_waits_for_room(cluster: PoweredCl
     disk_of(cluster, three).fill(leave_bytes=0)
     cluster.kill(three)
     cluster.restart(three)
-    wait_for("a node that waits", lambda: "full to the last, and this node waits" in cluster.log(three))
+    wait_for("a node that waits", lambda: "completely full, so this node is paused" in cluster.log(three))
     cluster.sftp(one, f"put {tmp_path / 'file'} meanwhile\n")
     assert cluster.nodes[three].poll() is None
     disk_of(cluster, three).free()

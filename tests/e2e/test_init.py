@@ -34,7 +34,7 @@ def test_a_second_init_changes_nothing(hosts: Hosts) -> None:
     host = hosts.init("d1")
     before = snapshot(host.data_dir)
     line = refused(hosts.run_init("d1", *port_options()))
-    assert "made there already" in line and snapshot(host.data_dir) == before
+    assert "already contains a member" in line and snapshot(host.data_dir) == before
     hosts.start(host)
     hosts.wait_ready(host)
 

@@ -124,12 +124,12 @@ def keys_of(host: Host) -> dict[str, bytes]:
 def test_a_member_is_not_made_anew(hosts: Hosts, first: Host, token: str) -> None:
     member = hosts.join("f", hosts.token(first))
     before = snapshot(member.data_dir)
-    assert "made there already" in refused(hosts.run_join("f", token))
-    assert "made there already" in refused(hosts.run_init("f", *port_options()))
+    assert "already contains a member" in refused(hosts.run_join("f", token))
+    assert "already contains a member" in refused(hosts.run_init("f", *port_options()))
     assert snapshot(member.data_dir) == before
     wait_for("the spare copy", DataDir(first.data_dir).spare.exists)
     keys = keys_of(first)
-    assert "made there already" in refused(hosts.run_join(FIRST, token)), "while it runs"
+    assert "already contains a member" in refused(hosts.run_join(FIRST, token)), "while it runs"
     assert keys_of(first) == keys and DataDir(first.data_dir).spare.exists() and is_good(hosts, token)
 
 

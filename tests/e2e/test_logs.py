@@ -46,7 +46,7 @@ def test_json_lines_parse_and_hold_no_secret(clusters: Clusters) -> None:
         assert set(json.loads(line)) >= {"time", "level", "process", "logger", "event"}, line
     told = [json.loads(line) for line in lines]
     assert [line["worker"] for line in told if "starting another" in line["event"]] == [0]
-    (boot,) = [line for line in told if "serves under epoch" in line["event"]]
+    (boot,) = [line for line in told if "is serving in epoch" in line["event"]]
     assert boot["epoch"] >= 2 and boot["index"] and boot["member"] in boot["event"]
     assert cluster.about["users"][0]["password"].encode() not in log.read_bytes()
 

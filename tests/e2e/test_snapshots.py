@@ -69,7 +69,7 @@ def test_the_log_is_dropped_and_nobody_loses_anything(cluster: Cluster, tmp_path
     cluster.restart(*cluster.names)
     cluster.settle()
     for name in cluster.names:
-        assert "the state begins with the snapshot of entry" in log_of(cluster, name)
+        assert "restored the state from the snapshot at index" in log_of(cluster, name)
         assert names_seen(cluster, name) == wanted
         assert b"later" in cluster.run("user", "list", node=name).stdout
         cluster.run("audit", "verify", node=name)
@@ -106,7 +106,7 @@ def test_damaged_snapshots(hosts: Hosts) -> None:
     damaged = newer.read_bytes()
     hosts.start(c)  # the older one and the log behind it are enough, and the damaged one is offered to nobody
     hosts.wait_ready(c)
-    assert "the one before it must do" in c.log.read_text()
+    assert "trying the previous one" in c.log.read_text()
     assert not newer.exists() or newer.read_bytes() != damaged  # a sound one of the same entry may be there already
     assert get(c, "kept") == b"z" * 1_000_000
     hosts.end(c, signal.SIGKILL)

@@ -93,10 +93,10 @@ def test_pod_0_with_an_empty_volume_makes_no_second_cluster_and_replaces_itself(
         pods.end(ordinal)
     shutil.rmtree(pods[0].data_dir.parent)
     pods.start(0)
-    wait_for("it to wait", lambda: "not there yet: files-1, files-2" in pods[0].log.read_text())
+    wait_for("it to wait", lambda: "not started yet: files-1, files-2" in pods[0].log.read_text())
     assert pods.end(0, signal.SIGTERM) == 0
     pods.start(0, 1)
-    wait_for("it to hear of one", lambda: "there is a cluster (of files-1)" in pods[0].log.read_text())
+    wait_for("it to hear of one", lambda: "a cluster exists (with files-1)" in pods[0].log.read_text())
     pods.start(2)
     assert pods.one_cluster() == cluster and is_whole(pods, 0, "kept")
     assert pods.inside(0, "curl", "-sk", "--noproxy", "*", "https://127.0.0.1:7480/servingz") == b"serving\n"

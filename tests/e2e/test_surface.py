@@ -228,7 +228,7 @@ def test_every_verb_of_user_is_true_on_every_node_at_once(shared_cluster: Cluste
     key = tmp_path / "key"
     subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(key)], check=True)
     done = cluster.run("user", "key", "add", "verbs", str(key), check=False)
-    assert done.returncode == 2 and b"never the private key" in done.stderr
+    assert done.returncode == 2 and b"this is a private key; give the public key" in done.stderr
     added = json.loads(cluster.run("user", "key", "add", "verbs", f"{key}.pub", "-o", "json").stdout)
     for node in cluster.names:
         cluster.sftp(node, "pwd\n", user="verbs", key=str(key))
