@@ -1,4 +1,4 @@
-"""The JSON keys and audit kinds in docs/surface.md match the code. tests/test_reference.py covers the other lists."""
+"""The JSON keys and audit kinds in docs/surface.md match the code."""
 
 from __future__ import annotations
 
