@@ -34,7 +34,7 @@ def examine(settings: Settings, data_dir: DataDir) -> list[Finding]:
         ("certificate", lambda: expiry("certificate", expires_at(files.certificate.read_bytes()),
                                        "check the clock, then run raftmft cert renew")),
         ("authority", lambda: expiry("authority", expires_at(files.authority.read_bytes()),
-                                     "see docs/operations/runbook.md")),
+                                     "only raftmft restore creates a new one; see docs/operations/recovery.md")),
     ):
         try:
             findings.append(run())
