@@ -1,9 +1,11 @@
 """Opens, copies, discards and digests the SQLite file of the replicated state. Each domain declares its own tables.
 
-The file is changed only by `Machine.apply_batch`, one transaction a batch. It is a cache of the Raft journal: it is
-written with synchronous=OFF and made again from the journal after an unclean stop, so no commit waits for a disk.
-journal_mode is WAL and not memory: a process killed in the middle of a commit leaves a whole database, and a second
-connection can pin a snapshot (for copies, digests and long queries in a thread) while batches go on being applied.
+Only `Machine.apply_batch` changes the file, with one transaction per batch. The file is a cache of the Raft journal. It
+is written with synchronous=OFF and rebuilt from the journal after an unclean stop, so no commit waits for the disk.
+
+The journal mode is WAL rather than MEMORY for two reasons. A process that is killed during a commit leaves an intact
+database, and a second connection can pin a consistent view for copies, digests and long queries while further batches
+are applied.
 """
 
 from __future__ import annotations
@@ -20,14 +22,14 @@ from raftmft.errors import CorruptFile, ProgramTooOld
 APPLICATION_ID = 0x724D4654  # "rMFT" in the SQLite header
 FORMAT_VERSION = 7
 MAX_FREE_PAGES = 1024
-"""With more, and most of the file unused, a copy leaves them out."""
+"""`copy` omits the free pages if there are more than this and they make up more than half of the file."""
 
 
 def open_state(path: str, known: Features | None = None) -> sqlite3.Connection:
-    """The state's one writing connection, made with its tables if the file is new.
+    """Opens the only writing connection to the state, and creates the tables if the file is new.
 
-    Raises CorruptFile (naming the file) if it is another program's, of an unknown format, or no database at all;
-    ProgramTooOld if it is at a feature level above those `known` (by default, to this program).
+    Raises CorruptFile if the file is not a database, belongs to another program or has an unknown format. Raises
+    ProgramTooOld if its feature level is above those in `known`, which defaults to this program's levels.
     """
     db = sqlite3.connect(path, isolation_level=None, check_same_thread=False, cached_statements=512)
     try:
@@ -39,13 +41,13 @@ def open_state(path: str, known: Features | None = None) -> sqlite3.Connection:
             _check_level(path, db, known or features.CURRENT)
         db.execute("PRAGMA journal_mode=WAL")
         db.execute("PRAGMA synchronous=OFF")
-        db.execute("PRAGMA temp_store=MEMORY")  # the statement journal of a savepoint never becomes a file
+        db.execute("PRAGMA temp_store=MEMORY")  # keeps the statement journals of savepoints off the disk
         db.execute("PRAGMA cache_size=-32768")
     except sqlite3.DatabaseError as error:
         db.close()
         if isinstance(error, sqlite3.OperationalError):
             raise
-        raise CorruptFile(f"{path} is no state database ({error}); discard it to rebuild it from the journal") from None
+        raise _not_a_database(path, error) from None
     except BaseException:
         db.close()
         raise
@@ -53,9 +55,10 @@ def open_state(path: str, known: Features | None = None) -> sqlite3.Connection:
 
 
 def open_reader(path: str) -> sqlite3.Connection:
-    """A read-only connection for long queries in another thread; it pins a snapshot from its BEGIN and first SELECT.
+    """Opens a read-only connection for long queries in another thread. The caller must close it.
 
-    The caller closes it. Raises CorruptFile as `open_state` does, sqlite3.OperationalError if there is no file.
+    After BEGIN, its first SELECT pins a consistent view. Raises CorruptFile if the file belongs to another program or
+    has an unknown format, and sqlite3.OperationalError if it does not exist.
     """
     db = sqlite3.connect(f"file:{_uri_path(path)}?mode=ro", uri=True, isolation_level=None, check_same_thread=False)
     try:
@@ -68,10 +71,10 @@ def open_reader(path: str) -> sqlite3.Connection:
 
 
 def copy(path: str, target: str) -> int:
-    """Copies the state at `path` as of one moment into a new file at `target`; the Raft index that it is of.
+    """Writes a consistent copy of the state at `path` to a new file, `target`, and returns the copy's Raft index.
 
-    For a thread: the moment is pinned by a read transaction, and the writing connection goes on meanwhile. `target` is
-    not synced. Raises as `open_reader` does, and OSError: `target` cannot be written.
+    Call this in a thread. It uses a read transaction, so the writing connection can continue. `target` is not synced.
+    Raises the errors of `open_reader`, and OSError if `target` cannot be written.
     """
     reader = open_reader(path)
     try:
@@ -87,7 +90,7 @@ def copy(path: str, target: str) -> int:
             made.execute("PRAGMA synchronous=OFF")
             reader.backup(made)
         except sqlite3.OperationalError as error:
-            raise OSError(f"the state cannot be copied to {target}: {error}") from error
+            raise OSError(f"cannot copy the state database to {target}: {error}") from error
         finally:
             made.close()
     finally:
@@ -96,19 +99,19 @@ def copy(path: str, target: str) -> int:
 
 
 def _copy_used(reader: sqlite3.Connection, target: str) -> int:
-    """Row by row: slower for each, but without the room that a long audit log left when it was packed."""
+    """Copies row by row. This is slower per row, but omits free pages, such as those of packed audit records."""
     discard(target)
     try:
         reader.execute("VACUUM INTO ?", (os.path.abspath(target),))
         with closing(open_reader(target)) as made:
             return int(made.execute("SELECT applied FROM clock").fetchone()[0])
     except sqlite3.OperationalError as error:
-        raise OSError(f"the state cannot be copied to {target}: {error}") from error
+        raise OSError(f"cannot copy the state database to {target}: {error}") from error
 
 
 def check_format(path: str, known: Features | None = None) -> None:
-    """Raises CorruptFile, ProgramTooOld as `open_state` does, without changing the database: no side file is made."""
-    still = "" if os.path.exists(path + "-wal") else "&immutable=1"  # a WAL that a reader kept alive must be read, too
+    """Raises CorruptFile or ProgramTooOld like `open_state`, without changing the file or creating side files."""
+    still = "" if os.path.exists(path + "-wal") else "&immutable=1"  # a leftover WAL must be read too
     db = sqlite3.connect(f"file:{_uri_path(path)}?mode=ro{still}", uri=True)
     try:
         application, version, tables = _identify(db)
@@ -116,17 +119,18 @@ def check_format(path: str, known: Features | None = None) -> None:
             _check(path, application, version)
             _check_level(path, db, known or features.CURRENT)
     except sqlite3.DatabaseError as error:
-        raise CorruptFile(f"{path} is no state database ({error}); discard it to rebuild it from the journal") from None
+        raise _not_a_database(path, error) from None
     finally:
         db.close()
 
 
 def close_synced(db: sqlite3.Connection, path: str) -> None:
-    """Closes the writing connection; when this returns, everything committed is on disk, also if power fails next.
+    """Closes the writing connection and syncs the files, so that everything committed survives a power failure.
 
-    Until now nothing was ever synced. Raises OSError if a sync fails: then the file must not be trusted.
+    This is the only time that the database is synced. Raises OSError if a sync fails; the file must then not be
+    trusted.
     """
-    db.close()  # moves the WAL into the file and removes it, unless a reader is still there
+    db.close()  # checkpoints and removes the WAL, unless a reader is still open
     for name in (path, path + "-wal"):
         if os.path.exists(name):
             _fsync(name)
@@ -134,7 +138,7 @@ def close_synced(db: sqlite3.Connection, path: str) -> None:
 
 
 def discard(path: str) -> None:
-    """Removes the database and its side files; no error if there are none. The journal makes them again."""
+    """Removes the database and its side files, if they exist. The state can be rebuilt from the journal."""
     for suffix in ("", "-wal", "-shm", "-journal"):
         try:
             os.remove(path + suffix)
@@ -143,17 +147,17 @@ def discard(path: str) -> None:
 
 
 def digest(db: sqlite3.Connection, known: Features | None = None) -> str:
-    """SHA-256 (hex) over every row of every table in key order; the audit log stands in by the head of its chain.
+    """Returns the hex SHA-256 of all rows of all tables in key order. The audit log is represented by its last hash.
 
-    Equal on all members at equal applied index. Takes about a second for a million rows: on a busy node run it in a
-    thread, in a read transaction of `open_reader`.
+    The result is equal on all members at the same applied index. It takes about one second per million rows, so a busy
+    node should compute it in a thread, inside a read transaction on a connection from `open_reader`.
     """
     sha = hashlib.sha256()
     tables = (known or features.CURRENT).tables(_level(db))
     for table, order in tables.items():
         sha.update(b"%s\n" % table.encode())
         for row in db.execute(f"SELECT * FROM {table} ORDER BY {order}"):
-            # ascii(), since repr() depends on the Unicode tables of the Python at hand.
+            # Uses ascii() because repr() depends on the Unicode tables of the Python version.
             sha.update(ascii(row).encode())
     return sha.hexdigest()
 
@@ -165,12 +169,17 @@ def _identify(db: sqlite3.Connection) -> tuple[int, int, int]:
     return application, version, tables
 
 
+def _not_a_database(path: str, error: sqlite3.DatabaseError) -> CorruptFile:
+    return CorruptFile(f"{path} is not a valid state database ({error}); delete it to rebuild it from the journal")
+
+
 def _check(path: str, application: int, version: int) -> None:
     if application != APPLICATION_ID:
-        raise CorruptFile(f"{path} is not a raftmft state (application id {application:#x}); move it away")
+        raise CorruptFile(f"{path} is not a raftmft state database (application id {application:#x}); move it to "
+                          "another directory")
     if version != FORMAT_VERSION:
-        raise CorruptFile(f"{path} has state format {version}, this program reads format {FORMAT_VERSION}: "
-                          f"run the version that wrote it, or discard the file to rebuild it from the journal")
+        raise CorruptFile(f"{path} has state format {version}, this program reads format {FORMAT_VERSION}; "
+                          "run the version that wrote it, or delete the file to rebuild it from the journal")
 
 
 def _level(db: sqlite3.Connection) -> int:
@@ -185,7 +194,7 @@ def _check_level(path: str, db: sqlite3.Connection, known: Features) -> None:
 
 
 def _create(db: sqlite3.Connection) -> None:
-    db.execute("BEGIN IMMEDIATE")  # all or nothing, the format numbers included
+    db.execute("BEGIN IMMEDIATE")  # creates the tables and sets the format numbers atomically
     for statement in features.INITIAL.changes:
         db.execute(statement)
     db.execute(f"PRAGMA application_id={APPLICATION_ID}")

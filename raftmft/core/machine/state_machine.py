@@ -1,9 +1,11 @@
-"""The replicated state machine: committed entries in, outcomes out, the same on every member.
+"""The replicated state machine, which applies committed entries and returns the same outcomes on every member.
 
-`apply_batch` is deterministic (no clock, no randomness: the time comes with the entries) and total. A handler that
-refuses gives a Rejection; one that fails for any reason of its own gives Rejection(INTERNAL) on every member, loudly.
-In both cases its savepoint is rolled back. Only trouble of this host (I/O, memory, a damaged file) propagates: then
-the transaction is rolled back, the machine takes no more entries, and the node must stop.
+`apply_batch` is deterministic: it uses no randomness, and takes the time from the entries. It also produces an outcome
+for every entry. If a handler raises Refuse, the outcome is a Rejection. If a handler fails because of a bug, the error
+is logged and the outcome is Rejection(INTERNAL) on every member. In both cases, its savepoint is rolled back.
+
+Only local failures (I/O, memory, a damaged file) propagate to the caller. The transaction is then rolled back, the
+machine accepts no more entries, and the node must stop.
 """
 
 from __future__ import annotations
@@ -57,15 +59,15 @@ from raftmft.errors import ProgramTooOld, RaftmftError
 log = logging.getLogger(__name__)
 
 MAX_TIME_MS = 1 << 53
-"""A stamp beyond this (the year 287,000) is cut: it would not fit the database."""
+"""Timestamps are capped at this value (around the year 287,000), so that they fit into the database."""
 _ENDS_EPOCH = (MemberBoot, ExpireMember, MemberRemove, MemberReturn)
 SWEEP_EVERY_MS = 60_000
-"""How often, in state time, partials and unreported reads are looked through for what is due."""
+"""How often, in the state's time, expired rows such as partial uploads, bans and join tokens are removed."""
 
 
 @dataclass(slots=True)
 class Entry:
-    """One committed entry of the Raft log: its index, the leader's stamp in ms, and the command."""
+    """A committed entry of the Raft log: its index, the leader's timestamp in milliseconds, and the command."""
 
     index: int
     stamp_ms: int
@@ -73,12 +75,13 @@ class Entry:
 
 
 class Machine:
-    """The state of one member. One thread uses it: reads happen between batches."""
+    """One member's copy of the replicated state. A single thread uses it, so reads happen between batches."""
 
     def __init__(self, path: str, *, encode_outcome: Callable[[Outcome], bytes],
                  decode_outcome: Callable[[bytes], Outcome], known: Features | None = None) -> None:
-        """Opens the state at `path`, or makes an empty one; `known`: the feature levels that the program knows. Raises
-        CorruptFile, ProgramTooOld.
+        """Opens the state at `path`, or creates an empty one. Raises CorruptFile or ProgramTooOld.
+
+        `known` lists the supported feature levels, and defaults to those of this program.
         """
         self.path = path
         self._encode, self._decode = encode_outcome, decode_outcome
@@ -86,7 +89,7 @@ class Machine:
         self._db = database.open_state(path, self._known)
         self._failed = False
         self.on_point: Callable[[int, bytes], None] | None = None
-        """Called with (point, chain); it must neither block nor raise."""
+        """Called with (point, chain) at each comparison point (divergence.py). It must not block or raise."""
         self._state = State(self._db)
         self._outcomes = OutcomeCache(self._db)
         self.audit = AuditLog(self._db)
@@ -162,53 +165,55 @@ class Machine:
 
     @property
     def now_ms(self) -> int:
-        """The state's time: the latest stamp applied. It never goes back."""
+        """The state's time, which is the latest timestamp applied. It never decreases."""
         return self._state.now_ms
 
     @property
     def is_bootstrapped(self) -> bool:
-        """True once the cluster was made; then `settings` has its name, keys and number of copies."""
+        """True once the cluster has been created, and `settings` has its name, keys and number of copies."""
         return self.settings.is_bootstrapped
 
     def digest(self) -> str:
-        """SHA-256 (hex) of the whole state: equal on all members at equal `applied`. See schema.digest for its cost."""
+        """Returns the hex SHA-256 of the whole state. See `database.digest` for its properties and cost."""
         return database.digest(self._db, self._known)
 
     def copy_to(self, path: str) -> int:
-        """A whole copy of the state as of one moment, in a new file at `path`; the Raft index it is of. For a thread:
-        batches go on being applied meanwhile. The copy is not synced.
+        """Writes a consistent copy of the state to a new file at `path`, and returns the copy's Raft index.
+
+        This can run in a thread while further batches are applied. The copy is not synced.
         """
         return database.copy(self.path, path)
 
     def check(self, path: str) -> None:
-        """Raises what `load` would raise because of what the file holds; nothing is changed."""
+        """Raises CorruptFile or ProgramTooOld if `load` would refuse the file's contents. Changes nothing."""
         database.check_format(path, self._known)
 
     def load(self, path: str) -> None:
-        """Takes the state in the file at `path`, made by `copy_to` on any member, in place of the present one. The file
-        is moved. Raises CorruptFile if it is no state, OSError: then the machine must not be used any more; and as
-        `check` does.
+        """Replaces the state with the file at `path`, which `copy_to` wrote on any member. The file is moved.
+
+        Raises the errors of `check` before changing anything. After any later error, such as an OSError, the machine
+        must not be used again.
         """
         self.check(path)
-        self._failed = True  # until it ends well
+        self._failed = True  # stays set if any of the following steps fails
         self._db.close()
-        database.discard(self.path)  # with the old file's side files, which would be taken for the new one's
+        database.discard(self.path)  # includes the side files, which SQLite would apply to the new file
         os.rename(path, self.path)
         self._db = database.open_state(self.path, self._known)
         self._reload()
         self._failed = False
 
     def load_configuration(self, reader: sqlite3.Connection) -> None:
-        """Makes this machine, which is in memory, a copy of another one's configuration (rehearsal.py)."""
+        """Copies another state's configuration into this in-memory machine (identity/rehearsal.py)."""
         copy_configuration(reader, self._db)
         self._reload()
 
     def abandon(self) -> None:
-        """Closes the database without syncing it: for a machine in memory."""
+        """Closes the database without syncing it. Intended for an in-memory machine."""
         self._db.close()
 
     def _reload(self) -> None:
-        """Another state stands in the database than before."""
+        """Refreshes all components after the contents of the database were replaced."""
         self._state.reopen(self._db)
         self._outcomes = OutcomeCache(self._db)
         self.audit = AuditLog(self._db)
@@ -218,25 +223,30 @@ class Machine:
         self._forget()
 
     def close(self) -> None:
-        """Closes the file. When this returns, all that was applied is on disk, and the node may call its stop clean.
+        """Closes and syncs the database. When this returns, the node may record a clean stop.
 
-        Raises RaftmftError if a batch failed earlier, OSError if a sync fails: then the next start must `discard`.
+        Raises RaftmftError if an earlier batch failed, and OSError if a sync fails. The next start must then `discard`
+        the file.
         """
         if self._failed:
             self._db.close()
-            raise RaftmftError(f"the state {self.path} failed earlier; discard it at the next start")
+            raise RaftmftError(f"an earlier update of the state database {self.path} failed; the database must be "
+                               "rebuilt at the next start")
         database.close_synced(self._db, self.path)
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def apply_batch(self, entries: Sequence[Entry]) -> list[Outcome]:
-        """Applies committed entries, in index order, in one transaction; one outcome for each entry given. Before the
-        first entry beyond a point (core/machine/divergence.py) that transaction ends, `on_point` is called, and another
-        begins.
+        """Applies committed entries in index order, in one transaction, and returns one outcome for each entry.
 
-        The caller bounds the batch (an entry costs about 50 us). An entry at or below `applied` is skipped: it gives
-        its stored outcome if there is one, else Rejection(STALE_COMMAND). When this returns, the batch is committed
-        to the database (not synced). If it raises, nothing of the transaction is, and the node must stop: ProgramTooOld
-        if an entry raises the feature level above what the program knows.
+        If the batch crosses a comparison point (divergence.py), the transaction is committed before the first entry at
+        or beyond that point, `on_point` is called, and a new transaction begins.
+
+        The caller limits the size of the batch; an entry takes about 50 microseconds. An entry at or below `applied` is
+        skipped, and yields its stored outcome or, if there is none, Rejection(STALE_COMMAND).
+
+        When this returns, the batch is committed to the database but not synced. If it raises, the current transaction
+        is rolled back and the node must stop. Raises ProgramTooOld if an entry raises the feature level beyond what the
+        program supports.
         """
         known, first = self._state.index // POINT_EVERY, 0
         if not entries or entries[-1].index // POINT_EVERY == known:
@@ -252,7 +262,7 @@ class Machine:
 
     def _transact(self, entries: Sequence[Entry]) -> list[Outcome]:
         if self._failed:
-            raise RaftmftError(f"the state {self.path} failed earlier; stop the node")
+            raise RaftmftError(f"an earlier update of the state database {self.path} failed; restart the node")
         state, db = self._state, self._db
         try:
             db.execute("BEGIN")
@@ -265,8 +275,8 @@ class Machine:
             self._failed = True
             self._roll_back()
             if isinstance(error, sqlite3.OperationalError):
-                raise RaftmftError(f"{self.path} cannot be written ({error}): look after the disk and its free space; "
-                                   "the node goes on when it is started again") from error
+                raise RaftmftError(f"{self.path} cannot be written ({error}); check the disk and its free space, "
+                                   "then restart the node") from error
             raise
         state.applied = state.index
         return outcomes
@@ -275,11 +285,12 @@ class Machine:
         state = self._state
         level = entry.envelope.command.feature_level
         if level > self.settings.level:
-            # A member of an older version cannot even decode it, so that it must not leave a trace: no index, no time.
+            # An older member cannot even decode this command, so it must not change the index, the time or anything
+            # else.
             return Outcome(entry.index, {}, Rejection(
                 Code.CONFLICT, features.not_yet(level, self.settings.level)))
         if type(entry.envelope.command) is AuditPack:
-            state.save_audit()  # on a member that catches up, what is packed may be of this very batch
+            state.save_audit()  # on a member that is catching up, the packed records may be from this batch
         state.index, state.stamp_ms = entry.index, min(entry.stamp_ms, MAX_TIME_MS)
         if entry.stamp_ms > state.now_ms:
             state.now_ms = min(entry.stamp_ms, MAX_TIME_MS)
@@ -288,7 +299,7 @@ class Machine:
         envelope = entry.envelope
         command, identity = envelope.command, envelope.id
         kind = type(command)
-        # What makes the cluster or an epoch stands before any id can be valid, and is harmless to repeat.
+        # Bootstrap and MemberBoot run before the member has a valid epoch for an id. Both are safe to repeat.
         if identity is None or kind is Bootstrap or kind is MemberBoot:
             if kind is NoOp:
                 return Outcome(entry.index)
@@ -305,7 +316,7 @@ class Machine:
         return outcome
 
     def _run(self, index: int, command: Command) -> tuple[Outcome, bytes]:
-        """Applies one command in a savepoint; its outcome, and that encoded."""
+        """Applies one command in a savepoint, and returns its outcome both as an object and encoded."""
         kind = type(command)
         if kind is NoOp:
             outcome = Outcome(index)
@@ -328,7 +339,7 @@ class Machine:
         except Exception as error:
             if _is_of_this_host(error):
                 raise
-            log.critical("entry %d (%s) failed inside the state machine and is rejected on every member; "
+            log.critical("entry %d (%s) caused an internal error in the state machine and is rejected on every member; "
                          "this is a bug, please report it", index, kind.__name__, exc_info=error,
                          extra={"fields": {"index": index}})
             outcome = Outcome(index, {}, Rejection(
@@ -346,7 +357,7 @@ class Machine:
         return outcome, encoded
 
     def _sweep(self) -> None:
-        """Removes what is due, a bounded number at once; goes on with the next entry if that was not all."""
+        """Removes a bounded number of expired rows. If more remain, it runs again with the next entry."""
         def sweep() -> bool:
             more = [self.partials.expire(), self.opens.sweep(), self.admission.sweep(), self.bans.sweep()]
             if self.settings.level >= features.FOURTH:
@@ -384,7 +395,7 @@ class Machine:
         self._forget()
 
     def _forget(self) -> None:
-        """Drops what its parts hold of the database in memory."""
+        """Drops the values that components have cached from the database."""
         self.settings.forget()
         self.options.forget()
         self.bans.forget()
@@ -401,8 +412,8 @@ class Machine:
             if self._db.in_transaction:
                 self._db.execute("ROLLBACK")
         except sqlite3.Error:
-            # The first error is the one to tell of; the file is discarded at the next start in any case.
-            log.exception("the state %s cannot even be rolled back", self.path)
+            # The caller reports the original error. The file is discarded at the next start in any case.
+            log.exception("could not roll back the failed transaction in the state database %s", self.path)
 
 
 def _nothing(_: NoOp) -> dict[str, Any]:
@@ -410,10 +421,11 @@ def _nothing(_: NoOp) -> dict[str, Any]:
 
 
 def _is_of_this_host(error: Exception) -> bool:
-    """True for trouble that other members need not have: it must stop this node, not become part of the state.
+    """Returns True for a local failure, which must stop this node instead of becoming part of the state.
 
-    sqlite3 raises OperationalError for I/O, full disks and locks, plain DatabaseError for damaged files, and
-    InternalError for its own; IntegrityError, DataError, ProgrammingError come of what was asked, alike everywhere.
+    sqlite3 raises OperationalError for I/O errors, full disks and locks, a plain DatabaseError for damaged files, and
+    InternalError for its own faults. IntegrityError, DataError, ProgrammingError and NotSupportedError are caused by
+    the statement, and therefore occur on every member.
     """
     if isinstance(error, sqlite3.DatabaseError):
         return not isinstance(error, (sqlite3.IntegrityError, sqlite3.DataError, sqlite3.ProgrammingError,
