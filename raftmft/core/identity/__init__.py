@@ -1,1 +1,4 @@
-"""Users, groups and folders, their sessions, and changes to their configuration."""
+"""The identity domain, which owns users, groups, folders, grants, credentials, sessions and administrators.
+
+It also applies changes to their configuration, either in one log entry or as a plan of several steps.
+"""

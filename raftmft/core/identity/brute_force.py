@@ -1,8 +1,9 @@
-"""Wrong attempts to log in, counted for the whole cluster: passwords wait ever longer, then the address is banned.
+"""Cluster-wide brute-force protection: failed logins cause increasing delays, and then a ban of the address.
 
-They are counted for each pair of address and user, so that a login forgives its own mistakes and no guesses at others.
-A user is slowed and never banned, or anybody could lock anybody out. Such a ban ends no session, and nothing is counted
-while it holds. An IPv6 client counts with its /64, in which it may choose any address.
+Failures are counted per pair of address and user, so a successful login clears only its own failures and not the
+attempts on other accounts. A user is delayed but never banned, because anyone could otherwise lock out any user. An
+automatic ban does not end existing sessions, and failures are not counted while it is in effect. An IPv6 client is
+counted by its /64 network, because it can choose any address within that.
 """
 
 from __future__ import annotations
@@ -24,18 +25,18 @@ ACTOR = "cluster:guessing"
 FREE_ATTEMPTS, FIRST_DELAY_MS, MAX_DOUBLINGS = 3, 250, 4
 MAX_BAN_MS = REMEMBERED_MS = 86_400_000
 MAX_ROWS = 50_000
-"""Of each table; those that would end first give way."""
+"""The maximum number of rows in each table. The rows that would expire first are evicted."""
 
 
 class BruteForceProtection:
-    """Applies Guessed; `delay_ms` is for the node that is about to check a password."""
+    """Applies Guessed and ConfigSet. A node calls `delay_ms` before it checks a password."""
 
     def __init__(self, state: State, catalog: Catalog, options: Options, bans: Bans) -> None:
         self._state, self._rows, self._options, self._bans = state, catalog.rows, options, bans
         self.handlers: Handlers = {ConfigSet: self.set_option, Guessed: self.guessed}
 
     def network_of(self, address: str) -> str:
-        """As what a client is counted; "" if it is not."""
+        """Returns the network under which a client's failures are counted, or "" if they are not counted."""
         host, always = parse_host(address), self._options.get(ALWAYS_KEY)
         if host is None or not self._options.get(BAN_AFTER_KEY) or any(covers(one, host) for one in always):
             return ""
@@ -43,20 +44,20 @@ class BruteForceProtection:
         return str(ipaddress.ip_network(host) if any(map(wide.overlaps, always)) else wide)
 
     def delay_ms(self, address: str, user: str, now_ms: int) -> int:
-        """Whether the password is right or not."""
+        """Returns the delay for a password check. It applies whether or not the password is correct."""
         if not (network := self.network_of(address)):
             return 0
         count = max(self._count("network", network, now_ms), self._count("user", clipped(user, 64), now_ms))
         return 0 if count < FREE_ATTEMPTS else FIRST_DELAY_MS << min(count - FREE_ATTEMPTS, MAX_DOUBLINGS)
 
     def attempts(self, limit: int) -> list[tuple[str, str, int, int]]:
-        """(network, user, count, until_ms), the most first. The network is "" once it was banned for them."""
+        """Returns (network, user, count, until_ms), highest count first. The network is "" after it was banned."""
         return self._rows("SELECT * FROM guesses WHERE until_ms > ? ORDER BY count DESC, network, user LIMIT ?",
                           self._state.now_ms, limit)
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def guessed(self, command: Guessed) -> dict[str, Any]:
-        """Counts, and bans."""
+        """Counts failed logins, and bans each network that reaches the threshold."""
         self.sweep()
         now_ms = self._state.now_ms
         for address, user in command.attempts:
@@ -67,12 +68,12 @@ class BruteForceProtection:
         return {}
 
     def forgive(self, address: str, user: str) -> None:
-        """The user has logged in from there."""
+        """Clears the failures of this address and user after a successful login."""
         if network := self.network_of(address):
             self._rows("DELETE FROM guesses WHERE network = ? AND user = ?", network, user)
 
     def set_option(self, command: ConfigSet) -> dict[str, Any]:
-        """Applies ConfigSet. Who is to be let in always is let in at once."""
+        """Applies ConfigSet. If it changes the exempt networks, automatic bans that overlap them are lifted."""
         value = self._options.set(command)
         if command.key == ALWAYS_KEY:
             for ban in self._bans.list():
@@ -81,7 +82,7 @@ class BruteForceProtection:
         return value
 
     def sweep(self) -> bool:
-        """Forgets what is over."""
+        """Deletes expired rows, and evicts rows beyond MAX_ROWS."""
         db = self._state.db
         for table in ("guesses", "offenders"):
             db.execute(f"DELETE FROM {table} WHERE until_ms <= ?", (self._state.now_ms,))
@@ -102,11 +103,11 @@ class BruteForceProtection:
     def _ban(self, network: str, count: int) -> None:
         db = self._state.db
         if db.execute("SELECT count(*) FROM bans").fetchone()[0] >= MAX_BANS // 2:
-            return  # the other half is for people; the delays go on
+            return  # the other half is reserved for manual bans; the delays still apply
         before = sum(bans for bans, in self._rows("SELECT bans FROM offenders WHERE network = ?", network))
         until_ms = self._state.now_ms + min(1000 * self._options.get(BAN_KEY) << min(before, 20), MAX_BAN_MS)
         self._bans.add(BanAdd(network, until_ms, f"{count} wrong attempts to log in", ACTOR))
         db.execute("INSERT OR REPLACE INTO offenders VALUES (?,?,?)", (network, before + 1, until_ms + REMEMBERED_MS))
         for user, attempts in self._rows("SELECT user, count FROM guesses WHERE network = ?", network):
-            self._add("", user, attempts)  # the address begins anew after its ban; the users stay slow
+            self._add("", user, attempts)  # the network's count restarts after the ban, but the users stay delayed
         db.execute("DELETE FROM guesses WHERE network = ?", (network,))

@@ -7,7 +7,7 @@ from raftmft.core.command import FIRST, FOURTH, SEVENTH, Command, command
 
 @command(10, FIRST)
 class UserAdd(Command):
-    """Makes a user and its home. keys: OpenSSH public key lines. 0 means unlimited. Value: {"uid": int}."""
+    """Creates a user and their home. `keys` are OpenSSH public key lines; 0 means unlimited. Value: {"uid": int}."""
 
     name: str
     password_hash: str | None = None
@@ -20,7 +20,7 @@ class UserAdd(Command):
 
 @command(11, FIRST)
 class UserSet(Command):
-    """Changes the fields that are not None; password_hash "" removes the password. Value: {}."""
+    """Changes the fields that are not None. An empty `password_hash` removes the password. Value: {}."""
 
     name: str
     password_hash: str | None = None
@@ -33,7 +33,7 @@ class UserSet(Command):
 
 @command(12, FIRST)
 class UserRemove(Command):
-    """Removes a user with its home and all in it; its sessions are ended. Value: {"sessions": [ids]}."""
+    """Removes a user, their home and its contents, and ends their sessions. Value: {"sessions": [ids]}."""
 
     name: str
     actor: str = ""
@@ -41,7 +41,7 @@ class UserRemove(Command):
 
 @command(13, FIRST)
 class UserKeyAdd(Command):
-    """Adds one OpenSSH public key line, limits as options before it. Value: {"fingerprint": "SHA256:..."}."""
+    """Adds an OpenSSH public key line, which may start with restrictions. Value: {"fingerprint": "SHA256:..."}."""
 
     name: str
     key: str
@@ -50,7 +50,7 @@ class UserKeyAdd(Command):
 
 @command(14, FIRST)
 class UserKeyRemove(Command):
-    """Removes the key with this SHA256: fingerprint. Value: {}."""
+    """Removes the key with this "SHA256:..." fingerprint. Value: {}."""
 
     name: str
     fingerprint: str
@@ -59,7 +59,7 @@ class UserKeyRemove(Command):
 
 @command(122, FOURTH)
 class PasswordChange(Command):
-    """A user who proved its password against `credential` chose another. Value: {"credential": int}."""
+    """Sets a new password at login. The old one was verified against `credential`. Value: {"credential": int}."""
 
     user: str
     credential: int
@@ -69,11 +69,16 @@ class PasswordChange(Command):
 
 @command(20, FIRST)
 class Login(Command):
-    """A client proved who it is on `member`. `credential` is the user's credential number the proof was checked
-    against; `key` is the public key or certificate, in SSH's wire form, that it proved to hold (proofs.py judges it);
-    `step`: of the one-time code that was shown (totp.py), 0 for none. Rejected(STALE_CREDENTIAL) if the number changed,
-    PERMISSION (address or key), NO_USER, DISABLED, LIMIT, CONFLICT if the code was used. Value: {"session": int,
-    "read_only": bool, "uid": int}.
+    """Starts a session for a client that has authenticated on `member`.
+
+    `credential` is the user's credential number at the time of the check. `key` is the public key or certificate that
+    the client used, in SSH wire format (credentials/key_authorization.py). `step` is the time step of the one-time
+    code, or 0 if there was none (credentials/totp.py).
+
+    Rejections include STALE_CREDENTIAL if the credential number has changed, PERMISSION for the address or key,
+    NO_USER, DISABLED, LIMIT, and CONFLICT if the code was already used.
+
+    Value: {"session": int, "read_only": bool, "uid": int}.
     """
 
     member: str
@@ -88,7 +93,7 @@ class Login(Command):
 
 @command(21, FIRST)
 class LoginRefused(Command):
-    """Refused logins, folded: (address, user, reason, count) each. Audited. Value: {}."""
+    """Audits refused logins, aggregated as (address, user, reason, count). Value: {}."""
 
     member: str
     refusals: tuple[tuple[str, str, str, int], ...]
@@ -96,7 +101,10 @@ class LoginRefused(Command):
 
 @command(22, FIRST)
 class Logout(Command):
-    """A session ended: "closed", "killed", "worker died". Its uploads end with it, their prefixes stay. Value: {}."""
+    """Ends a session, with a reason such as "closed", "killed" or "worker died".
+
+    Its uploads end too, and their durable prefixes are kept as partial uploads. Value: {}.
+    """
 
     session: int
     reason: str = "closed"
@@ -104,7 +112,7 @@ class Logout(Command):
 
 @command(23, FIRST)
 class SessionKill(Command):
-    """An operator ends a session, wherever it is. Value: {"user": str, "member": str}, whose and where it was."""
+    """Ends a session on any member, at an administrator's request. Value: {"user": str, "member": str}."""
 
     session: int
     actor: str = ""
@@ -112,15 +120,17 @@ class SessionKill(Command):
 
 @command(123, FOURTH)
 class Guessed(Command):
-    """Wrong attempts to log in: (address, user) each. Value: {}."""
+    """Reports failed logins, as (address, user) pairs, to brute-force protection. Value: {}."""
 
     attempts: tuple[tuple[str, str], ...]
 
 
 @command(120, FOURTH)
 class Arrange(Command):
-    """Makes all of a list of changes (access/fields.py) or none. The list is JSON: the `parts` that were staged as
-    `plan`, and then `rest`. Value: {"sessions": [those that ended]}.
+    """Applies a list of changes (access/fields.py) atomically.
+
+    The list is JSON, and consists of the `parts` that were staged as `plan`, followed by `rest`. Value: {"sessions":
+    [ids of the sessions that ended]}.
     """
 
     rest: bytes
@@ -131,7 +141,7 @@ class Arrange(Command):
 
 @command(121, FOURTH)
 class Stage(Command):
-    """A part of what is too long for one Arrange; without data, the plan is given up. Value: {}."""
+    """Stores one part of a list that is too long for one command. Empty `data` discards all parts. Value: {}."""
 
     plan: str
     part: int = 0
@@ -140,9 +150,9 @@ class Stage(Command):
 
 @command(180, SEVENTH)
 class PlanStart(Command):
-    """Commits to a plan (plans.py): its steps are the `parts` that were staged as `plan`, and then `rest`.
+    """Starts a plan (plans.py). Its steps are the `parts` that were staged as `plan`, followed by `rest`.
 
-    Rejected(BUSY) while another plan is in progress. Value: {}.
+    Rejected with BUSY while another plan is in progress. Value: {}.
     """
 
     plan: str
@@ -153,9 +163,9 @@ class PlanStart(Command):
 
 @command(181, SEVENTH)
 class PlanStep(Command):
-    """Applies the next step of a plan, or with `give_up` stops the plan. Any member may propose it at any time.
+    """Applies the next step of a plan, or stops the plan if `give_up` is set. Any member may propose it at any time.
 
-    Value: {"finished": bool, "sessions": [those that ended]}. Rejected if the plan has stopped.
+    Rejected if the plan has stopped. Value: {"finished": bool, "sessions": [ids of the sessions that ended]}.
     """
 
     plan: str

@@ -1,4 +1,4 @@
-"""Arrange: changes of users, groups, folders, directories and options, all or none, each with an audit record."""
+"""Applies changes to users, groups, folders, LDAP directories and options atomically, and audits each change."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ _OF_ACCOUNT = {*COLUMNS, "keys"}
 
 
 class ConfigChanges:
-    """Applies Arrange and PasswordChange. `set_option` applies ConfigSet."""
+    """Applies Arrange and PasswordChange. Changes of options are passed to `set_option`, the ConfigSet handler."""
 
     def __init__(self, state: State, namespace: Namespace, users: Users, managers: Managers, staging: Staging,
                  removal: TreeRemoval, set_option: Callable[[ConfigSet], object], audit: AuditWriter) -> None:
@@ -54,11 +54,11 @@ class ConfigChanges:
         self.handlers: Handlers = {Arrange: self.arrange, PasswordChange: self.change_password}
 
     def arrange(self, command: Arrange) -> dict[str, Any]:
-        """Of several changes, a refusal names the one that it is about."""
+        """Applies the command's changes. If there are several, a rejection names the change that caused it."""
         return {"sessions": self.apply(self._staging.take(command), command.actor)}
 
     def apply(self, changes: Sequence[Change], actor: str, *, named: bool = False) -> list[int]:
-        """Returns the sessions that ended. With `named`, a refusal names its change even if that is the only one."""
+        """Applies changes and returns the sessions that ended. With `named`, a rejection always names its change."""
         part, self._ended = self._managers.part_of(actor), []
         for change in changes:
             try:
@@ -82,8 +82,9 @@ class ConfigChanges:
                 + (policy.kept_files if policy else 0))
 
     def empty(self, change: Change, actor: str) -> tuple[bool, list[int]]:
-        """One step of emptying the tree that a change will remove, after the same checks. Nobody has access from the
-        first step on. Returns whether the tree is empty now, and the sessions that ended.
+        """Runs one step of emptying the tree that `change` will remove, after the same checks as for the removal.
+
+        The first step revokes all access. Returns whether the tree is empty, and the sessions that ended.
         """
         _, kind, name, fields = change
         if (part := self._managers.part_of(actor)) is not None:
@@ -97,14 +98,14 @@ class ConfigChanges:
         else:
             self._state.db.execute("DELETE FROM grants WHERE folder = ?", (name,))
         self._namespace.profiles.forget()
-        # Each step has a record, because a concurrent change can stop the removal before its own is written.
+        # Each step is audited, because a concurrent change can stop the removal before its final record is written.
         files, is_empty = self._catalog.stored(kind, name)[0], self._removal.step(root)
         self._audit.admin(f"{kind} remove {name} in progress: access is revoked, {self._catalog.stored(kind, name)[0]} "
                           f"of {counted(files, 'file')} are left", actor=actor)
         return is_empty, sessions
 
     def change_password(self, command: PasswordChange) -> dict[str, Any]:
-        """Of two logins that choose one at once, the second is refused."""
+        """Sets the password that a user chose at login. If two logins do so concurrently, the second is rejected."""
         user = self._users.get(command.user)
         if user is None or user.credential != command.credential:
             raise Refuse(Code.STALE_CREDENTIAL, "the user's password or keys changed meanwhile; log in again")
@@ -144,7 +145,7 @@ class ConfigChanges:
                                    (self._namespace.add_root(is_home=False), name))
 
     def _edited(self, change: Change) -> Fields:
-        """The list of groups or grants, as it is after the change of one of them."""
+        """Returns the list of groups or grants that results from a join, leave, grant or revoke."""
         verb, kind, name, fields = change
         if verb in ("join", "leave"):
             group, groups = str(fields.get("group")), self._catalog.groups_of(name)
@@ -228,6 +229,6 @@ class ConfigChanges:
 
 
 def not_empty(kind: str, name: str, files: int, noun: str = "file") -> str:
-    """The line for a removal that would take files along."""
+    """Returns the error message for a removal that would also delete files."""
     return (f"the {kind} {name} has {counted(files, noun)}; to remove it all the same: raftmft {kind} remove "
             f"{name}{' --force' if kind == FOLDER else ''}")

@@ -1,7 +1,7 @@
-"""Administrators of a part. The role `manager` may do nothing but look after the users of the groups that name it.
+"""Delegated administration. An administrator with the role `manager` can only manage users in the groups that name it.
 
-A user is theirs only if all of its groups are, and it has no grants of its own: else a new password would open
-other folders to them.
+Those groups are the manager's *part*. A user belongs to the part only if all of the user's groups do and the user has
+no direct grants. Otherwise, the manager could gain access to other folders by setting the user's password.
 """
 
 from __future__ import annotations
@@ -18,17 +18,17 @@ from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse, State
 
 _ACTORS = (("admin:", "admins", ""), ("admin token ", "admin_tokens", "token:"))
-"""How an actor is called in commands, where its role stands, and how a group calls it."""
+"""For each kind of actor: its prefix in commands, the table with its role, and its prefix in a group's managers."""
 
 
 class Managers:
-    """Judges by the actor that a command names."""
+    """Restricts commands according to the actor that they name."""
 
     def __init__(self, state: State, catalog: Catalog) -> None:
         self._state, self._catalog = state, catalog
 
     def part_of(self, actor: str) -> set[str] | None:
-        """The groups of a manager; None for somebody who has another role. Who was removed meanwhile has none."""
+        """Returns a manager's groups, or None if the actor has another role. A removed actor gets an empty set."""
         for prefix, table, called in _ACTORS:
             if actor.startswith(prefix):
                 name = actor.removeprefix(prefix)
@@ -39,11 +39,11 @@ class Managers:
         return None
 
     def has(self, part: set[str] | None, user: str) -> bool:
-        """Whether the user belongs to the part."""
+        """Returns whether the user belongs to the part. If `part` is None, every user does."""
         return part is None or (_within(part, self._catalog.groups_of(user)) and not self._catalog.grants(USER, user))
 
     def guarded(self, handler: Handler) -> Handler:
-        """The handler of a command about one user or session, to which other parts' users do not exist."""
+        """Wraps the handler of a command about one user or session, so that a manager cannot see other parts' users."""
         def guard(command: Any) -> dict[str, Any]:
             if (part := self.part_of(command.actor)) is not None:
                 if not isinstance(command, SessionKill):

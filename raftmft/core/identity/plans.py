@@ -1,17 +1,21 @@
-"""Plans: lists of configuration changes that are too much work for one log entry. Feature level 7.
+"""Plans: lists of configuration changes that are too much work for one log entry. They require feature level 7.
 
-Nothing else is applied while an entry is, on any member. So a large `raftmft apply`, or the removal of a large tree, is
-cut into steps of bounded work, and other entries come between them. Three things keep it all or nothing:
+While an entry is being applied, no member can apply anything else. A large `raftmft apply`, or the removal of a large
+tree, is therefore split into steps of bounded work, and other entries can run between them. Three measures keep a plan
+all-or-nothing:
 
 - The proposing node first rehearses the whole plan on a copy of the configuration (rehearsal.py).
-- PlanStart stores all steps in the replicated state. If that node then dies, the leader finishes them.
-- One plan is in progress at a time.
+- PlanStart stores all steps in the replicated state. If the proposing node then fails, the leader finishes them.
+- Only one plan is in progress at a time.
 
-Only a change that someone else makes in between can still have a step refused. The plan then stops, since later steps
-may rely on that one, and the audit log and the refusal say how far it came.
+A step can still be rejected because of a concurrent change by someone else. The plan then stops, because later steps
+may depend on that one. The audit log and the rejection report how far it got.
 
-A step is one line of JSON: [CHANGES, a list of Change], [COMMANDS, a list of [class name, fields]], or
-[EMPTY, the Change that will remove a tree], which is repeated until that tree is empty.
+A step is one line of JSON in one of these forms:
+
+- [CHANGES, a list of Change]
+- [COMMANDS, a list of [class name, fields]]
+- [EMPTY, a list with the Change that will remove a tree], which is repeated until that tree is empty
 """
 
 from __future__ import annotations
@@ -45,16 +49,16 @@ from raftmft.core.state import Refuse, State
 
 CHANGES, COMMANDS, EMPTY = "changes", "commands", "empty"
 MAX_STEP_COST = 200
-"""A small change costs 1, which is about a quarter of a millisecond."""
+"""The maximum cost of one step. A small change costs 1, which is about a quarter of a millisecond."""
 BYTES_PER_COST, NAMES_PER_COST = 500, 25
 STOPPED = ". Because of this concurrent change, only a part was done: "
-"""In the refusal of a plan that has begun, between the cause and how far the plan came."""
+"""In the rejection of a partly applied plan, this text separates the cause from the plan's progress."""
 Step = Change | Command
 _COMMANDS = {kind.__name__: kind for kind in (
     RuleSet, RetentionSet, ProviderSet, SyslogSet, UserTotp, UserCaAdd, UserCaRemove, UserCaRevoke, BanAdd,
     BanRemove)}
 _ALONE = (RuleSet, RetentionSet, ProviderSet, SyslogSet)
-"""These use the Raft index of their entry as an id."""
+"""These commands use the Raft index of their entry as an id, so each needs its own step."""
 
 
 def encode(steps: Sequence[Step], names_removed: Callable[[Change], int]) -> list[bytes]:
@@ -92,7 +96,7 @@ def _decoded(value: Any) -> Any:
 
 
 class Plans:
-    """Applies PlanStart and PlanStep. `handlers` are the machine's."""
+    """Applies PlanStart and PlanStep. The `handlers` argument is the machine's complete dispatch table."""
 
     def __init__(self, state: State, settings: Settings, staging: Staging, config_changes: ConfigChanges,
                  handlers: Handlers, audit: AuditWriter) -> None:
@@ -108,7 +112,7 @@ class Plans:
         return None if row is None else str(row[0])
 
     def start(self, command: PlanStart) -> dict[str, Any]:
-        """Stores the steps, and applies none yet."""
+        """Stores the plan's steps without applying any."""
         if self.in_progress() is not None:
             raise Refuse(Code.BUSY, "another large change is in progress, and none was made; try again")
         lines = self._staging.join(command.plan, command.parts, command.rest).split(b"\n")
@@ -118,7 +122,7 @@ class Plans:
         return {}
 
     def step(self, command: PlanStep) -> dict[str, Any]:
-        """Once a plan has ended, this repeats its result."""
+        """Applies the next step of a plan. If the plan has already finished or stopped, repeats its result."""
         db = self._state.db
         row = db.execute("SELECT actor, steps, done, entries, code, error FROM plans WHERE plan = ?",
                          (command.plan,)).fetchone()
@@ -142,7 +146,7 @@ class Plans:
         return {"finished": done + is_done == steps, "sessions": sessions}
 
     def sweep(self) -> bool:
-        """Forgets the results of plans that ended some time ago."""
+        """Deletes the results of plans that ended more than KEPT_MS ago."""
         self._state.db.execute("DELETE FROM plans WHERE (done = steps OR code != '') AND touched_ms < ?",
                                (self._state.now_ms - KEPT_MS,))
         return False
@@ -164,7 +168,7 @@ class Plans:
         return True, sessions
 
     def _stopping(self, plan: str, actor: str, cause: Refuse, done: int, steps: int, has_begun: bool) -> Refuse:
-        """The refusal of a step. Its clean-up stops the plan, after the step was rolled back."""
+        """Returns the rejection for a step. Its cleanup function stops the plan after the step has been rolled back."""
         def stop() -> None:
             self._state.db.execute("DELETE FROM plan_steps")
             self._state.db.execute("UPDATE plans SET code = ?, error = ?, touched_ms = ? WHERE plan = ?",

@@ -1,4 +1,4 @@
-"""Copies the configuration of a state, without its files and logs, so that a plan can be tried out (plans.py)."""
+"""Copies a state's configuration, without its files and logs, so that a plan (plans.py) can be tried on the copy."""
 
 from __future__ import annotations
 
@@ -7,17 +7,20 @@ import sqlite3
 _OMITTED = {"audit", "audit_packs", "dentries", "ages", "events", "event_results", "unclosed", "partials", "uploads",
             "sources", "opens", "sessions", "outcomes", "staged", "plans", "plan_steps", "tombstones", "fresh",
             "downloads", "held", "guesses"}
-"""Large tables that never decide whether a change of the configuration is refused. A new table is copied."""
+"""Large tables that never affect whether a configuration change is rejected. New tables are copied by default."""
 _SOME_ROWS = {
     "inodes": "id IN (SELECT home FROM users UNION ALL SELECT id FROM folders)",
-    # Files that a new policy has expired keep their tree from being removed by accident.
+    # Files that a new policy has expired protect their tree from accidental removal, so one is copied for each tree.
     "kept": "tree IN (SELECT tree FROM expiry_grace) AND version IN (SELECT (SELECT version FROM kept WHERE "
             "tree = g.tree AND file = 0 ORDER BY gone_ms DESC LIMIT 1) FROM expiry_grace g)",
 }
 
 
 def copy_configuration(reader: sqlite3.Connection, target: sqlite3.Connection) -> None:
-    """Replaces all tables of `target`. `reader` is of schema.open_reader, at feature level 7 or above; for a thread."""
+    """Replaces all tables of `target` with the configuration from `reader`. Call this in a thread.
+
+    `reader` comes from `database.open_reader`, and its state must be at feature level 7 or above.
+    """
     for name, in target.execute("SELECT name FROM sqlite_master WHERE type = 'table'").fetchall():
         target.execute(f"DROP TABLE {name}")
     reader.execute("BEGIN")

@@ -1,7 +1,8 @@
-"""Sessions of the whole cluster. A session's id is the Raft index of its Login.
+"""The sessions of the whole cluster. A session's id is the Raft index of its Login command.
 
-It ends by Logout, by its member's death or restart (`expire`), or with its user. Its uploads end with it and leave
-their prefixes as partials; its open reads stay until their ends are reported (opens.py).
+A session ends at logout, when its member dies or restarts (`expire`), when an administrator ends it or bans its
+address, or when its user is removed or disabled through a configuration change. Its uploads end with it and leave their
+durable prefixes as partial uploads. Its open reads remain until their ends are reported (fs/opens.py).
 """
 
 from __future__ import annotations
@@ -47,7 +48,7 @@ class SessionRow:
 
 
 class Sessions:
-    """Who is logged in, anywhere."""
+    """The live sessions on all members, and the handlers that start and end them."""
 
     def __init__(self, state: State, uploads: Uploads, opens: Opens, bans: Bans, totp: Totp,
                  profiles: Profiles, options: Options, brute_force: BruteForceProtection, audit: AuditWriter) -> None:
@@ -59,33 +60,36 @@ class Sessions:
             SessionKill: self.kill, BanAdd: self.ban}
 
     def get(self, session: int) -> SessionRow | None:
-        """A live session, or None."""
+        """Returns the live session with this id, or None."""
         row = self._state.db.execute(f"{_ROW} WHERE s.id = ?", (session,)).fetchone()
         return None if row is None else SessionRow(*row)
 
     def page(self, *, user: str | None = None, contains: str = "", after: int = 0, limit: int = -1) -> list[SessionRow]:
-        """Live sessions after the id `after`, whose user, address or member's name contains a text."""
+        """Returns the live sessions after the id `after` whose user, address or member name includes `contains`."""
         return [SessionRow(*row) for row in self._state.db.execute(
             f"{_ROW} LEFT JOIN members m ON m.id = s.member WHERE s.id > ? AND u.name = coalesce(?, u.name) AND "
             "instr(lower(u.name || ' ' || s.address || ' ' || coalesce(m.name, '')), lower(?)) ORDER BY s.id LIMIT ?",
             (after, user, contains, limit))]
 
     def list(self, member: str | None = None) -> list[SessionRow]:
-        """Live sessions, oldest first, of one member if given."""
+        """Returns the live sessions, oldest first, optionally only those on one member."""
         where, values = ("", ()) if member is None else (" WHERE s.member = ?", (member,))
         return [SessionRow(*row) for row in self._state.db.execute(f"{_ROW}{where} ORDER BY s.id", values)]
 
     def count(self, member: str | None = None) -> int:
-        """How many sessions live, on one member if given."""
+        """Returns the number of live sessions, optionally only those on one member."""
         where, values = ("", ()) if member is None else (" WHERE member = ?", (member,))
         return int(self._state.db.execute(f"SELECT count(*) FROM sessions{where}", values).fetchone()[0])
 
     def count_of(self, uid: int) -> int:
-        """How many sessions of a user live, anywhere."""
+        """Returns the number of live sessions that a user has on all members."""
         return int(self._state.db.execute("SELECT count(*) FROM sessions WHERE uid = ?", (uid,)).fetchone()[0])
 
     def crowd(self, user: str) -> tuple[str, set[str]]:
-        """Which limit leaves the user no further session, or ""; and the members whose sessions count in it."""
+        """Returns a message for the session limit that the user has reached, and the members with sessions under it.
+
+        The message is "" if the user may start another session.
+        """
         profile, db = self._profiles.get(user), self._state.db
         if profile is None:
             return "", set()
@@ -104,7 +108,7 @@ class Sessions:
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def login(self, command: Login) -> dict[str, Any]:
-        """Begins a session of a user who proved who it is, within the cluster-wide limit."""
+        """Starts a session for an authenticated user, subject to the cluster-wide limits."""
         state = self._state
         uid, read_only = self._admitted(command)
         address, method = clipped(command.address), clipped(command.method, 64)
@@ -123,11 +127,11 @@ class Sessions:
         return {"session": state.index, "read_only": read_only, "uid": uid}
 
     def attempt(self, command: TotpTry) -> dict[str, Any]:
-        """Whoever could log in by a right one-time code may have one looked at."""
+        """Uses up one attempt at a one-time code, provided that the user could log in with a correct code."""
         return self._totp.attempt(self._admitted(command)[0], command.credential)
 
     def _admitted(self, command: Login | TotpTry) -> tuple[int, bool]:
-        """(uid, read_only) of a user whose credential was proven and who may have one more session."""
+        """Returns (uid, read_only) if the credential is still current and the user may log in. Raises Refuse."""
         state = self._state
         member = state.db.execute("SELECT epoch FROM members WHERE id = ?", (command.member,)).fetchone()
         if member is None or member[0] != command.epoch or command.epoch == 0:
@@ -150,7 +154,7 @@ class Sessions:
         return uid, bool(read_only)
 
     def login_refused(self, command: LoginRefused) -> dict[str, Any]:
-        """Audits refused logins, already folded by the member."""
+        """Audits refused logins, which the member has already aggregated."""
         if len(command.refusals) > MAX_REFUSALS:
             raise Refuse(Code.INVALID, f"at most {MAX_REFUSALS} refused logins at once")
         for address, user, reason, count in command.refusals:
@@ -160,14 +164,14 @@ class Sessions:
         return {}
 
     def logout(self, command: Logout) -> dict[str, Any]:
-        """Ends a session whose member lives."""
+        """Ends a session at the request of the member that serves it."""
         who = session_of(self._state, command.session)
         kind = "session_killed" if command.reason == "killed" else "logout"
         self._leave(who, kind, clipped(command.reason) or "closed")
         return {}
 
     def ban(self, command: BanAdd) -> dict[str, Any]:
-        """Bans addresses and ends the sessions that come from them. About 5 us for each live session."""
+        """Bans a network and ends the sessions that come from it. Takes about 5 microseconds per live session."""
         network = self._bans.add(command)
         rows = self._state.db.execute("SELECT id, address FROM sessions ORDER BY id").fetchall()
         ended = [session for session, address in rows if covers(network, parse_host(address))]
@@ -176,7 +180,7 @@ class Sessions:
         return {"network": str(network), "sessions": ended}
 
     def kill(self, command: SessionKill) -> dict[str, Any]:
-        """Ends a session for an operator. The member that serves it disconnects the client when it applies this."""
+        """Ends a session for an administrator. The serving member disconnects the client when it applies this."""
         who = session_of(self._state, command.session)
         by = clipped(command.actor)
         self._leave(who, "session_killed", f"killed by {by}" if by else "killed")
@@ -184,7 +188,7 @@ class Sessions:
 
     # --- for other handlers --------------------------------------------------------------------------------------
     def expire(self, member: str, below_epoch: int, why: str) -> None:
-        """Ends the member's sessions of epochs below, and its reads as "finish unknown": the process is gone."""
+        """Ends the member's sessions from epochs below `below_epoch`, and audits its reads as "finish unknown"."""
         rows = self._state.db.execute(
             "SELECT id FROM sessions WHERE member = ? AND epoch < ? ORDER BY id", (member, below_epoch)).fetchall()
         for (session,) in rows:
@@ -192,11 +196,11 @@ class Sessions:
         self._opens.member_gone(member)
 
     def may_read(self, member: str) -> None:
-        """The member has an epoch from this entry on, and may have sessions again."""
+        """Records that the member starts a new boot epoch with this entry, and can serve reads again."""
         self._opens.member_begins(member)
 
     def end_all_of(self, uid: int, why: str) -> Ids:
-        """Ends all sessions of a user; their ids."""
+        """Ends all sessions of a user, and returns their ids."""
         rows = self._state.db.execute("SELECT id FROM sessions WHERE uid = ? ORDER BY id", (uid,)).fetchall()
         for (session,) in rows:
             self._leave(session_of(self._state, session), "session_killed", why)

@@ -1,4 +1,4 @@
-"""Lists of changes that are longer than a command may be: they come in parts, which mean nothing until the last."""
+"""Stores the parts of a list of changes that is too long for one command. They take effect only with the final one."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from raftmft.core.state import Refuse, State
 
 PART_BYTES, MAX_PARTS = 256 << 10, 128
 MAX_CHANGES = 15_000
-"""Of one Arrange, or of one plan (plans.py)."""
+"""The maximum number of changes in one Arrange command or one plan (plans.py)."""
 TOO_MANY = f"one step makes at most {MAX_CHANGES} changes; apply the file in parts"
 KEPT_MS = 600_000
 
@@ -26,7 +26,7 @@ class Staging:
         self.handlers: Handlers = {Stage: self.stage}
 
     def stage(self, command: Stage) -> dict[str, Any]:
-        """Keeps a part, or drops all."""
+        """Stores one part or, if `data` is empty, drops all parts of the plan."""
         db = self._state.db
         if not command.data:
             db.execute("DELETE FROM staged WHERE plan = ?", (command.plan,))
@@ -47,7 +47,7 @@ class Staging:
         return b"".join([*parts, rest])
 
     def take(self, command: Arrange) -> list[Change]:
-        """The command's changes. Raises Refuse."""
+        """Returns the command's changes, and drops its staged parts. Raises Refuse."""
         data = self.join(command.plan, command.parts, command.rest)
         try:
             changes = [Change(*change) for change in json.loads(data)]
@@ -60,6 +60,6 @@ class Staging:
         return changes
 
     def sweep(self) -> bool:
-        """Drops what a member left when it died."""
+        """Drops parts that are older than KEPT_MS, such as those left by a member that failed."""
         self._state.db.execute("DELETE FROM staged WHERE since_ms < ?", (self._state.now_ms - KEPT_MS,))
         return False

@@ -1,8 +1,8 @@
-"""Creates the directories that grants with a `subdirectory` mount, such as one for each user. Feature level 7.
+"""Creates the directories that grants with a `subdirectory` mount, such as one per user. Requires feature level 7.
 
-A missing one looks empty. It is created at login, and by the first command that puts something into it, so a grant
-works at once in live sessions too. A symbolic link in its place is never followed: whoever can write to the whole
-folder could lead one partner into the directory of another.
+A missing directory appears empty. It is created at login, or by the first command that puts something into it, so a new
+grant also works immediately in live sessions. A symbolic link in its place is never followed, because anyone who can
+write to the whole folder could otherwise redirect one partner into another partner's directory.
 """
 
 from __future__ import annotations
@@ -25,11 +25,11 @@ from raftmft.core.state import Refuse, State
 MAX_CREATED_AT_LOGIN = 32
 _NEW_NAME = {BeginUpload: "path", Mkdir: "path", Symlink: "path", Link: "target", Rename: "target",
              ScreenedRename: "target"}
-"""The commands that create a name, and the field that has it."""
+"""The commands that create a name, and the field that contains that name."""
 
 
 class Subdirectories:
-    """`inner`: the handlers that `handlers` take the place of."""
+    """Wraps the `inner` handlers for logins and new names, so that they create missing subdirectories."""
 
     def __init__(self, state: State, namespace: Namespace, trash_store: TrashStore, audit: AuditWriter,
                  inner: Handlers) -> None:

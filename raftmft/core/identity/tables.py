@@ -54,10 +54,10 @@ _LEVEL_3 = (
 )
 
 _LEVEL_4 = (
-    # The fields that have no table or column of their own, as JSON. A user needs no row.
+    # Stores, as JSON, the fields that have no table or column of their own. A user does not need a row.
     "CREATE TABLE terms (kind TEXT NOT NULL, name TEXT NOT NULL, fields TEXT NOT NULL, PRIMARY KEY (kind, name)) "
     "WITHOUT ROWID",
-    # `id` is negative. It is the root's inode, and stands as `uid` in every inode of the tree.
+    # `id` is negative. It is the number of the root inode, and is stored as `uid` in every inode of the tree.
     """CREATE TABLE folders (
         id INTEGER PRIMARY KEY, name TEXT NOT NULL UNIQUE, files INTEGER NOT NULL, file_bytes INTEGER NOT NULL,
         partial_bytes INTEGER NOT NULL)""",
@@ -76,12 +76,13 @@ _LEVEL_4 = (
     "CREATE INDEX guesses_by_user ON guesses (user)",
     "CREATE INDEX guesses_by_time ON guesses (until_ms)",
     "CREATE TABLE offenders (network TEXT PRIMARY KEY, bans INTEGER NOT NULL, until_ms INTEGER NOT NULL) WITHOUT ROWID",
-    # Behind a balancer that hides addresses, one guesser would shut out all partners of a cluster that is upgraded.
+    # Turns automatic bans off in an existing cluster. Behind a load balancer that hides client addresses, one attacker
+    # would otherwise get all partners banned after the upgrade.
     "INSERT INTO settings SELECT 'default.guess.ban_after', '0' WHERE EXISTS (SELECT 1 FROM users)",
 )
 
 _LEVEL_7 = (
-    # `done` of `steps` are applied, by so many `entries`. `code` and `error` say why the plan stopped.
+    # `done` of the `steps` have been applied, using `entries` log entries. `code` and `error` say why a plan stopped.
     """CREATE TABLE plans (
         plan TEXT PRIMARY KEY, actor TEXT NOT NULL, steps INTEGER NOT NULL, done INTEGER NOT NULL,
         entries INTEGER NOT NULL, code TEXT NOT NULL, error TEXT NOT NULL, touched_ms INTEGER NOT NULL)

@@ -1,7 +1,7 @@
-"""Tenants: their credentials, limits and homes.
+"""Users, with their credentials, limits and homes.
 
-`credential` counts the changes of password, keys and enabled: a login proven against an older number is rejected.
-A uid is never used twice.
+A user's `credential` number increases whenever the password, the keys, the one-time code seed, the LDAP directory or
+the enabled flag changes. A login that was verified against an older number is rejected. A uid is never reused.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ _COLUMNS = ("uid, name, home, password_hash, quota_bytes, max_sessions, read_onl
 
 @dataclass(frozen=True, slots=True)
 class UserRow:
-    """A user. 0 means unlimited; password_hash is None if there is no password; `home` is an inode."""
+    """A user. A limit of 0 means unlimited, `password_hash` is None without a password, and `home` is an inode."""
 
     uid: int
     name: str
@@ -52,13 +52,13 @@ class UserRow:
 
     @property
     def used_bytes(self) -> int:
-        """What counts against the quota."""
+        """The number of bytes that count toward the quota."""
         return self.file_bytes + self.partial_bytes
 
 
 @dataclass(frozen=True, slots=True)
 class KeyRow:
-    """One public key of a user. `sources`: from where it counts, () for anywhere; `expires_ms`: 0 for never."""
+    """A user's public key. `sources` is () if any address is allowed, and `expires_ms` is 0 if it never expires."""
 
     fingerprint: str
     line: str
@@ -71,7 +71,7 @@ KeyRows = list[KeyRow]
 
 
 class Users:
-    """All users."""
+    """The users and their keys, and the handlers that change them."""
 
     def __init__(self, state: State, namespace: Namespace, partials: Partials, sessions: Sessions,
                  audit: AuditWriter) -> None:
@@ -84,18 +84,18 @@ class Users:
             UserKeyRemove: self.remove_key}
 
     def get(self, name: str) -> UserRow | None:
-        """A user by name, or None."""
+        """Returns the user with this name, or None."""
         row = self._state.db.execute(f"SELECT {_COLUMNS} FROM users WHERE name = ?", (name,)).fetchone()
         return None if row is None else _user(row)
 
     def list(self, *, contains: str = "", after: str = "", limit: int = -1) -> list[UserRow]:
-        """Users by name: all, or a page of those whose name contains a text."""
+        """Returns users ordered by name, optionally only a page of those whose name includes `contains`."""
         return [_user(row) for row in self._state.db.execute(
             f"SELECT {_COLUMNS} FROM users WHERE name > ? AND instr(lower(name), lower(?)) ORDER BY name LIMIT ?",
             (after, contains, limit))]
 
     def keys(self, name: str) -> KeyRows:
-        """The user's public keys; none for an unknown user."""
+        """Returns the user's public keys, or an empty list for an unknown user."""
         rows = self._state.db.execute(
             "SELECT k.fingerprint, k.line, k.added_ms, k.sources, k.expires_ms FROM user_keys k "
             "JOIN users u ON u.uid = k.uid WHERE u.name = ? ORDER BY k.added_ms, k.fingerprint", (name,))
@@ -104,7 +104,7 @@ class Users:
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def add(self, command: UserAdd) -> dict[str, Any]:
-        """A new user with an empty home."""
+        """Creates a user with an empty home."""
         state, name = self._state, command.name
         problem = user_name_problem(name)
         if problem is not None:
@@ -128,7 +128,7 @@ class Users:
         return {"uid": uid}
 
     def set(self, command: UserSet) -> dict[str, Any]:
-        """Changes what is not None. Live sessions go on, under the new limits."""
+        """Changes the fields that are not None. Live sessions continue under the new limits."""
         user = self._known(command.name)
         _check_limits(command.quota_bytes or 0, command.max_sessions or 0)
         columns: dict[str, Any] = {}
@@ -151,7 +151,7 @@ class Users:
         return {}
 
     def remove(self, command: UserRemove) -> dict[str, Any]:
-        """Ends the user's sessions and removes all it has. What it uploaded to folders stays."""
+        """Ends the user's sessions, and removes the user and their home. Files that they uploaded to folders remain."""
         user = self._known(command.name)
         db = self._state.db
         sessions = self._sessions.end_all_of(user.uid, "user removed")
@@ -169,7 +169,7 @@ class Users:
         return {"sessions": sessions}
 
     def add_key(self, command: UserKeyAdd) -> dict[str, Any]:
-        """One more public key."""
+        """Adds a public key to a user."""
         user = self._known(command.name)
         line, fingerprint, limits = parse_key_line(command.key)
         known = self.keys(user.name)
@@ -184,7 +184,7 @@ class Users:
         return {"fingerprint": fingerprint}
 
     def remove_key(self, command: UserKeyRemove) -> dict[str, Any]:
-        """One public key less."""
+        """Removes a public key from a user."""
         user = self._known(command.name)
         done = self._state.db.execute("DELETE FROM user_keys WHERE uid = ? AND fingerprint = ?",
                                       (user.uid, command.fingerprint))
@@ -196,13 +196,13 @@ class Users:
 
     # --- for config_changes.py ----------------------------------------------------------------------------------------
     def add_bare(self, name: str) -> None:
-        """A user with an empty home, and nothing else."""
+        """Creates a user with an empty home and default settings. Writes no audit record."""
         home = self._namespace.add_root(is_home=True)
         self._state.db.execute("INSERT INTO users VALUES (?,?,?,NULL,0,0,0,1,?,0,0,0)",
                                (-home, name, home, FIRST_CREDENTIAL))
 
     def write(self, name: str, fields: Fields, *, is_new: bool) -> Ids:
-        """Sets those of the fields that are kept here; gives the sessions that this ends."""
+        """Writes the fields that are stored in `users` and `user_keys`, and returns the sessions that this ends."""
         db = self._state.db
         uid, credential = db.execute("SELECT uid, credential FROM users WHERE name = ?", (name,)).fetchone()
         columns = {column: fields[column] for column in COLUMNS if column in fields}
@@ -214,7 +214,7 @@ class Users:
             db.execute(f"UPDATE users SET {'=?, '.join(columns)}=? WHERE uid=?", (*columns.values(), uid))
         if "keys" in fields:
             db.execute("DELETE FROM user_keys WHERE uid = ?", (uid,))
-            for line, fingerprint, limits in map(parse_key_line, fields["keys"]):  # expired ones too: exports have them
+            for line, fingerprint, limits in map(parse_key_line, fields["keys"]):  # accepts expired keys from exports
                 db.execute("INSERT OR IGNORE INTO user_keys VALUES (?,?,?,?,?,?)",
                            (uid, fingerprint, line, self._state.now_ms, ",".join(limits.sources), limits.expires_ms))
         return self._sessions.end_all_of(uid, "user disabled") if fields.get("enabled") is False else []

@@ -1,4 +1,7 @@
-"""Users, groups, folders and directories as the fields of terms.py. Reads only; over a reader it serves a thread."""
+"""Reads users, groups, folders and LDAP directories as dictionaries of the fields that fields.py defines.
+
+This module never writes on its own, so a thread can use it with a read-only connection.
+"""
 
 from __future__ import annotations
 
@@ -14,53 +17,53 @@ from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
 
 COLUMNS = ("enabled", "read_only", "quota_bytes", "max_sessions", "password_hash")
-"""The fields that stand in the table of users."""
+"""The fields that have their own column in the `users` table."""
 
 
 class Catalog:
-    """Below the fourth feature level there are users only, with the defaults of all that it brings."""
+    """Looks up the configuration. Below feature level 4, only users exist, and newer fields have their defaults."""
 
     def __init__(self, state: State, settings: Settings) -> None:
         self._state, self._settings = state, settings
 
     def rows(self, query: str, *values: Any) -> list[Any]:
-        """The answer to a query that needs the level's tables."""
+        """Runs a statement that needs the tables of feature level 4. Below that level, returns no rows."""
         return self._state.db.execute(query, values).fetchall() if self._settings.level >= FOURTH else []
 
     @property
     def level(self) -> int:
-        """The feature level in force."""
+        """The current feature level."""
         return self._settings.level
 
     @property
     def subdirectory_column(self) -> str:
-        """SQL for the subdirectory of a row in `grants`."""
+        """The SQL expression for the subdirectory of a row in `grants`."""
         return SUBDIRECTORY if self.level >= SEVENTH else "''"
 
     def names(self, kind: str) -> list[str]:
-        """All of a kind, in order."""
+        """Returns the sorted names of all objects of a kind."""
         if kind == USER:
             return [name for name, in self._state.db.execute("SELECT name FROM users ORDER BY name")]
         return [name for name, in self.rows("SELECT name FROM terms WHERE kind = ? ORDER BY name", kind)]
 
     def has(self, kind: str, name: str) -> bool:
-        """Whether there is such a one."""
+        """Returns whether an object of this kind and name exists."""
         if kind == USER:
             return self._state.db.execute("SELECT 1 FROM users WHERE name = ?", (name,)).fetchone() is not None
         return bool(self.rows("SELECT 1 FROM terms WHERE kind = ? AND name = ?", kind, name))
 
     def require(self, kind: str, name: str) -> None:
-        """Raises Refuse if there is not."""
+        """Raises Refuse (NO_USER, NOT_FOUND) unless the object exists."""
         if not self.has(kind, name):
             raise Refuse(Code.NO_USER if kind == USER else Code.NOT_FOUND, missing(kind, name))
 
     def terms(self, kind: str, name: str) -> Fields:
-        """The fields that were set, of those without a table or column of their own."""
+        """Returns the explicitly set fields that are stored as JSON, rather than in their own table or column."""
         rows = self.rows("SELECT fields FROM terms WHERE kind = ? AND name = ?", kind, name)
         return json.loads(rows[0][0]) if rows else {}
 
     def show(self, kind: str, name: str) -> Fields | None:
-        """All fields, secrets too; None if there is no such one."""
+        """Returns all fields of an object, including secrets, or None if it does not exist."""
         if not self.has(kind, name):
             return None
         fields = DEFAULTS[kind] | self.terms(kind, name)
@@ -77,11 +80,11 @@ class Catalog:
         return fields
 
     def grants(self, kind: str, name: str) -> list[Fields]:
-        """A user's own, or a group's."""
+        """Returns the grants of a group, or those given directly to a user."""
         return self._grants(GRANT, "kind = ? AND name = ?", kind, name)
 
     def grants_of(self, folder: str) -> list[Fields]:
-        """To whom a folder is granted."""
+        """Returns all grants for a folder, each with the kind and name of its recipient."""
         return self._grants(("kind", "name", *GRANT[1:]), "folder = ?", folder)
 
     def _grants(self, columns: tuple[str, ...], where: str, *values: str) -> list[Fields]:
@@ -91,37 +94,37 @@ class Catalog:
                 for subdirectory, *row in rows]
 
     def groups_of(self, user: str) -> list[str]:
-        """By name."""
+        """Returns the sorted names of the user's groups."""
         return [name for name, in self.rows("SELECT of_group FROM memberships WHERE user = ? ORDER BY 1", user)]
 
     def members(self, group: str) -> list[str]:
-        """By name."""
+        """Returns the sorted names of the users in a group."""
         return [name for name, in self.rows("SELECT user FROM memberships WHERE of_group = ? ORDER BY 1", group)]
 
     def stored(self, kind: str, name: str) -> tuple[int, int]:
-        """(files, bytes) in a user's home or in a folder; unfinished uploads count in the bytes."""
+        """Returns (files, bytes) for a user's home or a folder. The bytes include partial uploads."""
         files, size = self._state.db.execute(
             f"SELECT files, file_bytes + partial_bytes FROM {'users' if kind == USER else 'folders'} WHERE name = ?",
             (name,)).fetchone()
         return files, size
 
     def partial_bytes(self, kind: str, name: str) -> int:
-        """Returns how many of the bytes that `stored` counts are in partials."""
+        """Returns how many of the bytes that `stored` counts are in partial uploads."""
         table = "users" if kind == USER else "folders"
         return int(self._state.db.execute(f"SELECT partial_bytes FROM {table} WHERE name = ?", (name,)).fetchone()[0])
 
     def total_partial_bytes(self) -> int:
-        """Returns the size of all partials in all homes and folders."""
+        """Returns the total size of the partial uploads in all homes and folders."""
         query = "SELECT coalesce(sum(partial_bytes), 0) FROM "
         return sum(size for size, in [*self._state.db.execute(query + "users"), *self.rows(query + "folders")])
 
     def totals(self) -> tuple[int, int]:
-        """(files, bytes) that are published in all homes and folders."""
+        """Returns (files, bytes) for the published files in all homes and folders."""
         query = "SELECT coalesce(sum(files), 0), coalesce(sum(file_bytes), 0) FROM "
         rows = [*self._state.db.execute(query + "users"), *self.rows(query + "folders")]
         return sum(files for files, _ in rows), sum(size for _, size in rows)
 
 
 def missing(kind: str, name: str) -> str:
-    """The line for a name that nothing has."""
+    """Returns the error message for an object that does not exist."""
     return f"there is no {kind} {clipped(name, 64)}; see raftmft {kind} list"

@@ -1,7 +1,7 @@
-"""What can be said of a user, group or folder: one table of fields, and the changes that set them.
+"""Defines the fields of users, groups and folders, and the changes that set them.
 
-Values here are canonical. The models in node/resources take their defaults from this table, and convert the spellings
-that people use. A directory's fields are defined only there.
+Values here are in canonical form. The models in node/resources take their defaults from this table, and convert user
+input to the canonical form. The fields of an LDAP directory are defined only there.
 """
 
 from __future__ import annotations
@@ -23,18 +23,23 @@ from raftmft.text.display import clipped
 
 USER, GROUP, FOLDER, DIRECTORY, OPTION = "user", "group", "folder", "directory", "option"
 SECTIONS = {FOLDER: "folders", GROUP: "groups", DIRECTORY: "directories", USER: "users"}
-"""Of a document; each kind may name those before it."""
+"""The section of a configuration document for each kind. A kind may refer to the kinds before it."""
 MAX_WHOLE, MAX_TEXT, MAX_GRANT_DEPTH = 1 << 62, 4096, 32
 MAX_ITEMS = {"keys": 64, "groups": 256, "grants": 2000, "managers": 256}
 GRANT = ("folder", "at", "path", "rights")
 SUBDIRECTORY, USER_PLACEHOLDER = "subdirectory", "{user}"
-"""An optional part of a grant: the directory of the folder that is mounted. It may contain the placeholder."""
+"""An optional part of a grant: the directory within the folder that is mounted. It may contain the placeholder."""
 Fields = dict[str, Any]
 
 
 class Change(NamedTuple):
-    """`verb`: add or set, with the fields that are given; remove, with "force" if files may go; join or leave, with a
-    "group"; grant, with a grant; revoke, with those parts of a grant that say which.
+    """One change to the configuration. The meaning of `fields` depends on `verb`:
+
+    - add, set: the fields to set.
+    - remove: "force", if files may be deleted.
+    - join, leave: "group".
+    - grant: the grant.
+    - revoke: the parts of a grant that identify it.
     """
 
     verb: str
@@ -44,7 +49,7 @@ class Change(NamedTuple):
 
 
 class Term(NamedTuple):
-    """A field: who has it, its value when nothing is said, and what it means. `check` raises Refuse."""
+    """A field's definition: the kinds that have it, its default and its description. `check` raises Refuse."""
 
     kinds: tuple[str, ...]
     default: Any
@@ -53,7 +58,7 @@ class Term(NamedTuple):
 
 
 def path_of(text: str) -> Path:
-    """The names in "/a/b". Raises Refuse."""
+    """Splits a path like "/a/b" into its names. Raises Refuse if it is invalid."""
     path = () if text == "/" else tuple(text.encode().split(b"/")[1:])
     if not text.startswith("/") or len(path) > MAX_GRANT_DEPTH:
         raise Refuse(Code.INVALID, f"a grant's path begins with a slash and has at most {MAX_GRANT_DEPTH} names")
@@ -62,7 +67,7 @@ def path_of(text: str) -> Path:
 
 
 def moment_ms(text: str) -> int:
-    """The time in "2027-03-01T18:00:00Z". Raises Refuse."""
+    """Converts a time like "2027-03-01T18:00:00Z" to milliseconds. Raises Refuse if it is invalid."""
     try:
         is_plain = re.fullmatch(r"\d{4}-\d\d-\d\dT([01]\d|2[0-3]):\d\d:\d\dZ", text, re.ASCII)
         return int(datetime.fromisoformat(text if is_plain else "").timestamp()) * 1000
@@ -121,7 +126,7 @@ DEFAULTS: dict[str, Fields] = {kind: {name: term.default for name, term in TERMS
 
 
 def check(kind: str, fields: Fields) -> None:
-    """Raises Refuse unless these are fields of the kind, each in its one form."""
+    """Raises Refuse unless all fields exist for this kind and have valid values in canonical form."""
     for name, value in fields.items():
         if name not in DEFAULTS[kind]:
             raise Refuse(Code.INVALID, f"a {kind} has no '{clipped(name, 64)}'; known are {', '.join(DEFAULTS[kind])}")
@@ -133,19 +138,19 @@ def check(kind: str, fields: Fields) -> None:
 
 
 def needs_level_7(fields: Fields) -> bool:
-    """Whether the fields of a change use something that feature level 7 brings."""
+    """Returns whether the fields of a change use a feature that requires level 7."""
     grants = [fields, *fields.get("grants", ())]
     return (bool(fields.get("max_directories")) or any(SUBDIRECTORY in grant for grant in grants)
             or ("template" in fields and needs_level_7(fields["template"])))
 
 
 def encode(changes: Sequence[Change]) -> bytes:
-    """As Arrange carries them."""
+    """Encodes changes as JSON for the Arrange command."""
     return json.dumps(changes, separators=(",", ":")).encode()
 
 
 def told(name: str, value: Any) -> str:
-    """A field's value for people. Secrets and keys are not repeated."""
+    """Formats a field's value for display and for audit records. Secrets, certificates and keys are not shown."""
     if name in ("password_hash", "sealed_secret") and value:
         return "(hidden)"
     if name == "ca_certificate" and value:
@@ -160,14 +165,14 @@ def told(name: str, value: Any) -> str:
 
 
 def grant_text(grant: Fields) -> str:
-    """Like "inbox/acme at /in (drop-box)"."""
+    """Formats a grant like "inbox/acme at /in (drop-box)"."""
     below = grant["path"].rstrip("/")
     mounted = grant["folder"] + grant.get(SUBDIRECTORY, "")
     return f"{mounted}{below} at {grant['at'].rstrip('/') + below or '/'} ({grant['rights']})"
 
 
 def _asked(name: str, wanted: type, value: Any) -> str:
-    """What the value must be, if it is not."""
+    """Returns a description of the valid values if `value` is invalid, and otherwise ""."""
     fits = type(value) is wanted
     if wanted is int:
         return "" if fits and 0 <= value <= MAX_WHOLE else f"a whole number, 0 (no limit) to {MAX_WHOLE}"

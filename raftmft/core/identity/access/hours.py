@@ -1,7 +1,7 @@
-"""Days and hours: "Mon-Fri 08:00-18:00, Sat 22:00-02:00 Europe/Berlin". Without a zone they are UTC.
+"""Parses login hours like "Mon-Fri 08:00-18:00, Sat 22:00-02:00 Europe/Berlin". The default time zone is UTC.
 
-A span that ends before it begins runs into the next day. Hosts need not agree on what a zone means, so `apply` only
-checks the text: the node that serves a session goes by it (node/tenants/session_policy.py).
+A span whose end is before its start continues into the next day. Hosts can have different time zone databases, so
+`apply` checks only the syntax. The node that serves a session enforces the hours (node/tenants/session_policy.py).
 """
 
 from __future__ import annotations
@@ -23,20 +23,21 @@ _ZONE = re.compile(r"UTC|[A-Za-z]+(/[\w+-]+)+", re.ASCII)
 
 
 class Hours(NamedTuple):
-    """`spans`: (first minute of the week, minutes) each."""
+    """A weekly schedule. Each of the `spans` is (first minute of the week, length in minutes)."""
 
     spans: tuple[tuple[int, int], ...]
     zone: str
 
     def hold(self, local: datetime) -> bool:
-        """Whether a time, as it is in the zone, is within them."""
+        """Returns whether a time, given in the schedule's time zone, is within one of the spans."""
         minute = local.weekday() * DAY_MINUTES + local.hour * 60 + local.minute
         return any((minute - first) % (7 * DAY_MINUTES) < length for first, length in self.spans)
 
 
 def parse_hours(text: str) -> Hours:
-    """Days without hours share those that follow ("Mon, Wed 8-12"), and hours without days the days before them.
-    Raises Refuse(INVALID).
+    """Parses a schedule. Raises Refuse(INVALID).
+
+    Days without hours use the hours that follow ("Mon, Wed 8-12"), and hours without days use the preceding days.
     """
     wrong = Refuse(Code.INVALID, f"'{clipped(text, 64)}' are no hours like Mon-Fri 08:00-18:00, Sat 9-12 Europe/Berlin")
     rest, _, zone = text.rpartition(" ")

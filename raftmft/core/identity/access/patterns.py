@@ -1,6 +1,6 @@
-"""Lists of name patterns like "*.csv,!tmp*": matching, and what it costs.
+"""Matches names against pattern lists like "*.csv,!tmp*", and estimates the cost of doing so.
 
-Most patterns are a whole name, a prefix or a suffix, and need no regular expression.
+Most patterns are an exact name, a prefix or a suffix, and need no regular expression.
 """
 
 from __future__ import annotations
@@ -10,7 +10,9 @@ from fnmatch import fnmatchcase
 from functools import lru_cache
 
 _SIMPLE_NS, _CALL_NS, _STEP_NS, _COMPILE_NS = 20, 400, 3, 15_000
-"""To try a simple pattern; to try another one, and more for each pair of characters; to compile one character."""
+"""Estimated costs: trying a simple pattern; trying any other pattern, plus a step for each pair of pattern character
+and name character; and compiling one character.
+"""
 _WILDCARD = re.compile(r"[*?\[]")
 
 
@@ -24,13 +26,13 @@ class _AnyOf:
         self.others = [one for one in patterns if one not in simple]
 
     def matches(self, text: str) -> bool:
-        """Whether one of the patterns does."""
+        """Returns whether any of the patterns matches."""
         return (text in self._names or text.endswith(self._suffixes) or text.startswith(self._prefixes)
                 or any(fnmatchcase(text, one) for one in self.others))
 
 
 class Patterns:
-    """A name fits if it matches one pattern without "!", or there is none, and no pattern with "!"."""
+    """A list of patterns. A name must match no pattern with "!", and one of the other patterns if there are any."""
 
     def __init__(self, text: str) -> None:
         each = _lowered(text.encode()).split(",")
@@ -38,12 +40,12 @@ class Patterns:
         self._denied = _AnyOf([one[1:] for one in each if one.startswith("!")])
 
     def fits(self, name: bytes) -> bool:
-        """Windows drops dots and blanks from the end of a name, so they are ignored here too."""
+        """Returns whether the name is allowed. Trailing dots and spaces are ignored, because Windows drops them."""
         text = _lowered(name.rstrip(b". "))
         return self._allowed.matches(text) and not self._denied.matches(text)
 
     def work_ns(self, names: int, name_bytes: int) -> int:
-        """Estimates the most time that `fits` takes for so many names of this total length."""
+        """Estimates the worst-case time that `fits` takes for `names` names with a total length of `name_bytes`."""
         others = self._allowed.others + self._denied.others
         per_name = _SIMPLE_NS * (self._allowed.count + self._denied.count) + _CALL_NS * (len(others) + 5)
         return names * per_name + sum(map(len, others)) * (_STEP_NS * name_bytes + _COMPILE_NS)
@@ -53,10 +55,10 @@ compiled = lru_cache(maxsize=4096)(Patterns)
 
 
 def name_fits(patterns: str, name: bytes) -> bool:
-    """Whether a list of patterns allows a name."""
+    """Returns whether a list of patterns allows a name."""
     return compiled(patterns).fits(name)
 
 
 def _lowered(name: bytes) -> str:
-    """Only A to Z: the rest of Unicode is not the same in every Python."""
+    """Lowercases only A to Z, because other case mappings differ between Python versions."""
     return name.lower().decode("utf-8", "replace")

@@ -1,4 +1,4 @@
-"""For whom a command speaks: its live session and user, and what that user may still do and store."""
+"""Finds the session and user behind a command, checks that the user may read or write, and accounts for quotas."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from raftmft.core.state import Refuse, State
 
 
 class Principal(NamedTuple):
-    """A live session and its user, as they were when the command began."""
+    """A live session and its user, as of the start of the command."""
 
     session: int
     member: str
@@ -21,7 +21,7 @@ class Principal(NamedTuple):
 
 
 class Quota(NamedTuple):
-    """What a home or folder may hold, 0 for no limit, and what it does."""
+    """The limits and current usage of a home or folder. A limit of 0 means unlimited."""
 
     quota_bytes: int
     max_files: int
@@ -29,7 +29,7 @@ class Quota(NamedTuple):
     files: int
 
     def check(self, more_bytes: int, more_files: int = 0) -> None:
-        """Raises Refuse(QUOTA) if so much more (net of what it replaces) is too much."""
+        """Raises Refuse(QUOTA) if this increase, net of anything that it replaces, would exceed a limit."""
         if more_bytes > 0 and 0 < self.quota_bytes < self.used_bytes + more_bytes:
             raise Refuse(Code.QUOTA, f"the quota of {self.quota_bytes} bytes is used up ({self.used_bytes} bytes, "
                                      f"unfinished uploads included); remove something first")
@@ -42,7 +42,7 @@ _WHO = """SELECT s.id, s.member, s.address, u.uid, u.name, u.read_only, u.enable
 
 
 def session_of(state: State, session: int) -> Principal:
-    """The live session; raises Refuse(NO_SESSION). For what a session may do even of a disabled user: end things."""
+    """Returns a live session, or raises Refuse(NO_SESSION). Accepts a disabled user, who may still close things."""
     row = state.db.execute(_WHO, (session,)).fetchone()
     if row is None:
         raise Refuse(Code.NO_SESSION, "the session has ended; connect again")
@@ -50,7 +50,7 @@ def session_of(state: State, session: int) -> Principal:
 
 
 def reader(state: State, session: int) -> Principal:
-    """The live session of an enabled user; raises Refuse (NO_SESSION, DISABLED)."""
+    """Returns the live session of an enabled user. Raises Refuse (NO_SESSION, DISABLED)."""
     who = session_of(state, session)
     if not who.enabled:
         raise Refuse(Code.DISABLED, "the user is disabled")
@@ -58,7 +58,7 @@ def reader(state: State, session: int) -> Principal:
 
 
 def writer(state: State, session: int) -> Principal:
-    """The live session of a user that may change things; raises Refuse (NO_SESSION, DISABLED, READ_ONLY)."""
+    """Returns the live session of a user who may make changes. Raises Refuse (NO_SESSION, DISABLED, READ_ONLY)."""
     who = reader(state, session)
     if who.read_only:
         raise Refuse(Code.READ_ONLY, "the user may only read")
@@ -66,7 +66,7 @@ def writer(state: State, session: int) -> Principal:
 
 
 def charge(state: State, tree: int, *, files: int = 0, file_bytes: int = 0, partial_bytes: int = 0) -> None:
-    """Adds to what a home or folder holds; negative to give back. Does nothing for one that is gone."""
+    """Adds to the usage of a home or folder; negative values release usage. Does nothing if the tree was removed."""
     if files or file_bytes or partial_bytes:
         table, key = ("users", "uid") if tree > 0 else ("folders", "id")
         state.db.execute(f"UPDATE {table} SET files = files + ?, file_bytes = file_bytes + ?, "

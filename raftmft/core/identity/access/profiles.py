@@ -1,6 +1,7 @@
-"""All that holds for one user, its groups included: the view, and the limits. All limits hold together.
+"""A user's *profile*: the view and limits that result from the user's own settings and those of their groups.
 
-Every command of a session needs it, so it is kept in memory until something is arranged.
+The limits of the user and of every group apply together. Every command of a session needs the profile, so it is cached
+in memory until the configuration changes.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ MAX_KEPT_RULES = 200_000
 
 
 class Rate(NamedTuple):
-    """Bytes a second that all sessions under one key share; 0 for no limit."""
+    """A bandwidth limit in bytes per second, shared by all sessions with the same `key`. 0 means unlimited."""
 
     key: str
     upload: int
@@ -34,7 +35,7 @@ class Rate(NamedTuple):
 
 
 class Profile:
-    """`own` and each of `groups` are as Catalog.terms gives them."""
+    """One user's view and limits. `own` and the values of `groups` are fields as returned by `Catalog.terms`."""
 
     def __init__(self, view: View, own: Fields, groups: dict[str, Fields]) -> None:
         self.view, self.own, self.groups = view, own, groups
@@ -43,28 +44,28 @@ class Profile:
         self._networks = [parse_sources(text) for text in self.each("networks")]
 
     def each(self, field: str) -> list[Any]:
-        """The limits of one kind that were set."""
+        """Returns all values that the user and their groups set for one limit."""
         return [terms[field] for terms in (self.own, *self.groups.values()) if terms.get(field)]
 
     def shut_out(self, address: str, now_ms: int) -> str:
-        """Why the user may have no session from there at that time; "" if it may."""
+        """Returns why the user may not have a session from this address at this time, or "" if they may."""
         if self.own.get("expires") and now_ms >= moment_ms(self.own["expires"]):
             return "account expired"
         return "" if all(admits(sources, parse_host(address)) for sources in self._networks) else "network not allowed"
 
     def check_name(self, name: bytes) -> None:
-        """Raises Refuse(PERMISSION) unless a file may be given this name."""
+        """Raises Refuse(PERMISSION) unless the user may give a file this name."""
         if not all(name_fits(patterns, name) for patterns in self._names):
             raise Refuse(Code.PERMISSION, f"the name {text_of(name)} is not allowed")
 
     def check_size(self, size: int) -> None:
-        """Raises Refuse(LIMIT) unless a file of this size may be written."""
+        """Raises Refuse(LIMIT) unless the user may write a file of this size."""
         if 0 < self.max_upload_bytes < size:
             raise Refuse(Code.LIMIT, f"File too large: at most {self.max_upload_bytes} bytes")
 
 
 class Profiles:
-    """Of all users."""
+    """Loads and caches the profiles of all users."""
 
     def __init__(self, state: State, catalog: Catalog, options: Options) -> None:
         self._state, self.catalog, self._options = state, catalog, options
@@ -74,7 +75,7 @@ class Profiles:
         self._has_subdirectories: bool | None = None
 
     def get(self, user: str) -> Profile | None:
-        """None if there is no such user."""
+        """Returns the user's profile, or None if the user does not exist."""
         profile = self._replaced.get(user) or self._kept.get(user)
         if profile is None and (profile := self._read(user)) is not None:
             if self._rules > MAX_KEPT_RULES:
@@ -84,7 +85,7 @@ class Profiles:
         return profile
 
     def of(self, user: str) -> Profile:
-        """Raises Refuse(NO_USER)."""
+        """Returns the user's profile. Raises Refuse(NO_USER) if the user does not exist."""
         profile = self.get(user)
         if profile is None:
             raise Refuse(Code.NO_USER, "there is no such user")
@@ -95,7 +96,7 @@ class Profiles:
         return list(self._replaced[user].groups) if user in self._replaced else self.catalog.groups_of(user)
 
     def has_subdirectories(self) -> bool:
-        """Whether any grant mounts a subdirectory."""
+        """Returns whether any grant mounts a subdirectory."""
         if self._has_subdirectories is None:
             self._has_subdirectories = self.catalog.level >= SEVENTH and bool(
                 self.catalog.rows("SELECT 1 FROM grants WHERE subdirectory != '' LIMIT 1"))
@@ -103,7 +104,7 @@ class Profiles:
 
     @contextmanager
     def replaced(self, user: str, profile: Profile) -> Iterator[None]:
-        """Within the block the user has this profile, whether it exists or not."""
+        """Overrides the user's profile within the `with` block. The user does not have to exist."""
         before, self._replaced = self._replaced, {user: profile}
         try:
             yield
@@ -111,7 +112,7 @@ class Profiles:
             self._replaced = before
 
     def rates(self, user: str) -> tuple[Rate, ...]:
-        """The limits of bandwidth that cover a user."""
+        """Returns the bandwidth limits that apply to a user."""
         rates = [Rate("all", self._options.get(UPLOAD_KEY), self._options.get(DOWNLOAD_KEY))]
         if (profile := self.get(user)) is not None:
             named = {f"{USER} {user}": profile.own} | {f"{GROUP} {name}": one for name, one in profile.groups.items()}
@@ -119,7 +120,7 @@ class Profiles:
         return tuple(rate for rate in rates if rate.upload or rate.download)
 
     def forget(self) -> None:
-        """Drops what is held in memory: after each change of a user or group, also one that is rolled back."""
+        """Clears the cache. Must be called after every change to a user or group, even one that is rolled back."""
         self._kept.clear()
         self._rules, self._has_subdirectories = 0, None
 
@@ -138,5 +139,5 @@ class Profiles:
 
 
 def _for_user(subdirectory: str, user: str) -> Path:
-    """A user's name has no slash and does not begin with a dot, so it cannot lead out of the subdirectory."""
+    """Returns the subdirectory's path for a user. A user name has no slash or leading dot, so it cannot escape."""
     return tuple(subdirectory.replace(USER_PLACEHOLDER, user).encode().split(b"/")[1:])

@@ -1,4 +1,4 @@
-"""The eight rights, as bits and in words."""
+"""The eight rights of a grant, as bits and as names."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _KNOWN = WORDS | SETS
 
 
 def rights_of(text: str) -> int:
-    """The rights in "drop-box,list". Raises Refuse(INVALID)."""
+    """Parses a list like "drop-box,list" into bits. Raises Refuse(INVALID)."""
     rights = 0
     for word in text.split(","):
         if word not in _KNOWN:
@@ -25,16 +25,16 @@ def rights_of(text: str) -> int:
 
 
 def words_of(rights: int) -> list[str]:
-    """Each right by its name."""
+    """Returns the name of each right in `rights`."""
     return [word for word, bit in WORDS.items() if rights & bit]
 
 
 def rights_text(rights: int) -> str:
-    """The one text for these rights: a set's name if they are one."""
+    """Returns the canonical text for these rights: the name of a predefined set if one matches, or a list."""
     return next((name for name, bits in SETS.items() if bits == rights), ",".join(words_of(rights)))
 
 
 def need(held: int, wanted: int) -> None:
-    """Raises Refuse(PERMISSION) unless all that is wanted is held."""
+    """Raises Refuse(PERMISSION) unless `held` includes all `wanted` rights."""
     if wanted & ~held:
         raise Refuse(Code.PERMISSION, f"no rule gives the right: {', '.join(words_of(wanted & ~held))}")

@@ -1,8 +1,9 @@
-"""A user's view: which tree stands at which path, and what may be done there.
+"""A user's *view*: which tree (a home or a folder) is mounted at each path, and which rights apply there.
 
-The home stands at the root, with all rights, unless a folder does. Of the rules above a path the longest one holds. For
-one path a user's own rule holds alone, and those of its groups add up. Where several folders are given one place, the
-user's own gets it, else that of the first group by name. A rule counts only inside the mount that it was made for.
+The home is mounted at the root with all rights, unless a folder is mounted there. Each grant becomes a `Rule`, and the
+rule with the longest matching path applies. For the same path, the user's own rule overrides those of their groups, and
+the rights from several groups are combined. If several folders are granted at one mount point, the user's own grant
+wins, and otherwise that of the first group by name. A rule applies only within the mount that it belongs to.
 """
 
 from __future__ import annotations
@@ -16,8 +17,10 @@ from raftmft.core.names import path_text
 
 
 class Mount(NamedTuple):
-    """A tree at a path. `tree` is a user's uid or a folder's id, `root` its inode; `folder` is "" for the home.
-    Only the directory `below` of the tree is mounted; it need not exist.
+    """A tree that is mounted at the path `at`.
+
+    `tree` is a user's uid or a folder's id, and `root` is the tree's root inode. `folder` is "" for the home. Only the
+    tree's directory `below` is mounted, and that directory does not have to exist.
     """
 
     at: Path
@@ -28,7 +31,7 @@ class Mount(NamedTuple):
 
 
 class Rule(NamedTuple):
-    """What holds from a path of the view downward; `groups` gave it, or none."""
+    """The rights at and below a path of the view. `groups` names the groups that granted them, if any."""
 
     mount: Mount
     path: Path
@@ -37,16 +40,16 @@ class Rule(NamedTuple):
 
 
 class View:
-    """`given`: the user's own rules first, then those of its groups by name."""
+    """A user's mounts and rules. `given` lists the user's own rules first, then those of their groups by name."""
 
     def __init__(self, uid: int, home: int, given: Sequence[Rule] = ()) -> None:
         self.uid, self.home = uid, home
         self.mounts = {(): Mount((), uid, home)} | {rule.mount.at: rule.mount for rule in reversed(given)}
         self.rules: dict[Path, Rule] = {}
         self.ways: dict[Path, set[bytes]] = {}
-        """For each path above a rule, the names that lead on to one."""
+        """For each ancestor of a rule's path, the child names that lead toward a rule."""
         self.open_ways: set[Path] = {()}
-        """The paths above a rule that gives something."""
+        """The root, and all ancestors of rules that give at least one right."""
         self.above_mounts = {at[:length] for at in self.mounts for length in range(len(at))}
         for rule in given:
             self._add(rule)
@@ -60,20 +63,20 @@ class View:
         self.depth = max(map(len, self.rules))
 
     def rule(self, path: Sequence[bytes]) -> Rule:
-        """The rule that holds at a path without links."""
+        """Returns the rule that applies to a path whose symbolic links are already resolved."""
         above = tuple(path[: self.depth])
         while above not in self.rules:
             above = above[:-1]
         return self.rules[above]
 
     def paths(self, root: int, names: Path) -> list[Path]:
-        """Everywhere that the user sees what has these names in a tree."""
+        """Returns all paths in the view at which the user sees the entry `names` of the tree with this root."""
         paths = [(mount, at + names[len(mount.below):]) for at, mount in self.mounts.items()
                  if mount.root == root and names[: len(mount.below)] == mount.below]
         return sorted(path for mount, path in paths if self.rule(path).mount == mount)
 
     def label(self, path: Path) -> str | None:
-        """What is in a folder, as it is called for all who share it: "/:inbox/a.csv"."""
+        """Returns a name like "/:inbox/a.csv" that is the same for all users of a folder, or None in the home."""
         mount = self.rule(path).mount
         return f"/:{mount.folder}{path_text(mount.below + path[len(mount.at):])}" if mount.folder else None
 

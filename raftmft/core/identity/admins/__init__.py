@@ -1,1 +1,1 @@
-"""Administrator accounts, their sign-ins and API tokens."""
+"""Owns administrator accounts, their sign-ins to the control panel, the identity provider and admin API tokens."""

@@ -1,8 +1,11 @@
-"""Accounts of the people who use the control panel, and the identity provider that may vouch for some.
+"""Administrator accounts for the control panel, and the identity provider that can authenticate some of them.
 
-An account has a password and a seed of one-time codes, which its owner chooses by an invitation; or it has a `subject`,
-by which the provider knows the person. Never both: a name at the provider opens no account that was made here.
-`credential` is the Raft index at which the way in last changed. What was proven against an older one is refused.
+A local account has a password and a seed for one-time codes, which its owner sets up through an invitation. An account
+from the identity provider has a `subject` instead. No account has both, so a name at the provider never gives access to
+a local account.
+
+`credential` is the Raft index at which the account's credentials last changed. A sign-in that was verified against an
+older value is rejected.
 """
 
 from __future__ import annotations
@@ -25,7 +28,7 @@ MAX_INVITATION_MS = 7 * 86_400_000
 
 
 class AdminRow(NamedTuple):
-    """An account. `step` and `busy_ms` are as in totp.py; `seen_ms` is its last sign-in, 0 for never."""
+    """An account. `step` and `busy_ms` are as in credentials/totp.py. `seen_ms` is the last sign-in, or 0 for never."""
 
     name: str
     role: str
@@ -41,7 +44,7 @@ class AdminRow(NamedTuple):
 
 
 class Provider(NamedTuple):
-    """As ProviderSet gave it, at the Raft index `since`."""
+    """The identity provider, as configured by ProviderSet at the Raft index `since`."""
 
     since: int
     issuer: str
@@ -56,12 +59,12 @@ Rows = list[AdminRow]
 
 
 def actor_of(name: str) -> str:
-    """An administrator in the audit log. No user's name has a colon."""
+    """Returns an administrator's name in the audit log. User names cannot contain a colon, so the two never collide."""
     return f"admin:{name}"
 
 
 class Admins:
-    """All accounts; there are none below the third feature level."""
+    """The administrator accounts and their handlers. There are no accounts below feature level 3."""
 
     def __init__(self, state: State, settings: Settings, audit: AuditWriter) -> None:
         self._state, self._settings, self._audit = state, settings, audit
@@ -70,23 +73,23 @@ class Admins:
             c.AdminDid: self._did, c.ProviderSet: self._set_provider}
 
     def list(self) -> Rows:
-        """By name."""
+        """Returns all accounts, ordered by name."""
         return self._rows("ORDER BY name")
 
     def get(self, name: str) -> AdminRow | None:
-        """The account of this name."""
+        """Returns the account with this name, or None."""
         return next(iter(self._rows("WHERE name = ?", name)), None)
 
     def invited(self, invitation: str) -> AdminRow | None:
-        """The account that has this invitation, expired or not."""
+        """Returns the account with this invitation, even if the invitation has expired, or None."""
         return next(iter(self._rows("WHERE invitation = ?", invitation)), None)
 
     def of_subject(self, subject: str) -> AdminRow | None:
-        """The account of somebody whom the provider knows."""
+        """Returns the account with this subject at the identity provider, or None."""
         return next(iter(self._rows("WHERE subject = ?", subject)), None)
 
     def provider(self) -> Provider | None:
-        """The identity provider, if there is one."""
+        """Returns the identity provider, or None if none is configured."""
         row = self._state.db.execute("SELECT * FROM provider").fetchone() if self._settings.level >= THIRD else None
         return None if row is None else Provider._make((*row[:-1], dict(json.loads(row[-1]))))
 
@@ -98,7 +101,7 @@ class Admins:
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def add(self, command: c.AdminAdd, subject: str = "") -> dict[str, Any]:
-        """One more account."""
+        """Creates an account."""
         name, db = command.name, self._state.db
         if user_name_problem(name) is not None:
             raise Refuse(Code.BAD_NAME, f"an administrator's name has {NAME_RULE}")
@@ -113,7 +116,7 @@ class Admins:
         return {}
 
     def set(self, command: c.AdminSet) -> dict[str, Any]:
-        """Another role counts at once, also for who is signed in."""
+        """Changes an account's role, or enables or disables it. The change also applies to existing sign-ins."""
         name, db = self._known(command.name).name, self._state.db
         if command.role is not None:
             check_role(command.role, self._settings.level)
@@ -178,7 +181,7 @@ class Admins:
         return row
 
     def _shut_out(self, name: str) -> None:
-        """Ends sign-ins, those under way, and the invitation."""
+        """Ends the account's sign-ins, including those in progress, and cancels its invitation."""
         self._state.db.execute("DELETE FROM sign_ins WHERE name = ?", (name,))
         self._state.db.execute("UPDATE admins SET credential = ?, invitation = NULL, invited_until_ms = 0 "
                                "WHERE name = ?", (self._state.index, name))

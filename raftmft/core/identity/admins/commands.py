@@ -11,7 +11,7 @@ from raftmft.core.command import FIRST, THIRD, Command, command
 
 @command(63, FIRST)
 class AdminTokenAdd(Command):
-    """A token for the admin API, in a role; `token_hash` is the SHA-256 (hex) of its secret. Value: {}."""
+    """Creates an admin API token with a role. `token_hash` is the hex SHA-256 of its secret."""
 
     name: str
     role: str
@@ -21,7 +21,7 @@ class AdminTokenAdd(Command):
 
 @command(64, FIRST)
 class AdminTokenRemove(Command):
-    """The admin token of this name is worth nothing from now on. Value: {}."""
+    """Revokes the admin API token with this name."""
 
     name: str
     actor: str = ""
@@ -29,7 +29,7 @@ class AdminTokenRemove(Command):
 
 @command(100, THIRD)
 class AdminAdd(Command):
-    """An account that nobody can sign in to yet."""
+    """Creates an account. Nobody can sign in to it until an invitation has been accepted."""
 
     name: str
     role: str
@@ -38,7 +38,7 @@ class AdminAdd(Command):
 
 @command(101, THIRD)
 class AdminSet(Command):
-    """Changes what is not None."""
+    """Changes the fields that are not None."""
 
     name: str
     role: str | None = None
@@ -56,8 +56,10 @@ class AdminRemove(Command):
 
 @command(103, THIRD)
 class AdminInvite(Command):
-    """Whoever has this invitation may choose password and seed, once. An account that has them loses them, and is
-    CONFLICT without `resets`. Value: {"until_ms": int}.
+    """Creates a single-use invitation to set the account's password and seed for one-time codes.
+
+    If the account already has a password, the command is rejected with CONFLICT unless `resets` is set, which clears
+    the password and the seed. Value: {"until_ms": int}.
     """
 
     name: str
@@ -69,8 +71,9 @@ class AdminInvite(Command):
 
 @command(104, THIRD)
 class AdminTry(Command):
-    """Somebody who proved password or invitation against `credential` gives a code, which is looked at after this.
-    Value: {"time_ms": the cluster's present time}.
+    """Uses up one attempt at a one-time code. The node checks the code only after this has been applied.
+
+    The password or invitation was verified against `credential`. Value: {"time_ms": the cluster's current time}.
     """
 
     name: str
@@ -79,7 +82,7 @@ class AdminTry(Command):
 
 @command(105, THIRD)
 class AdminSignIn(Command):
-    """By the code of `step`. With an invitation the password's hash and the sealed seed come, too."""
+    """Signs in with the one-time code of `step`. Accepting an invitation also sets `password_hash` and `sealed`."""
 
     name: str
     credential: int
@@ -92,7 +95,7 @@ class AdminSignIn(Command):
 
 @command(106, THIRD)
 class AdminVouched(Command):
-    """The identity provider that was set at Raft index `provider` says that `subject` is here, and has this role."""
+    """Signs in `subject` with a role, as confirmed by the provider that was configured at Raft index `provider`."""
 
     provider: int
     subject: str
@@ -104,21 +107,21 @@ class AdminVouched(Command):
 
 @command(107, THIRD)
 class AdminStay(Command):
-    """A sign-in is in use, and lasts longer."""
+    """Extends a sign-in that is in use."""
 
     ticket: str
 
 
 @command(108, THIRD)
 class AdminSignOut(Command):
-    """A sign-in ends."""
+    """Ends a sign-in."""
 
     ticket: str
 
 
 @command(109, THIRD)
 class AdminDid(Command):
-    """Records something that changes nothing in the state, as a backup does."""
+    """Writes an audit record for an action that does not change the state, such as a backup."""
 
     what: str
     actor: str
@@ -126,7 +129,7 @@ class AdminDid(Command):
 
 @command(110, THIRD)
 class ProviderSet(Command):
-    """The OpenID Connect provider; none if `issuer` is "". `grants`: (value of the claim, role)."""
+    """Sets the OpenID Connect provider, or removes it if `issuer` is "". `grants` lists (claim value, role) pairs."""
 
     issuer: str = ""
     client_id: str = ""

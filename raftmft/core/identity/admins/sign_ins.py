@@ -1,6 +1,6 @@
-"""Who is signed in to the control panel. That holds on every member, so that a panel outlives its node.
+"""Sign-ins to the control panel. They are replicated, so a sign-in remains valid if its node fails.
 
-One-time codes follow the rules of totp.py: once, now, few tries, each for the whole cluster.
+One-time codes follow the rules in credentials/totp.py: single use, cluster time and limited attempts.
 """
 
 from __future__ import annotations
@@ -19,13 +19,13 @@ from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
 
 LONGEST_MS = 12 * 3_600_000
-"""A sign-in ends after this time, however much it is used."""
+"""The maximum lifetime of a sign-in, regardless of activity."""
 MAX_SIGN_INS = 16
-"""Of one account; a further one ends the oldest."""
+"""The maximum number of sign-ins per account. One more ends the oldest."""
 
 
 class SignIn(NamedTuple):
-    """Who it is, when the cluster last heard that it is in use, and when it ends."""
+    """A sign-in: the account and its role, the time of its last recorded use, and its expiry."""
 
     name: str
     role: str
@@ -34,7 +34,7 @@ class SignIn(NamedTuple):
 
 
 class SignIns:
-    """All of them."""
+    """The sign-ins of all administrators, and their handlers."""
 
     def __init__(self, state: State, settings: Settings, options: Options, admins: Admins, audit: AuditWriter) -> None:
         self._state, self._settings, self._options, self._admins, self._audit = state, settings, options, admins, audit
@@ -43,7 +43,7 @@ class SignIns:
             c.AdminStay: self._stay, c.AdminSignOut: self._sign_out}
 
     def find(self, ticket: str, now_ms: int) -> SignIn | None:
-        """None if there is none, or it has ended by `now_ms`."""
+        """Returns the sign-in with this ticket, or None if it does not exist or has expired by `now_ms`."""
         if self._settings.level < THIRD:
             return None
         row = self._state.db.execute("SELECT name, role, used_ms, until_ms FROM sign_ins JOIN admins USING (name) "

@@ -1,6 +1,6 @@
-"""Tokens for the admin API, replicated: who may ask, and in which role. Only a token's hash is kept.
+"""Replicated tokens for the admin API, each with a role. Only the hash of a token is stored.
 
-A token's secret has 256 random bits, so that a plain SHA-256 of it is as hard to reverse as the token is to guess.
+A token's secret has 256 random bits, so reversing a plain SHA-256 of it is as hard as guessing the token.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _HEX = frozenset("0123456789abcdef")
 
 @dataclass(frozen=True, slots=True)
 class AdminTokenRow:
-    """A token that is valid. Its secret is not here."""
+    """A valid token, without its secret."""
 
     name: str
     role: str
@@ -37,33 +37,33 @@ Rows = list[AdminTokenRow]
 
 
 def check_role(role: str, level: int) -> None:
-    """Raises Refuse unless there is such a role at the feature level."""
+    """Raises Refuse(INVALID) unless the role exists at this feature level."""
     known = ADMIN_ROLES if level >= FOURTH else ADMIN_ROLES[1:]
     if role not in known:
         raise Refuse(Code.INVALID, f"a role is one of {', '.join(known)}")
 
 
 class AdminTokens:
-    """All admin tokens but those that stand in data directories."""
+    """The replicated admin tokens. The local token in each node's data directory is not among them."""
 
     def __init__(self, state: State, settings: Settings, audit: AuditWriter) -> None:
         self._state, self._settings, self._audit = state, settings, audit
         self.handlers: Handlers = {AdminTokenAdd: self.add, AdminTokenRemove: self.remove}
 
     def list(self) -> Rows:
-        """All tokens by name."""
+        """Returns all tokens, ordered by name."""
         return [AdminTokenRow(*row) for row in self._state.db.execute(
             "SELECT name, role, added_ms, added_by FROM admin_tokens ORDER BY name")]
 
     def find(self, token_hash: str) -> AdminTokenRow | None:
-        """The token whose secret has this SHA-256 (hex), or None."""
+        """Returns the token whose secret has this hex SHA-256, or None."""
         row = self._state.db.execute("SELECT name, role, added_ms, added_by FROM admin_tokens WHERE token_hash = ?",
                                      (token_hash,)).fetchone()
         return None if row is None else AdminTokenRow(*row)
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def add(self, command: AdminTokenAdd) -> dict[str, Any]:
-        """One more token."""
+        """Creates a token."""
         name, db = command.name, self._state.db
         if user_name_problem(name) is not None:
             raise Refuse(Code.BAD_NAME, "an admin token's name follows the rules of user names")
@@ -81,7 +81,7 @@ class AdminTokens:
         return {}
 
     def remove(self, command: AdminTokenRemove) -> dict[str, Any]:
-        """One token less: from this entry on it is worth nothing."""
+        """Revokes a token, effective with this entry."""
         done = self._state.db.execute("DELETE FROM admin_tokens WHERE name = ?", (command.name,))
         if not done.rowcount:
             raise Refuse(Code.NOT_FOUND, f"there is no admin token {clipped(command.name, 64)}; "

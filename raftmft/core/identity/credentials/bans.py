@@ -1,8 +1,8 @@
-"""Banned addresses, for the whole cluster: hosts and networks that may neither connect nor log in.
+"""Cluster-wide bans of addresses and networks, which may neither connect nor log in.
 
-A ban is a network in its one canonical form ("192.0.2.7/32", "2001:db8::/32"); IPv4 in IPv6's clothes
-(::ffff:a.b.c.d) is IPv4. The front doors look up each client; `Sessions.login` has the last word, in the order of the
-log, so that no session begins after a ban was acknowledged, whatever a member that lags behind let in.
+A ban stores its network in canonical form, such as "192.0.2.7/32" or "2001:db8::/32". An IPv4-mapped IPv6 address
+(::ffff:a.b.c.d) is treated as IPv4. The listeners check each client, and `Sessions.login` checks again in log order. No
+session can therefore start after a ban was acknowledged, even if a lagging member accepted the connection.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 MAX_BANS = 10_000
 MAX_REASON_CHARS = 200
 MAX_UNTIL_MS = 253_370_764_800_000
-"""The year 9999: what times can be written with."""
+"""The start of the year 9999, so that every expiry can be formatted as a date."""
 EXPIRE_AT_ONCE = 256
 _MAPPED = ipaddress.IPv6Network("::ffff:0:0/96")
 _LOOPBACK = (ipaddress.IPv4Network("127.0.0.0/8"), ipaddress.IPv6Network("::1/128"))
@@ -33,7 +33,7 @@ Rows = list["BanRow"]
 
 @dataclass(frozen=True, slots=True)
 class BanRow:
-    """A ban. `until_ms` 0: for ever."""
+    """A ban. It is permanent if `until_ms` is 0."""
 
     network: str
     until_ms: int
@@ -42,12 +42,12 @@ class BanRow:
     since_ms: int
 
     def holds(self, now_ms: int) -> bool:
-        """Whether it is in force at this time."""
+        """Returns whether the ban is in effect at this time."""
         return not self.until_ms or self.until_ms > now_ms
 
 
 def parse_network(text: str) -> Network:
-    """The network that "192.0.2.7", "10.0.0.0/8", or an IPv6 one like them names. ValueError of one line."""
+    """Parses an IPv4 or IPv6 address or network, like "10.0.0.0/8". Raises ValueError with a one-line message."""
     if not text.isascii() or "%" in text:
         raise ValueError(f"'{clipped(text, 64)}' is no address and no network like 192.0.2.0/24")
     try:
@@ -65,7 +65,7 @@ def parse_network(text: str) -> Network:
 
 
 def parse_host(text: str) -> Address | None:
-    """The address in "192.0.2.7", "192.0.2.7:22", "2001:db8::1" or "[2001:db8::1]:22"; None if there is none."""
+    """Returns the address in "192.0.2.7", "192.0.2.7:22", "2001:db8::1" or "[2001:db8::1]:22", or None if invalid."""
     if text.startswith("["):
         text = text[1:].partition("]")[0]
     elif text.count(":") == 1:
@@ -79,12 +79,12 @@ def parse_host(text: str) -> Address | None:
 
 
 def covers(network: Network, address: Address | None) -> bool:
-    """Whether the address is in the network; no network covers None."""
+    """Returns whether the address is in the network. None is in no network."""
     return address is not None and address.version == network.version and address in network
 
 
 def danger_of(network: Network) -> str | None:
-    """Why a ban of this network could lock its maker out, or None."""
+    """Returns why banning this network could lock out the administrator, or None."""
     if not network.prefixlen:
         return f"{network} is every address there is"
     if any(own.version == network.version and own.overlaps(network) for own in _LOOPBACK):
@@ -93,7 +93,7 @@ def danger_of(network: Network) -> str | None:
 
 
 class Bans:
-    """Read side, and what Sessions and the sweep need. Look-ups are answered from memory."""
+    """The ban list. Lookups use an in-memory index. `Sessions.ban` handles BanAdd, because it also ends sessions."""
 
     def __init__(self, state: State, audit: AuditWriter) -> None:
         self._state, self._audit = state, audit
@@ -101,12 +101,12 @@ class Bans:
         self.handlers: Handlers = {BanRemove: self.remove}
 
     def list(self) -> Rows:
-        """The bans in force, by their text."""
+        """Returns the bans that are in effect, ordered by the text of their network."""
         rows = self._state.db.execute("SELECT network, until_ms, reason, actor, since_ms FROM bans ORDER BY network")
         return [ban for ban in (BanRow(*row) for row in rows) if ban.holds(self._state.now_ms)]
 
     def match(self, address: Address | None, now_ms: int) -> BanRow | None:
-        """A ban of this address that is in force, or None. Costs a look-up for each length of prefix in use."""
+        """Returns a ban that is in effect for this address, or None. Costs one lookup per prefix length in use."""
         if address is None:
             return None
         value = int(address)
@@ -118,12 +118,12 @@ class Bans:
         return None
 
     def forget(self) -> None:
-        """Drops what is held in memory, after a rollback."""
+        """Drops the in-memory index. Called after a rollback."""
         self._index = None
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def add(self, command: BanAdd) -> Network:
-        """Bans a network, or changes the time and reason of its ban. Its live sessions are for sessions.py to end."""
+        """Bans a network, or updates the expiry and reason of its ban. Does not end any sessions."""
         state = self._state
         try:
             network = parse_network(command.network)
@@ -156,7 +156,7 @@ class Bans:
         return {"network": network}
 
     def sweep(self) -> bool:
-        """Removes bans that are over, EXPIRE_AT_ONCE at most; True if there may be more."""
+        """Deletes up to EXPIRE_AT_ONCE expired bans. Returns True if there may be more."""
         done = self._state.db.execute(
             "DELETE FROM bans WHERE network IN (SELECT network FROM bans WHERE until_ms > 0 AND until_ms <= ? "
             "ORDER BY until_ms, network LIMIT ?)", (self._state.now_ms, EXPIRE_AT_ONCE)).rowcount

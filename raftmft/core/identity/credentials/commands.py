@@ -7,9 +7,10 @@ from raftmft.core.command import FIRST, Command, command
 
 @command(71, FIRST)
 class HostKeyChange(Command):
-    """Changes the SSH host keys (hostkeys.py) by `change`: add, rotate, lead or remove the keys with these public
-    `lines`. `sealed_host_key` holds all private keys that are left, sealed with the cluster key `key`; CONFLICT if that
-    is not in force, or if the host keys were changed since `base` (settings.host_keys_at). Value: {}.
+    """Changes the SSH host keys (host_keys.py). `change` is add, rotate, lead or remove, and `lines` are public keys.
+
+    `sealed_host_key` contains all remaining private keys, sealed with the cluster key `key`. Rejected with CONFLICT if
+    that is not the current cluster key, or if `base` differs from `settings.host_keys_at`. Value: {}.
     """
 
     change: str
@@ -23,8 +24,9 @@ class HostKeyChange(Command):
 
 @command(61, FIRST)
 class BanAdd(Command):
-    """Bans an address or network (bans.py) until a time, 0 for ever; its live sessions end. A ban of the same network
-    is replaced. Value: {"network": str, "sessions": [ids]}.
+    """Bans an address or network (bans.py) until `until_ms`, or permanently if that is 0, and ends its sessions.
+
+    Replaces any ban of the same network. Value: {"network": str, "sessions": [ids]}.
     """
 
     network: str
@@ -43,7 +45,7 @@ class BanRemove(Command):
 
 @command(85, FIRST)
 class UserCaAdd(Command):
-    """Certificates of this authority (an OpenSSH public key line) let users in. Value: {"fingerprint": str}."""
+    """Trusts a user certificate authority, given as an OpenSSH public key line. Value: {"fingerprint": str}."""
 
     name: str
     key: str
@@ -52,7 +54,7 @@ class UserCaAdd(Command):
 
 @command(86, FIRST)
 class UserCaRemove(Command):
-    """They do no more. Value: {"fingerprint": str}."""
+    """Stops trusting a user certificate authority. Value: {"fingerprint": str}."""
 
     name: str
     actor: str = ""
@@ -60,8 +62,9 @@ class UserCaRemove(Command):
 
 @command(87, FIRST)
 class UserCaRevoke(Command):
-    """Certificates of one authority no longer count; with `lift` they count again. `what` is "serial N", "id TEXT" (the
-    key id, as names.text_of has it) or "key SHA256:...". Value: {}.
+    """Revokes certificates of one authority or, with `lift`, removes that revocation.
+
+    `what` is "serial N", "key SHA256:..." or "id TEXT", with the key id as formatted by `names.text_of`. Value: {}.
     """
 
     name: str
@@ -72,9 +75,7 @@ class UserCaRevoke(Command):
 
 @command(24, FIRST)
 class UserTotp(Command):
-    """The user needs one-time codes of this seed from now on, which is sealed with the vault's key; b"" asks for none
-    any more. Value: {}.
-    """
+    """Sets a user's seed for one-time codes, sealed with the vault's key. b"" turns codes off. Value: {}."""
 
     name: str
     sealed: bytes
@@ -83,9 +84,12 @@ class UserTotp(Command):
 
 @command(25, FIRST)
 class TotpTry(Command):
-    """A client that proved the first factor against `credential` gives a code, which is looked at after this. Rejected
-    as the Login would be, and LIMIT beyond the number of wrong codes that a user has. Value: {"time_ms": the cluster's
-    present time, "step": that of the last code used}.
+    """Uses up one attempt at a one-time code. The member checks the code only after this has been applied.
+
+    The first factor was verified against `credential`. The command is rejected if the user could not log in anyway, and
+    with LIMIT if the user has no attempts left.
+
+    Value: {"time_ms": the cluster's current time, "step": the time step of the last code used}.
     """
 
     member: str
@@ -97,8 +101,9 @@ class TotpTry(Command):
 
 @command(26, FIRST)
 class VaultMake(Command):
-    """The vault's first key, sealed with the cluster key `base`. CONFLICT if that is not in force any more; if there is
-    a vault already, that one stays. Value: {}.
+    """Creates the vault with its first key, sealed with the cluster key `base`. An existing vault is kept.
+
+    Rejected with CONFLICT if `base` is not the current cluster key. Value: {}.
     """
 
     base: str

@@ -1,12 +1,14 @@
-"""The SSH host keys: by what clients know the servers, and which algorithms that takes.
+"""The SSH host keys by which clients identify the cluster, and the key types that each algorithm profile allows.
 
-A key is *current* (it identifies every node; one of each type), *next* (clients are told of it and learn it, while the
-current one still proves who speaks), or *previous* (it was current; only its public line is left). The private keys
-stand together in one sealed value of the settings, and each change brings it anew. The node that made that value knew
-the keys as they were at `base` and the cluster key in force: if either has changed meanwhile, the change is refused and
-made again.
+A key is in one of three states:
 
-`after` decides, and the node that seals asks it too: it must know which keys are left.
+- *current*: all nodes authenticate with it. There is at most one current key of each type.
+- *next*: it is announced to clients so that they can learn it, while the current key is still in use.
+- *previous*: it has been replaced, and only its public line is kept.
+
+All private keys are stored together in one sealed setting, which every change replaces. The node that seals this value
+relies on the host keys as of `base` and on the current cluster key. If either has changed in the meantime, the command
+is rejected and must be prepared again. Both the handler and that node call `after` to determine which keys remain.
 """
 
 from __future__ import annotations
@@ -28,7 +30,7 @@ from raftmft.text.display import clipped
 NEXT, PREVIOUS = "next", "previous"
 ADD, ROTATE, LEAD, REMOVE = "add", "rotate", "lead", "remove"
 MAX_PREVIOUS = 8
-"""Lines of previous keys that are kept for people; the oldest goes first."""
+"""The number of previous keys that are kept for reference. The oldest is dropped first."""
 MAX_OVERLAP_MS = 366 * 86_400_000
 
 ED25519, ECDSA, RSA = "ssh-ed25519", "ecdsa-sha2-nistp256", "ssh-rsa"
@@ -36,13 +38,13 @@ TYPES = (ED25519, ECDSA, "ecdsa-sha2-nistp384", "ecdsa-sha2-nistp521", RSA)
 ALGORITHMS_KEY, MODERN, FIPS, COMPAT = "ssh.algorithms", "modern", "fips", "compat"
 SERVED: dict[str, tuple[str, ...]] = {
     MODERN: TYPES, FIPS: tuple(kind for kind in TYPES if kind != ED25519), COMPAT: TYPES}
-"""What `ssh.algorithms` may be -> the types of host keys used then. protocols/ssh/options.py has the algorithms."""
+"""The host key types for each value of `ssh.algorithms`. The algorithm lists are in protocols/ssh/options.py."""
 _NAMED_USERS = 3
 
 
 @dataclass(frozen=True, slots=True)
 class HostKey:
-    """One key: its public line without a comment. `due_ms`: when a next one becomes current; else 0."""
+    """A host key. `line` is its public line without a comment. `due_ms` is when a next key becomes current, or 0."""
 
     line: str
     state: str
@@ -51,18 +53,18 @@ class HostKey:
 
     @property
     def kind(self) -> str:
-        """Its type, as in its line."""
+        """The key type, which is the first word of its line."""
         return self.line.partition(" ")[0]
 
     @property
     def fingerprint(self) -> str:
-        """SHA256:..., as clients show it."""
+        """The "SHA256:..." fingerprint that clients display."""
         return parse_key(self.line)[1]
 
 
 def after(keys: Sequence[HostKey], change: str, lines: Sequence[str], overlap_ms: int, now_ms: int,
           ) -> tuple[HostKey, ...]:
-    """The keys after a change. Raises Refuse with one line that says what to do."""
+    """Returns the keys that result from a change. Raises Refuse if the change is not possible."""
     known = {key.line: key for key in keys}
     pending = [key.line for key in keys if key.state == NEXT]
     if change == ADD:
@@ -89,7 +91,7 @@ def after(keys: Sequence[HostKey], change: str, lines: Sequence[str], overlap_ms
 
 
 def _led_by(keys: Sequence[HostKey], lines: Sequence[str], now_ms: int) -> tuple[HostKey, ...]:
-    """`lines` are current, each in the place of the one of its type."""
+    """Returns the keys with `lines` as current ones, each replacing the current key of its type."""
     new = [HostKey(line, CURRENT, now_ms) for line in lines]
     kinds = {key.kind for key in new}
     return _kept([*(HostKey(key.line, PREVIOUS, now_ms) if key.state == CURRENT and key.kind in kinds else key
@@ -102,7 +104,7 @@ def _kept(keys: Sequence[HostKey]) -> tuple[HostKey, ...]:
 
 
 def check_algorithms(keys: Sequence[HostKey], algorithms: str) -> None:
-    """Refuses what would leave the servers without a host key that `algorithms` can use."""
+    """Raises Refuse(CONFLICT) if no current host key has a type that `algorithms` allows."""
     if not any(key.state == CURRENT and key.kind in SERVED[algorithms] for key in keys):
         raise Refuse(Code.CONFLICT, f"with {ALGORITHMS_KEY} {algorithms} nobody could connect, since no host key of a "
                                     f"type that it allows would be in use ({', '.join(SERVED[algorithms])}): make one "
@@ -110,7 +112,7 @@ def check_algorithms(keys: Sequence[HostKey], algorithms: str) -> None:
 
 
 def check_users(state: State, algorithms: str) -> None:
-    """Refuses what would lock out users whose only way in is an Ed25519 key."""
+    """Raises Refuse(CONFLICT) if `algorithms` would lock out users who can log in only with Ed25519 keys."""
     if ED25519 in SERVED[algorithms]:
         return
     out = [name for name, in state.db.execute(
@@ -125,18 +127,18 @@ def check_users(state: State, algorithms: str) -> None:
 
 
 class HostKeys:
-    """The read side, and the handler of HostKeyChange. `algorithms` gives the present value of that option."""
+    """Lists the host keys and applies HostKeyChange. `algorithms` returns the current value of `ssh.algorithms`."""
 
     def __init__(self, state: State, settings: Settings, algorithms: Callable[[], str], audit: AuditWriter) -> None:
         self._state, self._settings, self._algorithms, self._audit = state, settings, algorithms, audit
         self.handlers: Handlers = {HostKeyChange: self.change}
 
     def list(self) -> tuple[HostKey, ...]:
-        """All keys, the oldest first."""
+        """Returns all host keys, oldest first."""
         return listed(self._state)
 
     def change(self, command: HostKeyChange) -> dict[str, Any]:
-        """Applies `after`."""
+        """Validates a change, and stores the keys that `after` computes for it."""
         settings = self._settings
         if command.base != settings.host_keys_at or command.key != settings.key:
             raise Refuse(Code.CONFLICT, "the host keys or the cluster key were changed meanwhile; try again")
@@ -163,6 +165,6 @@ class HostKeys:
 
 
 def listed(state: State) -> tuple[HostKey, ...]:
-    """All host keys of a state, the oldest first."""
+    """Returns all host keys in a state, oldest first."""
     return tuple(HostKey(*row) for row in state.db.execute(
         "SELECT line, state, since_ms, due_ms FROM host_keys ORDER BY since_ms, line"))

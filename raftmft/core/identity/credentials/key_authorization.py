@@ -1,9 +1,10 @@
-"""Which public keys and certificates let a user in, from where, and when: judged by the state alone.
+"""Decides from the replicated state whether a user may log in with a public key or certificate.
 
-A node asks when a client offers a key, so that what does not count is refused as an unknown key is. `Sessions.login`
-has the last word, by the same rules, in the order and time of the log: so a limit, a revocation or the removal of an
-authority holds on every node as soon as it is acknowledged. That the client holds the key, and the authority signed, is
-the worker's to check (protocols/ssh/public_keys.py).
+A node checks a key when the client offers it, so that an unacceptable key is refused like an unknown one.
+`Sessions.login` makes the final decision by the same rules, in log order and at the state's time. A restriction, a
+revocation or the removal of an authority therefore applies on every node as soon as it is acknowledged.
+
+The worker verifies the signatures of the client and of the authority (protocols/ssh/public_keys.py).
 """
 
 from __future__ import annotations
@@ -24,13 +25,15 @@ from raftmft.core.state import State
 from raftmft.text.display import clipped
 
 MAX_KEY_BYTES = 16_384
-"""Of a key or certificate as a client shows it; it becomes part of the Login command."""
+"""The maximum size of a key or certificate from a client. The key becomes part of the Login command."""
 
 
 @dataclass(frozen=True, slots=True)
 class KeyDecision:
-    """`problem`: why the key does not count, "" if it does; `told`: the key for the audit log; `is_timed`: at another
-    time it could be another verdict.
+    """The decision about a key.
+
+    `problem` says why the key is refused, or is "" if it is accepted. `told` describes the key for the audit log.
+    `is_timed` is True if the decision depends on the time.
     """
 
     problem: str
@@ -39,13 +42,13 @@ class KeyDecision:
 
 
 class KeyAuthorization:
-    """Judges keys and certificates."""
+    """Checks keys and certificates against the state."""
 
     def __init__(self, state: State) -> None:
         self._state = state
 
     def judge(self, uid: int, user: str, key: bytes, address: str) -> KeyDecision:
-        """Whether this blob, a plain key or a certificate, lets the user in from the address at the state's time."""
+        """Decides whether the user may log in with this key or certificate from `address`, at the state's time."""
         if len(key) > MAX_KEY_BYTES:
             return KeyDecision("a key that is too long")
         if is_certificate(key):

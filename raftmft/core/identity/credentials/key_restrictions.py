@@ -1,7 +1,7 @@
-"""From where and until when a key counts, written as in OpenSSH's authorized_keys (sshd(8)): options before the key.
+"""Parses the options that restrict a key's source addresses and lifetime, in OpenSSH's authorized_keys format.
 
-Taken are `from` and `expiry-time`, and those that say what holds for everybody here: no terminal, no forwarding, SFTP
-only. Anything else is refused by a line that names it, since an option that was passed over could be somebody's lock.
+The supported options are `from`, `expiry-time`, and those that apply to every user anyway: no terminal, no forwarding
+and SFTP only. Any other option is rejected by name, because ignoring it could silently remove a restriction.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ MAX_SOURCES = 256
 MAX_WILD_CHARS = 64
 HOLD_ANYWAY = ("restrict", "no-pty", "no-port-forwarding", "no-agent-forwarding", "no-x11-forwarding", "no-user-rc")
 SFTP_ONLY = "internal-sftp"
-"""The one forced command that is what everybody gets."""
+"""The only accepted forced command, because every user gets it anyway."""
 _OPTION = re.compile(r'([A-Za-z0-9-]+)(?:="((?:[^"\\]|\\.)*)")?(,(?=.)|$)', re.ASCII | re.DOTALL)
 _WILD = re.compile(r"[0-9.*?]+|[0-9a-f:*?]+", re.ASCII)
 _TIME = re.compile(r"([0-9]{8}(?:[0-9]{4}(?:[0-9]{2})?)?)(?:Z|UTC)?", re.ASCII | re.IGNORECASE)
@@ -29,20 +29,20 @@ _TIME = re.compile(r"([0-9]{8}(?:[0-9]{4}(?:[0-9]{2})?)?)(?:Z|UTC)?", re.ASCII |
 
 @dataclass(frozen=True, slots=True)
 class KeyRestrictions:
-    """`sources`: patterns as in `from`, () for anywhere; `expires_ms`: 0 for never."""
+    """`sources` has the patterns of `from`, or is () for any address. `expires_ms` is 0 if the key never expires."""
 
     sources: tuple[str, ...] = ()
     expires_ms: int = 0
 
 
 def parse_key_line(line: str) -> tuple[str, str, KeyRestrictions]:
-    """The key as `parse_key` gives it (tidied line without options, fingerprint), and its limits. Raises Refuse."""
+    """Returns the normalized key line without options, its fingerprint and its restrictions. Raises Refuse."""
     options, key = split_options(line) if len(line) <= MAX_LINE_CHARS else ("", line)
     return *parse_key(key), parse_limits(options)
 
 
 def split_options(line: str) -> tuple[str, str]:
-    """The options that stand before the key's type, up to the first blank outside quotes, and the rest."""
+    """Splits a key line into its options, which end at the first unquoted space or tab, and the rest."""
     line = line.strip(" \t\r\n")
     if line.replace("\t", " ").partition(" ")[0] in KEY_TYPES:
         return "", line
@@ -56,7 +56,7 @@ def split_options(line: str) -> tuple[str, str]:
 
 
 def parse_limits(options: str) -> KeyRestrictions:
-    """What the options say. Raises Refuse(INVALID) with one line for what is wrong or not taken."""
+    """Parses a key's options. Raises Refuse(INVALID) if they are malformed or not supported."""
     given: dict[str, str | None] = {}
     at = 0
     while at < len(options):
@@ -81,7 +81,7 @@ def parse_limits(options: str) -> KeyRestrictions:
 
 
 def parse_sources(text: str) -> tuple[str, ...]:
-    """The patterns in "10.0.0.0/8,!10.1.2.3,192.0.2.*", in one form. Raises Refuse(INVALID)."""
+    """Returns the normalized patterns in a list like "10.0.0.0/8,!10.1.2.3,192.0.2.*". Raises Refuse(INVALID)."""
     patterns = tuple(dict.fromkeys(map(_source, text.split(","))))
     if len(patterns) > MAX_SOURCES:
         raise Refuse(Code.INVALID, f"a key has at most {MAX_SOURCES} sources; name whole networks")
@@ -91,14 +91,18 @@ def parse_sources(text: str) -> tuple[str, ...]:
 
 
 def admits(sources: tuple[str, ...], address: Address | None) -> bool:
-    """Whether the patterns take the address: one fits, and none with "!" does. As OpenSSH's addr_match_list."""
+    """Returns whether some pattern matches the address and none with "!" does, like OpenSSH's addr_match_list.
+
+    An empty list allows every address.
+    """
     fitting = [pattern for pattern in sources if _fits(pattern.removeprefix("!"), address)]
     return not sources or bool(fitting) and not any(pattern.startswith("!") for pattern in fitting)
 
 
 def with_limits(line: str, sources: str | None, expires_ms: int | None) -> str:
-    """The key line with these limits, None for none, before its own options. What is wrong with them, empty `sources`
-    too, is said when it is parsed.
+    """Returns the key line with these restrictions placed before its existing options. None omits a restriction.
+
+    Invalid values, including empty `sources`, are reported when the line is parsed.
     """
     given = []
     if sources is not None:
@@ -138,4 +142,4 @@ def _time(text: str) -> int:
     except ValueError:
         raise Refuse(Code.INVALID, "expiry-time must be a time (UTC) like 20270301Z or 202703011830Z, not "
                                    f"'{clipped(text, 64)}'") from None
-    return max(1, int(moment.timestamp()) * 1000)  # 0 would be never
+    return max(1, int(moment.timestamp()) * 1000)  # 0 would mean that the key never expires

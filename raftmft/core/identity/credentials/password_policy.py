@@ -1,13 +1,14 @@
-"""What a new password must be. Asked where it is hashed: the state machine never sees one."""
+"""The rules for new passwords. The node checks them before hashing, because the state machine never sees a password."""
 
 from __future__ import annotations
 
 MUST_CHANGE = "must_change_password"
-"""The code by which a node tells its worker to ask for a new password; the text is for the user."""
+"""The error code with which a node asks its worker to prompt for a new password. The error's text is shown to the user.
+"""
 
 
 def problem_of(password: str, user: str, min_length: int, kinds: int) -> str | None:
-    """One line that says what is asked, or None. Where there is any rule, the user's name is no part of it either."""
+    """Returns the rule that the password breaks, or None. Under any policy, it must not contain the user's name."""
     if len(password) < min_length:
         return f"a password has at least {min_length} characters"
     if len({(letter.islower(), letter.isupper(), letter.isdigit()) for letter in password}) < kinds:

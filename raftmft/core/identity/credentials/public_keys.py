@@ -1,7 +1,7 @@
-"""OpenSSH public key lines: checked for shape, named by their SHA-256 fingerprint (RFC 4253 6.6, RFC 4251 5).
+"""Parses OpenSSH public key lines and computes their SHA-256 fingerprints (RFC 4253 section 6.6, RFC 4251 section 5).
 
-Only what can be said without cryptography is checked: that the blob is of the type the line says and is cut into the
-right number of fields of sane lengths. Whether a client holds the key is proven at login.
+Only the structure is checked: the blob must have the type that the line states, and the right number of fields with
+plausible lengths. The client proves possession of the private key at login.
 """
 
 from __future__ import annotations
@@ -23,13 +23,13 @@ KEY_TYPES = {
     "ssh-ed25519": 2, "ssh-rsa": 3, "ecdsa-sha2-nistp256": 3, "ecdsa-sha2-nistp384": 3, "ecdsa-sha2-nistp521": 3,
     "sk-ssh-ed25519@openssh.com": 3, "sk-ecdsa-sha2-nistp256@openssh.com": 4,
 }
-"""Types that are taken, and how many fields a key of each has."""
+"""The supported key types, and the number of fields in the blob of each."""
 
 
 def parse_key(line: str) -> tuple[str, str]:
-    """The line tidied (one space between type, blob and comment) and its "SHA256:..." fingerprint.
+    """Returns the normalized line, with single spaces between type, blob and comment, and its fingerprint.
 
-    Raises Refuse(INVALID) with one line that says what is wrong.
+    Raises Refuse(INVALID) if the line is not a valid public key.
     """
     if len(line) > MAX_LINE_CHARS:
         raise Refuse(Code.INVALID, f"a public key line has at most {MAX_LINE_CHARS} characters")
@@ -52,7 +52,7 @@ def parse_key(line: str) -> tuple[str, str]:
 
 
 def described(line: str) -> tuple[str, int, str]:
-    """(type, bits, comment) of a line that `parse_key` gave, as `ssh-keygen -l` has them."""
+    """Returns (type, bits, comment) for a line from `parse_key`, as `ssh-keygen -l` shows them."""
     kind, text, *comment = line.split(" ", 2)
     if kind == "ssh-rsa":
         modulus = (fields_of(base64.b64decode(text)) or [b""])[-1]
@@ -62,12 +62,12 @@ def described(line: str) -> tuple[str, int, str]:
 
 
 def fingerprint_of(blob: bytes) -> str:
-    """What `ssh-keygen -l` calls the key with this blob: "SHA256:..."."""
+    """Returns the "SHA256:..." fingerprint of a key blob, as `ssh-keygen -l` shows it."""
     return f"SHA256:{base64.b64encode(hashlib.sha256(blob).digest()).rstrip(b'=').decode()}"
 
 
 def blob_problem(kind: str, blob: bytes) -> str | None:
-    """Why this is no usable public key of that type, or None."""
+    """Returns why the blob is not a usable public key of this type, or None."""
     fields = fields_of(blob)
     if fields is None or not fields:
         return "the key's blob is damaged; copy the whole line"
@@ -90,7 +90,7 @@ def blob_problem(kind: str, blob: bytes) -> str | None:
 
 
 def fields_of(blob: bytes) -> list[bytes] | None:
-    """The strings that a key's blob is made of; None if it is cut off, or has too many."""
+    """Splits a key blob into its strings. Returns None if it is truncated or has too many."""
     fields: list[bytes] = []
     offset = 0
     while offset < len(blob):

@@ -1,12 +1,15 @@
-"""User names and passwords in one form, whatever keyboard and client they come from.
+"""Normalizes user names and passwords, so that they do not depend on the keyboard or client.
 
-The same "ü" is typed as one character or as two, a blank may be a wide one. SSH's own rules say little, so:
+An "ü" can be typed as one character or as two, and Unicode has several kinds of spaces. SSH specifies little about
+this, so these rules apply:
 
-- *Passwords* have the form of RFC 8265's OpaqueString: every blank is a space, what can be composed is (NFC).
-- *User names* reach us as asyncssh has them, by SASLprep (RFC 4013): "²" is "2" by then, and a connection whose user
-  name has a character from after Unicode 3.2 is ended. So a user can log in only if the name arrives as it stands.
+- *Passwords* are normalized like RFC 8265's OpaqueString: every kind of space becomes U+0020, and the text is converted
+  to NFC.
+- *User names* arrive from asyncssh after SASLprep (RFC 4013). By then, "²" has become "2", and a name with a character
+  newer than Unicode 3.2 has ended the connection. A user can therefore log in only if SASLprep leaves the name
+  unchanged.
 
-The state keeps what it is given: only code that proposes a command, or compares, asks here.
+The state stores the values that it is given. Only code that proposes a command or compares values calls this module.
 """
 
 from __future__ import annotations
@@ -22,14 +25,15 @@ _PROHIBITED: tuple[Callable[[str], bool], ...] = (
 
 
 def password_of(text: str) -> str:
-    """The form in which a password is hashed."""
+    """Returns the normalized form in which a password is hashed."""
     return composed("".join(" " if unicodedata.category(character) == "Zs" else character for character in text))
 
 
 def password_forms(text: str) -> tuple[str, ...]:
-    """What a hash may be of if this password is right, the usual form first: also as it is, and by SASLprep, for hashes
-    from before there was one form. For most passwords that is one and the same. How many there are depends on nothing
-    but the text.
+    """Returns the distinct forms of a password to try against a hash, with the normalized form first.
+
+    Older hashes may have been computed from the raw text or its SASLprep form. For most passwords, all forms are
+    identical. The number of forms depends only on the text.
     """
     forms = [password_of(text), text]
     try:
@@ -40,17 +44,17 @@ def password_forms(text: str) -> tuple[str, ...]:
 
 
 def composed(text: str) -> str:
-    """The text with each letter and its accents in one character, where there is one."""
+    """Returns the text in NFC, which combines a letter and its accents into one character where possible."""
     return unicodedata.normalize("NFC", text)
 
 
 def decomposed(text: str) -> str:
-    """The text with accents behind their letters."""
+    """Returns the text in NFD, in which accents follow their letters as separate characters."""
     return unicodedata.normalize("NFD", text)
 
 
 def login_name(name: str) -> str:
-    """The name, composed, under which a user can log in. ValueError of one line if there is no way to."""
+    """Returns the name in the composed form under which a user can log in. Raises ValueError if there is none."""
     name = composed(name)
     for character in name:
         try:
@@ -70,7 +74,7 @@ def login_name(name: str) -> str:
 
 
 def saslprep(text: str) -> str:
-    """RFC 4013, for stored strings. ValueError says what the text has that is refused."""
+    """Applies RFC 4013 for stored strings. Raises ValueError that describes the prohibited characters."""
     for character in text:
         if stringprep.in_table_a1(character):
             raise ValueError(_shown(character))

@@ -1,19 +1,20 @@
-"""One-time codes (TOTP, RFC 6238) of the whole cluster: who needs them, which were used, how many may be tried.
+"""One-time codes (TOTP, RFC 6238): which users need them, which codes were used, and how many attempts remain.
 
-The state holds a user's seed only sealed, so that `apply` cannot check a code. The member to which it is shown does,
-and what must hold for the cluster is decided here:
+The state stores a user's seed only in sealed form, so `apply` cannot check a code. The member that receives the code
+checks it, and this module enforces three cluster-wide rules:
 
-- *Once.* Login carries the step (half a minute's number) of the code. A step that is not greater than the last one used
-  is refused: of two logins by one code, at whatever members, the one with the lower Raft index gets in (RFC 6238, 5.2).
-- *Now.* The time that counts is the stamp of the entry itself: the median of the voters' clocks. So a member whose own
-  clock is wrong, the leader's too, neither turns anybody away nor takes old codes. It is not the state's time, which
-  stands still for as long as most clocks once were ahead, for years perhaps. A step from the future is refused here as
-  well, or a single mad member could use up all codes that a user will ever have.
-- *Few tries.* A code is one of a million, and three are good at a time. Each try is committed before the code is looked
-  at, so that no number of connections and members gives more of them: MAX_TRIES at once, then one in TRY_EVERY_MS; a
-  right code gives its try back. So somebody who tries all the time finds one within a year with a chance of under 3 %.
-  A try needs the right first factor, so that strangers cannot use up a user's. Somebody who stole a password can; but
-  another password or key begins anew.
+- *Single use.* Login carries the code's *step*, which is the number of its 30-second interval. A step is rejected
+  unless it is greater than the last one used. If two logins use the same code, on any members, only the one with the
+  lower Raft index succeeds (RFC 6238, section 5.2).
+- *Cluster time.* Codes are checked against the entry's own timestamp, which is the median of the voters' clocks. A
+  member with a wrong clock, even the leader, therefore neither refuses valid codes nor accepts old ones. The state's
+  time is not used, because it stands still, possibly for years, after most clocks were once ahead. A step in the future
+  is rejected too, since one faulty member could otherwise use up all of a user's future codes.
+- *Limited attempts.* There are a million codes, and three are valid at any time. Each attempt is committed before the
+  code is checked, so more connections or members do not give more attempts. A user has MAX_TRIES attempts, and regains
+  one every TRY_EVERY_MS; a correct code refunds its attempt. An attacker who tries continuously for a year succeeds
+  with a probability below 3%. An attempt requires the correct first factor, so unauthenticated clients cannot exhaust a
+  user's attempts. Someone who has stolen the password can, but changing the password or keys resets the attempts.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ from raftmft.text.display import clipped
 
 STEP_MS = 30_000
 EARLY_LATE_STEPS = 1
-"""How many steps a code may be ahead or behind."""
+"""The number of steps by which a code may be early or late."""
 MAX_TRIES = 10
 TRY_EVERY_MS = 3_600_000
 MAX_SEALED_BYTES = 512
@@ -40,14 +41,14 @@ MAX_VAULT_BYTES = 64 << 10
 
 @dataclass(frozen=True, slots=True)
 class TotpRow:
-    """What a user's codes are made with, and the last step of which one was used."""
+    """A user's sealed seed, and the step of the last code that was used."""
 
     sealed: bytes
     step: int
 
 
 class Totp:
-    """All users' one-time codes. `use` and `attempt` are for logins that are admitted otherwise (sessions.py)."""
+    """The one-time code settings of all users. `Sessions` calls `use` and `attempt` after its own login checks."""
 
     def __init__(self, state: State, settings: Settings, audit: AuditWriter) -> None:
         self._state, self._settings, self._audit = state, settings, audit
@@ -55,19 +56,19 @@ class Totp:
             UserTotp: self.set, VaultMake: self.make_vault}
 
     def get(self, user: str) -> TotpRow | None:
-        """None if the user needs no codes, or is none."""
+        """Returns the user's seed and last step, or None if the user does not exist or needs no codes."""
         row = self._state.db.execute("SELECT t.sealed, t.step FROM totp t JOIN users u ON u.uid = t.uid "
                                      "WHERE u.name = ? AND t.sealed <> x''", (user,)).fetchone()
         return None if row is None else TotpRow(*row)
 
     @property
     def is_used(self) -> bool:
-        """Whether any user needs codes."""
+        """Whether any user needs one-time codes."""
         return self._state.db.execute("SELECT 1 FROM totp WHERE sealed <> x'' LIMIT 1").fetchone() is not None
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def set(self, command: UserTotp) -> dict[str, Any]:
-        """Another seed, or none. The step stays, also without a seed: a code that was used is, if that seed returns."""
+        """Sets or clears a user's seed. The last step is kept, so a used code stays invalid if the seed is restored."""
         db = self._state.db
         row = db.execute("SELECT uid FROM users WHERE name = ?", (command.name,)).fetchone()
         if row is None:
@@ -81,7 +82,7 @@ class Totp:
         return {}
 
     def make_vault(self, command: VaultMake) -> dict[str, Any]:
-        """The first key of the vault (node/keys/vault.py); KeyRotate and Refound bring further ones."""
+        """Stores the vault's first key (node/keys/vault.py). KeyRotate and Refound replace the vault later."""
         if command.base != self._settings.key:
             raise Refuse(Code.CONFLICT, "the cluster key was changed meanwhile; try again")
         if not 0 < len(command.sealed) <= MAX_VAULT_BYTES:
@@ -92,7 +93,7 @@ class Totp:
 
     # --- for other handlers --------------------------------------------------------------------------------------
     def attempt(self, uid: int, credential: int) -> dict[str, Any]:
-        """Takes one of the user's tries: `busy_ms` is when all will be back."""
+        """Uses up one of the user's attempts. The column `busy_ms` is the time at which all attempts are restored."""
         now = self._state.stamp_ms
         row = self._state.db.execute("SELECT step, busy_ms, credential FROM totp WHERE uid = ? AND sealed <> x''",
                                      (uid,)).fetchone()
@@ -106,7 +107,8 @@ class Totp:
         return {"time_ms": now, "step": step}
 
     def use(self, uid: int, step: int) -> None:
-        """A login by the code of this step; 0 if none was shown. Refused unless it is good for one."""
+        """Marks the code of `step` as used; 0 means that none was given. Raises Refuse if the login must not proceed.
+        """
         row = self._state.db.execute("SELECT step FROM totp WHERE uid = ? AND sealed <> x''", (uid,)).fetchone()
         if row is None and not step:
             return
@@ -118,17 +120,17 @@ class Totp:
 
 
 def busy_after_try(busy_ms: int, now_ms: int) -> int | None:
-    """When all tries will be back once another is taken; None if none is left."""
+    """Returns when all attempts will be restored after one more is used, or None if no attempt is left."""
     most = now_ms + MAX_TRIES * TRY_EVERY_MS
-    if busy_ms > most + TRY_EVERY_MS:  # of clocks that were wrong then
+    if busy_ms > most + TRY_EVERY_MS:  # stored while the clocks were ahead
         busy_ms = 0
     busy_ms = max(busy_ms, now_ms) + TRY_EVERY_MS
     return None if busy_ms > most else busy_ms
 
 
 def check_step(step: int, last: int, now_ms: int) -> None:
-    """Raises Refuse unless a code of this step may be used, after one of the step `last`."""
-    # One more than a member takes: the median may have gone back a little since it asked for the time.
+    """Raises Refuse if `step` is in the future or not greater than `last`, the last step used."""
+    # Allows one more step than a member accepts, because the median time may have moved back slightly since TotpTry.
     if step > now_ms // STEP_MS + EARLY_LATE_STEPS + 1:
         raise Refuse(Code.INVALID, "the one-time code is from the future; compare the members' clocks")
     if step <= last:

@@ -1,6 +1,7 @@
-"""The authorities whose OpenSSH user certificates let users in, and which of their certificates are revoked.
+"""The trusted authorities for OpenSSH user certificates, and their revoked certificates.
 
-A revocation outlives its authority's removal, so that adding the same key again does not bring back what was revoked.
+Revocations are kept when their authority is removed, so adding the same key again does not make those certificates
+valid.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ _REVOKED = re.compile(r"serial [1-9][0-9]{0,19}|key SHA256:[A-Za-z0-9+/]{43}|id 
 
 @dataclass(frozen=True, slots=True)
 class UserCaRow:
-    """An authority. `revoked` as in UserCaRevoke."""
+    """A certificate authority. Each item of `revoked` has the format of `UserCaRevoke.what`."""
 
     name: str
     fingerprint: str
@@ -41,14 +42,14 @@ Names = list[str]
 
 
 class UserCas:
-    """All authorities."""
+    """The user certificate authorities and their handlers."""
 
     def __init__(self, state: State, audit: AuditWriter) -> None:
         self._state, self._audit = state, audit
         self.handlers: Handlers = {UserCaAdd: self.add, UserCaRemove: self.remove, UserCaRevoke: self.revoke}
 
     def list(self) -> Rows:
-        """All of them by name, each with what is revoked."""
+        """Returns all authorities with their revocations, ordered by name."""
         db = self._state.db
         rows = db.execute("SELECT name, fingerprint, line, added_ms, added_by FROM user_cas ORDER BY name").fetchall()
         revoked: dict[str, Names] = {}
@@ -59,7 +60,7 @@ class UserCas:
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def add(self, command: UserCaAdd) -> dict[str, Any]:
-        """One more authority."""
+        """Adds an authority."""
         db, name = self._state.db, command.name
         if user_name_problem(name) is not None:
             raise Refuse(Code.BAD_NAME, "an authority's name follows the rules of user names")
@@ -76,14 +77,14 @@ class UserCas:
         return {"fingerprint": fingerprint}
 
     def remove(self, command: UserCaRemove) -> dict[str, Any]:
-        """Its certificates let nobody in from now on. Live sessions go on."""
+        """Removes an authority, so that its certificates are refused at login. Existing sessions continue."""
         fingerprint = self._known(command.name)
         self._state.db.execute("DELETE FROM user_cas WHERE fingerprint = ?", (fingerprint,))
         self._audit.admin(f"user-ca remove {command.name} {fingerprint}", actor=command.actor)
         return {"fingerprint": fingerprint}
 
     def revoke(self, command: UserCaRevoke) -> dict[str, Any]:
-        """Certificates of one authority no longer count, or count again."""
+        """Revokes certificates of one authority, or lifts a revocation."""
         db, what, fingerprint = self._state.db, command.what, self._known(command.name)
         if len(what) > MAX_REVOKED_CHARS or not _REVOKED.fullmatch(what):
             raise Refuse(Code.INVALID, "revoke a serial number from 1 on, a key's fingerprint (SHA256:...), or a key "

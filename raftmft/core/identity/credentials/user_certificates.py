@@ -1,9 +1,10 @@
-"""OpenSSH user certificates: what one says, and whether it lets a user in, but for its signature (PROTOCOL.certkeys).
+"""Parses OpenSSH user certificates (PROTOCOL.certkeys), and checks everything about them except the signature.
 
-As sshd judges those of its TrustedUserCAKeys: a user certificate, of a signature that is not weak, that names the user
-among its principals (one that names nobody is good for nobody), within its time, from where it says, and without a
-critical option that is not understood. The worker checks the signature, and proofs.py that the authority is one of the
-cluster's.
+The rules are those of sshd's TrustedUserCAKeys. A certificate must be a user certificate, use a strong signature
+algorithm, and list the user among its principals; one without principals is always refused. It must be within its
+validity period, allow the client's address, and have no unknown critical option.
+
+The worker verifies the signature, and key_authorization.py checks that the cluster trusts the authority.
 """
 
 from __future__ import annotations
@@ -22,13 +23,15 @@ SUFFIX = b"-cert-v01@openssh.com"
 AUTHORITY_SIGNATURES = frozenset({
     b"ssh-ed25519", b"sk-ssh-ed25519@openssh.com", b"ecdsa-sha2-nistp256", b"ecdsa-sha2-nistp384",
     b"ecdsa-sha2-nistp521", b"sk-ecdsa-sha2-nistp256@openssh.com", b"rsa-sha2-256", b"rsa-sha2-512"})
-"""As sshd's CASignatureAlgorithms: no SHA-1."""
+"""The accepted signature algorithms. Like sshd's CASignatureAlgorithms, they exclude SHA-1."""
 
 
 @dataclass(frozen=True, slots=True)
 class Certificate:
-    """`key` and `authority` are blobs of plain public keys; `signature` is over `signed`, the blob up to it. Times are
-    seconds; options are the critical ones; `algorithm` is the signature's.
+    """A parsed certificate.
+
+    `key` and `authority` are blobs of plain public keys. `signature` covers `signed`, which is the blob up to the
+    signature, and uses `algorithm`. Times are in seconds. `options` contains the critical options.
     """
 
     key: bytes
@@ -46,12 +49,12 @@ class Certificate:
 
 
 def is_certificate(blob: bytes) -> bool:
-    """Whether a client that shows this blob shows a certificate, and not a plain key."""
+    """Returns whether the blob is a certificate rather than a plain key."""
     return blob[4 : 4 + int.from_bytes(blob[:4], "big")].endswith(SUFFIX)
 
 
 def parse_certificate(blob: bytes) -> Certificate:
-    """What the certificate says. ValueError, with one line, if it is damaged or of a key that would not be taken."""
+    """Parses a certificate. Raises ValueError if it is malformed, or if its key is weak or of an unsupported type."""
     fields = _Fields(blob)
     name = fields.text()
     kind = name.removesuffix(SUFFIX) + (b"@openssh.com" if name.startswith(b"sk-") else b"")
@@ -66,7 +69,7 @@ def parse_certificate(blob: bytes) -> Certificate:
     principals = tuple(_Fields(fields.text()).all())
     after_s, before_s = fields.number(8), fields.number(8)
     options = _Fields(fields.text()).all()
-    fields.text(), fields.text()  # extensions, of which none changes anything here, and what is reserved
+    fields.text(), fields.text()  # the extensions, which have no effect here, and the reserved field
     authority = fields.text()
     signed = blob[: fields.at]
     signature = fields.text()
@@ -78,7 +81,7 @@ def parse_certificate(blob: bytes) -> Certificate:
 
 
 def problem_of(certificate: Certificate, user: str, address: Address | None) -> str | None:
-    """Why it does not let this user in from there, whatever the time; None if it does."""
+    """Returns why the certificate is not valid for this user and address, or None. Does not check the time."""
     if certificate.kind != USER:
         return "a certificate that is not of a user"
     if certificate.algorithm not in AUTHORITY_SIGNATURES:
@@ -99,14 +102,14 @@ def problem_of(certificate: Certificate, user: str, address: Address | None) -> 
 
 
 def time_problem_of(certificate: Certificate, now_ms: int) -> str | None:
-    """Why it does not count at this time; None if it does."""
+    """Returns why the certificate is not valid at this time, or None."""
     if now_ms // 1000 < certificate.after_s:
         return "a certificate that is not valid yet"
     return "an expired certificate" if now_ms // 1000 >= certificate.before_s else None
 
 
 def _comes_from(data: bytes, address: Address | None) -> bool:
-    """As OpenSSH's addr_match_cidr_list: one damaged network makes it refuse all."""
+    """Checks a source-address option. As in OpenSSH's addr_match_cidr_list, one invalid network denies all."""
     try:
         (networks,) = _Fields(data).all()
         parsed = [parse_network(text) for text in networks.decode("ascii").split(",", MAX_SOURCES)]
@@ -120,21 +123,21 @@ def _packed(data: bytes) -> bytes:
 
 
 class _Fields:
-    """Reads SSH's wire form (RFC 4251, 5). ValueError where it ends too early."""
+    """Reads the SSH wire format (RFC 4251, section 5). Raises ValueError if the data is truncated."""
 
     def __init__(self, data: bytes) -> None:
         self._data, self.at = data, 0
 
     def number(self, size: int) -> int:
-        """An unsigned integer of so many bytes."""
+        """Reads an unsigned integer of `size` bytes."""
         return int.from_bytes(self._take(size), "big")
 
     def text(self) -> bytes:
-        """A string."""
+        """Reads a string."""
         return self._take(self.number(4))
 
     def all(self) -> list[bytes]:
-        """All strings up to the end."""
+        """Reads all remaining strings."""
         found = []
         while self.at < len(self._data):
             found.append(self.text())
