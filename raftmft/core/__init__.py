@@ -1,1 +1,4 @@
-"""Pure and deterministic: no clock, no randomness, no threads, no sockets, no async. Standard library only."""
+"""The replicated state machine, divided into domains (see DESIGN.md).
+
+All code here is deterministic. It uses no clock, randomness, threads, sockets, async code or third-party libraries.
+"""

@@ -1,9 +1,9 @@
 """The building blocks of commands: the `command` decorator, the envelope, and values that several commands carry.
 
-Paths are tuples of name bytes below the session's home, and () is the home itself. Times are integer milliseconds since
-the epoch. The leader stamps them on the log entry, outside the command. The atime and mtime that a client gives are
-integer seconds. The id of a `session`, `upload` or `open` is the Raft index at which it began. The docstring of each
-command describes the value of its outcome.
+A path is a tuple of names, as bytes, relative to the session's root; () is the root itself. Times are integer
+milliseconds since the Unix epoch. The leader puts the current time on the log entry, outside the command. The atime and
+mtime from a client are integer seconds. The id of a `session`, `upload` or `open` is the Raft index at which it began.
+The docstring of each command describes the value of its outcome.
 """
 
 from __future__ import annotations
@@ -19,7 +19,10 @@ FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH = 1, 2, 3, 4, 5, 6, 7
 
 @dataclass(frozen=True, slots=True)
 class CommandId:
-    """(member, boot epoch, sequence): a command proposed twice under one id is applied once (docs/contract.md, 4)."""
+    """Identifies a command by member, boot epoch and sequence number.
+
+    A command that is proposed twice with the same id is applied only once (docs/contract.md, promise 4).
+    """
 
     member: str
     epoch: int
@@ -66,7 +69,7 @@ def by_wire_number(candidates: Iterable[object]) -> dict[int, type[Command]]:
 
 @dataclass(frozen=True, slots=True)
 class Envelope:
-    """A command with its id and the member's acknowledged-below mark: outcomes of lower sequences may be forgotten."""
+    """A command and its id. The member has received all outcomes with a sequence number below `acked_below`."""
 
     command: Command
     id: CommandId | None = None
@@ -75,7 +78,10 @@ class Envelope:
 
 @dataclass(frozen=True, slots=True)
 class MemberSpec:
-    """A member as Raft lists it. `fingerprint` is the SHA-256 of its certificate's DER, in hex; the gossip port UDP."""
+    """A member's entry in the replicated member list.
+
+    `fingerprint` is the hex SHA-256 of its DER-encoded certificate. `gossip_port` is a UDP port.
+    """
 
     id: str
     name: str
@@ -90,7 +96,7 @@ class MemberSpec:
 
 @dataclass(frozen=True, slots=True)
 class Attrs:
-    """SFTP attributes to set; None leaves a field alone. atime and mtime are seconds and come in pairs."""
+    """SFTP attributes to set. None leaves a field unchanged. atime and mtime are in seconds and are set together."""
 
     size: int | None = None
     mode: int | None = None
@@ -102,7 +108,11 @@ class Attrs:
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """The versions of the rules that accepted; or the `rule` that objects, or whose inspector did not say."""
+    """The result of inspecting an upload.
+
+    `passed` lists the versions of the rules that accepted the file. Otherwise, `rule` names the rule that rejected it
+    or, if `is_doubt` is set, the rule whose scan was inconclusive.
+    """
 
     passed: tuple[int, ...] = ()
     rule: str = ""
@@ -111,5 +121,5 @@ class Verdict:
 
     @property
     def text(self) -> str:
-        """For operators."""
+        """The rule and the reason, as shown to administrators."""
         return f"{self.rule}: {self.reason}"

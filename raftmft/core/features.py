@@ -1,18 +1,19 @@
-"""The feature level: what every member is known to understand, as a number in the replicated state. It never falls.
+"""Feature levels. The level is a number in the replicated state that identifies what every member supports.
 
-While a cluster is upgraded, members of two versions run side by side, and `apply` must give the same on all of them.
-So whatever a version brings that another one would not understand belongs to a *level*, and is used only at or above
-it: a command, a changed rule of `apply`, another layout of the state, another format of a file or message. A member
-says at each boot, and a host as it is admitted, which level its program knows. Once all that are listed know a higher
-one, the leader proposes FeatureRaise (upgrade.py); from the entry after it on what the level brings may be used.
-Below its level a command is turned away by all alike, and leaves no trace in the state.
+During a rolling upgrade, members run two versions of the program, and `apply` must give the same results on all of
+them. Anything that an older version would not understand therefore belongs to a *level*, and is used only at or above
+that level: a command, a changed rule in `apply`, a change of the database layout, or a new file or message format.
 
-A program that knows less than the level in force takes no part: it stops before it applies what it does not know.
+A member reports the highest level that it supports at every boot, and a joining host reports it when it is admitted.
+Once all members support a higher level, the leader proposes FeatureRaise (members/upgrade.py), and the new features can
+be used from the next entry on. The level never decreases. Below its level, a command is rejected by all members and
+leaves no trace in the state. A program that does not support the current level stops before it applies an entry that it
+does not understand.
 
-To add a level, append it to LEVELS. Its commands and tables are declared in the domains (commands.py and tables.py).
-A command whose fields change is another command, with a number of its own; of a
-rule that changes, `apply` has both forms, and asks `settings.level`. Levels are never taken away: a log that is
-replayed from its begin passes through all of them.
+To add a level, append it to LEVELS, and declare its commands and tables in the domains (commands.py and tables.py). A
+command whose fields change is a new command with its own number. If a rule changes, `apply` implements both forms and
+chooses one by `settings.level`. Levels are never removed, because a log that is replayed from the beginning passes
+through all of them.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ from raftmft.core.retention import tables as retention
 from raftmft.core.rules import tables as rules
 
 LEVEL = "feature_level"
-"""The key in the table `settings` of the feature level in force."""
+"""The key of the current feature level in the `settings` table."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,7 +55,7 @@ class Level:
 
 
 class Features:
-    """The levels that a program knows: FIRST and those that follow, without a gap."""
+    """The levels that a program supports: FIRST and the following ones, without gaps."""
 
     def __init__(self, levels: Sequence[Level]) -> None:
         assert [level.number for level in levels] == list(range(FIRST, FIRST + len(levels))), "levels have no gaps"
@@ -63,15 +64,15 @@ class Features:
 
     @property
     def newest(self) -> int:
-        """The highest level that the program knows."""
+        """The highest level that the program supports."""
         return self._levels[-1].number
 
     def level_of(self, command: type[Command]) -> int:
-        """From which level on a command may be used."""
+        """Returns the lowest level at which a command may be used."""
         return command.feature_level
 
     def between(self, low: int, high: int) -> tuple[Level, ...]:
-        """The levels above `low` up to `high`."""
+        """Returns the levels above `low`, up to and including `high`."""
         return tuple(level for level in self._levels if low < level.number <= high)
 
     def tables(self, level: int) -> dict[str, str]:
@@ -102,16 +103,16 @@ LEVELS: tuple[Level, ...] = (
     _collect(SEVENTH, "safer trash and expiry, large changes in steps, per-user subdirectories, directory limits"),
 )
 CURRENT = Features(LEVELS)
-"""What this program knows."""
+"""The levels that this program supports."""
 
 
 def not_yet(level: int, present: int) -> str:
-    """The line for a request that the level in force does not have."""
+    """Returns the error message for a request that needs a higher level than the cluster's."""
     return (f"this needs feature level {level} and the cluster is at level {present}: upgrade the members that do not "
             "know it first, see raftmft member list")
 
 
 def too_old(level: int, known: int) -> str:
-    """The line for a program that knows less than the level in force."""
+    """Returns the error message for a program that does not support the cluster's level."""
     return (f"the cluster is at feature level {level} and this program knows level {known} only: run a version that "
             f"knows level {level}, as the other members do (a cluster cannot go back)")

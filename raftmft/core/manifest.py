@@ -1,13 +1,14 @@
-"""A file's content as chunk ids: O(1) bytes in Raft whatever the file's size.
+"""Manifests, which describe a file's content as chunk ids and have a bounded size regardless of the file's size.
 
-A *chunk* is CHUNK_SIZE bytes of a file (the last one may be shorter), named by the BLAKE3 digest of what is stored. A
-manifest holds either the ids of the data chunks (depth 0) or the ids of *index chunks* (depth 1), each of which is the
-plain concatenation of up to IDS_PER_INDEX data-chunk ids and is itself stored as a chunk. With INLINE_IDS = 64 a
-manifest never exceeds 2 KiB of ids and reaches 64 x 32768 x 1 MiB = 2 TiB.
+A *chunk* is CHUNK_SIZE bytes of a file (the last one may be shorter), identified by the BLAKE3 digest of the stored
+bytes. A manifest contains either the ids of the data chunks (depth 0) or the ids of *index chunks* (depth 1). An index
+chunk is the concatenation of up to IDS_PER_INDEX data chunk ids, and is stored like any other chunk. With INLINE_IDS =
+64, a manifest contains at most 2 KiB of ids and can describe 64 x 32768 x 1 MiB = 2 TiB.
 
-A *checkpoint* of a file that grows has index chunks only for a multiple of TAIL_IDS data chunks, and holds the ids of
-the 1 to TAIL_IDS data chunks behind them itself (depth 2). So its last index chunk is written again once in TAIL_IDS
-MiB of data, at under 2 % of them, and not once a checkpoint; for that it holds up to 4 KiB of ids.
+A *checkpoint* of a growing file uses depth 2. Its index chunks cover a multiple of TAIL_IDS data chunks, and the ids of
+the remaining 1 to TAIL_IDS data chunks are in the manifest itself. The last index chunk is thus rewritten once for
+every TAIL_IDS MiB of data instead of at every checkpoint, which is an overhead of less than 2%. In exchange, such a
+manifest contains up to 4 KiB of ids.
 """
 
 from __future__ import annotations
@@ -17,9 +18,9 @@ from dataclasses import dataclass
 
 CHUNK_SIZE = 1 << 20
 ENCRYPTION_BYTES = 36
-"""How much longer an encrypted chunk is than what it holds (store/contentkeys.py)."""
+"""The number of bytes that encryption adds to a chunk (store/contentkeys.py)."""
 MAX_STORED = CHUNK_SIZE + ENCRYPTION_BYTES
-"""The most bytes that stores and links know a chunk to have."""
+"""The maximum size of a chunk as it is stored and transferred."""
 ID_SIZE = 32
 INLINE_IDS = 64
 TAIL_IDS = 64
@@ -29,8 +30,10 @@ MAX_FILE_SIZE = INLINE_IDS * IDS_PER_INDEX * CHUNK_SIZE
 
 @dataclass(frozen=True, slots=True)
 class Manifest:
-    """Size in bytes, depth, and the ids, concatenated: of data chunks at depth 0, of index chunks at depth 1, at depth
-    2 (checkpoints only) of index chunks, followed by those of the last data chunks.
+    """A file's size in bytes and its concatenated chunk ids.
+
+    At depth 0, `ids` identifies data chunks, and at depth 1, index chunks. At depth 2, which only checkpoints use, the
+    ids of the index chunks are followed by those of the last data chunks.
     """
 
     size: int
@@ -38,29 +41,29 @@ class Manifest:
     ids: bytes = b""
 
     def id_list(self) -> list[bytes]:
-        """The ids held directly: `index_ids`, then `data_ids`."""
+        """Returns the ids in the manifest itself: `index_ids`, followed by `data_ids`."""
         return split_ids(self.ids)
 
     @property
     def indexed(self) -> int:
-        """How many data chunks, from the first on, are named by index chunks."""
+        """The number of leading data chunks whose ids are in index chunks."""
         return indexed(self.chunk_count, self.depth)
 
     def index_ids(self) -> list[bytes]:
-        """The ids of index chunks; the first names the first IDS_PER_INDEX data chunks, the last may name fewer."""
+        """Returns the ids of the index chunks. Each lists IDS_PER_INDEX data chunks; the last may list fewer."""
         return split_ids(self.ids[: index_count(self.indexed) * ID_SIZE])
 
     def data_ids(self) -> list[bytes]:
-        """The ids of the data chunks from number `indexed` on."""
+        """Returns the ids of the data chunks that follow the first `indexed` ones."""
         return split_ids(self.ids[index_count(self.indexed) * ID_SIZE :])
 
     @property
     def chunk_count(self) -> int:
-        """How many data chunks the file has."""
+        """The number of data chunks in the file."""
         return chunk_count(self.size)
 
     def problem(self) -> str | None:
-        """None if the manifest is well formed, else one line that says what is wrong."""
+        """Returns a one-line description of what is wrong with the manifest, or None if it is well formed."""
         if not (isinstance(self.size, int) and 0 <= self.size <= MAX_FILE_SIZE):
             return f"size must be 0..{MAX_FILE_SIZE}, not {self.size!r}"
         if self.depth not in (0, 1, 2) or not isinstance(self.ids, bytes):
@@ -76,29 +79,30 @@ EMPTY = Manifest(0)
 
 
 def chunk_count(size: int) -> int:
-    """How many chunks `size` bytes take."""
+    """Returns the number of chunks needed for `size` bytes."""
     return -(-size // CHUNK_SIZE)
 
 
 def indexed(chunks: int, depth: int) -> int:
-    """How many of `chunks` data chunks are named by index chunks in a manifest of this depth."""
+    """Returns how many of `chunks` data chunks are listed in index chunks, in a manifest of this depth."""
     return (0, chunks, chunks - 1 - (chunks - 1) % TAIL_IDS if chunks else 0)[depth]
 
 
 def index_count(data_chunks: int) -> int:
-    """How many index chunks so many data chunks take."""
+    """Returns the number of index chunks needed to list `data_chunks` data chunks."""
     return -(-data_chunks // IDS_PER_INDEX)
 
 
 def split_ids(ids: bytes) -> list[bytes]:
-    """The ids of a concatenation (a manifest's or an index chunk's)."""
+    """Splits the concatenated ids of a manifest or an index chunk into a list."""
     return [ids[i : i + ID_SIZE] for i in range(0, len(ids), ID_SIZE)]
 
 
 def distinct_ids(ids: bytes, most: int) -> Iterator[list[bytes]]:
-    """The ids of a concatenation, each once, in lists of 1 to `most`: each list takes time by `most` alone, so that a
-    task that goes through 32,768 of them may let others have their turn. Zeros have one id however many of them a file
-    has.
+    """Yields the distinct ids in a concatenation, in lists of 1 to `most` ids.
+
+    Each list comes from a slice of `most` ids, so a task that processes all 32,768 ids of an index chunk can let other
+    tasks run in between. Duplicates are common because all chunks of zeros in a file have the same id.
     """
     seen: set[bytes] = set()
     for start in range(0, len(ids), most * ID_SIZE):
@@ -109,10 +113,10 @@ def distinct_ids(ids: bytes, most: int) -> Iterator[list[bytes]]:
 
 
 def pack_ids(size: int, data_ids: list[bytes]) -> tuple[Manifest, list[bytes]]:
-    """The index chunks' *contents* that `data_ids` need (empty list at depth 0), and a manifest with depth set.
+    """Returns a manifest for `data_ids`, and the contents of the index chunks that it needs.
 
-    At depth 0 the manifest is complete. At depth 1 its `ids` is empty: the caller stores each content as a chunk and
-    fills in their ids (core hashes nothing).
+    At depth 0, the manifest is complete and there are no index chunks. At depth 1, its `ids` is empty: the caller
+    stores each index chunk and fills in the ids, because `core` does not hash chunks.
     """
     if len(data_ids) <= INLINE_IDS:
         return Manifest(size, 0, b"".join(data_ids)), []

@@ -1,4 +1,4 @@
-"""Rules for names and paths, and how bytes become text for people and for the audit log."""
+"""Validates names and paths, and converts them to text for display and for the audit log."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ NAME_RULE = ("1 to 64 bytes of printable characters, without slash, backslash or
              "nor with a space at either end")
 USER_NAME_RULE = f"a user name has {NAME_RULE}"
 _NAMES_NO_ENTRY = (b".", b"..")
-# Ranges of what is not printable or deceives the eye. Spelled out because str.isprintable() and friends depend on the
-# Unicode tables of the Python at hand, and all members must decide alike.
+# Ranges of unprintable or misleading code points. They are listed explicitly because str.isprintable() depends on the
+# Unicode tables of the Python version, and all members must reach the same decision.
 _UNPRINTABLE = ((0x00, 0x1F), (0x7F, 0xA0), (0xAD, 0xAD), (0x200B, 0x200F), (0x2028, 0x202F), (0x205F, 0x206F),
                 (0xD800, 0xDFFF), (0xE000, 0xF8FF), (0xFDD0, 0xFDEF), (0xFEFF, 0xFEFF), (0xFFF0, 0xFFFB),
                 (0xFFFE, 0xFFFF), (0xE0000, 0x10FFFF))
@@ -25,7 +25,7 @@ _ESCAPED = re.compile(r"\\(?:\\|x[89a-f][0-9a-f]|u[0-9a-f]{4}|)")
 
 
 def check_path(path: Path) -> None:
-    """Returns if every name may stand in a path below a home; raises Refuse (BAD_NAME, NAME_TOO_LONG) otherwise."""
+    """Raises Refuse (BAD_NAME, NAME_TOO_LONG) if the path or one of its names is invalid or too long."""
     total = 0
     for name in path:
         size = len(name)
@@ -39,20 +39,22 @@ def check_path(path: Path) -> None:
 
 
 def text_of(name: bytes) -> str:
-    r"""The name as one line of text, safe to print: UTF-8, with each byte that is none as \xNN, control and direction
-    characters as \uNNNN, and each backslash doubled, so that no two names give the same text.
+    r"""Returns the name as one line of text that is safe to print.
+
+    The name is decoded as UTF-8. Invalid bytes become \xNN, control and bidirectional characters become \uNNNN, and
+    backslashes are doubled, so that different names always give different texts.
     """
     return one_line(name.replace(b"\\", b"\\\\").decode("utf-8", "backslashreplace"))
 
 
 def bytes_of(text: str) -> bytes:
-    r"""The name of which text_of gave this text; what needs no escape may stand as it is. ValueError on a stray \."""
+    r"""Reverses `text_of`. Unescaped characters are taken literally. Raises ValueError for a stray backslash."""
     def one(match: re.Match[str]) -> str:
         escape = match[0]
         if escape == "\\\\":
             return "\\"
         if len(escape) == 4:
-            return chr(0xDC00 + int(escape[2:], 16))  # as surrogateescape has a byte that is no text
+            return chr(0xDC00 + int(escape[2:], 16))  # how surrogateescape represents an invalid byte
         if len(escape) == 6:
             return chr(int(escape[2:], 16))
         raise ValueError(f"{text!r} has a backslash that escapes nothing")
@@ -60,12 +62,12 @@ def bytes_of(text: str) -> bytes:
 
 
 def path_text(path: Path) -> str:
-    """The path as its user sees it, from the root that the home is: "/a/b"; "/" for the home."""
+    """Returns the path as its user sees it, such as "/a/b", or "/" for the root."""
     return "/" + "/".join([text_of(name) for name in path])
 
 
 def user_name_problem(name: str) -> str | None:
-    """None if a user may have this name, else one line that says what is asked."""
+    """Returns a one-line description of the naming rules if the user name breaks them, and otherwise None."""
     try:
         size = len(name.encode())
     except UnicodeEncodeError:

@@ -1,4 +1,4 @@
-"""What applying a command gave."""
+"""The result of applying a command: a value or a rejection."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any
 
 
 class Code(StrEnum):
-    """Why a command was rejected. One table (sftp/status.py) maps these to SFTP status codes."""
+    """The reason why a command was rejected. files/errors.py translates these codes for file transfer clients."""
 
     NOT_FOUND = "not_found"
     EXISTS = "exists"
@@ -40,7 +40,10 @@ class Code(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Rejection:
-    """The request was wrong; nothing but the bookkeeping of the command id changed. `text` is one line for people."""
+    """A refused command, whose own changes were rolled back.
+
+    `text` is a one-line message. It is part of the replicated format, and text/wording.py rewords it for display.
+    """
 
     code: Code
     text: str
@@ -48,7 +51,7 @@ class Rejection:
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """What the entry at Raft `index` gave: a `value` (plain str-keyed map of msgpack types), or a rejection."""
+    """The result of the entry at Raft `index`: a `rejection`, or a `value` that maps strings to msgpack types."""
 
     index: int
     value: dict[str, Any] = field(default_factory=dict)
@@ -56,5 +59,5 @@ class Outcome:
 
     @property
     def ok(self) -> bool:
-        """True when the command was applied as asked."""
+        """True if the command was not rejected."""
         return self.rejection is None

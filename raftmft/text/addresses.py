@@ -1,4 +1,4 @@
-"""Hosts and ports as people write them: `host:port`, with IPv6 addresses in brackets. Nothing is resolved here."""
+"""Parses and formats hosts and ports as `host:port`, with IPv6 addresses in brackets. Names are never resolved."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _NAME = re.compile(r"(?!-)[A-Za-z0-9_-]{1,63}(?<!-)(\.(?!-)[A-Za-z0-9_-]{1,63}(?
 
 
 def is_ipv6(host: str) -> bool:
-    """Whether the host is an IPv6 literal (without brackets)."""
+    """Returns whether the host is an IPv6 address without brackets."""
     try:
         return ipaddress.ip_address(host).version == 6
     except ValueError:
@@ -21,7 +21,10 @@ def is_ipv6(host: str) -> bool:
 
 
 def host_of(text: str) -> str:
-    """A host that others can dial: an IP address, brackets taken off, or a DNS name. ConfigError says what is asked."""
+    """Returns a host that other nodes can connect to: a DNS name or an IP address without brackets.
+
+    Raises ConfigError for anything else, including unspecified and multicast addresses.
+    """
     bare = text[1:-1] if text.startswith("[") and text.endswith("]") else text
     try:
         address = ipaddress.ip_address(bare)
@@ -35,7 +38,7 @@ def host_of(text: str) -> str:
 
 
 def address_of(text: str) -> tuple[str, int]:
-    """(host, port) of `host:port` or `[IPv6]:port`. ConfigError says what is asked."""
+    """Parses `host:port` or `[IPv6]:port` into (host, port). Raises ConfigError."""
     host, colon, port = text.rpartition(":")
     if not colon or not re.fullmatch(r"[0-9]{1,5}", port) or not 1 <= int(port) <= 65535 or (
             ":" in host and not host.startswith("[")):
@@ -44,11 +47,11 @@ def address_of(text: str) -> tuple[str, int]:
 
 
 def hosts_of(text: str) -> tuple[str, ...]:
-    """Each `host` or `host:port` of a list with commas, in one form. ValueError."""
+    """Parses a comma-separated list of `host` or `host:port` into distinct, normalized items. Raises ValueError."""
     def one(part: str) -> str:
         has_port = ":" in part.rpartition("]")[2] and not is_ipv6(part)
         host, port = address_of(part) if has_port else (host_of(part), 0)
-        if "%" in host or host.startswith("::ffff:"):  # which Pythons write differently
+        if "%" in host or host.startswith("::ffff:"):  # Python versions format these addresses differently
             raise ValueError(part)
         return address_text(host.rstrip("."), port) if port else host.rstrip(".")
 
@@ -59,8 +62,9 @@ def hosts_of(text: str) -> tuple[str, ...]:
 
 
 def network_text(text: str) -> str:
-    """An address or network without what people copy along: brackets, quotes, the port of a client in a log. Whether it
-    is one is for `parse_network` to say.
+    """Strips brackets, quotes and a port from an address or network, which may have been copied from a log.
+
+    The result is not validated; `parse_network` does that.
     """
     text = re.sub(r"\s*/\s*", "/", text.strip().strip("\"'").strip())
     match = re.fullmatch(r"\[([0-9A-Fa-f:.]+)(/[0-9]+)?\](:[0-9]{1,5})?(/[0-9]+)?|([0-9.]+):[0-9]{1,5}", text)
@@ -68,20 +72,21 @@ def network_text(text: str) -> str:
 
 
 def networks_text(text: str) -> str:
-    """A list of them, in one form: with commas between, whatever stood there. A "!" stays before what it denies. "" if
-    there is nothing.
+    """Normalizes a list of addresses or networks, separated by commas, semicolons or spaces, to use commas.
+
+    A leading "!", which excludes an item, is kept. Returns "" for an empty list.
     """
     parts = re.split(r"[,;\s]+", re.sub(r"\s*/\s*|(?<=!)\s+", lambda match: match[0].strip(), text))
     return ",".join("!" * part.startswith("!") + network_text(part.removeprefix("!")) for part in parts if part)
 
 
 def address_text(host: str, port: int) -> str:
-    """`host:port`, which `address_of` reads back."""
+    """Formats a host and port in the form that `address_of` parses."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 def is_web_address(text: str, *, has_path: bool = True) -> bool:
-    """Whether it is an http or https URL without credentials, query or fragment."""
+    """Returns whether the text is an http or https URL without credentials, a query or a fragment."""
     try:
         url = urlsplit(text)
         return (url.scheme in ("http", "https") and bool(url.hostname) and url.port != 0

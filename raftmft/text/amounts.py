@@ -1,5 +1,7 @@
-"""Numbers, sizes, durations and times as people write them. Each function gives the one value that a text can mean, or
-raises ValueError with one line that says what is wrong: where a text has two readings, both of them.
+"""Parses and formats sizes, durations and times.
+
+Each parser returns the only value that a text can mean, or raises ValueError with a one-line message. If the text is
+ambiguous, the message gives both interpretations.
 
 Durations are stored in seconds, so months and years need a fixed length. A retention period must never end before its
 calendar date, so N months are as long as N consecutive calendar months can be, and a year is twelve months.
@@ -15,7 +17,7 @@ from decimal import Decimal
 from raftmft.text.display import counted
 
 MAX_CHARS = 64
-"""Of a value; longer ones are not looked at."""
+"""The maximum length of a value. Longer ones are rejected without being parsed."""
 _GROUPED = re.compile(r"[0-9]{1,3}(?:[ _'\u2019\u00a0\u202f][0-9]{3})+(?![0-9])")
 _NUMBER = r"[0-9][0-9.,]*"
 _SIZE = re.compile(rf"({_NUMBER})\s*([A-Za-z]*)")
@@ -30,7 +32,7 @@ _MONTHS = {word: months for words, months in (("mo mos mon month months", 1), ("
 _DAY_S = 86_400
 _YEAR_DAYS = Decimal("365.25")
 _LONGEST_DAYS = (0, 31, 62, 92, 123, 153, 184, 215, 245, 276, 306, 337)
-"""The most days in 0 to 11 consecutive calendar months."""
+"""The maximum number of days in 0 to 11 consecutive calendar months."""
 _PART = re.compile(rf"({_NUMBER})\s*([A-Za-z]+)[\s,]*")
 _DAYS_AGO = {"today": 0, "yesterday": 1}
 _ISO_DATE = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}|[0-9]{8}|[0-9]{4}-?W[0-9]{2}(-?[0-9])?")
@@ -39,14 +41,14 @@ _YEAR_LAST = re.compile(r"([0-9]{1,2})([-/.])([0-9]{1,2})\2([0-9]{4})")
 
 
 class Ambiguous(ValueError):
-    """A text has two readings."""
+    """The text has two possible interpretations."""
 
     def __init__(self, text: str, one: str, other: str) -> None:
         super().__init__(f"'{text}' can be {one} or {other}: write the one that you mean")
 
 
 def size_of(text: str) -> int:
-    """Bytes: 50GiB, 50 GB, 50,5 GiB, 1.5T, 1048576. One letter alone is of 1024, as for ls and dd."""
+    """Returns the bytes in 50GiB, 50 GB, 50,5 GiB, 1.5T or 1048576. Single-letter units are binary, as in ls and dd."""
     try:
         match = _SIZE.fullmatch(_without_groups(text))
         if match is None:
@@ -59,7 +61,7 @@ def size_of(text: str) -> int:
 
 
 def size_text(size: int) -> str:
-    """1536 -> "1.5 KiB"."""
+    """Formats a number of bytes: 1536 becomes "1.5 KiB"."""
     value = float(size)
     for unit in ("B", "KiB", "MiB", "GiB"):
         if value < 1024:
@@ -107,9 +109,10 @@ def duration_text(seconds: int) -> str:
 
 
 def moment_of(text: str, now: datetime, *, day: timedelta = timedelta(0), back: bool = False) -> datetime:
-    """The time: 2027-03-01T18:00:00Z and all else of ISO 8601, 2027-3-1, 01.03.2027 18:00, or a duration from `now`,
-    into the past if `back`, where today and yesterday are dates too. UTC, unless it names another zone. `day` is added
-    to a date without an hour.
+    """Parses a point in time: ISO 8601, a date like 2027-3-1 or 01.03.2027 18:00, or a duration from `now`.
+
+    With `back`, a duration counts into the past, and "today" and "yesterday" are accepted as dates. The time is in UTC
+    unless the text gives an offset. `day` is added to a date that has no time of day.
     """
     try:
         bare = _bounded(text)
@@ -131,14 +134,14 @@ def moment_of(text: str, now: datetime, *, day: timedelta = timedelta(0), back: 
 
 
 def _days_in(months: Decimal) -> int:
-    """A fraction of a month is that fraction of 31 days, rounded up."""
+    """Returns the days in a number of months. A partial month is that fraction of 31 days, rounded up."""
     whole = int(months)
     years, rest = divmod(whole, 12)
     return math.ceil(years * _YEAR_DAYS) + _LONGEST_DAYS[rest] + math.ceil((months - whole) * _LONGEST_DAYS[1])
 
 
 def _number(text: str, whole: str) -> Decimal:
-    """A number with "." or "," before its decimals or between its thousands; it stands in the text `whole`."""
+    """Parses a number with "." or "," as its decimal or thousands separator. `whole` is the text for error messages."""
     marks = re.findall("[.,]", text)
     if len(marks) == 1 and re.fullmatch(r"[1-9][0-9]{0,2}[.,][0-9]{3}", text):
         decimal = text.replace(",", ".").rstrip("0").rstrip(".")
@@ -154,7 +157,7 @@ def _number(text: str, whole: str) -> Decimal:
 
 
 def _date_and_hour(text: str) -> tuple[str, str]:
-    """The date as YYYY-MM-DD, if there are marks in it, and the hour behind it, for fromisoformat."""
+    """Splits a text into date and time of day for fromisoformat. A date with separators becomes YYYY-MM-DD."""
     match = _YEAR_FIRST.match(text)
     if match is not None:
         year, month, day = match[1], match[3], match[4]
@@ -173,7 +176,7 @@ def _date_and_hour(text: str) -> tuple[str, str]:
 
 
 def _without_groups(text: str) -> str:
-    """The text with "1 000 000" and "1'000'000" as 1000000."""
+    """Removes digit grouping, so that "1 000 000" and "1'000'000" become "1000000"."""
     return _GROUPED.sub(lambda match: re.sub("[^0-9]", "", match[0]), _bounded(text))
 
 

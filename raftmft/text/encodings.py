@@ -1,4 +1,4 @@
-"""Text out of bytes, as editors, Windows and mail programs save it: what they add is no part of what was meant."""
+"""Decodes text as saved by editors, Windows tools and mail programs, and removes the markup that they add."""
 
 from __future__ import annotations
 
@@ -11,9 +11,11 @@ _QUOTED = re.compile(r"^(?:[ \t]*>)+[ \t]?|\x1b\[[0-9;]*[A-Za-z]", re.MULTILINE)
 
 
 def text_of_bytes(data: bytes, *, other: str | None = None) -> str:
-    r"""The text, with \n at the ends of lines and no byte-order mark: UTF-8, or UTF-16 and UTF-32, with or without the
-    mark. What is neither is read by the code page `other`, if one is given: for texts where only comments can have such
-    characters. ValueError with one line otherwise.
+    r"""Decodes UTF-8, UTF-16 or UTF-32, removes the byte order mark, and converts line endings to \n.
+
+    UTF-32 needs a byte order mark; UTF-16 is also detected without one. Invalid UTF-8 is decoded with the code page
+    `other`, if given, which is meant for files in which only comments can contain non-ASCII characters. Otherwise,
+    invalid data raises ValueError with a one-line message.
     """
     mark, encoding = next(((mark, name) for mark, name in _MARKS if data.startswith(mark)), (b"", _without_mark(data)))
     try:
@@ -27,14 +29,12 @@ def text_of_bytes(data: bytes, *, other: str | None = None) -> str:
 
 
 def unquoted(text: str) -> str:
-    """The text without the "> " that mail programs put before the lines that they quote, and without the colours of a
-    terminal.
-    """
+    """Removes the "> " prefixes of quoted mail, and terminal escape sequences such as colors."""
     return _QUOTED.sub("", text)
 
 
 def line_of(text: str) -> str:
-    """The one line of a text, as it is, without blank ones around it. ValueError if there are several."""
+    """Returns the only non-blank line of a text, unchanged. Raises ValueError if there are several."""
     lines = text.split("\n")
     filled = [line for line in lines if line.strip()]
     if len(filled) > 1:
@@ -43,7 +43,7 @@ def line_of(text: str) -> str:
 
 
 def _without_mark(data: bytes) -> str:
-    """UTF-16 has a zero in every other byte of what everybody's keyboard has."""
+    """Guesses the encoding of data without a byte order mark. In UTF-16, every other byte of ASCII text is zero."""
     for first, encoding in ((1, "utf-16-le"), (0, "utf-16-be")):
         zeros = data[first::2].count(0)
         if len(data) % 2 == 0 and zeros > len(data) // 4 and data[1 - first::2].count(0) <= zeros // 4:

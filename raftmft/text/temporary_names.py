@@ -13,7 +13,7 @@ _UUID = "????????-????-????-????-????????????"
 DEFAULT = ", ".join((
     "*.filepart",  # WinSCP
     "*.partial",  # rclone
-    "*.part",  # the action push, and many scripts
+    "*.part",  # the push action and many scripts
     "*.tmp",
     "*.writing",  # Spring Integration
     "*-restic-temp-*",
@@ -24,13 +24,13 @@ DEFAULT = ", ".join((
 
 @dataclass(frozen=True, slots=True)
 class TemporaryNames:
-    """Shell patterns in lower case. The prefix "!" exempts names, and "maybe:" marks provisional ones."""
+    """Lowercase shell patterns. The prefix "!" exempts names, and "maybe:" marks names as provisional."""
 
     patterns: tuple[str, ...]
 
     @classmethod
     def parse(cls, text: str) -> TemporaryNames:
-        """Reads a list separated by commas or semicolons, or "none". Raises ValueError."""
+        """Parses a list separated by commas or semicolons, or "none". Raises ValueError."""
         parts = [part.strip() for part in _lowered(text.encode()).replace(";", ",").split(",") if part.strip()]
         if not 0 < len(parts) <= MAX_PATTERNS or "/" in text:
             raise ValueError(text)
@@ -40,11 +40,11 @@ class TemporaryNames:
         return ", ".join(self.patterns) or NONE
 
     def is_temporary(self, name: bytes) -> bool:
-        """Whether a file of this name has certainly not arrived yet."""
+        """Returns whether the name is definitely temporary, which means that the upload is not finished."""
         return self._matches("", name) and not self._matches(EXCEPT, name)
 
     def is_provisional(self, name: bytes) -> bool:
-        """Whether the name may be temporary or real."""
+        """Returns whether the name could be either temporary or final."""
         return self._matches(MAYBE, name) and not self._matches(EXCEPT, name)
 
     def _matches(self, prefix: str, name: bytes) -> bool:
@@ -53,12 +53,12 @@ class TemporaryNames:
 
 @lru_cache(maxsize=16)
 def _compiled(patterns: tuple[str, ...], prefix: str) -> re.Pattern[str]:
-    """One expression for the patterns with this prefix, or with "" for those without any."""
+    """Compiles the patterns that have `prefix` into one expression. "" selects the patterns without a prefix."""
     chosen = [pattern.removeprefix(prefix) for pattern in patterns
               if pattern.startswith(prefix) and (prefix or not pattern.startswith((MAYBE, EXCEPT)))]
     return re.compile("|".join(map(translate, chosen)) or "(?!)")
 
 
 def _lowered(name: bytes) -> str:
-    """Only A to Z: case mappings of other letters differ between Python versions, and members must agree."""
+    """Lowercases only A to Z. Other case mappings differ between Python versions, and all members must agree."""
     return name.lower().decode("utf-8", "replace")

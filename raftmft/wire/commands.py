@@ -1,12 +1,12 @@
-"""Commands and outcomes as bytes: what the Raft log and the peers carry.
+"""Encodes and decodes commands and outcomes for the Raft log and for peer messages.
 
-An envelope is one msgpack array [VERSION, kind, id, acked_below, fields]: kind is the command's number in COMMANDS,
-id is nil or [member, epoch, seq], fields are the command's in the order of its class; nested values are arrays of
-their fields, too. Every value is checked against the annotation of its field, both ways: what cannot be decoded
-everywhere must never get into the log. An outcome is [VERSION, index, value, nil or [code, text]].
+An envelope is the msgpack array [VERSION, kind, id, acked_below, fields]. `kind` is the command's number in COMMANDS,
+`id` is nil or [member, epoch, seq], and `fields` lists the command's fields in declaration order. Nested values are
+also arrays of their fields. Both encoding and decoding check every value against its field's annotation, because a
+command that members cannot decode must never reach the log. An outcome is [VERSION, index, value, nil or [code, text]].
 
-Codecs are built once from the classes' annotations. A command that gets another field is another command, of a later
-feature level (core/features.py).
+The codecs are built once, from the annotations of the classes. A command that needs another field is a new command at a
+higher feature level (core/features.py).
 """
 
 from __future__ import annotations
@@ -28,18 +28,18 @@ from raftmft.wire.frames import FrameError, unpack
 
 VERSION = 1
 MAX_COMMAND = 480 * 1024
-"""An encoded envelope's most bytes: the engine stalls on commands near its batch size (field notes)."""
+"""The maximum size of an encoded envelope in bytes. The Raft engine stalls on commands close to its batch size."""
 MAX_OUTCOME_DEPTH = 16
 _INT_MIN, _MAX_INT = -(1 << 63), (1 << 63) - 1
 _NESTED = (Attrs, CommandId, Manifest, Verdict, MemberSpec)
 
-# A codec is a pair: to wire form (lists of msgpack types) and from it. Both raise FrameError for a wrong type.
+# A codec is a pair of functions that convert to and from msgpack types. Both raise FrameError for a wrong type.
 _Convert = Callable[[Any], Any]
 _Codec = tuple[_Convert, _Convert]
 
 
 def encode_envelope(envelope: Envelope) -> bytes:
-    """The envelope as bytes, at most MAX_COMMAND. Raises FrameError if a field has not the type it is declared to."""
+    """Encodes an envelope. Raises FrameError if a field has the wrong type or the result exceeds MAX_COMMAND."""
     kind = _KINDS.get(type(envelope.command))
     if kind is None:
         raise FrameError(f"{type(envelope.command).__name__} is no command")
@@ -51,7 +51,7 @@ def encode_envelope(envelope: Envelope) -> bytes:
 
 
 def decode_envelope(body: bytes | memoryview) -> Envelope:
-    """The envelope in `body`. Raises FrameError on anything that `encode_envelope` would not have made."""
+    """Decodes an envelope. Raises FrameError for anything that `encode_envelope` could not have produced."""
     if len(body) > MAX_COMMAND:
         raise FrameError(f"a command of {len(body)} bytes is over the limit of {MAX_COMMAND}")
     match unpack(body):
@@ -68,7 +68,7 @@ def decode_envelope(body: bytes | memoryview) -> Envelope:
 
 
 def encode_outcome(outcome: Outcome) -> bytes:
-    """The outcome as bytes. Raises FrameError if its value is not a str-keyed map of msgpack types."""
+    """Encodes an outcome. Raises FrameError unless its value maps strings to plain msgpack types."""
     rejection = outcome.rejection
     refused = None if rejection is None else [str(rejection.code), _str(rejection.text)]
     if type(outcome.value) is not dict:
@@ -78,7 +78,7 @@ def encode_outcome(outcome: Outcome) -> bytes:
 
 
 def decode_outcome(body: bytes | memoryview) -> Outcome:
-    """The outcome in `body`. Raises FrameError on anything that `encode_outcome` would not have made."""
+    """Decodes an outcome. Raises FrameError for anything that `encode_outcome` could not have produced."""
     match unpack(body):
         case [int(version), index, dict(value), refused] if type(version) is int:
             if version != VERSION:
@@ -105,7 +105,7 @@ def _pack(value: Any) -> bytes:
 
 
 def _check_value(value: Any, depth: int = 0) -> None:
-    """Raises FrameError unless `value` is made of plain msgpack types with text keys, to a bounded depth."""
+    """Raises FrameError unless `value` has only plain msgpack types, string keys and a bounded nesting depth."""
     if depth > MAX_OUTCOME_DEPTH:
         raise FrameError("an outcome's value is nested too deep")
     if type(value) is dict:
@@ -182,7 +182,7 @@ def _fixed(codecs: list[_Codec]) -> _Codec:
 
 
 def _record(cls: Any) -> _Codec:
-    """A dataclass as the array of its fields."""
+    """Returns a codec that represents a dataclass as the array of its fields."""
     names = [field.name for field in dataclasses.fields(cls)]
     hints = typing.get_type_hints(cls)
     codecs = [_codec(hints[name]) for name in names]
@@ -204,12 +204,12 @@ def _record(cls: Any) -> _Codec:
 
 
 def _single(name: str) -> Callable[[Any], tuple[Any, ...]]:
-    """As operator.attrgetter of several names, which gives no tuple for one."""
+    """Returns a getter for one attribute as a 1-tuple. operator.attrgetter returns tuples only for several names."""
     return lambda value: (getattr(value, name),)
 
 
 def _codec(hint: Any) -> _Codec:
-    """The codec of an annotation; a TypeError at import time if a command declares what this file does not know."""
+    """Returns the codec for an annotation. Raises TypeError, at import time, if a command uses an unsupported type."""
     if hint in _SCALARS:
         return _SCALARS[hint], _SCALARS[hint]
     if hint in _NESTED:

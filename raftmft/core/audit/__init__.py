@@ -1,1 +1,4 @@
-"""What makes the audit log evidence: its packs, its tree of hashes, and the forms in which others read it."""
+"""The audit domain, which owns the hash-chained audit log, its packs, its signing key and its syslog receiver.
+
+It also provides queries, Merkle proofs and export formats for audit records.
+"""

@@ -1,4 +1,4 @@
-"""What the state knows of the audit log's packs, its signing key and its receiver; applies audit/commands.py."""
+"""Applies the audit commands, which manage the log's packs, its signing key and its syslog receiver."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from raftmft.core.state import Refuse, State
 
 
 class Receiver(NamedTuple):
-    """As SyslogSet and SyslogSent left it."""
+    """The syslog receiver and the delivery progress, as stored by SyslogSet and SyslogSent."""
 
     version: int
     address: str
@@ -28,7 +28,8 @@ class Receiver(NamedTuple):
 
 
 class AuditArchive:
-    """Packing and sending leave no audit records: each would be the reason for the next one."""
+    """The handlers of the audit commands. Packing and forwarding are not audited, since each record would cause more.
+    """
 
     def __init__(self, state: State, settings: Settings, check_content: Callable[[Manifest, int], None],
                  audit: AuditWriter) -> None:
@@ -38,16 +39,16 @@ class AuditArchive:
 
     @property
     def records(self) -> int:
-        """How many the log has; cheap enough for each batch."""
+        """The number of records in the log. This is cheap enough to read after every batch."""
         return self._state.audit_count
 
     @property
     def sealed_key(self) -> bytes:
-        """b"" until one is needed."""
+        """The sealed signing key, or b"" until one is first needed."""
         return self._settings.get("sealed_audit_key", b"")
 
     def receiver(self) -> Receiver | None:
-        """Of syslog, if one is set."""
+        """Returns the syslog receiver, or None if none is configured."""
         row = self._state.db.execute("SELECT * FROM syslog").fetchone() if self._settings.level >= FIFTH else None
         return None if row is None else Receiver(*row)
 

@@ -8,8 +8,9 @@ from raftmft.core.manifest import Manifest
 
 @command(160, FIFTH)
 class AuditPack(Command):
-    """The oldest records in the state leave it for the chunk of `content`; see audit/packs.py. Rejected(CONFLICT)
-    unless the last of them has the hash `head`. Value: {}.
+    """Moves the oldest `records` out of the state and into the pack `content` (packs.py).
+
+    Rejected with CONFLICT unless the last of these records has the hash `head`. Value: {}.
     """
 
     records: int
@@ -22,7 +23,7 @@ class AuditPack(Command):
 
 @command(161, FIFTH)
 class AuditKeySet(Command):
-    """The key that signs from now on. One that is there stays, unless `renew`. Value: {}."""
+    """Sets the signing key. An existing key is replaced only if `renew` is set. Value: {}."""
 
     public: str
     sealed: bytes
@@ -32,8 +33,10 @@ class AuditKeySet(Command):
 
 @command(162, FIFTH)
 class SyslogSet(Command):
-    """Where records are sent; an empty `address` ends that. They are those behind the index `after`; without one,
-    those that were not sent yet, or else new ones. Value: {}.
+    """Sets the syslog receiver, or removes it if `address` is empty.
+
+    Forwarding starts after the Raft index `after`. If that is None, it continues where the previous receiver stopped
+    or, if there was none, starts with new records. Value: {}.
     """
 
     address: str
@@ -46,7 +49,10 @@ class SyslogSet(Command):
 
 @command(163, FIFTH)
 class SyslogSent(Command):
-    """The receiver that was set at index `version` has read all through this index, or else gave `error`. Value: {}."""
+    """Records the delivery progress of the receiver that was configured at Raft index `version`.
+
+    It has received all records up to the index `through`. `error` describes a failed delivery. Value: {}.
+    """
 
     version: int
     through: int

@@ -1,4 +1,7 @@
-"""Audit records for other programs. Strangers choose names to log in by, so no field can end its own place."""
+"""Formats audit records as JSON, CSV, CEF and syslog messages.
+
+Unauthenticated clients choose the user names in refused logins, so values are escaped to prevent injection.
+"""
 
 from __future__ import annotations
 
@@ -13,9 +16,9 @@ from typing import Any
 from raftmft.core.audit.query import Record
 
 BOM = "\ufeff"
-_LAST_MS = 253_402_300_799_000  # the end of the year 9999, where datetime ends
+_LAST_MS = 253_402_300_799_000  # the end of the year 9999, which is the limit of datetime
 _FORMULA = re.compile(r"(^|;)(?=[\s\"]*[-=+@])")
-"""Also behind a semicolon, at which spreadsheets split lines in many countries."""
+"""Matches the start of a formula, also after a semicolon, which spreadsheets use as the separator in many locales."""
 _CEF_KEYS = {"index": "externalId", "time": "rt", "kind": "act", "user": "suser", "path": "filePath", "size": "fsize",
              "digest": "fileHash", "outcome": "outcome", "member": "deviceExternalId"}
 _CEF_LABELLED = {"target": "cs1", "hash": "cs2", "address": "cs3", "session": "cn1"}
@@ -24,18 +27,18 @@ _LOG_AUDIT, _WARNING, _INFORMATIONAL = 13, 4, 6
 
 
 def iso(time_ms: int) -> str:
-    """A time of the state as people and JSON see it."""
+    """Formats a time in milliseconds as ISO 8601 in UTC."""
     moment = datetime.fromtimestamp(min(time_ms, _LAST_MS) / 1000, UTC)
     return moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
 def json_line(record: Record) -> str:
-    """What `audit verify` reads."""
+    """Formats a record as one line of JSON, which is the format that `raftmft audit verify` reads."""
     return json.dumps(record, separators=(",", ":"))
 
 
 def csv_text(rows: Iterable[Sequence[Any]]) -> str:
-    """What a spreadsheet would take for a formula has an apostrophe in front."""
+    """Formats rows as CSV, and inserts an apostrophe before any text that a spreadsheet would treat as a formula."""
     text = io.StringIO()
     csv.writer(text, quoting=csv.QUOTE_NONNUMERIC).writerows(
         [_FORMULA.sub(r"\1'", cell) if isinstance(cell, str) else cell for cell in row] for row in rows)
@@ -43,7 +46,7 @@ def csv_text(rows: Iterable[Sequence[Any]]) -> str:
 
 
 def cef_line(record: Record, version: str) -> str:
-    """In the Common Event Format, from the program of this version."""
+    """Formats a record in the Common Event Format. `version` is the program's version."""
     pairs = {key: record[field] for field, key in _CEF_KEYS.items() if record[field] is not None}
     if ipv4 := re.fullmatch(r"([0-9.]+):([0-9]+)", record["address"] or ""):
         pairs["src"], pairs["spt"] = ipv4.groups()
@@ -56,7 +59,7 @@ def cef_line(record: Record, version: str) -> str:
 
 
 def syslog_frame(record: Record, cluster: str, text: str) -> bytes:
-    """A message of RFC 5424 behind its length, as RFC 5425 frames it."""
+    """Returns an RFC 5424 message with the length prefix that RFC 5425 requires."""
     priority = 8 * _LOG_AUDIT + (_WARNING if _warns(record) else _INFORMATIONAL)
     host = re.sub("[^!-~]", "_", cluster)[:255] or "-"
     message = f"<{priority}>1 {iso(record['time'])} {host} raftmft - {record['kind']} - {text}".encode()

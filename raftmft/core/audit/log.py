@@ -1,10 +1,12 @@
-"""The audit log: every acknowledged change, login and open, once, in the order of the Raft log, chained by hashes.
+"""The audit log, a hash chain that records every acknowledged change, login and open exactly once, in Raft log order.
 
-The hash of a record is SHA-256 over the previous record's hash (32 zero bytes before the first) and the record as a
-JSON array of FIELDS in order, without spaces, non-ASCII escaped. So anyone can check an export line by line with no
-more than a JSON library. Paths are text as names.text_of gives it. Times are milliseconds since the epoch.
-Records are written in `apply` only, so that all members hold the same chain.
-That array is the record's *line*. Old records leave the state for packs (audit/packs.py).
+A record's *line* is the JSON array of its FIELDS, in order, without spaces and with non-ASCII characters escaped. Its
+hash is the SHA-256 of the previous record's hash (32 zero bytes for the first record) followed by its line. An export
+can therefore be verified line by line with only a JSON library and SHA-256. Paths are formatted by `names.text_of`, and
+times are milliseconds since the Unix epoch.
+
+Records are written only while an entry is applied, so all members have the same chain. Old records are moved out of the
+state and into packs (packs.py).
 """
 
 from __future__ import annotations
@@ -31,13 +33,13 @@ KINDS = ("login", "login_refused", "logout", "open", "read_end", "publish", "par
 GENESIS = bytes(32)
 MAX_QUERY_RECORDS = 10_000
 SEARCH_ENTRIES = 200_000
-"""Raft entries whose records one step of a search looks at."""
+"""The number of Raft entries whose records one step of a search examines."""
 _COLUMNS = "idx, time, kind, user, path, target, member, address, session, size, digest, outcome"
 _canonical = json.JSONEncoder(ensure_ascii=True, separators=(",", ":"), check_circular=False).encode
 
 
 class ChainBroken(RaftmftError):
-    """The record at `index` is not the one that was written."""
+    """The record at `index` does not match the hash chain."""
 
     def __init__(self, index: int) -> None:
         super().__init__(f"the audit record at index {index} does not fit those before it; see raftmft audit verify")
@@ -49,8 +51,10 @@ def _no_chunks(_: bytes) -> bytes:
 
 
 class AuditLog:
-    """The log's read side, over any connection to the state. Long reads, and all that may need packs, belong in a
-    thread and in one transaction (node/audit/reading.py). They raise PackUnreadable.
+    """Reads the audit log through any connection to the state.
+
+    Long reads, and any read that may need packs, should run in a thread and within one transaction
+    (node/audit/reading.py). They raise PackUnreadable if a pack cannot be read.
     """
 
     def __init__(self, db: sqlite3.Connection, read: ReadChunk = _no_chunks) -> None:
@@ -58,37 +62,37 @@ class AuditLog:
 
     @property
     def head(self) -> str:
-        """The hash (hex) of the last record; 64 zeros when there is none."""
+        """The hex hash of the last record, or 64 zeros if the log is empty."""
         (head,) = self._db.execute("SELECT audit_head FROM clock").fetchone()
         return bytes(head).hex()
 
     @property
     def count(self) -> int:
-        """How many records there are."""
+        """The total number of records, including packed ones."""
         (count,) = self._db.execute("SELECT audit_count FROM clock").fetchone()
         return int(count)
 
     @property
     def last_index(self) -> int:
-        """That of the last record; 0 when there is none."""
+        """The Raft index of the last record, or 0 if the log is empty."""
         (last,) = self._db.execute("SELECT max(idx) FROM audit").fetchone()
         return int(last or max((pack.last for pack in self.packs()), default=0))
 
     def packs(self, where: str = "1", *values: int, limit: int = -1) -> list[Pack]:
-        """Those that fit a condition in SQL, oldest first."""
+        """Returns the packs that match an SQL condition, oldest first."""
         return listed(self._db, where, *values, limit=limit)
 
     def packed(self) -> tuple[int, bytes]:
-        """How many records are in packs, and the hash of the last of them."""
+        """Returns the number of packed records and the hash of the last one."""
         newest = listed(self._db, limit=1, backward=True)
         return (newest[0].start + newest[0].records, newest[0].head) if newest else (0, GENESIS)
 
     def lines_of(self, pack: Pack) -> list[tuple[bytes, bytes]]:
-        """(line, hash) of its records."""
+        """Returns (line, hash) for each record in a pack."""
         return unpack(pack, self._read)
 
     def unpacked_lines(self, after_index: int = 0) -> Iterator[tuple[bytes, bytes]]:
-        """(line, hash) of the records that are still in the state, each checked. ChainBroken."""
+        """Yields (line, hash) for each record that is still in the state. Raises ChainBroken if one does not verify."""
         row = self._db.execute(
             "SELECT hash FROM audit WHERE idx <= ? ORDER BY idx DESC, n DESC LIMIT 1", (after_index,)).fetchone()
         packed, previous = self.packed() if row is None else (0, row[0])
@@ -96,7 +100,7 @@ class AuditLog:
         for *record, stored, n in self._db.execute(
                 f"SELECT {_COLUMNS}, hash, n FROM audit WHERE idx > ? ORDER BY idx, n", (after_index,)):
             if record[0] != last:
-                expected = n if packed and last == after_index else 0  # a pack may end within an index
+                expected = n if packed and last == after_index else 0  # a pack can end in the middle of an index
             line = line_of(record)
             previous = hashlib.sha256(previous + line).digest()
             if stored != previous or n != expected:
@@ -107,7 +111,10 @@ class AuditLog:
             raise ChainBroken(last + 1)
 
     def records(self, wanted: AuditQuery, *, backward: bool = False) -> Iterator[Record]:
-        """All that fit, oldest first unless `backward`: FIELDS and "hash" (hex). A pack is read when it is reached."""
+        """Yields all matching records, oldest first unless `backward` is set. Each has FIELDS and a hex "hash".
+
+        A pack is read only when the iteration reaches it.
+        """
         if not backward:
             yield from self._from_packs(wanted, backward)
         (where, values), order = wanted.sql(), "idx DESC, n DESC" if backward else "idx, n"
@@ -117,18 +124,19 @@ class AuditLog:
             yield from self._from_packs(wanted, backward)
 
     def page(self, wanted: AuditQuery, limit: int, *, newest: bool = False) -> tuple[list[Record], bool]:
-        """As `query`; and whether more records fit, or may."""
+        """Returns a page of records like `query`, and whether there may be more matching records."""
         found, more = self._take(wanted, min(limit, MAX_QUERY_RECORDS), backward=newest, whole=not newest)
         return found[::-1] if newest else found, more
 
     def query(self, *, user: str | None = None, kind: str | None = None, path: str | None = None,
               after_index: int = 0, since_ms: int | None = None, until_ms: int | None = None,
               limit: int = 1000, newest: bool = False) -> list[dict[str, Any]]:
-        """Records that fit every filter given, oldest first: FIELDS and "hash" (hex).
+        """Returns the records that match all given filters, oldest first. Each has FIELDS and a hex "hash".
 
-        `path` fits a record's path or target, with or without the leading slash; since <= time < until. At most
-        `limit` records, and then the rest of the last one's index, so that `after_index` = the last index continues
-        without loss. With `newest` they are the last `limit` that fit, still oldest first.
+        `path` matches a record's path or target, and its leading slash is optional. The time range includes `since_ms`
+        and excludes `until_ms`. The result has up to `limit` records, plus any further ones with the same index as the
+        last, so passing that index as `after_index` continues without a gap. With `newest`, the result is the last
+        `limit` matching records, still oldest first.
         """
         wanted = AuditQuery(user, kind, rooted(path), after=after_index, since=since_ms or 0,
                         until=END if until_ms is None else until_ms)
@@ -137,8 +145,10 @@ class AuditLog:
     def search(self, *, user: str | None = None, kind: str | None = None, contains: str | None = None,
                since: int = 0, until: int = END, before: int = END,
                limit: int = 100) -> tuple[list[dict[str, Any]], int | None]:
-        """One step of bounded cost, from the index `before` back in time: the records that fit, newest first, and the
-        `before` of the next step, None after the last. As in `query`, no index is split between two answers.
+        """Runs one step of a search, at a bounded cost, going backward from the index `before`.
+
+        Returns the matching records, newest first, and the value of `before` for the next step, or None after the last
+        step. As in `query`, the records of one index are never split across two results.
         """
         low, high = self._first_at(since)[0], min(before, self._first_at(until)[1])
         start = max(low, high - SEARCH_ENTRIES)
@@ -147,10 +157,11 @@ class AuditLog:
         return found, found[-1]["index"] if more else start if start > low else None
 
     def verify(self, after_index: int = 0, absent: Container[Pack] = ()) -> int | None:
-        """None if the chain holds from the first record after `after_index` to the head, else the index of the first
-        record that does not fit (one past the last record if records are missing at the end).
+        """Verifies the hash chain from the first record after `after_index` to the head.
 
-        The record at `after_index` itself is believed, and so are the packs that are `absent`. About 5 us a record.
+        Returns None if the chain is intact. Otherwise, returns the index of the first record that does not match, or
+        the last index plus one if records are missing at the end. The record at `after_index` and the packs in `absent`
+        are trusted. Takes about 5 microseconds per record.
         """
         start, previous = 0, GENESIS
         for pack in self.packs():
@@ -167,7 +178,7 @@ class AuditLog:
         return None
 
     def _take(self, wanted: AuditQuery, limit: int, *, backward: bool, whole: bool) -> tuple[list[Record], bool]:
-        """`limit` records, and if `whole` the rest of the last one's index; whether more follow."""
+        """Returns `limit` records and whether more follow. With `whole`, completes the last record's index."""
         found: list[Record] = []
 
         def is_beyond(index: int) -> bool:
@@ -193,7 +204,7 @@ class AuditLog:
                                                 for line, chained in (reversed(lines) if backward else lines)))
 
     def _first_at(self, time_ms: int) -> tuple[int, int]:
-        """Bounds for the least index from which on no record is older. Times never fall along the log."""
+        """Returns lower and upper bounds for the first index at or after `time_ms`. Record times never decrease."""
         def time_from(index: int) -> int:
             row = self._db.execute("SELECT time FROM audit WHERE idx >= ? ORDER BY idx LIMIT 1", (index,)).fetchone()
             return -1 if row is None else int(row[0])
@@ -206,8 +217,10 @@ class AuditLog:
 
 
 class Subject(NamedTuple):
-    """What the listener is told beyond a record's fields. `file` is the inode, if it still has the recorded content.
-    `sequence` is the Raft index at which the client acted, if that was earlier.
+    """Information that the listener receives in addition to a record's fields.
+
+    `file` is the inode, if it still has the recorded content. `sequence` is the Raft index at which the client acted,
+    if that was before this entry.
     """
 
     file: int = 0
@@ -225,7 +238,7 @@ class AuditWriter:
                member: str | None = None, address: str | None = None, session: int | None = None,
                size: int | None = None, digest: str | None = None, outcome: str = "ok",
                subject: Subject | None = None) -> None:
-        """One record of the entry being applied. It stands only if the entry does."""
+        """Appends a record for the current entry. The record is discarded if the entry is rolled back."""
         state = self._state
         rows = state.audit_rows
         n = rows[-1][1] + 1 if rows and rows[-1][0] == state.index else 0
@@ -237,7 +250,7 @@ class AuditWriter:
         self.listener(fields, subject)
 
     def admin(self, what: str, *, actor: str = "", member: str | None = None) -> None:
-        """An administrator's change (or the cluster's own, without an actor)."""
+        """Records a change by an administrator or, if there is no `actor`, by the cluster itself."""
         self.record("admin", user=clipped(actor) or None, target=what, member=member)
 
 
@@ -246,15 +259,15 @@ def _record(fields: Sequence[Any], chained: bytes) -> Record:
 
 
 def rooted(path: str | None) -> str | None:
-    """A path that somebody asks for, as records have it."""
+    """Normalizes a path from a query to the form used in records: a leading slash and no trailing one."""
     return None if path is None else "/" + path.strip("/")
 
 
 def line_of(record: Sequence[Any]) -> bytes:
-    """What is hashed of a record (FIELDS in order)."""
+    """Returns the bytes that are hashed for a record, given its FIELDS in order."""
     return _canonical(record).encode()
 
 
 def chain(previous: bytes, record: tuple[Any, ...]) -> bytes:
-    """The hash of `record` (FIELDS in order) after a record whose hash is `previous`."""
+    """Returns the hash of `record` (its FIELDS in order), given the hash of the previous record."""
     return hashlib.sha256(previous + line_of(record)).digest()

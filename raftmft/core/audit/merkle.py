@@ -1,11 +1,11 @@
-"""A Merkle tree over all audit records, of the shape and with the hashes of RFC 6962, section 2.1.
+"""A Merkle tree over all audit records, with the shape and hashes of RFC 6962, section 2.1.
 
     salt = SHA-256(0x02 | the record's hash in the chain)
     leaf = SHA-256(0x00 | salt | the record's line)
     node = SHA-256(0x01 | left | right)
 
-A proof holds the leaf of a neighbour, and records are easy to guess. The salt is what keeps a guess from being tested:
-it depends on the whole log up to there, and no proof holds a hash of the chain.
+A proof contains the leaf hash of a neighboring record, and records are easy to guess. The salt prevents the recipient
+from testing a guess: it depends on the entire log up to that record, and proofs never contain hashes of the chain.
 """
 
 from __future__ import annotations
@@ -16,21 +16,21 @@ from typing import NamedTuple
 
 LEFT, RIGHT = "left", "right"
 Siblings = list[tuple[str, bytes]]
-"""From a leaf upward: on which side the sibling stands, and its hash."""
+"""The side and hash of each sibling on the path from a leaf to the root."""
 
 
 def salt_of(chained: bytes) -> bytes:
-    """The salt of the record that has this hash in the chain."""
+    """Returns the salt of the record whose hash in the chain is `chained`."""
     return sha256(b"\2" + chained).digest()
 
 
 def leaf_of(salt: bytes, line: bytes) -> bytes:
-    """A record's hash in the tree."""
+    """Returns a record's leaf hash."""
     return sha256(b"\0" + salt + line).digest()
 
 
 def climb(digest: bytes, siblings: Iterable[tuple[str, bytes]]) -> bytes:
-    """The root that a leaf and its siblings lead to."""
+    """Returns the root hash, computed from a leaf hash and its siblings."""
     for side, sibling in siblings:
         digest = _node(sibling, digest) if side == LEFT else _node(digest, sibling)
     return digest
@@ -43,22 +43,22 @@ class _Subtree(NamedTuple):
 
 
 class MerkleTree:
-    """Built from left to right, in memory by the logarithm of its size."""
+    """Builds the tree from left to right, using memory that is logarithmic in the number of leaves."""
 
     def __init__(self) -> None:
         self.leaves = 0
         self._open: list[_Subtree] = []
 
     def add(self, line: bytes, chained: bytes, siblings: Siblings | None = None) -> None:
-        """The next record. `siblings` is filled with its proof by the time of `finish`."""
+        """Adds the next record. If `siblings` is given, it contains the record's proof once `finish` has returned."""
         self._push(_Subtree(1, leaf_of(salt_of(chained), line), () if siblings is None else (siblings,)))
 
     def add_subtree(self, leaves: int, root: bytes) -> None:
-        """The next records, by their root. Their number is a power of two that divides the number so far."""
+        """Adds the next records by their root hash. `leaves` must be a power of two that divides the count so far."""
         self._push(_Subtree(leaves, root, ()))
 
     def finish(self) -> bytes:
-        """The root. Nothing may be added afterwards."""
+        """Returns the root hash. Nothing may be added afterward."""
         while len(self._open) > 1:
             self._join()
         return self._open[0].root if self._open else sha256().digest()
@@ -80,7 +80,8 @@ class MerkleTree:
 
 
 def root_of(records: Iterable[tuple[bytes, bytes]]) -> bytes:
-    """The root over a power of two of (line, hash in the chain); faster than a MerkleTree."""
+    """Returns the root hash of (line, chain hash) pairs, whose number must be a power of two. Faster than MerkleTree.
+    """
     level = [leaf_of(salt_of(chained), line) for line, chained in records]
     while len(level) > 1:
         level = list(map(_node, level[::2], level[1::2]))

@@ -1,13 +1,13 @@
-"""A *pack* is one chunk of old audit records, which have left the replicated state.
+"""Packs. A *pack* is one chunk of old audit records that have been moved out of the replicated state.
 
-    pack = MAGIC | zlib of the records' lines (core/audit/log.py), with a newline between two
+    pack = MAGIC | zlib-compressed lines of the records (log.py), separated by newlines
 
-Hashes cannot be compressed, so they are left out and made again. The state keeps one row for each pack: where it stands
-in the log, the chain's hash before and after it, and a Bloom filter of what queries ask for. The number of records in
-a pack is a power of two that divides the number before it. So each pack is a subtree of the log's one Merkle tree
-(merkle.py), whose root does not depend on what is packed.
+Hashes do not compress, so they are omitted and recomputed. For each pack, the state stores its position in the log, the
+chain's hash before and after it, and a Bloom filter of the values that queries can select. The number of records in a
+pack is a power of two that divides the number of records before it. Each pack is therefore a subtree of the log's
+Merkle tree (merkle.py), and the root does not depend on which records are packed.
 
-Packs are not encrypted, as the state is not: a backup gives the audit log back without any key.
+Like the state itself, packs are not encrypted, so the audit log can be read from a backup without a key.
 """
 
 from __future__ import annotations
@@ -26,15 +26,16 @@ MAGIC = b"raftmft-audit 1\n"
 MAX_RECORDS = 8192
 MAX_LINES_BYTES = 8 << 20
 _PROBES = struct.Struct("<5I")
-"""With one byte for each key, five bits take 2 % of all other keys for present."""
+"""With one byte of filter per key, five probes give a false positive rate of about 2%."""
 
 ReadChunk = Callable[[bytes], bytes | bytearray]
-"""The bytes of a chunk by its id. It may block; RaftmftError, OSError."""
+"""Returns the bytes of the chunk with this id. May block, and may raise RaftmftError or OSError."""
 
 
 class Pack(NamedTuple):
-    """Made at Raft index `version`, of the `records` behind the log's first `start`; `first` and `last` are indexes.
-    The records of one index may lie in several packs.
+    """A pack that was created at Raft index `version`, with the `records` that follow the log's first `start` records.
+
+    `first` and `last` are Raft indexes. The records of one index can be spread over several packs.
     """
 
     version: int
@@ -52,12 +53,12 @@ class Pack(NamedTuple):
 
     @property
     def manifest(self) -> Manifest:
-        """As if it were a file."""
+        """A manifest that describes the pack as a file of one chunk."""
         return Manifest(self.size, 0, self.chunk_id)
 
 
 class PackUnreadable(RaftmftError):
-    """No answer passes over records that cannot be had."""
+    """A pack cannot be read. Queries fail with this error instead of silently omitting its records."""
 
     def __init__(self, pack: Pack, why: object) -> None:
         super().__init__(f"the audit records of index {pack.first} to {pack.last} cannot be read ({why}); see raftmft "
@@ -67,7 +68,7 @@ class PackUnreadable(RaftmftError):
 
 def listed(db: sqlite3.Connection, where: str = "1", *values: int, limit: int = -1,
            backward: bool = False) -> list[Pack]:
-    """The packs that fit a condition, oldest first; none in a state of a feature level without them."""
+    """Returns the packs that match an SQL condition, oldest first unless `backward`. None exist below level 5."""
     if db.execute("SELECT 1 FROM sqlite_master WHERE name = 'audit_packs'").fetchone() is None:
         return []
     return [Pack(*row) for row in db.execute(
@@ -75,12 +76,12 @@ def listed(db: sqlite3.Connection, where: str = "1", *values: int, limit: int = 
 
 
 def fitting(start: int, most: int) -> int:
-    """How many records, of `most`, a pack may have behind `start` packed ones."""
+    """Returns the largest valid number of records, up to `most`, for a pack that follows `start` packed records."""
     return min(MAX_RECORDS, 1 << (most.bit_length() - 1), start & -start or MAX_RECORDS)
 
 
 def encode(lines: Sequence[bytes]) -> bytes | None:
-    """None if they are too much for one pack."""
+    """Returns the bytes of a pack with these lines, or None if they do not fit into one pack."""
     text = b"\n".join(lines)
     if len(text) > MAX_LINES_BYTES:
         return None
@@ -89,7 +90,7 @@ def encode(lines: Sequence[bytes]) -> bytes | None:
 
 
 def unpack(pack: Pack, read: ReadChunk) -> list[tuple[bytes, bytes]]:
-    """(line, hash) of its records, checked against the chain. PackUnreadable."""
+    """Returns (line, hash) for each record in a pack, verified against the chain. Raises PackUnreadable."""
     try:
         data = read(pack.chunk_id)
         if not data.startswith(MAGIC):
@@ -105,7 +106,7 @@ def unpack(pack: Pack, read: ReadChunk) -> list[tuple[bytes, bytes]]:
 
 
 def bloom_of(keys: Collection[str]) -> bytes:
-    """The filter of at least one key."""
+    """Returns the Bloom filter for `keys`, which must not be empty."""
     bloom = bytearray(len(keys))
     for key in keys:
         for byte, bit in _bits(key, len(bloom)):
@@ -114,7 +115,7 @@ def bloom_of(keys: Collection[str]) -> bytes:
 
 
 def may_hold(db: sqlite3.Connection, pack: Pack, keys: Collection[str]) -> bool:
-    """False if one of the keys is certainly in no record of the pack."""
+    """Returns False if the Bloom filter shows that one of the keys occurs in no record of the pack."""
     (bloom,) = db.execute("SELECT bloom FROM audit_blooms WHERE version = ?", (pack.version,)).fetchone()
     return all(bloom[byte] >> bit & 1 for key in keys for byte, bit in _bits(key, len(bloom)))
 

@@ -1,5 +1,6 @@
-"""The audit log's Merkle tree: its root, proofs for records, and the subtree that becomes the next pack. For a thread,
-within one read transaction.
+"""Computes the root of the audit log's Merkle tree, proofs for records, and the subtree that becomes the next pack.
+
+Call these functions in a thread, within one read transaction.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from raftmft.core.audit.query import Record, keys_of
 
 
 class Draft(NamedTuple):
-    """A pack's bytes, and what AuditPack says of them."""
+    """The bytes of a new pack, and the values that AuditPack needs for it."""
 
     data: bytes
     records: int
@@ -26,7 +27,7 @@ class Draft(NamedTuple):
 
 
 def draft(log: AuditLog, most: int) -> Draft:
-    """The next pack, of at most `most` records; so many must be in the state. ChainBroken."""
+    """Builds the next pack from at most `most` records. The state must contain that many. Raises ChainBroken."""
     records = list(islice(log.unpacked_lines(), packs.fitting(log.packed()[0], most)))
     while (data := packs.encode([line for line, _ in records])) is None:
         del records[len(records) // 2:]
@@ -35,8 +36,9 @@ def draft(log: AuditLog, most: int) -> Draft:
 
 
 def prove(log: AuditLog, records: int, index: int = -1) -> tuple[bytes, list[dict[str, Any]]]:
-    """The root over the log's first `records`, and a proof for each of them that has this index. Only those packs are
-    read in which the index or the end lies. ChainBroken, PackUnreadable.
+    """Returns the root hash of the log's first `records` records, and a proof for each one with the Raft `index`.
+
+    Reads only the packs that contain that index or the end of the range. Raises ChainBroken or PackUnreadable.
     """
     tree, begin = MerkleTree(), b"[%d," % index
     found: list[tuple[bytes, bytes, Siblings]] = []

@@ -1,4 +1,4 @@
-"""Which audit records are asked for, said in the terms of each place where they may lie."""
+"""Filters for audit records, in the forms needed for the database table, for packs and for their Bloom filters."""
 
 from __future__ import annotations
 
@@ -16,8 +16,10 @@ Record = dict[str, Any]
 
 @dataclass(frozen=True, slots=True)
 class AuditQuery:
-    """All that is given must fit: after < index < before, since <= time < until. `path` is a record's path or target,
-    `folder` the shared folder of its target. For `contains`, A to Z are the same as a to z.
+    """Selects the records that match all given filters, with after < index < before and since <= time < until.
+
+    `path` matches a record's path or target, and `folder` matches the shared folder of its target. `contains` ignores
+    the case of ASCII letters.
     """
 
     user: str | None = None
@@ -31,7 +33,7 @@ class AuditQuery:
     until: int = END
 
     def sql(self) -> tuple[str, list[Any]]:
-        """A condition for the table of records, and its values."""
+        """Returns an SQL condition for the `audit` table, and its parameters."""
         given: dict[str, Any] = {
             "idx > ?": self.after, "idx < ?": self.before, "time >= ?": self.since, "time < ?": self.until,
             "user = ?": self.user, "kind = ?": self.kind, "? IN (path, target)": self.path,
@@ -43,11 +45,11 @@ class AuditQuery:
         return " AND ".join(used), [given[clause] for clause in used for _ in range(clause.count("?"))]
 
     def keys(self) -> list[str]:
-        """What `keys_of` gives for every record that fits."""
+        """Returns keys that `keys_of` includes for every matching record."""
         return [key for key in (self.user, self.kind, self.path, self._prefix) if key is not None]
 
     def sift(self, lines: list[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
-        """Those (line, hash) that may fit, found without parsing any."""
+        """Returns the (line, hash) pairs that might match, without parsing them as JSON."""
         lines = lines[bisect_right(lines, self.after, key=_index):bisect_left(lines, self.before, key=_index)]
         for text in map(_as_in_line, self.keys()):
             lines = [one for one in lines if text in one[0]]
@@ -57,7 +59,7 @@ class AuditQuery:
         return lines
 
     def fits(self, record: Record) -> bool:
-        """What `sql` would say."""
+        """Returns whether the record matches. Equivalent to the condition from `sql`."""
         return (self.after < record["index"] < self.before and self.since <= record["time"] < self.until
                 and self.user in (None, record["user"]) and self.kind in (None, record["kind"])
                 and self.path in (None, record["path"], record["target"])
@@ -71,7 +73,7 @@ class AuditQuery:
 
 
 def keys_of(record: Record) -> list[str]:
-    """What a pack's Bloom filter knows of a record."""
+    """Returns the keys under which a record is entered in a pack's Bloom filter."""
     folder = re.match("/:[^/]*/", record["target"] or "")
     keys = (record["user"], record["kind"], record["path"], record["target"], folder[0] if folder else None)
     return [key for key in keys if key is not None]

@@ -7,14 +7,14 @@ from raftmft.core.command import FIRST, Command, command
 
 @command(1, FIRST)
 class NoOp(Command):
-    """Changes nothing; may be proposed without an id. Serves as the read barrier and for benchmarks. Value: {}."""
+    """Changes nothing, and may be proposed without an id. Used as a read barrier and in benchmarks. Value: {}."""
 
     payload: bytes = b""
 
 
 @command(60, FIRST)
 class ConfigSet(Command):
-    """Sets a cluster-wide option (options.py); "" gives it its default back. Value: {"value": str}, as it is now."""
+    """Sets a cluster option (core/options.py), or resets it if `value` is "". Value: {"value": the new value}."""
 
     key: str
     value: str

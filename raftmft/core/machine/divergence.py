@@ -1,16 +1,17 @@
-"""Do all members hold the same state? What each claims is compared; a member that differs from a majority must stop.
+"""Detects members whose state has diverged. A member that differs from a majority of the voters must stop.
 
-At every *point* (the first command at or beyond a multiple of POINT_EVERY entries of the log) each member knows a value
-that must be the same on all: the *chain*, a rolling digest over every command's encoded outcome, time, counters and the
-audit log's head, kept with the clock in the state. It costs about a microsecond a command, at any size. It shows a
-difference once an outcome or an audit record shows it. What no outcome has shown yet only a digest of every row finds:
-that costs a second or so per million rows, so it is made in a thread, on a reader that is pinned at the point, and as
-often as `DigestSchedule` lets it.
+States are compared at *points*, which are the multiples of POINT_EVERY log entries. A point is reached just before the
+first command at or beyond that index is applied. At each point, all members must have the same *chain*: a rolling
+digest of each command's encoded outcome, the time, the counters and the head of the audit log, which is stored with the
+clock. It costs about a microsecond per command regardless of the state's size, but reveals a difference only once that
+difference affects an outcome or an audit record. Other differences are found by a digest of all rows. That takes about
+one second per million rows, so it is computed in a thread, on a reader that is pinned at the point, and only as often
+as `DigestSchedule` allows.
 
-Members tell each other their *claims* about points. A member whose value differs from the one that more than half of
-the voters share is the odd one: it stops. Where no value has more than half (two against two, or one against one with
-the third away) nobody can know who is right: then all say so loudly and go on, since stopping everybody would turn a
-doubt into an outage, and stopping one half by a guess might stop the half that is right.
+Members send each other their digests as *claims*. A member stops if its digest differs from the one that more than half
+of the voters share. If no digest has a majority (two against two, or one against one while the third member is down),
+the correct state cannot be determined. All members then report the difference and keep running: stopping all of them
+would cause an outage, and stopping an arbitrary half might stop the correct one.
 """
 
 from __future__ import annotations
@@ -20,16 +21,16 @@ from dataclasses import dataclass
 
 POINT_EVERY = 10_000
 KEPT_POINTS = 8
-"""Of each member. A claim that comes later than this is compared with nothing."""
+"""The number of claims kept per member. A claim that arrives more points late than this is not compared."""
 MAX_MEMBERS = 256
 DUTY = 50
-"""A digest of everything may take one part in DUTY of the time."""
+"""Digests of all rows may use at most 1/DUTY of the elapsed time."""
 MAX_STRIDE = 1 << 20
 
 
 @dataclass(frozen=True, slots=True)
 class Claim:
-    """What a member says of its state at `point`. `rows` is empty if it made no digest of every row there."""
+    """A member's digests at `point`. `rows` is empty if the member did not compute a digest of all rows there."""
 
     point: int
     chain: bytes
@@ -38,7 +39,10 @@ class Claim:
 
 @dataclass(frozen=True, slots=True)
 class Difference:
-    """`differing` hold another value than this member and `agreeing`; `is_odd`: a majority of voters holds another."""
+    """A mismatch at `point`. The members in `agreeing` have this member's digest, and those in `differing` do not.
+
+    `is_odd` is True if a majority of the voters share a digest that differs from this member's.
+    """
 
     point: int
     what: str
@@ -48,7 +52,7 @@ class Difference:
 
 
 class DigestComparison:
-    """The latest claims of all members, this one's among them."""
+    """Stores and compares the latest claims of all members, including this one."""
 
     def __init__(self, me: str) -> None:
         self._me = me
@@ -56,7 +60,7 @@ class DigestComparison:
         self._told: set[tuple[int, str, tuple[str, ...]]] = set()
 
     def add(self, member: str, claim: Claim) -> None:
-        """Takes a claim; the newest KEPT_POINTS of a member are kept. A later claim of a point replaces the earlier."""
+        """Stores a claim, replacing any earlier one for its point. Keeps the newest KEPT_POINTS of each member."""
         if member not in self._claims and len(self._claims) >= MAX_MEMBERS:
             return
         claims = self._claims.setdefault(member, {})
@@ -65,11 +69,11 @@ class DigestComparison:
             del claims[min(claims)]
 
     def own(self) -> list[Claim]:
-        """What this member claims, oldest first."""
+        """Returns this member's claims, oldest first."""
         return [claim for _, claim in sorted(self._claims[self._me].items())]
 
     def judge(self, voters: Collection[str]) -> list[Difference]:
-        """What differs from this member's claims and was not told before."""
+        """Returns the differences from this member's claims. Each is returned only once, unless it has `is_odd` set."""
         for member in self._claims.keys() - set(voters) - {self._me}:
             del self._claims[member]
         found: list[Difference] = []
@@ -104,11 +108,11 @@ def _value(claim: Claim, what: str) -> bytes:
 
 
 class DigestSchedule:
-    """At which points a digest of every row is made, given how long the last one took.
+    """Chooses the points at which to compute a digest of all rows, based on how long the last one took.
 
-    Members differ in speed, and only digests of the same point can be compared. So the points are the multiples of a
-    stride that doubles and halves: those of a slow member are among those of a quick one. A member that catches up
-    makes none before the last point it knows to be committed: it has better things to do than to halve its own speed.
+    Members differ in speed, and only digests of the same point can be compared. The chosen points are therefore the
+    multiples of a stride that doubles and halves, so that a slow member's points are a subset of a fast member's. A
+    member that is catching up computes no digest before the last committed point, because that would halve its speed.
     """
 
     def __init__(self) -> None:
@@ -116,7 +120,7 @@ class DigestSchedule:
         self._began_s, self._took_s = float("-inf"), 0.0
 
     def is_due(self, point: int, committed: int, now_s: float) -> bool:
-        """Whether to make one at `point`, while entries through `committed` are known to be committed."""
+        """Returns whether to compute a digest at `point`. `committed` is the highest index known to be committed."""
         if point // POINT_EVERY % self.stride or committed // POINT_EVERY > point // POINT_EVERY:
             return False
         rested, wanted = now_s - self._began_s, DUTY * self._took_s
@@ -128,5 +132,5 @@ class DigestSchedule:
         return True
 
     def ended(self, began_s: float, took_s: float) -> None:
-        """One was made."""
+        """Records the start time and duration of a completed digest."""
         self._began_s, self._took_s = began_s, took_s

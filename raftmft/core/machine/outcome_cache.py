@@ -1,13 +1,12 @@
-"""Exactly once: the outcomes of commands that a member may still ask about (docs/contract.md, "Identity, time,
-epochs").
+"""Exactly-once handling: stores the outcomes of commands that a member may still retry (see docs/contract.md).
 
-Each member numbers its commands within its boot epoch and says below which number it has heard all outcomes. Outcomes
-are kept from that mark on; a number met again gives the stored outcome, byte for byte. The mark also follows the
-highest number at a distance of MAX_KEPT, so that a member that never acknowledges costs a bounded room: what falls
-below the mark is rejected as stale, never applied a second time.
+Each member numbers its commands within its boot epoch, and reports a *mark* below which it has received all outcomes.
+Outcomes from the mark on are stored, and a repeated sequence number gets the stored outcome, byte for byte. The mark
+also stays within MAX_KEPT of the highest number, so a member that never acknowledges uses a bounded amount of space. A
+command below the mark is rejected as stale and is never applied a second time.
 
-During a batch the new outcomes lie in memory and are written by `save`; what is left in the table depends on the
-marks only, and so not on how entries were cut into batches.
+During a batch, new outcomes are kept in memory until `save` writes them. The contents of the table depend only on the
+marks, and not on how the entries were divided into batches.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ MAX_KEPT = 8192
 
 
 class _Member:
-    """One member's numbers. `top` is the highest number stored; `fresh` holds this batch's outcomes."""
+    """One member's sequence numbers. `top` is the highest one stored, and `fresh` has this batch's outcomes."""
 
     __slots__ = ("epoch", "fresh", "mark", "pruned", "top")
 
@@ -40,8 +39,9 @@ class OutcomeCache:
         self._touched: set[str] = set()
 
     def look_up(self, identity: CommandId, acked_below: int) -> bytes | Rejection | None:
-        """None: the command is new, apply it and `store` its outcome. Bytes: the outcome it had. Rejection: it is of
-        another epoch, or below the mark.
+        """Returns the stored outcome of a command, or a Rejection if it is from another epoch or below the mark.
+
+        Returns None for a new command, which the caller must apply and pass to `store`.
         """
         name = identity.member
         member = self._members.get(name) or self._load(name)
@@ -51,7 +51,7 @@ class OutcomeCache:
             return Rejection(Code.STALE_EPOCH, f"the command is of epoch {identity.epoch}, the member's is "
                                                f"{member.epoch}")
         seq = identity.seq
-        # A command's own number is not acknowledged yet, whatever it says.
+        # A command cannot acknowledge its own outcome, so the mark is limited to its sequence number.
         mark = acked_below if acked_below <= seq else seq
         if mark > member.mark:
             member.mark = mark
@@ -67,7 +67,7 @@ class OutcomeCache:
         return None if row is None else bytes(row[0])
 
     def store(self, identity: CommandId, outcome: bytes) -> None:
-        """Keeps the outcome of a command that `look_up` found new; nothing if the command itself ended its epoch."""
+        """Stores the outcome of a new command, unless that command ended its own member's epoch."""
         member = self._members.get(identity.member) or self._load(identity.member)
         if member is None or member.epoch != identity.epoch:
             return
@@ -80,7 +80,7 @@ class OutcomeCache:
         self._touched.add(identity.member)
 
     def peek(self, identity: CommandId) -> bytes | None:
-        """The outcome stored for a command, if any; changes nothing."""
+        """Returns the stored outcome of a command, or None. Does not move the mark."""
         member = self._members.get(identity.member) or self._load(identity.member)
         if member is None or member.epoch != identity.epoch:
             return None
@@ -89,19 +89,19 @@ class OutcomeCache:
         return None if row is None else bytes(row[0])
 
     def forget(self, name: str) -> None:
-        """The member has a new epoch: what is kept for the old one goes. To be called by the entry that raised it."""
+        """Drops the outcomes of a member's previous epoch. Must be called for the entry that ended the epoch."""
         self._members.pop(name, None)
         self._touched.discard(name)
         self._db.execute("DELETE FROM outcomes WHERE member = ?", (name,))
         self._db.execute("UPDATE members SET acked_below = 0 WHERE id = ?", (name,))
 
     def forget_all(self) -> None:
-        """Every former member is gone or has a new epoch, and the entry that did it removed all kept outcomes."""
+        """Clears the in-memory cache after a cluster recovery, whose entry has deleted all stored outcomes."""
         self._members.clear()
         self._touched.clear()
 
     def save(self) -> None:
-        """Writes what the batch changed. Called once, in the batch's transaction."""
+        """Writes the batch's changes. Called once, in the batch's transaction."""
         for name in self._touched:
             member = self._members[name]
             mark = member.mark

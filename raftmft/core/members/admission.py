@@ -1,7 +1,7 @@
-"""Letting new hosts in: join tokens, and the admission of hosts that show one.
+"""Join tokens, and the admission of new hosts that present one.
 
-Of a token only the hash of its secret stands here. A token admits one host once and expires in the state's time. The
-same host that asks again with the same key (its first answer was lost) is given the same admission.
+Only the hash of a token's secret is stored. A token admits one host and expires according to the state's time. If the
+response was lost and the host repeats its request with the same key, it is admitted as the same member.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ class Admission:
         self.handlers: Handlers = {MemberAdmit: self.admit, TokenCreate: self.create_token}
 
     def create_token(self, command: TokenCreate) -> dict[str, Any]:
-        """A token that admits one host."""
+        """Stores a token that admits one host."""
         if command.mode not in JOIN_MODES:
             raise Refuse(Code.INVALID, f"a host joins as one of {', '.join(JOIN_MODES)}")
         if not 0 < command.ttl_ms <= MAX_TTL_MS:
@@ -49,12 +49,12 @@ class Admission:
         return {"expires_ms": expires_ms}
 
     def is_unused(self, token: str) -> bool:
-        """Whether the token with this hash would admit a host."""
+        """Returns whether the token with this hash exists, is unused and has not expired."""
         return self._state.db.execute("SELECT 1 FROM tokens WHERE token = ? AND member = '' AND expires_ms > ?",
                                       (token, self._state.now_ms)).fetchone() is not None
 
     def admit(self, command: MemberAdmit) -> dict[str, Any]:
-        """A new member, as a learner that stores nothing yet."""
+        """Adds a new member as a learner, which does not store chunks yet."""
         state, spec = self._state, command.member
         row = state.db.execute("SELECT mode, expires_ms, member, key FROM tokens WHERE token = ?",
                                (command.token,)).fetchone()
@@ -66,7 +66,7 @@ class Admission:
             admitted = self._members.get(member)
             if key != command.key or admitted is None or admitted.epoch:
                 raise Refuse(Code.PERMISSION, "the token was used already; make another with raftmft token create")
-            # Its first answer was lost: the certificate made for that one is replaced by the one made now.
+            # The first response was lost, so the newly issued certificate replaces the one that it contained.
             state.db.execute("DELETE FROM certificates WHERE member = ?", (member,))
             self._members.refresh(member, spec, command.version, command.supports)
             self._certificates.add(member, admitted.name, spec.fingerprint, command.not_after_ms)
@@ -89,6 +89,6 @@ class Admission:
         return {"member": spec.id, "mode": mode}
 
     def sweep(self) -> bool:
-        """Forgets tokens an hour after they expired, so that for a while people are told the true reason."""
+        """Deletes tokens one hour after they expire. Until then, the error message can say that a token expired."""
         self._state.db.execute("DELETE FROM tokens WHERE expires_ms < ?", (self._state.now_ms - 3600_000,))
         return False

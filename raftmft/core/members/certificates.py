@@ -1,8 +1,10 @@
-"""Which certificates let a host in: those listed here, of a member that is one. Also which cluster key is in force.
+"""The certificates with which members may connect to each other, and the rotation of the cluster key.
 
-A member has one certificate, and for a while two when it renews. A revoked certificate stays on the list as such, so
-that it is never listed again and people can see it. Whoever knew the cluster key and is cut off makes a rotation of
-that key *owed*: the leader sees to it, and KeyRotate settles it together with the secrets sealed anew.
+Only a *listed* certificate of a current member is accepted. A member normally has one, and briefly two during a
+renewal. A revoked certificate is remembered so that it cannot be listed again and administrators can still see it.
+
+When a host that knew the cluster key loses its access, a rotation of that key is *owed*. The leader then proposes
+KeyRotate, which replaces the key and the secrets that are sealed with it.
 """
 
 from __future__ import annotations
@@ -22,13 +24,13 @@ LISTED, RETIRED, REVOKED = "listed", "retired", "revoked"
 FINGERPRINT_CHARS = 64
 MAX_LISTED = 4
 MAX_KEPT = 1000
-"""Retired and revoked certificates that are remembered; the oldest go first, retired ones before revoked ones."""
+"""How many retired and revoked certificates are remembered. Retired ones are dropped first, oldest first."""
 MAX_TIME_MS = 1 << 53
 
 
 @dataclass(frozen=True, slots=True)
 class CertificateRow:
-    """A certificate by its fingerprint (SHA-256 of the DER, hex). not_after_ms is 0 where it is not known yet."""
+    """A certificate, identified by the hex SHA-256 of its DER encoding. `not_after_ms` is 0 if it is not known yet."""
 
     fingerprint: str
     member: str
@@ -43,7 +45,7 @@ _COLUMNS = "fingerprint, member, name, not_after_ms, added_ms, state"
 
 
 class Certificates:
-    """The list of certificates."""
+    """The members' certificates, and the handlers that change them or rotate the cluster key."""
 
     def __init__(self, state: State, settings: Settings, audit: AuditWriter) -> None:
         self._state, self._settings, self._audit = state, settings, audit
@@ -51,24 +53,24 @@ class Certificates:
             KeyRotate: self.rotate, CertAdd: self.add_command, CertRetire: self.retire, CertRevoke: self.revoke}
 
     def list(self) -> CertificateRows:
-        """All that are remembered, oldest first."""
+        """Returns all listed, retired and revoked certificates, oldest first."""
         return [CertificateRow(*row) for row in self._state.db.execute(
             f"SELECT {_COLUMNS} FROM certificates ORDER BY added_ms, fingerprint")]
 
     def get(self, fingerprint: str) -> CertificateRow | None:
-        """One certificate."""
+        """Returns the certificate with this fingerprint, or None."""
         row = self._state.db.execute(
             f"SELECT {_COLUMNS} FROM certificates WHERE fingerprint = ?", (fingerprint,)).fetchone()
         return None if row is None else CertificateRow(*row)
 
     def listed(self) -> dict[str, str]:
-        """Fingerprint -> member id: who may link."""
+        """Maps the fingerprint of each listed certificate to its member's id."""
         return dict(self._state.db.execute(
             "SELECT fingerprint, member FROM certificates WHERE state = ?", (LISTED,)).fetchall())
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def add_command(self, command: CertAdd) -> dict[str, Any]:
-        """Another certificate of a member (renewal), or the end of one that is listed already."""
+        """Lists a member's renewed certificate, or updates the expiry of one that is already listed."""
         row = self._state.db.execute("SELECT name FROM members WHERE id = ?", (command.member,)).fetchone()
         if row is None:
             raise Refuse(Code.NOT_FOUND, f"{clipped(command.member, 64)} is no member of this cluster")
@@ -82,7 +84,7 @@ class Certificates:
         return {}
 
     def retire(self, command: CertRetire) -> dict[str, Any]:
-        """A member renewed and does not use the old one any more; its last listed one is never retired."""
+        """Retires a certificate after a renewal. Refuses to retire a member's only listed certificate."""
         known = self.get(command.fingerprint)
         if known is None or known.member != command.member:
             raise Refuse(Code.NOT_FOUND, "the member has no such certificate")
@@ -97,7 +99,7 @@ class Certificates:
         return {}
 
     def revoke(self, command: CertRevoke) -> dict[str, Any]:
-        """Cuts off every host that shows this certificate."""
+        """Revokes a certificate, so that no host can connect with it."""
         known = self.get(command.fingerprint)
         if known is None:
             raise Refuse(Code.NOT_FOUND, f"there is no certificate {clipped(command.fingerprint, 64)}; "
@@ -113,7 +115,7 @@ class Certificates:
         return {"member": known.member}
 
     def rotate(self, command: KeyRotate) -> dict[str, Any]:
-        """Another cluster key is in force, and the secrets are sealed with it."""
+        """Switches to a new cluster key, and stores the secrets that are sealed with it."""
         if command.base != self._settings.key:
             raise Refuse(Code.CONFLICT, "the cluster key was changed meanwhile")
         if command.owed != self._settings.owes_rotation:
@@ -133,7 +135,7 @@ class Certificates:
 
     # --- for other handlers --------------------------------------------------------------------------------------
     def add(self, member: str, name: str, fingerprint: str, not_after_ms: int) -> None:
-        """Lists a certificate. Refuses one that was retired or revoked, and too many at once."""
+        """Lists a certificate. Raises Refuse if it was retired or revoked, or if the member has too many."""
         if len(fingerprint) > FINGERPRINT_CHARS or not 0 <= not_after_ms < MAX_TIME_MS:
             raise Refuse(Code.INVALID, "a certificate has a fingerprint of 64 hex digits and an end")
         known = self.get(fingerprint)
@@ -148,7 +150,7 @@ class Certificates:
                                (fingerprint, member, name, not_after_ms, self._state.now_ms, LISTED))
 
     def drop_all_of(self, member: str) -> None:
-        """The member is gone: what it showed is refused for good."""
+        """Permanently revokes all certificates of a removed member, and marks a key rotation as owed."""
         self._state.db.execute("UPDATE certificates SET state = ? WHERE member = ? AND state = ?",
                                (REVOKED, member, LISTED))
         self._settings.put("owes_rotation", self._state.index)

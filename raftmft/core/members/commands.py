@@ -7,7 +7,7 @@ from raftmft.core.command import FIFTH, FIRST, SECOND, Command, MemberSpec, comm
 
 @command(2, FIRST)
 class Bootstrap(Command):
-    """Makes the cluster; Rejected(EXISTS) if there is one. Secrets are sealed with the cluster key. Value: {}."""
+    """Creates the cluster, or is rejected with EXISTS. The secrets are sealed with the cluster key. Value: {}."""
 
     cluster: str
     cluster_id: str
@@ -20,10 +20,13 @@ class Bootstrap(Command):
 
 @command(70, FIRST)
 class Refound(Command):
-    """`member` alone makes up the cluster, under another `cluster_id`: by `how` "recover" or "restore", which is for
-    the audit log. Never proposed: stopped members' journals are made to hold it (raft/offline.py). The cluster key
-    `key` takes the place of `base`, and seals the secrets that come with it; an empty host key line stays as it was.
-    Value: {"gone": [names of those that were members]}.
+    """Makes `member` the only member of the cluster, under a new `cluster_id`.
+
+    This command is never proposed. It is written directly into the journal of a stopped member (raft/offline.py). `how`
+    is "recover" or "restore", and is used for the audit log. The cluster key `key` replaces `base` and seals the
+    accompanying secrets. An empty `host_public_key` leaves the public host keys unchanged.
+
+    Value: {"gone": [names of the removed members]}.
     """
 
     how: str
@@ -40,10 +43,12 @@ class Refound(Command):
 
 @command(3, FIRST)
 class MemberBoot(Command):
-    """A member's process began. Ends its sessions of earlier epochs. The same `nonce` twice gives the same epoch.
+    """Starts a new boot epoch for a member whose process has started, and ends its sessions from earlier epochs.
 
-    `supports`: the highest feature level that its program knows; CONFLICT if that is below the level in force.
-    Proposed without an id. Value: {"epoch": int}.
+    It is proposed without an id; repeating it with the same `nonce` returns the same epoch. `supports` is the highest
+    feature level that the program supports. Rejected with CONFLICT if that is below the cluster's level.
+
+    Value: {"epoch": int}.
     """
 
     member: str
@@ -54,8 +59,10 @@ class MemberBoot(Command):
 
 @command(15, FIRST)
 class FeatureRaise(Command):
-    """The feature level (features.py) is `level` from the next entry on; CONFLICT unless all listed members know it. A
-    level that is in force already changes nothing. Value: {"level": int}, the one in force.
+    """Raises the feature level (core/features.py) to `level`, starting with the next entry.
+
+    Rejected with CONFLICT unless all members support it. Changes nothing if the cluster has already reached that level.
+    Value: {"level": the resulting level}.
     """
 
     level: int
@@ -63,7 +70,10 @@ class FeatureRaise(Command):
 
 @command(4, FIRST)
 class ExpireMember(Command):
-    """The leader found `member` dead: its sessions of `epoch` end ("finish unknown"), its epoch is raised."""
+    """Ends the boot `epoch` of a member that the leader has declared dead.
+
+    Its sessions end, and its open reads are audited as "finish unknown". Value: {}.
+    """
 
     member: str
     epoch: int
@@ -71,10 +81,13 @@ class ExpireMember(Command):
 
 @command(5, FIRST)
 class MemberAdmit(Command):
-    """A host that showed a join token becomes a member, as a learner without chunks. `token` is the hash of the token's
-    secret; `key` names the host's public key, so that the same host asking twice is admitted once. `member.mode` is
-    ignored: the token decides. `version` and `supports` as in MemberBoot. `replaces`: the id of a dead member of this
-    name, which goes with this entry. Value: {"member": id, "mode": str}.
+    """Adds a host that presented a join token to the cluster, as a learner that stores no chunks yet.
+
+    `token` is the hash of the token's secret. `key` identifies the host's public key, so that a host that repeats its
+    request is admitted only once. The token determines the mode, and `member.mode` is ignored. `version` and `supports`
+    are as in MemberBoot. `replaces` is the id of a dead member with the same name, which this entry removes.
+
+    Value: {"member": id, "mode": str}.
     """
 
     token: str
@@ -88,9 +101,13 @@ class MemberAdmit(Command):
 
 @command(17, SECOND)
 class MemberReturn(Command):
-    """`member`, which shows its listed `certificate` (fingerprint), lost its log: it goes, and `spec` takes its place
-    and name as a learner. Of `spec` only id, certificate, host and ports count. Asked twice it is done once. `version`
-    and `supports` as in MemberBoot. Value: {"member": id, "mode": str}.
+    """Replaces `member`, which has lost its Raft log, with a learner that has the same name and a new id.
+
+    `certificate` is the fingerprint of the listed certificate that the host presented. Only the id, fingerprint, host
+    and ports of `spec` are used. Repeating the request does not add another member. `version` and `supports` are as in
+    MemberBoot.
+
+    Value: {"member": id, "mode": str}.
     """
 
     member: str
@@ -103,14 +120,14 @@ class MemberReturn(Command):
 
 @command(6, FIRST)
 class MemberReady(Command):
-    """The leader made `member` a voter: it counts in the placement from here on. Value: {}."""
+    """Records that the leader has promoted `member` to a voter, which includes it in chunk placement. Value: {}."""
 
     member: str
 
 
 @command(7, FIRST)
 class MemberSet(Command):
-    """Changes the fields that are not None. mode "undrain" goes back to the mode before draining. Value: {}."""
+    """Changes the fields that are not None. The mode "undrain" restores the mode from before draining. Value: {}."""
 
     member: str
     host: str | None = None
@@ -124,8 +141,10 @@ class MemberSet(Command):
 
 @command(16, SECOND)
 class MemberZone(Command):
-    """`member` stands in `zone`; "": in none. With `is_first` only if that was never said of it: the host's own word
-    counts until somebody says otherwise. Value: {"zone": str}, as it is now. From feature level 2 on.
+    """Sets the zone of `member`, or clears it if `zone` is "".
+
+    With `is_first`, the zone is set only if it has never been set before. A host's own configuration thus applies until
+    an administrator overrides it. Value: {"zone": the resulting zone}.
     """
 
     member: str
@@ -136,7 +155,7 @@ class MemberZone(Command):
 
 @command(8, FIRST)
 class MemberRemove(Command):
-    """Takes `member` and its certificates off the list; its sessions end; a rotation of keys is owed. Value: {}."""
+    """Removes `member`, revokes its certificates, ends its sessions, and marks a key rotation as owed. Value: {}."""
 
     member: str
     actor: str = ""
@@ -144,16 +163,22 @@ class MemberRemove(Command):
 
 @command(140, FIFTH)
 class MemberWrites(Command):
-    """The member is a writer (writers.py) in its present epoch. Value: {}."""
+    """Registers the member as a writer (writers.py) for its current boot epoch. Value: {}."""
 
     member: str
 
 
 @command(9, FIRST)
 class KeyRotate(Command):
-    """The cluster key `key` takes the place of `base`; the sealed secrets come with it. CONFLICT if `base` is not the
-    present one, if anybody was cut off since `owed` (settings.owes_rotation): he may have been given `key`, or if the
-    host keys were changed since `host_keys` (settings.host_keys_at). Value: {}.
+    """Replaces the cluster key `base` with `key`, and stores the secrets that are sealed with the new key. Value: {}.
+
+    Rejected with CONFLICT in these cases:
+
+    - `base` is not the current key.
+    - `owed` differs from `settings.owes_rotation`, because a host that lost its access since then may have received
+      `key`.
+    - `host_keys` differs from `settings.host_keys_at`, because the sealed host keys are then out of date.
+    - A vault exists and `sealed_vault` is empty, or the reverse.
     """
 
     base: str
@@ -167,8 +192,9 @@ class KeyRotate(Command):
 
 @command(50, FIRST)
 class TokenCreate(Command):
-    """A join token, good once and for `ttl_ms` of the state's time. `token` is the hash of its secret. Value:
-    {"expires_ms": int}.
+    """Creates a single-use join token that is valid for `ttl_ms` of the state's time.
+
+    `token` is the hash of its secret. Value: {"expires_ms": int}.
     """
 
     token: str
@@ -179,7 +205,7 @@ class TokenCreate(Command):
 
 @command(52, FIRST)
 class CertAdd(Command):
-    """Lists another certificate of a member, beside those it has. Twice changes nothing. Value: {}."""
+    """Lists an additional certificate for a member. Repeating it changes nothing. Value: {}."""
 
     member: str
     fingerprint: str
@@ -188,7 +214,7 @@ class CertAdd(Command):
 
 @command(53, FIRST)
 class CertRetire(Command):
-    """A member does not use this certificate of its own any more. Value: {}."""
+    """Retires a certificate that its member has stopped using. Value: {}."""
 
     member: str
     fingerprint: str
@@ -196,7 +222,7 @@ class CertRetire(Command):
 
 @command(54, FIRST)
 class CertRevoke(Command):
-    """A certificate is no longer listed; a rotation of keys is owed. Value: {"member": id}."""
+    """Revokes a certificate. If it was listed, a rotation of the cluster key is owed. Value: {"member": id}."""
 
     fingerprint: str
     actor: str = ""

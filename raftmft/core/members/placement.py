@@ -1,16 +1,19 @@
-"""Who should hold a chunk: weighted rendezvous hashing. Every member computes the same answer from the same members.
+"""Chooses the owners of a chunk by weighted rendezvous hashing. Every member computes the same result.
 
-Each member draws, per chunk, a number u in (0, 1) from a keyed hash and scores ln(u) / weight; the highest score owns
-the chunk, and the order of scores is the order of stand-ins. A member's score depends on nothing but itself and the
-chunk, so a member that comes takes only what it now owns, and one that goes leaves behind only what it owned. The
-chance to be first is weight / sum of weights. (Thaler and Ravishankar 1998; weights: Schindelhauer and Schomaker 2005.)
+For each chunk, a keyed hash gives each member a number u in (0, 1), and the member's score is ln(u) / weight. The
+members with the highest scores own the chunk, and the rest are its stand-ins, in order of score. A score depends only
+on the member and the chunk. Adding a member therefore moves only the copies that it then owns, and removing one moves
+only the copies that it owned. The probability of ranking first is weight / sum of weights. (Thaler and Ravishankar
+1998; for weights, Schindelhauer and Schomaker 2005.)
 
-**Zones.** What fails together (a rack, a site) should not hold all copies of a chunk. So no zone has a second copy
-before each has its first: the best member of each zone comes first, then the second best of each, and so on; among
-these the scores decide. Who has no zone is a zone of its own. Where nobody shares a zone the order is that of scores.
+**Zones.** Members that can fail together, such as those in one rack or site, should not store all copies of a chunk. No
+zone gets a second copy until every zone has one. The ranking starts with the best member of each zone, continues with
+the second best of each, and so on; within each round, the scores decide. A member without a zone counts as its own
+zone. If no members share a zone, the ranking is simply by score.
 
-Still a member that comes takes at most one copy of a chunk from one other, and leaves the rest where it was. For it
-puts each member of its zone that is behind it into a place that a worse one had: the zone has at most one owner more.
+Even with zones, a new member takes over at most one copy of a chunk, and the other copies stay in place. Each
+lower-ranked member of its zone moves back by one round, to a position that a worse member had, so the zone gains at
+most one owner.
 """
 
 from __future__ import annotations
@@ -23,7 +26,7 @@ from typing import NamedTuple
 
 
 class StorageMember(NamedTuple):
-    """A member that stores. A weight of 0 or less: only when nobody else is left. `zone` "": none."""
+    """A member that stores chunks. With a weight of 0 or less, it is a last resort. `zone` is "" for no zone."""
 
     id: str
     weight: int
@@ -31,27 +34,27 @@ class StorageMember(NamedTuple):
 
 
 Members = Sequence[StorageMember]
-"""The members that store, in any order."""
+"""The storing members, in any order."""
 
 HEIR = "~"
-"""Stands in the id of a member that came back damaged: behind it the new part, before it the first id."""
+"""In the id of a member that rejoined after damage, this separates its original id from the new suffix."""
 _SCALE = 2.0**-53
 _CACHED_MEMBERS = 1024
 
 
 def owners(chunk_id: bytes, members: Members, replicas: int) -> tuple[str, ...]:
-    """The min(replicas, members) member ids that should hold the chunk, best first."""
+    """Returns the ids of the members that should store the chunk, best first, up to `replicas` of them."""
     return ranking(chunk_id, members)[:max(0, replicas)]
 
 
 def ranking(chunk_id: bytes, members: Members) -> tuple[str, ...]:
-    """All member ids in the chunk's rendezvous order: the owners of any number of replicas, then their stand-ins."""
+    """Returns all member ids in the chunk's rendezvous order: first its owners, then their stand-ins."""
     scored, has_zones = [], False
     for member, weight, zone in members:
         draw = _hasher(member).copy()
         draw.update(chunk_id)
         number = int.from_bytes(draw.digest(), "big")
-        # 53 of the 64 bits fill a float's mantissa exactly; the half keeps u off 0. The id breaks a tie of equal draws.
+        # 53 of the 64 bits fill a float's mantissa, and adding 0.5 keeps u above 0. The member id breaks ties.
         score = log(((number >> 11) + 0.5) * _SCALE) / weight if weight > 0 else -inf
         scored.append((score, number, member, zone))
         if zone:
@@ -63,7 +66,7 @@ def ranking(chunk_id: bytes, members: Members) -> tuple[str, ...]:
 
 
 def _over_zones(ranked: list[tuple[str, str, bool]]) -> tuple[str, ...]:
-    """The order that has the zones take turns, of (member, zone, whether it is for want of others), best first."""
+    """Reorders `ranked`, a list of (member, zone, is_last_resort) by descending score, so that zones alternate."""
     taken: dict[str, int] = {}
     turns = []
     for at, (member, zone, is_last_resort) in enumerate(ranked):
@@ -76,21 +79,23 @@ def _over_zones(ranked: list[tuple[str, str, bool]]) -> tuple[str, ...]:
 
 
 def write_quorum(replicas: int) -> int:
-    """How many of the effective replicas must have fsynced a chunk before it counts: more than half."""
+    """Returns how many of `replicas` copies must be fsynced before a chunk counts as stored: a majority."""
     return replicas // 2 + 1
 
 
 def least_holders(storing: int, voters: int) -> int:
-    """How many of `storing` members are still there whichever minority of `voters` is gone, and at least one. Where all
-    voters store that is a write quorum or more; where there are witnesses it may be less.
+    """Returns how many of the `storing` members are certain to survive the loss of any minority of `voters`.
+
+    The result is at least 1. If all voters store chunks, it is at least a write quorum; with witnesses, it may be less.
     """
     return max(1, storing - (voters - 1) // 2)
 
 
 @lru_cache(maxsize=_CACHED_MEMBERS)
 def _hasher(member: str) -> hashlib.blake2b:
-    """The member's keyed hash, to be copied: its key schedule is the costly part. One that came back damaged owns what
-    it owned before, and has that still.
+    """Returns the member's keyed hash object, which callers copy because the key setup is expensive.
+
+    A member that rejoined after damage is keyed by its original id, so it owns the chunks that are still on its disk.
     """
     name = member.partition(HEIR)[0].encode("utf-8", "surrogateescape")
     key = hashlib.blake2b(name, digest_size=32, person=b"raftmft place v1").digest()

@@ -1,9 +1,11 @@
-"""One member goes on alone, under another cluster id: after a majority was lost for good, or out of a backup.
+"""Reduces the cluster to one member with a new cluster id, after a permanent loss of quorum or a restore from backup.
 
-All that was only true of the former processes and hosts ends here: members, their certificates, sessions, uploads, join
-tokens, kept outcomes. What the users have stays: names, content, partials, bans, options, the audit log, which records
-it. The old cluster's members are no longer listed, speak of another cluster id, and know a cluster key that is replaced
-here: nothing that they say is believed.
+Everything that belonged to the former hosts and processes is removed: members, their certificates, sessions, uploads,
+join tokens and stored outcomes. Users, names, content, partial uploads, bans and options are kept, and so is the audit
+log, which records the recovery.
+
+Former members cannot affect the recovered cluster. They are not listed, they use the old cluster id, and the cluster
+key that they know is replaced.
 """
 
 from __future__ import annotations
@@ -31,7 +33,7 @@ class ClusterRecovery:
         self.handlers: Handlers = {Refound: self.refound}
 
     def refound(self, command: Refound) -> dict[str, Any]:
-        """`command.member` is the only member, and joined; a listed one keeps its certificates."""
+        """Makes `command.member` the only member and a voter. If it was already a member, it keeps its certificates."""
         settings, spec = self._settings, command.member
         if not settings.is_bootstrapped:
             raise Refuse(Code.INVALID, "there is no cluster yet that could be made anew")
@@ -53,7 +55,7 @@ class ClusterRecovery:
         for key, value in values.items():
             if value:
                 settings.put(key, value)
-        settings.put("sealed_vault", command.sealed_vault)  # b"" if nobody can open it any more: the next is a new one
+        settings.put("sealed_vault", command.sealed_vault)  # b"" if it is unreadable; a new one is created later
         if command.host_public_key:
             settings.only_host_key(command.host_public_key)
             settings.host_keys_changed()

@@ -1,7 +1,8 @@
 """The member list and each member's boot epoch.
 
-A member is admitted as a learner (admission.py) and is *joined* once the leader made it a voter: from then on it
-counts in the placement. Whatever changes who stores, or how much, moves the placement epoch.
+A member is admitted as a learner (admission.py). It has *joined* once the leader has promoted it to a voter, and only
+then takes part in chunk placement. Any change to the storing members, their weights or their zones starts a new
+placement epoch.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ from raftmft.text.display import clipped
 
 MODES = ("active", "standby", "witness", "draining", "leaving")
 STORELESS = ("witness", "leaving")
-"""Modes of members that own no chunks."""
+"""The modes in which a member owns no chunks."""
 UNDRAIN = "undrain"
 MAX_WEIGHT = 10_000
 MAX_HOST_CHARS = 253
@@ -43,9 +44,12 @@ _COLUMNS = "id, name, host, peer_port, gossip_port, sftp_port, fingerprint, mode
 
 @dataclass(frozen=True, slots=True)
 class MemberRow(MemberSpec):
-    """A member as Raft lists it, with its present epoch (0: never booted), the version it last ran, and the feature
-    level that this version knows (0: not said yet). `joined` is 0 while it is a learner. `zone`: what it shares its
-    fate with, like a rack or a site; "" is none, and `has_said_zone` whether somebody said so.
+    """A member and its current status.
+
+    `epoch` is its boot epoch, or 0 if it has never booted. `version` is the version that it last ran, and `supports` is
+    the highest feature level of that version, or 0 if it has not reported one. `joined` is 0 for a learner. `zone` is
+    its failure domain, such as a rack or site, or "" for none. `has_said_zone` is true if the zone has ever been set,
+    even to "".
     """
 
     epoch: int = 0
@@ -57,7 +61,7 @@ class MemberRow(MemberSpec):
 
     @property
     def stores(self) -> bool:
-        """Whether it may own chunks."""
+        """Whether the member can own chunks."""
         return bool(self.joined) and self.mode not in STORELESS
 
 
@@ -65,7 +69,7 @@ MemberRows = list[MemberRow]
 
 
 class Members:
-    """Who belongs to the cluster."""
+    """The member list, and the handlers that change it."""
 
     def __init__(self, state: State, settings: Settings, sessions: Sessions, certificates: Certificates,
                  audit: AuditWriter) -> None:
@@ -76,23 +80,23 @@ class Members:
             MemberSet: self.set, MemberZone: self.set_zone, MemberRemove: self.remove}
 
     def list(self) -> MemberRows:
-        """All members by id."""
+        """Returns all members, ordered by id."""
         rows = self._state.db.execute(f"{self._select()} ORDER BY id")
         return [MemberRow(*row) for row in rows]
 
     def get(self, member: str) -> MemberRow | None:
-        """One member by id."""
+        """Returns the member with this id, or None."""
         row = self._state.db.execute(f"{self._select()} WHERE id = ?", (member,)).fetchone()
         return None if row is None else MemberRow(*row)
 
     def epoch(self, member: str) -> int:
-        """The member's present boot epoch; 0 if it never booted or is none."""
+        """Returns the member's current boot epoch, or 0 if it has never booted or does not exist."""
         row = self._state.db.execute("SELECT epoch FROM members WHERE id = ?", (member,)).fetchone()
         return 0 if row is None else int(row[0])
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def bootstrap(self, command: Bootstrap) -> dict[str, Any]:
-        """Makes the cluster, once."""
+        """Creates the cluster. Raises Refuse(EXISTS) if it already exists."""
         if self._settings.is_bootstrapped:
             raise Refuse(Code.EXISTS, f"the cluster {self._settings.cluster} exists already")
         self._check_specs(command.members)
@@ -103,8 +107,9 @@ class Members:
         return {}
 
     def boot(self, command: MemberBoot) -> dict[str, Any]:
-        """Gives a new epoch for a new nonce and ends the sessions of earlier ones; the same nonce gets the same. A
-        program that is too old for the feature level in force gets none.
+        """Starts a new boot epoch and ends the sessions of earlier ones. A repeated nonce gets the same epoch again.
+
+        Raises Refuse(CONFLICT) if the member's program does not support the current feature level.
         """
         if not self._settings.is_bootstrapped:
             raise Refuse(Code.INVALID, "the cluster is not made yet; try again in a moment")
@@ -128,7 +133,7 @@ class Members:
         return {"epoch": epoch}
 
     def expire(self, command: ExpireMember) -> dict[str, Any]:
-        """Ends the sessions of a dead member and raises its epoch, so that nothing it still says is taken."""
+        """Ends a dead member's sessions and increments its epoch, so that any late commands from it are rejected."""
         if command.epoch != self.epoch(command.member) or command.epoch == 0:
             raise Refuse(Code.STALE_EPOCH, f"{clipped(command.member, 64)} is not in epoch {command.epoch}")
         self._state.db.execute("UPDATE members SET epoch=? WHERE id=?", (command.epoch + 1, command.member))
@@ -137,7 +142,7 @@ class Members:
         return {}
 
     def ready(self, command: MemberReady) -> dict[str, Any]:
-        """A learner became a voter and owns chunks from now on."""
+        """Records that a learner has become a voter and can own chunks."""
         member = self._known(command.member)
         if not member.joined:
             self._state.db.execute("UPDATE members SET joined = 1 WHERE id = ?", (member.id,))
@@ -146,7 +151,7 @@ class Members:
         return {}
 
     def set(self, command: MemberSet) -> dict[str, Any]:
-        """Changes what is not None."""
+        """Changes the fields that are not None."""
         member = self._known(command.member)
         columns: dict[str, Any] = {}
         for column in ("host", "peer_port", "gossip_port", "sftp_port", "weight"):
@@ -170,7 +175,7 @@ class Members:
         return {}
 
     def set_zone(self, command: MemberZone) -> dict[str, Any]:
-        """Says which members had better not hold all copies of a chunk among them."""
+        """Sets a member's zone. Placement spreads the copies of each chunk across zones."""
         member, zone = self._known(command.member), command.zone
         if zone and user_name_problem(zone):
             raise Refuse(Code.INVALID, f"a zone's name has {NAME_RULE}")
@@ -184,7 +189,7 @@ class Members:
         return {"zone": zone}
 
     def remove(self, command: MemberRemove) -> dict[str, Any]:
-        """Takes a member off the list: what it shows and signs is refused from here on."""
+        """Removes a member, ends its sessions and revokes its certificates."""
         member = self._known(command.member)
         if member.stores:
             self._check_others_store(member)
@@ -198,7 +203,7 @@ class Members:
 
     # --- for other handlers --------------------------------------------------------------------------------------
     def add(self, spec: MemberSpec, not_after_ms: int, version: str, supports: int) -> None:
-        """Lists a new member as a learner. Refuses a name that is taken, too many members, and too old a program."""
+        """Adds a learner. Raises Refuse if the name is taken, the cluster is full or the program is too old."""
         self._check_supports(supports)
         check_spec(spec)
         members = self.list()
@@ -211,7 +216,7 @@ class Members:
         self._says(spec.id, version, supports)
 
     def refresh(self, member: str, spec: MemberSpec, version: str, supports: int) -> None:
-        """A host that was admitted and never ran says anew where it will be found, and what it runs."""
+        """Updates the address, fingerprint and version of a member that was admitted but has never booted."""
         self._check_supports(supports)
         self._says(member, version, supports)
         check_spec(spec)
@@ -220,12 +225,12 @@ class Members:
             (spec.host, spec.peer_port, spec.gossip_port, spec.sftp_port, spec.fingerprint, member))
 
     def inherit_zone(self, old: MemberRow, heir: str) -> None:
-        """The member `heir` took the place of `old`."""
+        """Gives the member `heir` the zone of the member `old`, which it replaces."""
         if old.has_said_zone:
             self._state.db.execute("UPDATE members SET zone = ? WHERE id = ?", (old.zone, heir))
 
     def give_up_all_but(self, kept: str, why: str) -> MemberRows:
-        """Every member but `kept` is gone with its sessions and certificates; those that went. See recovery.py."""
+        """Removes all members except `kept`, with their sessions and certificates, and returns them (recovery.py)."""
         gone = [row for row in self.list() if row.id != kept]
         for row in gone:
             self._sessions.expire(row.id, row.epoch + 1, why)
@@ -234,7 +239,7 @@ class Members:
         return gone
 
     def stand_alone(self, spec: MemberSpec, not_after_ms: int) -> None:
-        """The only member is `spec`: new, or the listed one, which begins a new epoch, has its vote, and stores."""
+        """Sets up `spec` as the only member. An existing member starts a new epoch and becomes a storing voter."""
         present = self.get(spec.id)
         if present is None:
             self._insert(spec, not_after_ms, joined=1)
@@ -245,9 +250,9 @@ class Members:
             "UPDATE members SET epoch = ?, joined = 1, mode = ?, home_mode = ?, acked_below = 0 WHERE id = ?",
             (present.epoch + 1, mode, mode, spec.id))
 
-    # --- leaves --------------------------------------------------------------------------------------------------
+    # --- helpers -------------------------------------------------------------------------------------------------
     def _select(self) -> str:
-        """The columns of a MemberRow; at the first level the state has no zones."""
+        """Returns the SELECT statement for a MemberRow. At feature level 1, the table has no zone column."""
         zone = "ifnull(zone, ''), zone IS NOT NULL" if self._settings.level >= SECOND else "'', 0"
         return f"SELECT {_COLUMNS}, epoch, version, joined, supports, {zone} FROM members"
 
@@ -299,7 +304,7 @@ class Members:
 
 
 def check_spec(spec: MemberSpec) -> None:
-    """Refuses what no member can be."""
+    """Raises Refuse(INVALID) if the member's id, name, host, mode, weight or ports are invalid."""
     if not 1 <= len(spec.id.encode("utf-8", "replace")) <= MAX_MEMBER_ID_BYTES or user_name_problem(spec.name):
         raise Refuse(Code.INVALID, f"a member needs an id of at most {MAX_MEMBER_ID_BYTES} bytes and a name of 1 to "
                                    "64 printable characters without slash or colon")

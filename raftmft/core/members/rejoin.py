@@ -1,7 +1,7 @@
-"""A damaged member comes back as another one: it forgot what it had promised, so who it was goes with the same entry.
+"""Lets a member that has lost its Raft state rejoin with a new identity. The same entry removes its old identity.
 
-It needs no token, since a listed certificate proves whose host it is. Whether that certificate is listed is judged
-here, in the order of the log: so a member that was removed, or whose certificate was revoked, never comes back so.
+The host needs no join token, because its listed certificate proves which member it was. The certificate is checked
+here, in log order, so a member that was removed or whose certificate was revoked can never rejoin in this way.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
 
 NOT_LISTED = "this member was removed from its cluster, or its certificate revoked"
-"""Why a member is not taken back, as its host is told."""
+"""The rejection for a member that may not rejoin. Its host recognizes this text (node/offline/rejoin.py)."""
 
 
 class MemberRejoin:
@@ -32,13 +32,13 @@ class MemberRejoin:
         self.handlers: Handlers = {MemberReturn: self.take_back}
 
     def take_back(self, command: MemberReturn) -> dict[str, Any]:
-        """A learner with the name, mode, weight and zone of the member that goes."""
+        """Replaces the damaged member with a learner that has the same name, mode, weight and zone."""
         spec = command.spec
         again = self._members.get(spec.id)
         if again is not None:
             if again.epoch:
                 raise Refuse(Code.CONFLICT, "the member that is asked for runs already")
-            # Its first answer was lost: the certificate made for that one is replaced by the one made now.
+            # The first response was lost, so the newly issued certificate replaces the one that it contained.
             self._state.db.execute("DELETE FROM certificates WHERE member = ?", (again.id,))
             self._members.refresh(again.id, replace(spec, name=again.name), command.version, command.supports)
             self._certificates.add(again.id, again.name, spec.fingerprint, command.not_after_ms)
@@ -52,7 +52,7 @@ class MemberRejoin:
         kept = {field.name: getattr(old, field.name) for field in fields(MemberSpec)}
         owed = self._settings.owes_rotation
         self._members.remove(MemberRemove(old.id))
-        # Nobody is cut off who may know the cluster key: so it stays, and with it join tokens and key exports.
+        # No host loses its access, so the cluster key need not be rotated. Join tokens and key exports stay valid.
         self._settings.put("owes_rotation", owed)
         self._members.add(replace(
             MemberSpec(**kept), id=spec.id, host=spec.host, peer_port=spec.peer_port, gossip_port=spec.gossip_port,

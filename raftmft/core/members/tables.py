@@ -16,14 +16,14 @@ _LEVEL_1 = (
     """CREATE TABLE certificates (
         fingerprint TEXT PRIMARY KEY, member TEXT NOT NULL, name TEXT NOT NULL, not_after_ms INTEGER NOT NULL,
         added_ms INTEGER NOT NULL, state TEXT NOT NULL) WITHOUT ROWID""",
-    # A used token keeps the member that it admitted, and the key of that host, until it expires.
+    # A used token records the member that it admitted and that host's key, until the token is deleted after its expiry.
     """CREATE TABLE tokens (
         token TEXT PRIMARY KEY, mode TEXT NOT NULL, expires_ms INTEGER NOT NULL, member TEXT NOT NULL,
         key TEXT NOT NULL) WITHOUT ROWID""",
 )
 
 _LEVEL_2 = (
-    "ALTER TABLE members ADD COLUMN zone TEXT",  # NULL: nobody said anything of it yet
+    "ALTER TABLE members ADD COLUMN zone TEXT",  # NULL if the zone has never been set
 )
 
 _LEVEL_5 = (

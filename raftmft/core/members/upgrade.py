@@ -1,4 +1,4 @@
-"""Raises the feature level (features.py) once every listed member knows the higher one."""
+"""Raises the feature level (core/features.py) once every member supports the higher level."""
 
 from __future__ import annotations
 
@@ -28,8 +28,10 @@ class FeatureUpgrade:
         self.handlers: Handlers = {FeatureRaise: self.raise_level}
 
     def raise_level(self, command: FeatureRaise) -> dict[str, Any]:
-        """The level is `command.level` from here on, and the state has that level's layout. Raises ProgramTooOld, and
-        the node must stop, if all others know the level and this program does not.
+        """Raises the feature level to `command.level`, and applies the layout changes of all levels up to it.
+
+        Raises ProgramTooOld if the member list says that all members support the level but this program does not. The
+        node must then stop.
         """
         present, wanted = self._settings.level, command.level
         if not self._settings.is_bootstrapped:
@@ -45,7 +47,7 @@ class FeatureUpgrade:
             for statement in level.changes:
                 self._state.db.execute(statement)
         self._settings.raise_level(wanted)
-        self._options.forget()  # a level may bring other defaults
-        self._directories.scan()  # the sweep continues it in a large cluster
+        self._options.forget()  # a new level may change the defaults
+        self._directories.scan()  # in a large cluster, the periodic cleanup continues the scan
         self._audit.admin(f"feature level {wanted}")
         return {"level": wanted}

@@ -1,7 +1,8 @@
-"""Members that store content of their own making (node/chunks/contents.py), which no session vouches for.
+"""Tracks *writers*: members that store content outside of any client session (node/chunks/contents.py).
 
-Until its boot epoch ends, such a member counts as one with sessions does: it is asked before a chunk is deleted, and
-it is expired when it is dead, so that it cannot name what was deleted without asking it.
+Until its boot epoch ends, a writer is treated like a member with sessions. It is consulted before a chunk is deleted,
+and its epoch is ended if it is declared dead, so it cannot commit a reference to a chunk that was deleted without its
+consent.
 """
 
 from __future__ import annotations
@@ -15,19 +16,19 @@ from raftmft.core.state import State
 
 
 class Writers:
-    """Who they are."""
+    """The members that are writers in their current boot epoch."""
 
     def __init__(self, state: State, settings: Settings) -> None:
         self._state, self._settings = state, settings
         self.handlers: Handlers = {MemberWrites: self.add}
 
     def has(self, member: str) -> bool:
-        """Whether the member is one in its present epoch."""
+        """Returns whether the member is a writer in its current boot epoch."""
         return self._settings.level >= FIFTH and self._state.db.execute(
             "SELECT 1 FROM writers JOIN members USING (id, epoch) WHERE id = ?", (member,)).fetchone() is not None
 
     def add(self, command: MemberWrites) -> dict[str, Any]:
-        """Also forgets those that are none any more."""
+        """Registers the member as a writer, and drops the registrations of epochs that have ended."""
         db = self._state.db
         db.execute("DELETE FROM writers WHERE (id, epoch) NOT IN (SELECT id, epoch FROM members)")
         db.execute("INSERT OR REPLACE INTO writers SELECT id, epoch FROM members WHERE id = ?", (command.member,))
