@@ -1,8 +1,8 @@
-"""Cluster-wide options: what `raftmft config` sets. One table of known keys; the values stand in the replicated state.
+"""The cluster options that `raftmft config` sets. OPTIONS defines them, and the replicated state stores their values.
 
-An option's value is text on the wire and in the state ("config.<key>" in the settings table) and is parsed once when it
-is read. Only text that `parse` takes gets into the state, in the one form that `render` gives it, so that two spellings
-of one value are one value. To add an option, append to OPTIONS.
+A value is text in commands and in the state ("config.<key>" in the `settings` table), and is parsed when it is first
+read. Only text that `parse` accepts is stored, in the canonical form that `render` returns, so different spellings of a
+value are stored identically. To add an option, append it to OPTIONS.
 """
 
 from __future__ import annotations
@@ -42,8 +42,10 @@ Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 
 @dataclass(frozen=True, slots=True)
 class Startups:
-    """As sshd's MaxStartups: up to `start` connections before login all are taken, from then on `rate` percent are
-    dropped, rising to all at `full`.
+    """A limit on unauthenticated connections, like sshd's MaxStartups.
+
+    Below `start` connections, all new ones are accepted. From there on, `rate` percent are dropped, rising to all of
+    them at `full`.
     """
 
     start: int
@@ -53,8 +55,10 @@ class Startups:
 
 @dataclass(frozen=True, slots=True)
 class Option:
-    """A known key. `parse` gives the typed value or raises ValueError; `allowed` completes "<key> must be ...". It may
-    be set from the feature `level` on.
+    """The definition of an option, which can be set from feature `level` on.
+
+    `parse` returns the typed value or raises ValueError. `allowed` completes the rejection "<key> must be ...", so it
+    is part of the replicated format. `help` is only displayed.
     """
 
     key: str
@@ -69,7 +73,7 @@ class Option:
 
 @dataclass(frozen=True, slots=True)
 class OptionRow:
-    """An option as it stands: `value` and `default` as text; `is_set` is False while the default holds."""
+    """An option's current `value` and its `default`, as text. `is_set` is False while the default applies."""
 
     key: str
     value: str
@@ -214,33 +218,33 @@ OPTIONS: dict[str, Option] = {option.key: option for option in (
 
 
 class Options:
-    """The read side for all, and the handler of ConfigSet."""
+    """Reads the cluster options and applies ConfigSet."""
 
     def __init__(self, state: State, settings: Settings, audit: AuditWriter) -> None:
         self._state, self._settings, self._audit = state, settings, audit
         self._values: dict[str, Any] = {}
 
     def get(self, key: str) -> Any:
-        """The typed value of a known key; its default if it is not set. Kept in memory: cheap enough for each use."""
+        """Returns an option's typed value, or its default if it is not set. Values are cached, so this is cheap."""
         if key in self._values:
             return self._values[key]
         value = OPTIONS[key].parse(self._text(key))
-        if self._settings.is_bootstrapped:  # the bootstrap decides a default
+        if self._settings.is_bootstrapped:  # the default of `replicas` is not known before the bootstrap
             self._values[key] = value
         return value
 
     @property
     def opens_are_relaxed(self) -> bool:
-        """Whether opens to read are recorded after they were answered."""
+        """Whether opens for reading are audited after the response instead of before it."""
         return bool(self.get(OPENS_KEY) == RELAXED)
 
     @property
     def opens_since(self) -> int:
-        """The Raft index at which that was last set; 0 if it never was."""
+        """The Raft index at which `audit.opens` was last set, or 0 if it never was."""
         return self._settings.get(OPENS_SINCE, 0)
 
     def row(self, key: str) -> OptionRow | None:
-        """A known key as it stands, or None."""
+        """Returns an option's current value and description, or None for an unknown key."""
         option = OPTIONS.get(key)
         if option is None:
             return None
@@ -248,20 +252,21 @@ class Options:
                          option.allowed, option.help)
 
     def list(self) -> tuple[OptionRow, ...]:
-        """All known keys as they stand, in the table's order."""
+        """Returns the current values and descriptions of all options, in the order of OPTIONS."""
         return tuple(row for row in map(self.row, OPTIONS) if row is not None)
 
     def forget(self) -> None:
-        """Drops what is held in memory, after a rollback."""
+        """Drops the cached values. Called after a rollback or a change of the feature level."""
         self._values.clear()
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def set(self, command: ConfigSet) -> dict[str, Any]:
-        """Sets a key, or with "" gives it its default back."""
+        """Sets an option, or resets it to its default if the value is ""."""
         key, text = command.key, command.value
         if not self._settings.is_bootstrapped:
             raise Refuse(Code.INVALID, "the cluster is not made yet; try again in a moment")
-        # Below its level an option is refused in the words of programs that do not know it: outcomes are compared.
+        # Below its level, an option must get the same rejection as from older programs, because members compare
+        # outcomes.
         known = {option.key: option for option in OPTIONS.values() if option.level <= self._settings.level}
         option = known.get(key)
         if option is None:
@@ -286,7 +291,7 @@ class Options:
         if key == OPENS_KEY:
             self._settings.put(OPENS_SINCE, self._state.index)
         if self.opens_are_relaxed:
-            # From here on members may read what no entry tells of yet; each says later how far its reads have got.
+            # From this entry on, members may serve reads that are not in the log yet. Each reports its progress later.
             self._state.db.execute("UPDATE members SET reads_from = ? WHERE reads_from = 0 AND epoch > 0 AND "
                                    "epoch = nonce_epoch", (self._state.index,))
         self._audit.admin(clipped(f"config set {key}={text}", MAX_VALUE_CHARS), actor=command.actor)
@@ -302,7 +307,8 @@ class Options:
     def _default(self, key: str) -> str:
         if key == "replicas":
             return str(self._settings.first_replicas)
-        return self._settings.get(f"default.{key}", "") or OPTIONS[key].default  # as features.py says for this cluster
+        # see "default.*" in the tables.py files
+        return self._settings.get(f"default.{key}", "") or OPTIONS[key].default
 
 
 def _row_key(key: str) -> str:
