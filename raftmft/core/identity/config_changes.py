@@ -64,7 +64,7 @@ class ConfigChanges:
             try:
                 if part is not None:
                     self._managers.check(part, change)
-                self._make(change, actor)
+                self._apply_change(change, actor)
             except Refuse as refusal:
                 about = f"{clipped(f'{change.kind} {change.name}')}: " if named or len(changes) > 1 else ""
                 raise type(refusal)(refusal.rejection.code, f"{about}{refusal}") from None
@@ -115,7 +115,7 @@ class ConfigChanges:
                            address=clipped(command.address))
         return {"credential": user.credential + 1}
 
-    def _make(self, change: Change, actor: str) -> None:
+    def _apply_change(self, change: Change, actor: str) -> None:
         verb, kind, name, fields = change
         if kind == OPTION:
             self._set_option(ConfigSet(name, str(fields.get("value", "")), actor))
@@ -182,8 +182,9 @@ class ConfigChanges:
             rest = {field: value for field, value in rest.items() if field not in _OF_ACCOUNT}
         if rest or kind != USER:
             terms = rest if is_new else self._catalog.terms(kind, name) | rest
-            said = {field: value for field, value in terms.items() if value != DEFAULTS[kind].get(field)}
-            db.execute("INSERT OR REPLACE INTO terms VALUES (?,?,?)", (kind, name, json.dumps(said, sort_keys=True)))
+            non_default = {field: value for field, value in terms.items() if value != DEFAULTS[kind].get(field)}
+            db.execute("INSERT OR REPLACE INTO terms VALUES (?,?,?)",
+                       (kind, name, json.dumps(non_default, sort_keys=True)))
 
     def _set_groups(self, user: str, groups: list[str]) -> None:
         self._state.db.execute("DELETE FROM memberships WHERE user = ?", (user,))

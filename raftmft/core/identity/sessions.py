@@ -112,18 +112,18 @@ class Sessions:
         state = self._state
         uid, read_only = self._admitted(command)
         address, method = clipped(command.address), clipped(command.method, 64)
-        told = method
+        description = method
         if command.key is not None:
-            verdict = self.proofs.judge(uid, command.user, command.key, command.address)
-            if verdict.problem:
-                raise Refuse(Code.PERMISSION, verdict.problem)
-            told = clipped(f"{method} {verdict.told}")
+            decision = self.proofs.judge(uid, command.user, command.key, command.address)
+            if decision.problem:
+                raise Refuse(Code.PERMISSION, decision.problem)
+            description = clipped(f"{method} {decision.description}")
         self._totp.use(uid, command.step)
         self._brute_force.forgive(command.address, command.user)
         state.db.execute("INSERT INTO sessions VALUES (?,?,?,?,?,?,?)",
                          (state.index, command.member, command.epoch, uid, address, method, state.now_ms))
         self._audit.record("login", user=command.user, member=command.member, address=address, session=state.index,
-                           target=told)
+                           target=description)
         return {"session": state.index, "read_only": read_only, "uid": uid}
 
     def attempt(self, command: TotpTry) -> dict[str, Any]:

@@ -337,7 +337,7 @@ class Machine:
                 self._contain("the clean-up", refusal.cleanup)
             encoded = self._encode(outcome)
         except Exception as error:
-            if _is_of_this_host(error):
+            if _is_local_failure(error):
                 raise
             log.critical("entry %d (%s) caused an internal error in the state machine and is rejected on every member; "
                          "this is a bug, please report it", index, kind.__name__, exc_info=error,
@@ -378,7 +378,7 @@ class Machine:
         try:
             result = work()
         except Exception as error:
-            if _is_of_this_host(error):
+            if _is_local_failure(error):
                 raise
             if not isinstance(error, Refuse):
                 log.critical("%s at entry %d failed; this is a bug, please report it", what, index, exc_info=error,
@@ -420,7 +420,7 @@ def _nothing(_: NoOp) -> dict[str, Any]:
     return {}
 
 
-def _is_of_this_host(error: Exception) -> bool:
+def _is_local_failure(error: Exception) -> bool:
     """Returns True for a local failure, which must stop this node instead of becoming part of the state.
 
     sqlite3 raises OperationalError for I/O errors, full disks and locks, a plain DatabaseError for damaged files, and

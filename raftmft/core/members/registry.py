@@ -179,8 +179,8 @@ class Members:
         member, zone = self._known(command.member), command.zone
         if zone and user_name_problem(zone):
             raise Refuse(Code.INVALID, f"a zone's name has {NAME_RULE}")
-        (said,) = self._state.db.execute("SELECT zone FROM members WHERE id = ?", (member.id,)).fetchone()
-        if zone == said or (command.is_first and said is not None):
+        (stored_zone,) = self._state.db.execute("SELECT zone FROM members WHERE id = ?", (member.id,)).fetchone()
+        if zone == stored_zone or (command.is_first and stored_zone is not None):
             return {"zone": member.zone}
         self._state.db.execute("UPDATE members SET zone = ? WHERE id = ?", (zone, member.id))
         if member.stores and zone != member.zone:
@@ -213,12 +213,12 @@ class Members:
             raise Refuse(Code.EXISTS, f"a member named {clipped(spec.name, 64)} exists already; give another --name, "
                                       "or remove the old one with raftmft member remove")
         self._insert(spec, not_after_ms, joined=0)
-        self._says(spec.id, version, supports)
+        self._set_version(spec.id, version, supports)
 
     def refresh(self, member: str, spec: MemberSpec, version: str, supports: int) -> None:
         """Updates the address, fingerprint and version of a member that was admitted but has never booted."""
         self._check_supports(supports)
-        self._says(member, version, supports)
+        self._set_version(member, version, supports)
         check_spec(spec)
         self._state.db.execute(
             "UPDATE members SET host = ?, peer_port = ?, gossip_port = ?, sftp_port = ?, fingerprint = ? WHERE id = ?",
@@ -262,7 +262,7 @@ class Members:
             raise Refuse(Code.NOT_FOUND, f"{clipped(member, 64)} is no member of this cluster")
         return row
 
-    def _says(self, member: str, version: str, supports: int) -> None:
+    def _set_version(self, member: str, version: str, supports: int) -> None:
         self._state.db.execute("UPDATE members SET version = ?, supports = ? WHERE id = ?",
                                (clipped(version, 64), supports, member))
 

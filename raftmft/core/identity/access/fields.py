@@ -131,8 +131,8 @@ def check(kind: str, fields: Fields) -> None:
         if name not in DEFAULTS[kind]:
             raise Refuse(Code.INVALID, f"a {kind} has no '{clipped(name, 64)}'; known are {', '.join(DEFAULTS[kind])}")
         term = TERMS[name]
-        if asked := _asked(name, type(term.default), value):
-            raise Refuse(Code.INVALID, f"{name} must be {asked}")
+        if requirement := _unmet_requirement(name, type(term.default), value):
+            raise Refuse(Code.INVALID, f"{name} must be {requirement}")
         if value and term.check is not None:
             term.check(value)
 
@@ -171,7 +171,7 @@ def grant_text(grant: Fields) -> str:
     return f"{mounted}{below} at {grant['at'].rstrip('/') + below or '/'} ({grant['rights']})"
 
 
-def _asked(name: str, wanted: type, value: Any) -> str:
+def _unmet_requirement(name: str, wanted: type, value: Any) -> str:
     """Returns a description of the valid values if `value` is invalid, and otherwise ""."""
     fits = type(value) is wanted
     if wanted is int:

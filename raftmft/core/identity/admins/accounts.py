@@ -125,12 +125,12 @@ class Admins:
         if command.enabled is not None:
             db.execute("UPDATE admins SET enabled = ? WHERE name = ?", (int(command.enabled), name))
             if not command.enabled:
-                self._shut_out(name)
+                self._revoke_access(name)
             self._audit.admin(f"admin {'enable' if command.enabled else 'disable'} {name}", actor=command.actor)
         return {}
 
     def _remove(self, command: c.AdminRemove) -> dict[str, Any]:
-        self._shut_out(self._known(command.name).name)
+        self._revoke_access(self._known(command.name).name)
         self._state.db.execute("DELETE FROM admins WHERE name = ?", (command.name,))
         self._audit.admin(f"admin remove {command.name}", actor=command.actor)
         return {}
@@ -145,7 +145,7 @@ class Admins:
             raise Refuse(Code.CONFLICT, f"{row.name} has a password; if it is lost: raftmft admin reset {row.name}")
         if not 0 < command.ttl_ms <= MAX_INVITATION_MS:
             raise Refuse(Code.INVALID, "an invitation lasts for a week at most")
-        self._shut_out(row.name)
+        self._revoke_access(row.name)
         until_ms = self._state.stamp_ms + command.ttl_ms
         self._state.db.execute(
             "UPDATE admins SET password_hash = '', sealed = x'', step = 0, busy_ms = 0, invitation = ?, "
@@ -180,7 +180,7 @@ class Admins:
                                          "make one by raftmft admin add")
         return row
 
-    def _shut_out(self, name: str) -> None:
+    def _revoke_access(self, name: str) -> None:
         """Ends the account's sign-ins, including those in progress, and cancels its invitation."""
         self._state.db.execute("DELETE FROM sign_ins WHERE name = ?", (name,))
         self._state.db.execute("UPDATE admins SET credential = ?, invitation = NULL, invited_until_ms = 0 "

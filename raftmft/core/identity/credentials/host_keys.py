@@ -70,35 +70,35 @@ def after(keys: Sequence[HostKey], change: str, lines: Sequence[str], overlap_ms
     if change == ADD:
         if any(line in known and known[line].state == CURRENT for line in lines):
             raise Refuse(Code.EXISTS, "this host key is in use already")
-        return _led_by(keys, lines, now_ms)
+        return _with_current(keys, lines, now_ms)
     if change == ROTATE:
         if pending:
             raise Refuse(Code.CONFLICT, "a rotation is under way: end it by raftmft hostkey rotate --now, or take its "
                                         "keys back by raftmft hostkey remove")
         if overlap_ms == 0:
-            return _led_by(keys, lines, now_ms)
+            return _with_current(keys, lines, now_ms)
         return *keys, *(HostKey(line, NEXT, now_ms, now_ms + overlap_ms) for line in lines)
     if change == LEAD:
         if not pending:
             raise Refuse(Code.NOT_FOUND, "no rotation of host keys is under way; raftmft hostkey rotate begins one, "
                                          "with --overlap 0s one without a transition")
-        return _led_by(keys, pending, now_ms)
+        return _with_current(keys, pending, now_ms)
     if change != REMOVE or len(lines) != 1 or lines[0] not in known:
         raise Refuse(Code.NOT_FOUND, "there is no such host key; see raftmft hostkey list")
     removed = known[lines[0]]
     rest = [key for key in keys if key is not removed]
-    return _kept([*rest, HostKey(removed.line, PREVIOUS, now_ms)] if removed.state == CURRENT else rest)
+    return _pruned([*rest, HostKey(removed.line, PREVIOUS, now_ms)] if removed.state == CURRENT else rest)
 
 
-def _led_by(keys: Sequence[HostKey], lines: Sequence[str], now_ms: int) -> tuple[HostKey, ...]:
+def _with_current(keys: Sequence[HostKey], lines: Sequence[str], now_ms: int) -> tuple[HostKey, ...]:
     """Returns the keys with `lines` as current ones, each replacing the current key of its type."""
     new = [HostKey(line, CURRENT, now_ms) for line in lines]
     kinds = {key.kind for key in new}
-    return _kept([*(HostKey(key.line, PREVIOUS, now_ms) if key.state == CURRENT and key.kind in kinds else key
-                    for key in keys if key.line not in lines), *new])
+    return _pruned([*(HostKey(key.line, PREVIOUS, now_ms) if key.state == CURRENT and key.kind in kinds else key
+                      for key in keys if key.line not in lines), *new])
 
 
-def _kept(keys: Sequence[HostKey]) -> tuple[HostKey, ...]:
+def _pruned(keys: Sequence[HostKey]) -> tuple[HostKey, ...]:
     gone = sorted((key for key in keys if key.state == PREVIOUS), key=lambda key: (key.since_ms, key.line))
     return tuple(key for key in keys if key not in gone[:-MAX_PREVIOUS])
 
@@ -158,8 +158,8 @@ class HostKeys:
             (key.line, key.state, key.since_ms, key.due_ms) for key in keys))
         settings.put("sealed_host_key", command.sealed_host_key)
         settings.host_keys_changed()
-        told = command.lines or [key.line for key in before if key.state == NEXT]
-        self._audit.admin(f"hostkey {command.change} {' '.join(parse_key(line)[1] for line in told)}",
+        changed = command.lines or [key.line for key in before if key.state == NEXT]
+        self._audit.admin(f"hostkey {command.change} {' '.join(parse_key(line)[1] for line in changed)}",
                           actor=command.actor)
         return {}
 

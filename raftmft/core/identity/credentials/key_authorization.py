@@ -32,12 +32,12 @@ MAX_KEY_BYTES = 16_384
 class KeyDecision:
     """The decision about a key.
 
-    `problem` says why the key is refused, or is "" if it is accepted. `told` describes the key for the audit log.
-    `is_timed` is True if the decision depends on the time.
+    `problem` says why the key is refused, or is "" if it is accepted. `description` identifies the key in the audit
+    log. `is_timed` is True if the decision depends on the time.
     """
 
     problem: str
-    told: str = ""
+    description: str = ""
     is_timed: bool = False
 
 
@@ -83,8 +83,9 @@ class KeyAuthorization:
             problem = "a revoked certificate"
         if problem is not None:
             return KeyDecision(problem)
-        told = f"{fingerprint} id {clipped(text_of(certificate.key_id), 64)} serial {certificate.serial} ca {row[0]}"
-        return KeyDecision(time_problem_of(certificate, self._state.now_ms) or "", told, is_timed=True)
+        description = (f"{fingerprint} id {clipped(text_of(certificate.key_id), 64)} serial {certificate.serial} "
+                       f"ca {row[0]}")
+        return KeyDecision(time_problem_of(certificate, self._state.now_ms) or "", description, is_timed=True)
 
     def _is_revoked(self, authority: str, serial: int, key_id: bytes, fingerprint: str) -> bool:
         values = (authority, f"serial {serial}", f"id {text_of(key_id)}", f"key {fingerprint}")

@@ -63,7 +63,7 @@ def login_name(name: str) -> str:
             raise ValueError(f"{_shown(character)} cannot be in a user name: SSH's rules for names (SASLprep) refuse "
                              "it, so that the user could never log in; leave it out") from None
         if arrives != character:
-            instead = f": call the user {other}" if (other := _or_nothing(name)) else ""
+            instead = f": call the user {other}" if (other := _saslprep_or_empty(name)) else ""
             raise ValueError(f"{_shown(character)} in a user name reaches the server as '{arrives}' (SASLprep), so "
                              f"that the user could never log in{instead}")
     try:
@@ -90,7 +90,7 @@ def saslprep(text: str) -> str:
     return text
 
 
-def _or_nothing(name: str) -> str:
+def _saslprep_or_empty(name: str) -> str:
     try:
         return saslprep(name)
     except ValueError:
