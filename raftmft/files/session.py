@@ -19,7 +19,6 @@ import time
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any
 
 from raftmft.core.fs import downloads
 from raftmft.core.outcome import Code
@@ -228,7 +227,7 @@ class FileSession:
         assert isinstance(handle, WriteHandle)
         return handle
 
-    async def _open(self, opening: Coroutine[Any, Any, Handle], *, is_upload: bool) -> Handle:
+    async def _open(self, opening: Coroutine[object, None, Handle], *, is_upload: bool) -> Handle:
         self._begin()
         began_s = time.monotonic()
         try:

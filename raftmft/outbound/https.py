@@ -38,7 +38,7 @@ def configure(session: requests.Session) -> None:
     session.mount("https://", _Adapter())
 
 
-def require_ok(response: requests.Response, **_: Any) -> None:
+def require_ok(response: requests.Response, **_: object) -> None:
     """A response hook that raises OSError unless the status is 200, so that no redirect is followed either."""
     if response.status_code != 200:
         response.close()
@@ -50,7 +50,7 @@ def bounded_reader(max_bytes: int, limit_s: float) -> Callable[..., None]:
 
     `requests` itself limits only the time of each read. `max_bytes` applies after decompression.
     """
-    def read(response: requests.Response, **_: Any) -> None:
+    def read(response: requests.Response, **_: object) -> None:
         deadline_s, body = time.monotonic() + limit_s, bytearray()
         try:
             while piece := response.raw.read1(_READ_BYTES, decode_content=True):

@@ -37,6 +37,10 @@ class SlotTable:
     """The ids of an upload's slots. `base` is what the upload continues from."""
 
     def __init__(self, base: Content) -> None:
+        self.rebase(base)
+
+    def rebase(self, base: Content) -> None:
+        """Discards all changes and continues from another base."""
         self._base = base
         self._pages: dict[int, bytearray] = {}
         self._group_ids: dict[int, tuple[int, bytes]] = {}  # where the index chunk ends, and its id
@@ -46,10 +50,6 @@ class SlotTable:
         tail = base.manifest.size % CHUNK_SIZE
         if tail:
             self.short[self._base_slots - 1] = tail
-
-    def rebase(self, base: Content) -> None:
-        """Begins again, with everything as it is in another base."""
-        self.__init__(base)  # type: ignore[misc]
 
     def set(self, slot: int, chunk_id: bytes, length: int) -> None:
         """The slot's content is now this chunk of `length` bytes."""

@@ -14,7 +14,7 @@ import inspect
 import logging
 import time
 from collections.abc import Awaitable, Sequence
-from typing import Any
+from typing import cast
 
 import asyncssh
 
@@ -86,9 +86,9 @@ class Connection(NegotiatingConnection):
         self._cancel_login_timer()
         self._login_timer = loop.call_later(client.limit_s, self._login_timer_callback)
 
-    def connection_made(self, transport: Any) -> None:
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """A peer that does not read is not read either: what waits for it is bounded."""
-        transport.set_write_buffer_limits(UNSENT_HIGH_BYTES, UNSENT_LOW_BYTES)
+        cast(asyncio.WriteTransport, transport).set_write_buffer_limits(UNSENT_HIGH_BYTES, UNSENT_LOW_BYTES)
         super().connection_made(transport)
 
     def create_server_channel(self, encoding: str | None = None, errors: str = "strict", window: int = WINDOW_BYTES,

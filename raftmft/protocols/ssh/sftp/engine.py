@@ -21,7 +21,7 @@ import logging
 import time
 from collections import deque
 from collections.abc import Coroutine
-from typing import Any, TypeVar
+from typing import TypeVar
 
 from raftmft import traces
 from raftmft.files import operation_ids
@@ -202,7 +202,7 @@ class Engine:
         for task in self._asides:
             task.cancel()
 
-    async def _outcome(self, request: p.Request, work: Coroutine[Any, Any, _Reply]) -> _Reply | Buffers:
+    async def _outcome(self, request: p.Request, work: Coroutine[object, None, _Reply]) -> _Reply | Buffers:
         try:
             return await (work if traces.tracer is None else self._traced(request, work))
         except FILE_ERRORS as trouble:
@@ -213,7 +213,7 @@ class Engine:
                 request=type(request).__name__, op=operation_ids.present(), **self._operations.about))
             return [p.status_reply(request.id, status.FAILURE, "internal error; see the server's log")]
 
-    async def _traced(self, request: p.Request, work: Coroutine[Any, Any, _Reply]) -> _Reply | Buffers:
+    async def _traced(self, request: p.Request, work: Coroutine[object, None, _Reply]) -> _Reply | Buffers:
         with traces.span(_span_name(request), **self._operations.about):
             try:
                 return await work

@@ -7,7 +7,7 @@ Methods raise one of FILE_ERRORS, which the engine turns into a status reply.
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from raftmft.files.attrs import FileAttrs
 from raftmft.files.digests import DigestRequest
@@ -60,7 +60,7 @@ class Operations:
                 raise FileError(Reason.END_OF_FILE)
         return None
 
-    def aside(self, request: p.Request) -> tuple[Coroutine[Any, Any, Buffers], Callable[[], None]] | None:
+    def aside(self, request: p.Request) -> tuple[Coroutine[object, None, Buffers], Callable[[], None]] | None:
         """For a slow request that later ones need not wait for, returns its work and a function to call afterwards.
 
         The function must also be called if the work is dropped. The request's handle is looked up immediately.
