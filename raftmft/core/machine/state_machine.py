@@ -230,8 +230,8 @@ class Machine:
         """
         if self._failed:
             self._db.close()
-            raise RaftmftError(f"an earlier update of the state database {self.path} failed; the database must be "
-                               "rebuilt at the next start")
+            raise RaftmftError(f"an earlier update of the state database {self.path} failed; the next start must "
+                               "discard and rebuild it")
         database.close_synced(self._db, self.path)
 
     # --- apply ---------------------------------------------------------------------------------------------------
@@ -262,7 +262,8 @@ class Machine:
 
     def _transact(self, entries: Sequence[Entry]) -> list[Outcome]:
         if self._failed:
-            raise RaftmftError(f"an earlier update of the state database {self.path} failed; restart the node")
+            raise RaftmftError(f"an earlier update of the state database {self.path} failed; stop the node and "
+                               "start it again")
         state, db = self._state, self._db
         try:
             db.execute("BEGIN")
