@@ -27,6 +27,8 @@ from raftmft.node.errors import value_of
 from raftmft.raft import compaction, journal
 from raftmft.raft.journal import Batch
 from raftmft.store.writer import Location, SegmentWriter
+from raftmft.wire.worker.chunks import PutChunk
+from raftmft.wire.worker.uploads import BeginUpload, Publish
 
 CHUNK = b"every file of the bench has this one chunk\n" * 95
 FEEL_EVERY_S = 0.002
@@ -170,9 +172,8 @@ class ScriptedNode(Node):
         writer = SegmentWriter(self.data_dir.chunks, name, self.settings.segment_bytes)
         data, ids, window = bytearray(os.urandom(CHUNK_SIZE)), [b""] * mib, trio.Semaphore(WINDOW_CHUNKS)
         begun = time.monotonic()
-        args: dict[str, Any] = {"session": session, "path": [b"ingest"], "create": True, "truncate": True,
-                                "exclusive": False, "append": False}
-        upload = (await self.files.operations["fs.begin"](worker, args))["upload"]
+        request = BeginUpload(session, (b"ingest",), create=True, truncate=True)
+        upload = (await self.files._begin(worker, request)).upload
 
         def append(number: int) -> Location:
             data[:8] = time.time_ns().to_bytes(8, "big")
@@ -180,8 +181,7 @@ class ScriptedNode(Node):
             return writer.append(ids[number], data)
 
         async def put(number: int, place: Location) -> None:
-            await self.chunks.put(worker, {"upload": upload, "id": ids[number], "segment": place.segment,
-                                           "offset": place.offset, "length": place.length})
+            await self.chunks.put(worker, PutChunk(upload, ids[number], *place))
             window.release()
 
         async with trio.open_nursery() as nursery:
@@ -196,12 +196,9 @@ class ScriptedNode(Node):
             for start in range(0, mib, IDS_PER_INDEX):
                 index = b"".join(ids[start : start + IDS_PER_INDEX])
                 place = await trio.to_thread.run_sync(writer.append, blake3(index).digest(), index)
-                await self.chunks.put(worker, {"upload": upload, "id": blake3(index).digest(), "segment": place.segment,
-                                               "offset": place.offset, "length": place.length, "index": True})
+                await self.chunks.put(worker, PutChunk(upload, blake3(index).digest(), *place, is_index=True))
             await trio.to_thread.run_sync(writer.sync)
-        await self.files.operations["fs.publish"](worker, {
-            "session": session, "upload": upload, "size": manifest.size, "depth": manifest.depth, "ids": manifest.ids,
-            "digest": "", "attrs": {}})
+        await self.files._publish(worker, Publish(session, upload, (b"ingest",), manifest, "", c.Attrs()))
         took = time.monotonic() - begun
         value_of(await execute(c.Remove(session, (b"ingest",))))
         value_of(await execute(c.Logout(session)))

@@ -64,9 +64,9 @@ class Site(World):
         """Why not, or "" once logged in."""
         node = node or self.one
         offer = await node.offered(user, blob(line), ADDRESS)
-        if not offer["problem"]:
-            await node.login(user, ADDRESS, "publickey", offer["credential"], blob(line))
-        return str(offer["problem"])
+        if not offer.problem:
+            await node.login(user, ADDRESS, "publickey", offer.credential, blob(line))
+        return str(offer.problem)
 
 
 @pytest.fixture
@@ -81,7 +81,7 @@ async def test_only_a_proof_makes_an_account_of_the_template(site: Site, slapd: 
     await site.api.do("PATCH", CORP, {"template": ["quota_bytes=1KiB", "groups=all", "read_only=yes"]})
     assert not await site.by_password("anna", "wrong") and not await site.by_password("anna", "")
     assert await site.by_key("anna", public_key()) == "no key of this user"
-    assert not (await site.one.offered("anna", blob(KEY), ADDRESS))["problem"]
+    assert not (await site.one.offered("anna", blob(KEY), ADDRESS)).problem
     assert (await site.api.do("POST", f"{CORP}/test", {"user": "anna", "password": "right"}))["ok"]
     assert site.machine.catalog.names("user") == []
     assert (await site.one.password("ANNA", "right", ADDRESS))["user"] == "anna"
@@ -98,7 +98,7 @@ async def test_first_logins_at_once_share_one_account(site: Site, slapd: Slapd) 
     offers = [(node, await node.offered("anna", blob(KEY), ADDRESS)) for node in (site.one, site.other)]
     async with trio.open_nursery() as nursery:
         for node, offer in offers:
-            nursery.start_soon(node.login, "anna", ADDRESS, "publickey", offer["credential"], blob(KEY))
+            nursery.start_soon(node.login, "anna", ADDRESS, "publickey", offer.credential, blob(KEY))
     assert [session.user for session in site.machine.sessions.list()] == ["anna"] * 2
 
 
@@ -123,7 +123,7 @@ async def test_a_local_user_is_not_taken_over_even_if_added_during_the_login(sit
     site.ok(c.UserAdd("anna", hash_password("local")))
     before = site.account("anna")
     with pytest.raises(Rejected):
-        await site.one.login("anna", ADDRESS, "publickey", offer["credential"], blob(KEY))
+        await site.one.login("anna", ADDRESS, "publickey", offer.credential, blob(KEY))
     with pytest.raises(Rejected):
         await site.one.directories.follow("anna", vouched, may_add=True)
     for name in ("anna", "Anna"):
@@ -138,10 +138,10 @@ async def test_an_account_ends_with_its_directory_and_no_other_takes_it(site: Si
     site.ok(Arrange(encode([Change("add", "user", "anna", {
         "directory": "corp", "password_hash": hash_password("local")})]), "root"))
     checked = await site.one.check("anna", "right", ADDRESS)
-    assert checked["credential"] and not await site.by_password("anna", "local")
+    assert checked.credential and not await site.by_password("anna", "local")
     await site.api.do("DELETE", CORP)
     with pytest.raises(Rejected, match="removed"):
-        await site.one.login("anna", ADDRESS, "password", checked["credential"])
+        await site.one.login("anna", ADDRESS, "password", checked.credential)
     assert not await site.by_password("anna") and "removed" in await site.by_key("anna")
     slapd.person("bert")
     assert await site.by_password("bert") and site.account("bert")["directory"] == "z"
@@ -161,7 +161,7 @@ async def test_neither_key_nor_certificate_gets_round_the_directory(site: Site, 
     slapd.set(anna, userAccountControl="514")
     assert await site.by_key("anna", certificate) == await site.by_key("anna") == "directory: account disabled"
     with pytest.raises(Rejected, match="disabled"):
-        await site.one.login("anna", ADDRESS, "publickey", offer["credential"], blob(KEY))
+        await site.one.login("anna", ADDRESS, "publickey", offer.credential, blob(KEY))
     await site.api.do("PATCH", CORP, {"bind_dn": "", "bind_pattern": f"uid={{user}},{PEOPLE}"})
     assert await site.by_key("anna", certificate)
 
