@@ -16,25 +16,27 @@ import trio
 from raftmft.cluster.limited_log import LimitedLog
 
 PAUSE_S = 0.005
-"""After the error of one connection: others wait behind it."""
+"""The pause after an error of a single connection. It is short because other connections are waiting."""
 EXHAUSTED_PAUSE_S = 0.1
-"""While descriptors or memory are lacking."""
+"""The pause when the process is out of file descriptors or memory."""
 VANISHED = ((socket.TCP_KEEPIDLE, 60), (socket.TCP_KEEPINTVL, 60), (socket.TCP_KEEPCNT, 15))
-"""A peer whose host or network is gone is noticed after a quarter of an hour, about as long as TCP tries to send."""
+"""Keepalive settings that detect a vanished peer after about 15 minutes, roughly as long as TCP retransmits."""
 _EXHAUSTED = {errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM}
 _UNUSABLE = {errno.EBADF, errno.EINVAL, errno.ENOTSOCK, errno.EFAULT}
 
 
 def keep_alive(sock: socket.socket) -> None:
-    """The kernel asks the peer's kernel while nothing is sent. What a listening socket accepts has this from it."""
+    """Enables TCP keepalive. Connections accepted from a listening socket inherit the setting."""
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for option, value in VANISHED:
         sock.setsockopt(socket.IPPROTO_TCP, option, value)
 
 
 async def accept(listening: trio.socket.SocketType, says: LimitedLog, where: str) -> tuple[socket.socket, Any]:
-    """The next connection, not blocking, and the peer's address. What could not be accepted is logged with `where` it
-    came. OSError: `listening` itself is of no use. Cancelled: no connection was taken.
+    """Returns the next connection, in non-blocking mode, and the peer's address.
+
+    Recoverable errors are logged with the prefix `where`. Raises OSError if `listening` itself is unusable. On
+    cancellation, no connection has been accepted.
     """
     while True:
         try:
@@ -51,13 +53,13 @@ async def accept(listening: trio.socket.SocketType, says: LimitedLog, where: str
 
 
 class Listener(trio.abc.Listener[trio.SocketStream]):
-    """The same for `trio.serve_listeners`."""
+    """Adapts `accept` for `trio.serve_listeners`."""
 
     def __init__(self, listening: socket.socket, says: LimitedLog, where: str) -> None:
         self._listening, self._says, self._where = trio.socket.from_stdlib_socket(listening), says, where
 
     async def accept(self) -> trio.SocketStream:
-        """The next connection."""
+        """Returns the next connection."""
         connection, _ = await accept(self._listening, self._says, self._where)
         return trio.SocketStream(trio.socket.from_stdlib_socket(connection))
 

@@ -31,33 +31,37 @@ from raftmft.wire.frames import FrameError
 CONNECTIONS_PER_PEER = 2
 MAX_IN_FLIGHT_BYTES = 32 << 20
 REQUEST_COST_BYTES = 1 << 10
-"""What a request counts beside its body, so that tiny chunks are bounded in number too (32,768 a peer)."""
+"""Charged per request in addition to its body, which limits the number of tiny chunks too (32,768 per peer)."""
 SECOND_CONNECTION_BYTES = 12 << 20
-"""A further connection is dialled when the least busy one has more than this under way: more than one upload's window.
-Two that take turns cost a tenth more CPU than one (bench/cluster/links.py: their buffers do not stay in the caches)."""
+"""Another connection is opened when the least busy one has more than this in flight, which exceeds one upload's window.
+Alternating between two costs about 10% more CPU, because their buffers drop out of the CPU caches
+(bench/cluster/links.py).
+"""
 DIAL_PAUSE_S = 0.25
-"""After a failed dial, requests fail at once for this long instead of dialling again."""
+"""After a failed dial, requests fail immediately for this long instead of dialing again."""
 MAX_WRITE_BYTES = 1 << 20
 SMALL_BYTES = 15 << 10
-"""Such a body fits into one TLS record with its head, and leaves at once where nothing waits."""
+"""A body of this size fits into one TLS record with its header, and is sent immediately if nothing is queued."""
 PROGRESS_LIMIT_S = 30.0
-"""A connection on which something is asked and nothing moves for this long is given up (a peer that is only stopped
-keeps its connections alive; that it is silent, the control link tells much sooner: see `cut_off`)."""
+"""A connection with unanswered requests is closed after this long without progress. A suspended peer keeps its
+connections open. The control link detects that much sooner (see `cut_off`).
+"""
 PROGRESS_LOOK_S = 1.0
 
 log = logging.getLogger(__name__)
 Buffer = bytes | bytearray | memoryview
 OnResult = Callable[[str, str], None]
-"""(member, "" if the chunk is durable there, else one line that says why not)"""
+"""Called with the member and "" if the chunk is durable there, or a one-line reason if it is not."""
 
 
 class PutRefused(RaftmftError):
-    """The peer answered that it does not hold the chunk durably, and why."""
+    """The peer responded that it has not stored the chunk durably. The message gives its reason."""
 
 
 class BulkPool:
-    """Puts chunks to peers and gets chunks from them. `run` must be running. `dial(member)` opens a bulk stream, or
-    raises PeerUnreachable or PeerRefused.
+    """Sends chunks to peers and requests chunks from them. `run` must be running.
+
+    `dial(member)` opens a bulk stream, or raises PeerUnreachable or PeerRefused.
     """
 
     def __init__(self, dial: Callable[[str], Awaitable[TlsStream]]) -> None:
@@ -66,7 +70,7 @@ class BulkPool:
         self._nursery: trio.Nursery | None = None
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Serves the pool's connections until cancelled; requests under way then fail with PeerUnreachable."""
+        """Serves the pool's connections until cancelled. Requests in progress then fail with PeerUnreachable."""
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
             task_status.started()
@@ -76,8 +80,11 @@ class BulkPool:
                 self._nursery = None
 
     async def put(self, member: str, chunk_id: bytes, data: Buffer) -> None:
-        """The chunk is durable at `member`. PutRefused: it said no; PeerUnreachable: no connection, or it broke (the
-        chunk may be there: putting it again is safe). `data` must never change: a cancelled put may still be sent.
+        """Stores the chunk durably on `member`.
+
+        Raises PutRefused if the member refuses it, and PeerUnreachable if the connection cannot be opened or breaks.
+        The chunk may then have been stored, and a retry is safe. `data` must never change, because a cancelled put may
+        still be sent.
         """
         refusals: list[str] = []
         await self.chain((member,), chunk_id, data, lambda _, refusal: refusals.append(refusal))
@@ -95,20 +102,20 @@ class BulkPool:
         await self._ask(first, peer.Put(0, chunk_id, tuple(then)), data, len(data), on_result)
 
     async def get(self, member: str, chunk_id: bytes) -> bytearray | None:
-        """The bytes that `member` says are the chunk (unverified!), None if it has none. PeerUnreachable as of `put`.
+        """Returns the unverified data that `member` sends for the chunk, or None if it has no copy.
 
-        Cancelled, the answer is thrown away when it comes.
+        Raises PeerUnreachable as `put` does. After cancellation, the response is discarded when it arrives.
         """
         return await self._ask(member, peer.Get(0, chunk_id), b"", MAX_STORED) or None
 
     def cut_off(self, member: str) -> None:
-        """Closes all connections to `member` at once: it is no longer listed, or was found dead."""
+        """Closes all connections to `member` immediately, because it was unlisted or declared dead."""
         if known := self._peers.get(member):
             for connection in list(known.connections):
                 connection.fail(f"{member} was disconnected")
 
     def in_flight_bytes(self, member: str) -> int:
-        """How much is unanswered by `member` now."""
+        """Returns the bytes charged for the requests that `member` has not answered yet."""
         known = self._peers.get(member)
         return known.budget.used if known else 0
 
@@ -129,12 +136,12 @@ class BulkPool:
         return request.body
 
     async def _connection(self, member: str, known: _Peer) -> _Connection:
-        """The least busy connection; dials one if there is none, or if all are busy and more are allowed."""
+        """Returns the least busy connection. Dials if there is none, or if all are busy and more are allowed."""
         least, will_do = known.least_busy()
         if least is not None and will_do:
             return least
         async with known.dialling:
-            least, will_do = known.least_busy()  # perhaps somebody else has dialled meanwhile
+            least, will_do = known.least_busy()  # another task may have dialed in the meantime
             if least is not None and will_do:
                 return least
             if trio.current_time() >= known.dial_again_at:
@@ -170,7 +177,7 @@ class _Peer:
         self.dial_again_at, self.complaint = float("-inf"), ""
 
     def least_busy(self) -> tuple[_Connection | None, bool]:
-        """The least busy connection, and whether it is not so busy that another one should be dialled."""
+        """Returns the least busy connection, and whether to use it instead of dialing another one."""
         usable = [c for c in self.connections if c.usable]
         least = min(usable, key=lambda c: c.waiting_bytes, default=None)
         return least, least is not None and (
@@ -178,7 +185,7 @@ class _Peer:
 
 
 class _Request:
-    """One request, until the asked member and all that it passes the chunk on to have answered."""
+    """A request that remains open until the first member and all later members of its chain have answered."""
 
     __slots__ = ("body", "done", "error", "on_result", "release", "size", "waits_for", "wants_body")
 
@@ -191,7 +198,7 @@ class _Request:
         self.error: RaftmftError | None = None
 
     def answered(self, member: str, first: str, refusal: str) -> bool:
-        """`member` answered; True if it was the last one. `first` is the one that was asked."""
+        """Records the result of `member` and returns whether it was the last. `first` received the request."""
         self.waits_for.remove(member)
         if member == first:
             self.release()
@@ -201,7 +208,7 @@ class _Request:
         return not self.waits_for
 
     def fail(self, first: str, error: RaftmftError) -> None:
-        """Nobody will answer any more."""
+        """Fails the request because no further responses will arrive."""
         self.error = error
         if first in self.waits_for:
             self.release()
@@ -209,7 +216,7 @@ class _Request:
 
 
 class _Connection:
-    """One bulk connection that we dialled."""
+    """A bulk connection that this member dialed."""
 
     def __init__(self, member: str, stream: TlsStream) -> None:
         self.member, self._stream = member, stream
@@ -282,7 +289,7 @@ class _Connection:
                 size = 0
                 while self._queue and size < MAX_WRITE_BYTES:
                     head, body = self._queue.popleft()
-                    # Small ones share a TLS record; a large body is not copied.
+                    # Small messages share a TLS record. A large body is not copied.
                     batch += (head, body) if len(body) > SMALL_BYTES else (b"".join((head, body)),)
                     size += len(body)
                 await self._stream.send_all(*batch)
@@ -325,8 +332,9 @@ class _Connection:
 
 
 class ByteBudget:
-    """At most `limit` bytes are taken at once; a caller that asks for more waits, in order. One single ask may exceed
-    the limit when nothing else is taken.
+    """Limits the bytes in use to `limit`. Callers that would exceed it wait in order.
+
+    A single request may exceed the limit if nothing else is in use.
     """
 
     def __init__(self, limit: int) -> None:
@@ -334,7 +342,7 @@ class ByteBudget:
         self._queue: deque[tuple[int, trio.Event]] = deque()
 
     async def take(self, size: int) -> None:
-        """`size` bytes are taken; give them back. Cancelled: nothing was taken."""
+        """Acquires `size` bytes, which the caller must release with `give`. If cancelled, nothing is acquired."""
         await trio.lowlevel.checkpoint_if_cancelled()
         if not self._queue and self._fits(size):
             self.used += size
@@ -352,7 +360,7 @@ class ByteBudget:
             raise
 
     def give(self, size: int) -> None:
-        """Gives `size` bytes back and admits whom they suffice."""
+        """Releases `size` bytes and wakes the waiting callers whose requests then fit."""
         self.used -= size
         assert self.used >= 0, "more bytes were released than acquired"
         self._admit()

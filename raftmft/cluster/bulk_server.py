@@ -31,7 +31,7 @@ from raftmft.wire.frames import FrameError
 RECEIVE_BUFFERS = 3
 MAX_GETS = 4
 MAX_UNSYNCED_BYTES = 64 << 20
-"""How much one connection may have appended without its sync having ended: then it is not read until one has."""
+"""The unsynced data that one connection may have. Beyond it, the connection is not read until a sync finishes."""
 
 log = logging.getLogger(__name__)
 
@@ -52,12 +52,12 @@ class BulkServer:
         self.counts: Counter[str] = Counter()
 
     async def serve(self, member: str, stream: TlsStream) -> None:
-        """Serves until the peer closes or misbehaves. Cancelled: what was appended but not acknowledged may stay."""
+        """Serves until the peer closes or violates the protocol. If cancelled, unacknowledged chunks may remain."""
         await _Served(self, member, stream).run()
 
-    # --- what a connection does with the store ------------------------------------------------------------------------
+    # --- store operations for a connection ----------------------------------------------------------------------------
     async def keep(self, served: _Served, put: peer.Put, data: memoryview) -> None:
-        """Stores one chunk and acknowledges when it is durable, or refuses."""
+        """Stores one chunk and acknowledges it once it is durable, or sends a refusal."""
         seq, size = put.seq, len(data)
 
         def acknowledge(refusal: str) -> None:
@@ -76,7 +76,7 @@ class BulkServer:
         self._local_chunks.when_durable(place, acknowledge)
 
     async def find(self, get: peer.Get) -> bytes:
-        """The chunk, or b"" when it is not held here or was found to be bad."""
+        """Returns the chunk, or b"" if it is not stored on this node or is damaged."""
         try:
             data = await self._local_chunks.read(get.chunk_id) or b""
             if not data and self._other is not None:
@@ -92,11 +92,11 @@ class BulkServer:
 
 
 _Outgoing = tuple[bytes, bytes, trio.Event | None]
-"""Head, body, and what is set when they have left."""
+"""A header, a body, and an optional event that is set once they have been sent."""
 
 
 class _Served:
-    """One bulk connection that a peer dialled."""
+    """A bulk connection that a peer dialed."""
 
     def __init__(self, server: BulkServer, member: str, stream: TlsStream) -> None:
         self._server, self._member, self._stream = server, member, stream
@@ -118,7 +118,7 @@ class _Served:
             self._ended = True
 
     def acknowledge(self, seq: int, size: int, refusal: str) -> None:
-        """The answer to a Put of `size` bytes leaves with the next write. After the connection ended, none does."""
+        """Queues the response to a Put of `size` bytes for the next write, unless the connection has ended."""
         self._unsynced_bytes -= size
         self._synced.set()
         if not self._ended:
@@ -156,7 +156,7 @@ class _Served:
             self._synced = trio.Event()
             await self._synced.wait()
         if self._buffers.value:
-            self._buffers.acquire_nowait()  # `acquire` would go round the loop even then
+            self._buffers.acquire_nowait()  # `acquire` would yield to the event loop even if a buffer is free
         else:
             await self._buffers.acquire()
         buffer = self._free.pop() if self._free else bytearray(peer.MAX_BULK_BODY)
@@ -180,7 +180,7 @@ class _Served:
             for number, member in enumerate(put.then, 1):
                 self._send(peer.encode_bulk(peer.Passed(put.seq, member, why_not)), b"",
                            sent if number == len(put.then) else None)
-            await sent.wait()  # not read meanwhile: a peer that never reads costs no memory
+            await sent.wait()  # stop reading, so that a peer that never reads cannot use up memory
         return not why_not
 
     async def _refuse_unknown(self, message: peer.Unknown, size: int) -> None:
@@ -207,7 +207,7 @@ class _Served:
 
     async def _answer_get(self, get: peer.Get) -> None:
         data = await self._server.find(get)
-        # Not freed before the answer left: what waits to leave is bounded by MAX_GETS chunks.
+        # The semaphore is released only after sending, which limits the queued data to MAX_GETS chunks.
         sent = trio.Event()
         self._send(peer.encode_bulk(peer.Found(get.seq), len(data)), data, sent)
         await sent.wait()
@@ -234,11 +234,11 @@ class _Served:
 
 
 def _left_to_another(buffer: bytearray) -> None:
-    """The buffer is still read by another task, which frees it."""
+    """Does nothing: another task is still reading the buffer and will free it."""
 
 
 def _gathered(batch: list[_Outgoing]) -> list[bytes]:
-    """The buffers to send: runs of heads without a body (acknowledgements) joined, bodies as they are."""
+    """Returns the buffers to send. Consecutive headers are joined, and bodies are not copied."""
     buffers: list[bytes] = []
     heads: list[bytes] = []
     for head, body, _ in batch:

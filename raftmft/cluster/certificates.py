@@ -34,32 +34,32 @@ AUTHORITY_DAYS = 3650
 BACKDATED = timedelta(days=1)
 CLUSTER_KEY_SIZE = 32
 MAX_COMMON_NAME_BYTES = 64
-"""X.509 counts characters, and some programs bytes."""
+"""X.509 limits the number of characters, but some programs count bytes."""
 _SEAL_VERSION = b"\x01"
 _NONCE_SIZE = 12
 _SEAL_CONTEXT = "raftmft 2026-01 sealed secret v1"
 
 
 class SealBroken(RaftmftError):
-    """A sealed secret was not sealed with this cluster key under this name, or was changed."""
+    """A secret was sealed with a different cluster key or name, or has been modified."""
 
 
 @dataclass(frozen=True, slots=True)
 class Issued:
-    """A certificate and its private key, PEM."""
+    """A certificate and its private key, both in PEM format."""
 
     certificate: bytes
     key: bytes
 
     @property
     def fingerprint(self) -> str:
-        """The certificate's fingerprint, as Raft lists it."""
+        """The certificate's fingerprint, as it appears in the member list."""
         return fingerprint_of_pem(self.certificate)
 
 
 @dataclass(frozen=True, slots=True)
 class CertificateFiles:
-    """Where a member's TLS files stand: the CA's certificate, the member's own certificate, its private key (0600)."""
+    """The paths of a member's TLS files: the CA's certificate, its own certificate, and its private key (0600)."""
 
     authority: Path
     certificate: Path
@@ -67,7 +67,7 @@ class CertificateFiles:
 
 
 def make_authority(cluster: str, *, now: datetime | None = None) -> Issued:
-    """A new, self-signed CA for the cluster of this name."""
+    """Creates a self-signed CA for the named cluster."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = _name(f"raftmft CA {cluster}".encode()[:MAX_COMMON_NAME_BYTES].decode(errors="ignore"))
     begin = (now or datetime.now(timezone.utc)) - BACKDATED
@@ -81,20 +81,20 @@ def make_authority(cluster: str, *, now: datetime | None = None) -> Issued:
 
 
 def make_key() -> bytes:
-    """A new private key for a member, PEM."""
+    """Generates a private key for a member, in PEM format."""
     return _key_pem(ec.generate_private_key(ec.SECP256R1()))
 
 
 def public_key_of(key: bytes) -> bytes:
-    """The public half of a private key, both PEM: what a joining host shows to have signed."""
+    """Returns the public key of a private key, both in PEM format. A joining host submits it for signing."""
     return _load_key(key).public_key().public_bytes(
         serialization.Encoding.PEM, serialization.PublicFormat.SubjectPublicKeyInfo)
 
 
 def sign_member(authority: Issued, member: str, public_key: bytes, *, now: datetime | None = None) -> bytes:
-    """The certificate (PEM) of `member` (its id) for a public key (PEM): NODE_DAYS from now, backdated a day.
+    """Issues a PEM certificate for a member id and a PEM public key, valid for NODE_DAYS and backdated by a day.
 
-    ConfigError if the public key is none that members may have.
+    Raises ConfigError unless the key is a P-256 public key.
     """
     try:
         subject_key = serialization.load_pem_public_key(public_key)
@@ -118,7 +118,7 @@ def sign_member(authority: Issued, member: str, public_key: bytes, *, now: datet
 
 
 def sign_server(authority: Issued, key: bytes, names: list[x509.GeneralName]) -> bytes:
-    """The certificate (PEM) of a web server that has this private key and these names, for NODE_DAYS."""
+    """Issues a PEM certificate for a web server with this private key and these names, valid for NODE_DAYS."""
     signer, issuer = _load_key(authority.key), x509.load_pem_x509_certificate(authority.certificate)
     certificate = (
         _builder(_name("raftmft admin port"), issuer.subject, _load_key(key).public_key(),
@@ -133,36 +133,36 @@ def sign_server(authority: Issued, key: bytes, names: list[x509.GeneralName]) ->
 
 
 def issue_member(authority: Issued, member: str, *, now: datetime | None = None) -> Issued:
-    """A new key and its certificate for `member`."""
+    """Generates a key for `member` and issues its certificate."""
     key = make_key()
     return Issued(sign_member(authority, member, public_key_of(key), now=now), key)
 
 
 def fingerprint(der: bytes) -> str:
-    """The SHA-256 of a certificate's DER, in hex."""
+    """Returns the SHA-256 hash of a DER certificate, in hex."""
     return hashlib.sha256(der).hexdigest()
 
 
 def fingerprint_of_pem(certificate: bytes) -> str:
-    """The fingerprint of a PEM certificate."""
+    """Returns the fingerprint of a PEM certificate."""
     return fingerprint(der_of_pem(certificate))
 
 
 def der_of_pem(certificate: bytes) -> bytes:
-    """A PEM certificate as DER."""
+    """Converts a PEM certificate to DER."""
     return x509.load_pem_x509_certificate(certificate).public_bytes(serialization.Encoding.DER)
 
 
 def expires_at(certificate: bytes) -> datetime:
-    """When a PEM certificate ends (UTC)."""
+    """Returns the expiry time of a PEM certificate, in UTC."""
     return x509.load_pem_x509_certificate(certificate).not_valid_after_utc
 
 
 def write_file(path: Path, data: bytes, *, mode: int = 0o600) -> None:
-    """`path` holds exactly `data` with `mode`, durably, or is as it was.
+    """Replaces `path` atomically and durably with a file that has the content `data` and the permissions `mode`.
 
-    By a temporary file, fsync, rename, fsync of the folder. The file is never readable by others, not for a moment.
-    OSError as the system gives it; a killed process may leave a `.NAME.<random>` file beside it.
+    The data is written to a temporary file, which is created with mode 0600, synced and renamed. The directory is then
+    synced. Raises OSError. A killed process may leave a `.NAME.<random>` file in the same directory.
     """
     temporary = path.with_name(f".{path.name}.{secrets.token_hex(6)}")
     fd = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
@@ -184,15 +184,17 @@ def write_file(path: Path, data: bytes, *, mode: int = 0o600) -> None:
 
 
 def write_member_files(files: CertificateFiles, authority_certificate: bytes, issued: Issued) -> None:
-    """Writes a member's three TLS files; the key first, since a certificate without its key is of no use."""
+    """Writes a member's three TLS files. The key comes first, because a certificate is useless without it."""
     write_file(files.key, issued.key)
     write_file(files.certificate, issued.certificate, mode=0o644)
     write_file(files.authority, authority_certificate, mode=0o644)
 
 
 def load_member(files: CertificateFiles) -> Issued:
-    """A member's own certificate and key. CorruptFile if they are unreadable or do not belong together; ConfigError if
-    others may read the key.
+    """Loads a member's own certificate and key.
+
+    Raises CorruptFile if they are missing, malformed or do not match, and ConfigError if other users can access the
+    key.
     """
     try:
         mode = files.key.stat().st_mode
@@ -214,9 +216,9 @@ def load_member(files: CertificateFiles) -> Issued:
 
 
 def server_context(files: CertificateFiles) -> ssl.SSLContext:
-    """TLS for links that peers open to us: 1.3 only, a certificate of this cluster's CA demanded, no tickets.
+    """Returns the TLS context for incoming links. It requires TLS 1.3 and a certificate from this cluster's CA.
 
-    No tickets: a resumed session would outlive the certificate check that let it in.
+    Session tickets are disabled, because a resumed session would skip the certificate check.
     """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.num_tickets = 0
@@ -224,17 +226,20 @@ def server_context(files: CertificateFiles) -> ssl.SSLContext:
 
 
 def client_context(files: CertificateFiles) -> ssl.SSLContext:
-    """TLS for links that we open to peers. Host names are not checked: identity is the fingerprint."""
+    """Returns the TLS context for outgoing links. Peers are identified by fingerprint, so host names are ignored."""
     return _harden(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), files)
 
 
 def sign(key: bytes, data: bytes) -> bytes:
-    """`data` signed with a member's private key (PEM): ECDSA over SHA-256, DER."""
+    """Signs `data` with a member's PEM private key, and returns the DER signature (ECDSA with SHA-256)."""
     return _load_key(key).sign(data, ec.ECDSA(hashes.SHA256()))
 
 
 def is_signed_by(certificate: bytes, authority: bytes, data: bytes, signature: bytes) -> bool:
-    """Whether `data` was signed with the key of a certificate (PEM) which that authority (PEM) issued, whenever."""
+    """Returns whether `data` was signed with the key of `certificate`, and `authority` issued that certificate.
+
+    Both certificates are in PEM format. Their validity periods are not checked.
+    """
     try:
         loaded = x509.load_pem_x509_certificate(certificate)
         loaded.verify_directly_issued_by(x509.load_pem_x509_certificate(authority))
@@ -248,13 +253,13 @@ def is_signed_by(certificate: bytes, authority: bytes, data: bytes, signature: b
 
 
 def seal(cluster_key: bytes, name: str, plaintext: bytes) -> bytes:
-    """`plaintext` readable and changeable only with the cluster key, and only under the same `name`."""
+    """Encrypts and authenticates `plaintext` with the cluster key, and binds it to `name`."""
     nonce = secrets.token_bytes(_NONCE_SIZE)
     return _SEAL_VERSION + nonce + _cipher(cluster_key).encrypt(nonce, plaintext, name.encode())
 
 
 def unseal(cluster_key: bytes, name: str, sealed: bytes) -> bytes:
-    """What was sealed under `name`. SealBroken if the key, the name or a bit differs."""
+    """Decrypts a sealed secret. Raises SealBroken if the key or the name is wrong, or the data was modified."""
     if sealed[:1] == _SEAL_VERSION and len(sealed) > 1 + _NONCE_SIZE:
         nonce, text = sealed[1 : 1 + _NONCE_SIZE], sealed[1 + _NONCE_SIZE :]
         try:

@@ -12,14 +12,14 @@ import logging
 from collections.abc import Iterable
 
 ALONE_S = 3.0
-"""Long enough for a usual start, also of all members at once, and for a link that broke to come back."""
+"""Long enough for a normal start, even of all members together, and for a broken link to be restored."""
 MAX_BACKOFF_S, MAX_ALONE_BACKOFF_S = 0.5, 5.0
 
 log = logging.getLogger(__name__)
 
 
 class DialSchedule:
-    """Whom `me` dials. `wanted` is asked at short intervals, as it keeps the time for which `me` was alone."""
+    """Decides which members `me` dials. Call `wanted` at short intervals, because it tracks the time in isolation."""
 
     def __init__(self, me: str) -> None:
         self._me = me
@@ -27,12 +27,12 @@ class DialSchedule:
         self._is_told = False
 
     def is_mine(self, member: str) -> bool:
-        """Whether of the two it is usually `me` that dials."""
+        """Returns whether `me` is the one that normally dials `member`."""
         return member < self._me
 
     def wanted(self, now: float, known: Iterable[str], linked: Iterable[str], *, is_moved: bool) -> set[str]:
-        """Of the `known` members those to be dialled now. A member that dials out of turn leaves those alone that it is
-        linked to.
+        """Returns the `known` members that should be dialed. Members that are already linked are not dialed out of
+        turn.
         """
         others, up = set(known) - {self._me}, set(linked)
         if 2 * (len(others & up) + 1) > len(others) + 1:
@@ -46,5 +46,5 @@ class DialSchedule:
         return {m for m in others if self.is_mine(m) or ((is_alone or is_moved) and m not in up)}
 
     def backoff_max_s(self, member: str, *, is_moved: bool) -> float:
-        """The longest pause between two attempts: a member that dials all for want of a majority does so patiently."""
+        """Returns the longest pause between attempts. Dialing out of turn for lack of a majority uses longer pauses."""
         return MAX_BACKOFF_S if is_moved or self.is_mine(member) else MAX_ALONE_BACKOFF_S

@@ -16,7 +16,7 @@ LIMIT_S, PAUSE_S = 3.0, 0.02
 
 
 async def say(listening: socket.socket, word: bytes) -> NoReturn:
-    """The host's side, until cancelled."""
+    """Runs on the joining host: sends `word` to everyone who connects, until cancelled."""
     while True:
         await trio.lowlevel.wait_readable(listening)
         with suppress(OSError), listening.accept()[0] as connection:
@@ -25,7 +25,7 @@ async def say(listening: socket.socket, word: bytes) -> NoReturn:
 
 
 async def check(host: str, port: int, word: bytes) -> None:
-    """The member's side: it only listens. RaftmftError unless it hears the word."""
+    """Runs on the member: connects without sending anything, and raises RaftmftError unless it receives `word`."""
     problem = "no answer"
     with trio.move_on_after(LIMIT_S):
         try:

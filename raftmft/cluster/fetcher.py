@@ -20,18 +20,18 @@ from raftmft.logs.lines import fields
 from raftmft.store.errors import StoreFull
 
 ANSWER_TIMEOUT_S = 5.0
-"""How long one member may take for one chunk."""
+"""The time that one member may take to send one chunk."""
 PATIENCE_S = 1.0
-"""After this time without an answer the next member is asked as well: its disk may hang."""
+"""After this long without a response, the next member is asked too, because the first one's disk may hang."""
 MAX_FETCHES = 16
-"""How many chunks are fetched at once (each is up to 1 MiB of memory)."""
+"""The number of concurrent fetches. Each uses up to 1 MiB of memory."""
 
 log = logging.getLogger(__name__)
 GetFrom = Callable[[str, bytes], Awaitable[bytearray | None]]
 
 
 class ChunkUnavailable(RaftmftError):
-    """No member that can be reached now has the chunk whole. It may come back with a member: a retry is safe."""
+    """No reachable member has an intact copy of the chunk. A member that has one may return, so a retry is safe."""
 
     retry_is_safe = True
 
@@ -73,7 +73,10 @@ class Fetcher:
         return place
 
     async def read(self, chunk_id: bytes) -> bytes | bytearray:
-        """The chunk's verified bytes: from here, or fetched, and kept if there is room. Errors as of `fetch`."""
+        """Returns the verified chunk, fetching it if necessary. A fetched chunk is stored if there is space.
+
+        Raises the errors of `fetch`, except StoreFull.
+        """
         try:
             data = await self._local_chunks.read(chunk_id)
         except ChunkDamaged:
@@ -127,7 +130,7 @@ class Fetcher:
             f"none of {len(members)} reachable members has an intact copy of chunk {chunk_id.hex()[:16]}{detail}")
 
     async def _ask(self, member: str, chunk_id: bytes, complaints: list[str]) -> bytearray | None:
-        """The chunk's right bytes from one member, if it gives them."""
+        """Requests the chunk from one member. Returns the verified data, or None."""
         data: bytearray | None = None
         try:
             with trio.fail_after(ANSWER_TIMEOUT_S):

@@ -18,13 +18,13 @@ from raftmft.errors import RaftmftError
 from raftmft.wire import peer
 
 MAX_PASSING_BYTES = 32 << 20
-"""Buffers that are held until the next members have answered for the chunks in them."""
+"""Limits the buffers that stay in use until the later members of their chains have answered."""
 
 Along = Callable[[Sequence[str], bytes, memoryview, OnResult], Awaitable[None]]
 
 
 class Forwarding:
-    """`chain` (BulkPool.chain) puts chunks to further members, if `is_listed(member)` in Raft for all of them."""
+    """Forwards chunks with `chain` (BulkPool.chain), provided that `is_listed(member)` is true for each recipient."""
 
     def __init__(self, me: str, chain: Along, is_listed: Callable[[str], bool]) -> None:
         self._me, self._chain, self._is_listed = me, chain, is_listed
@@ -32,8 +32,9 @@ class Forwarding:
         self.counts: Counter[str] = Counter()
 
     def begin(self, sender: str, then: Sequence[str]) -> str:
-        """"" if a chunk of `sender` is to be passed on to these members, and then `run` must follow; else one line that
-        says why not.
+        """Reserves memory for forwarding a chunk from `sender` to the members `then`.
+
+        Returns "" on success, after which the caller must call `run`. Otherwise, returns a one-line reason.
         """
         if self._me in then or sender in then or not all(self._is_listed(member) for member in then):
             self.counts["refused"] += 1
@@ -41,7 +42,7 @@ class Forwarding:
         if self.held_bytes + peer.MAX_BULK_BODY > MAX_PASSING_BYTES:
             self.counts["no_room"] += 1
             return "too much data is already waiting to be forwarded"
-        self.held_bytes += peer.MAX_BULK_BODY  # a whole buffer, whatever is in it
+        self.held_bytes += peer.MAX_BULK_BODY  # the whole buffer, regardless of the chunk's size
         return ""
 
     async def run(self, put: peer.Put, data: memoryview, on_result: OnResult) -> None:

@@ -33,26 +33,26 @@ log = logging.getLogger(__name__)
 TICK_S = 0.1
 RESOLVE_EVERY_S, RESOLVE_FAILED_EVERY_S, RESOLVE_TIMEOUT_S = 30.0, 1.0, 5.0
 BLOCKED_AFTER = 10
-"""Answers in a row that came by the link alone."""
+"""UDP is reported as blocked after this many consecutive responses that arrived only over the control link."""
 BURST = 64
-"""Datagrams taken from the socket before others of this process get their turn."""
+"""The number of datagrams that are read before yielding to other tasks."""
 ERROR_PAUSE_S = 0.05
 BUFFER_BYTES = 1 << 20
 _CLOSED = {errno.EBADF, errno.ENOTSOCK, errno.EINVAL}
 
 Directory = Callable[[], Mapping[str, tuple[str, int]]]
-"""The present members, this one included: member id -> host and gossip port."""
+"""Returns the current members, including this one, as a mapping from member id to host and gossip port."""
 Watcher = Callable[[str, str], None]
-"""Called from the loop as watcher(member id, what): "alive", "suspect", "dead", or "load" when a new report came in."""
+"""Called on the event loop with a member id and "alive", "suspect", "dead", or "load" (a new load report)."""
 
 
 class Gossip:
-    """This member's part in the gossip. All methods but `run` return at once; use them from the trio loop only."""
+    """This member's gossip endpoint. Use it only from the trio event loop. Its synchronous methods never block."""
 
     def __init__(self, me: str, bind: tuple[str, int], key: bytes, directory: Directory, *,
                  incarnation: int | None = None, timing: Timing | None = None, chance: Chance | None = None,
                  by_link: Callable[[str, bytes], object] = lambda member, datagram: None) -> None:
-        """`bind`: host and UDP port to listen on (port 0: any free one, see `port`). `key`: the cluster's secret."""
+        """`bind` is the host and UDP port to listen on (0 for any free port, see `port`). `key` is the cluster key."""
         self._me, self._bind, self._directory, self._by_link = me, bind, directory, by_link
         self.is_cut_off = False  # in a drill
         self._unanswered: set[str] = set()
@@ -67,25 +67,25 @@ class Gossip:
         self._watchers: list[Watcher] = []
         self._socket: socket.socket | None = None
         self.lost: Counter[str] = Counter()
-        """Datagrams that were not sent or received, by the reason (an errno's name, or "unresolved")."""
+        """Counts the datagrams that could not be sent or received, by reason (an errno name, or "unresolved")."""
         self._refresh_members()
 
     @property
     def port(self) -> int:
-        """The bound port, once `run` has started; before, the wanted one."""
+        """The bound port once `run` has started, and the requested port before that."""
         return self._bind[1] if self._socket is None else self._socket.getsockname()[1]
 
     @property
     def dropped(self) -> Counter[str]:
-        """Received datagrams that were not believed, by the reason (wire/gossip.py)."""
+        """Counts the received datagrams that were rejected, by reason (wire/gossip.py)."""
         return self._codec.dropped
 
     def rekey(self, key: bytes) -> None:
-        """Another cluster key is in force: datagrams of any other are not believed any more."""
+        """Switches to a new cluster key. Datagrams that use any other key are rejected."""
         self._codec.rekey(key)
 
     def set_load(self, load: Load) -> None:
-        """What this member says of itself from its next datagram on."""
+        """Sets the load that this member reports, starting with its next datagram."""
         self._membership.set_load(load)
         self._publish()
 
@@ -95,11 +95,11 @@ class Gossip:
         self._send([(member, self._membership.ping(member)) for member in self._addresses])
 
     def without_udp(self) -> list[str]:
-        """The members that answer over their link and not by UDP."""
+        """Returns the members that respond over their control link but not over UDP."""
         return [member for member, answers in self._answers_by_link.items() if answers >= BLOCKED_AFTER]
 
     async def answers_by_udp(self, member: str, within_s: float) -> bool:
-        """Tries it out."""
+        """Pings `member` and returns whether it responds over UDP within `within_s`."""
         with trio.move_on_after(within_s):
             self._unanswered.add(member)
             while member in self._unanswered:
@@ -109,23 +109,23 @@ class Gossip:
         return False
 
     def came_by_link(self, _: str, datagram: bytes) -> None:
-        """What another member gave to its `by_link`."""
+        """Handles a datagram that another member sent over the control link, through its `by_link`."""
         self._take(datagram, by_link=True)
 
     def view(self) -> Mapping[str, MemberView]:
-        """What is held of every member: `.state` (alive, suspect, dead), `.load` (None if none came), `.load_age_s`."""
+        """Returns each member's `state` (alive, suspect or dead), `load` (None if unreported) and `load_age_s`."""
         return self._membership.view()
 
     def state_of(self, member: str) -> str | None:
-        """alive, suspect or dead; None of somebody who is not known."""
+        """Returns "alive", "suspect" or "dead", or None for an unknown member."""
         return self._membership.state_of(member)
 
     def load_of(self, member: str) -> Load | None:
-        """The last load of a member; None if none came yet."""
+        """Returns the member's last reported load, or None if it has not reported one."""
         return self._membership.load_of(member)
 
     def subscribe(self, watcher: Watcher) -> Callable[[], None]:
-        """Calls `watcher` on every change from now on; returns what ends that. A watcher must not raise nor block."""
+        """Calls `watcher`, which must not raise or block, on every change. Returns a function that unsubscribes."""
         self._watchers.append(watcher)
 
         def end() -> None:
@@ -135,7 +135,7 @@ class Gossip:
         return end
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Gossips until cancelled; the socket is closed then. OSError if the port cannot be bound."""
+        """Gossips until cancelled, and then closes the socket. Raises OSError if the port cannot be bound."""
         family, bind = await _resolve_bind(self._bind)
         raw = socket.socket(family, socket.SOCK_DGRAM)
         try:
@@ -244,7 +244,7 @@ class Gossip:
                     "gossip: member %s is %s", event.member, event.what, extra=fields(member=event.member))
 
     def _refresh_members(self) -> None:
-        """Takes the members as the directory has them now. Numeric addresses need no resolving."""
+        """Updates the members from the directory. Numeric addresses do not need to be resolved."""
         addresses = dict(self._directory())
         addresses.pop(self._me, None)
         if addresses == self._addresses:
@@ -262,12 +262,12 @@ class Gossip:
         self._membership.set_members(addresses)
 
     async def _resolve_names(self) -> None:
-        """Keeps the names of hosts resolved, one after another."""
+        """Resolves the members' host names periodically, one at a time."""
         due: dict[tuple[str, int], float] = {}
         while True:
             wanted = {address for address in self._addresses.values() if not _is_numeric(address[0])}
             due = {address: due.get(address, 0.0) for address in wanted}
-            moved = {self._addresses.get(member) for member in self._answers_by_link}  # perhaps
+            moved = {self._addresses.get(member) for member in self._answers_by_link}  # they may have moved
             for address, at in due.items():
                 if trio.current_time() >= at or address in moved:
                     found = await self._resolve(address)
@@ -275,7 +275,7 @@ class Gossip:
             await trio.sleep(RESOLVE_FAILED_EVERY_S)
 
     async def _resolve(self, address: tuple[str, int]) -> bool:
-        """Keeps the last known address when the name cannot be resolved now."""
+        """Resolves a host name, keeping the last known address on failure. Returns whether an address is known."""
         assert self._socket is not None
         host, port = address
         try:
@@ -295,7 +295,7 @@ class Gossip:
 
 
 async def _resolve_bind(bind: tuple[str, int]) -> tuple[socket.AddressFamily, tuple[str, int]]:
-    """The family and numeric address to bind to. OSError."""
+    """Returns the address family and numeric address to bind to. Raises OSError."""
     found = await trio.socket.getaddrinfo(*bind, type=socket.SOCK_DGRAM, flags=socket.AI_PASSIVE)
     return found[0][0], (str(found[0][4][0]), bind[1])
 

@@ -26,43 +26,45 @@ from raftmft.wire.peer import Chain
 HANDSHAKE_TIMEOUT_S = 5.0
 DIAL_TIMEOUT_S = 2.0
 CONTROL_BUFFER_BYTES, CONTROL_USER_TIMEOUT_S = 256 << 10, 3.0
-# A bulk peer may stop reading for as long as its disk stalls; that it is dead, the control link notices.
+# A bulk peer may stop reading for as long as its disk stalls. The control link detects a dead peer.
 BULK_BUFFER_BYTES, BULK_USER_TIMEOUT_S = 1 << 20, 20.0
 
 Directory = Callable[[], Mapping[str, str]]
-"""The present members: certificate fingerprint -> member id."""
+"""Returns the current members, as a mapping from certificate fingerprint to member id."""
 
 Judge = Callable[[str, bytes, Chain], str]
-"""Asked of (member, a certificate that the directory lacks, its chain): "" if the directory lists it as that member's
-from now on, else why not.
+"""Called with a member, a certificate that is not in the directory, and its chain of endorsements. Returns "" if the
+certificate is accepted and added to the directory for that member, and otherwise the reason for refusing it.
 """
 
 
 def nobody_else(member: str, certificate: bytes, chain: Chain) -> str:
-    """The Judge that believes the directory alone."""
+    """A Judge that refuses every certificate that is not in the directory."""
     return "no certificate that is listed here endorses it"
 
 
 class PeerRefused(RaftmftError):
-    """A peer may not link with us, or we with it. One line says which member and why."""
+    """One side refused the link. The one-line message names the member and the reason."""
 
 
 class PeerRemovedUs(PeerRefused):
-    """A listed member, proven by its certificate, says that this member was removed. Ids are never given again: so it
-    stays true.
+    """A listed and authenticated member reports that this member was removed.
+
+    The report cannot become outdated, because member ids are never reused.
     """
 
 
 class PeerUnreachable(RaftmftError):
-    """No link to the member could be made: nothing was asked of it, a retry is safe."""
+    """The member could not be reached, or the connection to it failed. A retry is safe."""
 
     retry_is_safe = True
 
 
 @dataclass(frozen=True, slots=True)
 class LocalIdentity:
-    """Who we are on every peer link: our member id, our cluster's id, our two TLS contexts, what vouches for our
-    certificate; and what judges the chains of others.
+    """This member's identity on peer links: its member id, cluster id, TLS contexts and chain of endorsements.
+
+    `judge` evaluates the chains that other members present.
     """
 
     member: str
@@ -74,16 +76,16 @@ class LocalIdentity:
 
     @classmethod
     def load(cls, member: str, cluster_id: str, files: CertificateFiles, judge: Judge) -> LocalIdentity:
-        """From a member's files. The chain is read when it is needed: it changes as the certificate does."""
+        """Loads the identity from a member's files. The chain is read on each use, because renewals change it."""
         return cls(member, cluster_id, server_context(files), client_context(files),
                    lambda: chain_of(files.certificate.read_bytes()), judge)
 
 
 async def dial(me: LocalIdentity, member: str, address: tuple[str, int], channel: str, directory: Directory,
                *, timeout_s: float = DIAL_TIMEOUT_S) -> TlsStream:
-    """A stream on which `member` itself has welcomed us, or PeerUnreachable, or PeerRefused; within `timeout_s`.
+    """Connects to `member`, verifies its identity, and returns the stream once the member has sent its Welcome.
 
-    Cancelled, no connection is left open.
+    Raises PeerUnreachable or PeerRefused, after at most `timeout_s`. Cancellation leaves no connection open.
     """
     stream: TlsStream | None = None
     try:
@@ -123,7 +125,7 @@ async def answer(me: LocalIdentity, stream: TlsStream, directory: Directory) -> 
     """
     await stream.handshake(HANDSHAKE_TIMEOUT_S)
     member, hello = await _identify(me, stream, directory)
-    if hello.channel == peer.LINEAGE:  # it does not list us; if our chain does not convince it, it closes
+    if hello.channel == peer.LINEAGE:  # the peer does not list our certificate, and closes if it rejects our chain
         await stream.send_all(peer.encode_welcome(peer.Welcome(peer.VERSION, me.member, chain=me.chain())))
         member, hello = await _identify(me, stream, directory)
         if hello.channel == peer.LINEAGE:
@@ -138,7 +140,7 @@ async def _say_hello(me: LocalIdentity, stream: TlsStream, channel: str, member:
     await stream.send_all(peer.encode_hello(peer.Hello(peer.VERSION, me.cluster_id, channel, me.member, chain)))
     welcome = peer.decode_welcome(await _read_greeting(stream))
     if welcome.refusal:
-        # Before its lineage is judged, it may be anybody.
+        # The peer is not authenticated until its chain has been evaluated.
         believed = PeerRemovedUs if welcome.is_removed and channel != peer.LINEAGE else PeerRefused
         raise believed(f"{member} refused the link: {welcome.refusal}")
     if welcome.version < peer.OLDEST:
@@ -148,7 +150,7 @@ async def _say_hello(me: LocalIdentity, stream: TlsStream, channel: str, member:
 
 
 async def _identify(me: LocalIdentity, stream: TlsStream, directory: Directory) -> tuple[str, peer.Hello]:
-    """Who dialled us, and the Hello that it said."""
+    """Reads the Hello of a peer that dialed this member, and returns the verified member id and the Hello."""
     hello = peer.decode_hello(await _read_greeting(stream))
     member = directory().get(stream.peer_fingerprint())
     if member is None:
@@ -158,7 +160,7 @@ async def _identify(me: LocalIdentity, stream: TlsStream, directory: Directory) 
             await _refuse(me, stream, "your certificate is not listed in this member's view of the cluster: if the "
                                       "certificate was revoked or the member was removed, rejoin with raftmft join "
                                       "--replace",
-                          # A survivor that was recovered by mistake must not end those that it left.
+                          # A node that was recovered as a new cluster by mistake must not stop the original members.
                           is_removed=objection == WAS_REMOVED and hello.cluster_id == me.cluster_id)
             raise PeerRefused(f"presented an unlisted certificate ({stream.peer_fingerprint()[:16]}...): {objection}")
         member = hello.member
@@ -181,7 +183,7 @@ async def _refuse(me: LocalIdentity, stream: TlsStream, text: str, *, is_removed
 
 
 async def _read_greeting(stream: TlsStream) -> object:
-    """One frame of at most MAX_HELLO bytes, and not a byte more: what follows belongs to the channel."""
+    """Reads exactly one frame of at most MAX_HELLO bytes. The data after it belongs to the channel."""
     head = bytearray(4)
     if not await stream.receive_exactly_into(memoryview(head)):
         raise trio.BrokenResourceError("the peer closed the connection before it identified itself")
@@ -195,7 +197,7 @@ async def _read_greeting(stream: TlsStream) -> object:
 
 
 def _suit(stream: TlsStream, channel: str) -> None:
-    """Buffers and time limits of the channel, once the peer is known."""
+    """Sets the channel's buffer size and timeout, once the peer is authenticated."""
     if channel == peer.CONTROL:
         stream.tune(CONTROL_BUFFER_BYTES, user_timeout_s=CONTROL_USER_TIMEOUT_S)
     else:
@@ -203,6 +205,6 @@ def _suit(stream: TlsStream, channel: str) -> None:
 
 
 def _take_socket(connection: trio.SocketStream) -> socket.socket:
-    """The bare socket of a fresh connection: TlsStream drives it itself."""
+    """Detaches the raw socket from a new connection, because TlsStream performs its own I/O."""
     family = connection.socket.family
     return socket.socket(family, socket.SOCK_STREAM, fileno=connection.socket.detach())

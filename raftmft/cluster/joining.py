@@ -33,13 +33,13 @@ from raftmft.wire.joining import Admitted, Challenge, Greeting, JoinRequest, Ren
 from raftmft.wire.token import JoinToken
 
 MAX_ANSWERING = 8
-"""Requests answered at once; their certificates cost CPU, and only undecided connections get here."""
+"""The number of requests handled concurrently. They come from unauthenticated hosts, and signing costs CPU time."""
 ANSWER_LIMIT_S = 8.0
 CONNECT_LIMIT_S = 3.0
 ANSWER_WAIT_S = ANSWER_LIMIT_S + 2.0
 NO_QUORUM_LIMIT_S, UNKNOWN_LIMIT_S = 6.0, 45.0
-"""How long after its begin a join is asked for again: an election is over by then; a request of unknown outcome is
-asked for longer, as only an answer tells whether this host is admitted.
+"""How long a join is retried, measured from its start. The first limit outlasts an election. The second applies once an
+outcome is unknown, and is longer because only a response shows whether this host was admitted.
 """
 PAUSE_S = 0.3
 CLOCK_SKEW_MS = 5 * 60 * 1000
@@ -66,11 +66,14 @@ class JoinServer:
 
     @property
     def context(self) -> ssl.SSLContext:
-        """The TLS context; a renewed certificate is loaded into it."""
+        """The TLS context. A renewed certificate is loaded into it."""
         return self._context
 
     async def listen(self, sock: socket.socket) -> tuple[TlsStream, Request]:
-        """A host's request; the caller limits the time, and closes the stream, or the socket if this raises."""
+        """Completes the handshake and returns the stream and the host's request.
+
+        The caller sets the timeout. It must close the stream, or the socket if this raises.
+        """
         await _take_magic(sock)
         stream = TlsStream(sock, self._context, server_side=True)
         await stream.handshake(HANDSHAKE_TIMEOUT_S)
@@ -83,11 +86,11 @@ class JoinServer:
         try:
             key = joining.proof_key(self._cluster_key(), challenge.token)
         except RaftmftError:
-            return b""  # the key in force is not here yet: another member is asked
+            return b""  # this member does not have the current cluster key yet, so it cannot give a proof
         return joining.proof(key, challenge.nonce, der_of_pem(self._certificate.read_bytes()))
 
     async def answer(self, stream: TlsStream, request: Request) -> None:
-        """Answers within ANSWER_LIMIT_S, or closes without a word."""
+        """Sends the response to a request, or nothing if that takes longer than ANSWER_LIMIT_S."""
         if self._answering >= MAX_ANSWERING:
             await stream.send_all(joining.encode_answer(joining.NO_QUORUM, "too many join requests are in progress"))
             return
@@ -115,10 +118,11 @@ class JoinServer:
 
 async def ask_to_join(token: JoinToken, request: Callable[[], JoinRequest | RenewRequest], first: str | None = None, *,
                       clock_ms: Callable[[], int] | None = None) -> tuple[Admitted, bytes]:
-    """(admission, the CA's certificate). Asks at each address in turn, and again while an election may be under way.
+    """Returns the admission and the CA's certificate. Tries each address, and retries while an election may be running.
 
-    NodeUnreachable: nobody answered. NoQuorum: who did has none. RaftmftError: refused. OutcomeUnknown: it may have
-    been admitted. The same request (one key) may be made as often as one likes: it is admitted once.
+    Raises NodeUnreachable if no member answers, NoQuorum if those that answer have no quorum, OutcomeUnknown if the
+    host may have been admitted, and RaftmftError if it is refused. A request with the same key can be repeated safely,
+    because the host is admitted only once.
     """
     def made(address: str, _: bytes, proved: Callable[[bytes], bool]) -> JoinRequest | RenewRequest:
         asked = request()
@@ -164,14 +168,18 @@ async def ask_to_join(token: JoinToken, request: Callable[[], JoinRequest | Rene
 
 
 class Lost(Exception):
-    """The request was sent and no answer came."""
+    """The request was sent, but no response arrived."""
 
 
 async def ask(token: JoinToken, address: str, request: Callable[[bytes, Callable[[bytes], bool]], joining.Request],
               clock_ms: Callable[[], int]) -> tuple[str, Admitted | str, bytes]:
-    """(status, value, the CA's certificate) as one member answers. `request` makes what it is asked, from its
-    certificate (DER) and what tells whether it proved itself by a key (joining.proof_key). Lost: it may have done it.
-    Also RaftmftError, FrameError, OSError, trio.BrokenResourceError, trio.TooSlowError: nothing was asked.
+    """Sends a request to one member, and returns the status, the value and the CA's certificate.
+
+    `request` builds the request. It receives the member's DER certificate and a function that returns whether the
+    member proved that it knows a given key (joining.proof_key).
+
+    Raises Lost if the request may have been executed, and FrameError if a message is malformed. RaftmftError, OSError,
+    trio.BrokenResourceError and trio.TooSlowError mean that the request was not sent.
     """
     with trio.fail_after(CONNECT_LIMIT_S):
         opened = await trio.open_tcp_stream(*address_of(address))
@@ -190,7 +198,7 @@ async def ask(token: JoinToken, address: str, request: Callable[[bytes, Callable
         check_member(token, greeting, stream.peer_certificate(), address, clock_ms())
         leaf = stream.peer_certificate()
         asked = request(leaf, lambda key: compare_digest(greeting.proof, joining.proof(key, nonce, leaf)))
-        try:  # from here on it may have been done
+        try:  # from here on, the request may have been executed
             with trio.fail_after(ANSWER_WAIT_S):
                 await stream.send_all(joining.encode_request(joining.KINDS[type(asked)], asked))
                 status, value = joining.decode_answer(await _read_frame(stream))
@@ -202,7 +210,7 @@ async def ask(token: JoinToken, address: str, request: Callable[[bytes, Callable
 
 
 def check_member(token: JoinToken, greeting: Greeting, leaf_der: bytes, address: str, now_ms: int) -> None:
-    """The member at `address` is one of the token's cluster, and our clocks agree. ConfigError otherwise."""
+    """Raises ConfigError unless the member has a valid certificate of the token's cluster and the clocks agree."""
     other = ConfigError(f"{address} belongs to a different cluster than the token; create a token in that cluster, or "
                         "give the address of a member of the token's cluster")
     try:
@@ -222,7 +230,7 @@ def check_member(token: JoinToken, greeting: Greeting, leaf_der: bytes, address:
 
 
 def check_clock(now_ms: int, theirs_ms: int, address: str) -> None:
-    """ConfigError if two clocks are further apart than CLOCK_SKEW_MS."""
+    """Raises ConfigError if the two clocks differ by more than CLOCK_SKEW_MS."""
     if abs(now_ms - theirs_ms) > CLOCK_SKEW_MS:
         raise ConfigError(f"this host's clock differs from that of {address} by {abs(now_ms - theirs_ms) // 1000} s; "
                           "synchronize the clocks (NTP) and try again")

@@ -31,7 +31,7 @@ from raftmft.wire.frames import FrameError, unpack
 
 MAGIC, VERSION = b"RMFTKEXP", 1
 SCRYPT_N, SCRYPT_R, SCRYPT_P = 1 << 17, 8, 1
-"""128 MiB and about half a second for each guess."""
+"""Each attempt at a passphrase costs 128 MiB and about half a second."""
 LEAST_PASSPHRASE_CHARS = 12
 MAX_PASSPHRASE_BYTES = 1 << 12
 MAX_FILE_BYTES = 1 << 16
@@ -41,12 +41,12 @@ _SALT_SIZE, _NONCE_SIZE, _TAG_SIZE = 16, 12, 16
 
 
 class WrongPassphrase(RaftmftError):
-    """The export does not open with this passphrase."""
+    """The export cannot be decrypted with this passphrase."""
 
 
 @dataclass(frozen=True, slots=True)
 class KeyExport:
-    """What an export holds. The keys do not get into logs and tracebacks."""
+    """The content of an export. The repr omits the keys, to keep them out of logs and tracebacks."""
 
     cluster: str
     cluster_id: str
@@ -55,7 +55,7 @@ class KeyExport:
 
 
 def read_passphrase(path: Path, least: int = LEAST_PASSPHRASE_CHARS) -> str:
-    """The passphrase in a file, as `checked_passphrase` gives it. ConfigError also if others can read the file."""
+    """Reads a passphrase file with `checked_passphrase`. Also raises ConfigError if other users can access the file."""
     try:
         with open(path, "rb") as file:
             info = os.fstat(file.fileno())
@@ -68,8 +68,9 @@ def read_passphrase(path: Path, least: int = LEAST_PASSPHRASE_CHARS) -> str:
 
 
 def checked_passphrase(data: bytes, where: str, least: int = LEAST_PASSPHRASE_CHARS) -> str:
-    """The passphrase in a text: its one line. ConfigError if it is of no use, also for having less than `least`
-    characters; `where` is the file.
+    """Returns the single line of `data` as a passphrase. `where` names the file in error messages.
+
+    Raises ConfigError if the passphrase is malformed or has fewer than `least` characters.
     """
     try:
         passphrase = line_of(text_of_bytes(data))
@@ -84,9 +85,10 @@ def checked_passphrase(data: bytes, where: str, least: int = LEAST_PASSPHRASE_CH
 
 
 def write_export(path: Path, export: KeyExport, passphrase: str) -> None:
-    """`path` is a new file, 0600, with the export, durably. ConfigError if it exists: an export may be the only one.
+    """Writes the export durably to a new file with mode 0600.
 
-    A process killed in the middle may leave a file that `read_export` refuses.
+    Raises ConfigError if `path` exists, because that file may be the only export. A process that is killed while
+    writing may leave a file that `read_export` rejects.
     """
     try:
         fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
@@ -109,14 +111,18 @@ def write_export(path: Path, export: KeyExport, passphrase: str) -> None:
 
 
 def read_export(path: Path, passphrase: str) -> KeyExport:
-    """The export in a file. CorruptFile if it is damaged, none, or of another version; WrongPassphrase; OSError."""
+    """Reads an export from a file.
+
+    Raises CorruptFile if the file is damaged, is not an export, or has another format version. Also raises
+    WrongPassphrase and OSError.
+    """
     with open(path, "rb") as file:
         data = file.read(MAX_FILE_BYTES + 1)
     return decode_export(str(path), data, passphrase)
 
 
 def encode_export(export: KeyExport, passphrase: str) -> bytes:
-    """The file's bytes."""
+    """Returns the content of the export file."""
     body = msgpack.packb([export.cluster, export.cluster_id, export.made_ms,
                           [[key.name, key.base, key.key] for key in export.keys]])
     head = _HEAD.pack(MAGIC, VERSION)
@@ -126,7 +132,7 @@ def encode_export(export: KeyExport, passphrase: str) -> bytes:
 
 
 def decode_export(name: str, data: bytes, passphrase: str) -> KeyExport:
-    """What `encode_export` gave; `name` is the file's. CorruptFile; WrongPassphrase."""
+    """Decodes the output of `encode_export` from the file `name`. Raises CorruptFile or WrongPassphrase."""
     if len(data) < _HEAD.size or data[:len(MAGIC)] != MAGIC:
         raise CorruptFile(f"{name} is not a key export: use a file that raftmft key export wrote")
     head, rest = data[:_HEAD.size], data[_HEAD.size + _CRC.size:]
@@ -153,8 +159,9 @@ def decode_export(name: str, data: bytes, passphrase: str) -> KeyExport:
 
 
 def _opened(passphrase: str, head: bytes, rest: bytes) -> bytes | None:
-    """The body, by any form of the passphrase; None if it is another one. The byte-order mark of a file was a part of
-    passphrases once.
+    """Decrypts the body with each form of the passphrase in turn. Returns None if the passphrase is wrong.
+
+    The last form covers exports by earlier versions, which included a file's byte order mark in the passphrase.
     """
     salt, nonce = rest[:_SALT_SIZE], rest[_SALT_SIZE:_SALT_SIZE + _NONCE_SIZE]
     for form in (*password_forms(passphrase), f"\ufeff{passphrase}"):

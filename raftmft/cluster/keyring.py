@@ -26,51 +26,51 @@ from raftmft.wire.frames import FrameError, unpack
 
 MAGIC, VERSION = b"RMFTKEYS", 1
 FIRST = ""
-"""The name of the key that a cluster was made with; further ones are named by `name_of`."""
+"""The name of the key that the cluster was created with. Later keys are named by `name_of`."""
 NO_BASE = "-"
 MAX_KEYS = 8
-"""The key in force and offers of leaders that died in the middle; the oldest offer goes first."""
+"""Covers the current key and the offers of leaders that failed during a rotation. The oldest offer is dropped first."""
 _HEAD = struct.Struct(">8sII")
 _NAME_CONTEXT = "raftmft 2026-01 cluster key name v1"
 _NAME_CHARS = 16
 
 
 class KeysLost(CorruptFile):
-    """The file of cluster keys is damaged."""
+    """The cluster key file is damaged."""
 
 
 class KeyMissing(RaftmftError):
-    """This member does not hold the cluster key that is in force, yet."""
+    """This member does not have the current cluster key yet."""
 
     retry_is_safe = True
 
 
 @dataclass(frozen=True, slots=True)
 class RingKey:
-    """One key, and the name of the one that it replaces (NO_BASE: whatever was before it)."""
+    """A key, its name, and the name of the key that it replaces (NO_BASE if there is none or it is unknown)."""
 
     name: str
     base: str
     key: bytes
 
     def __repr__(self) -> str:
-        return f"RingKey({self.name!r}, {self.base!r}, ...)"  # keys do not get into logs and tracebacks
+        return f"RingKey({self.name!r}, {self.base!r}, ...)"  # keeps the key out of logs and tracebacks
 
 
 def name_of(key: bytes) -> str:
-    """The name of a key that is not the first: it gives nothing of the key away."""
+    """Derives the name of any key but the first. The name reveals nothing about the key."""
     return blake3(key, derive_key_context=_NAME_CONTEXT).hexdigest()[:_NAME_CHARS]
 
 
 class KeyRing:
-    """The keys in one file, 0600. Each change is durable when its method returns; OSError leaves all as it was."""
+    """The keys, in one file with mode 0600. A change is durable when its method returns. OSError changes nothing."""
 
     def __init__(self, path: Path, keys: Iterable[RingKey]) -> None:
         self._path, self._keys = path, {key.name: key for key in keys}
 
     @classmethod
     def make(cls, path: Path, key: bytes, name: str = FIRST) -> KeyRing:
-        """Writes a ring of one key in force. ValueError if it is not the key of this name."""
+        """Writes a ring that contains only the current key. Raises ValueError if the key does not match the name."""
         check_key(name, key)
         ring = cls(path, ())
         ring._replace([RingKey(name, NO_BASE, key)])
@@ -78,15 +78,17 @@ class KeyRing:
 
     @classmethod
     def make_empty(cls, path: Path) -> KeyRing:
-        """Writes a ring without a key: the one in force is to be fetched from the other members."""
+        """Writes an empty ring. The current key must then be fetched from the other members."""
         ring = cls(path, ())
         ring._replace([])
         return ring
 
     @classmethod
     def load(cls, path: Path) -> KeyRing:
-        """Reads the ring. KeysLost if it is damaged, CorruptFile if it is of another version, ConfigError if others may
-        read it.
+        """Reads the ring from its file.
+
+        Raises KeysLost if the file is damaged, CorruptFile if it has another format version, and ConfigError if other
+        users can access it.
         """
         mode = path.stat().st_mode
         if mode & 0o077:
@@ -94,13 +96,15 @@ class KeyRing:
         return cls(path, _decode(path, path.read_bytes()))
 
     def current(self, name: str) -> RingKey | None:
-        """The key in force: that of this name, which the replicated state gives. While that is old (it is made again
-        from the journal) and its key erased, the one that the ring knows of. None: it must be fetched.
+        """Returns the current key, or None if it must be fetched. `name` is its name in the replicated state.
+
+        While the state is being rebuilt from the journal, it may name a key that has already been erased. The ring's
+        own current key is returned in that case.
         """
         return self._keys.get(name) or next((key for key in self._keys.values() if key.base not in self._keys), None)
 
     def present(self, name: str) -> bytes:
-        """The key of this name. KeyMissing."""
+        """Returns the key with this name, or raises KeyMissing."""
         key = self._keys.get(name)
         if key is None:
             raise KeyMissing(f"this node does not have the cluster key {name or '(the first)'} yet; it is requesting "
@@ -111,15 +115,15 @@ class KeyRing:
         return name in self._keys
 
     def names(self) -> list[str]:
-        """The names of all keys held."""
+        """Returns the names of all keys in the ring."""
         return list(self._keys)
 
     def keys(self) -> tuple[RingKey, ...]:
-        """All keys held, the oldest first."""
+        """Returns all keys in the ring, oldest first."""
         return tuple(self._keys.values())
 
     def offer(self, name: str, base: str, key: bytes) -> None:
-        """Keeps a key that shall replace `base`. ValueError if it is no such key."""
+        """Stores a key that is offered to replace `base`. Raises ValueError if the key or its base is invalid."""
         check_key(name, key)
         if name == FIRST or base not in self._keys:
             raise ValueError("the key that this key replaces is not in use on this node")
@@ -130,22 +134,20 @@ class KeyRing:
         self._replace([*(held for held in self._keys.values() if held not in dropped), RingKey(name, base, key)])
 
     def rotated(self, base: str, name: str) -> None:
-        """`name` took the place of `base`: that one is erased, and what else was offered in its place."""
+        """Records that `name` has replaced `base`, and erases `base` and the other keys offered for it."""
         kept = [key for key in self._keys.values()
                 if key.name == name or (key.name != base and key.base != base)]
         if len(kept) != len(self._keys):
             self._replace(kept)
 
     def only(self, name: str) -> None:
-        """`name` is in force, and what was before is not known any more: every key goes but it and its offered
-        successors.
-        """
+        """Erases all keys except the current key `name` and those offered for it. Used when its base is unknown."""
         kept = [key for key in self._keys.values() if name in (key.name, key.base)]
         if len(kept) != len(self._keys):
             self._replace(kept)
 
     def fetched(self, name: str, key: bytes) -> None:
-        """Another member gave the key in force, which this one lacked. ValueError if it is not the key of this name."""
+        """Stores the current key, fetched from another member. Raises ValueError if it does not match the name."""
         check_key(name, key)
         if name not in self._keys:
             self._replace([*self._keys.values(), RingKey(name, NO_BASE, key)])
@@ -157,7 +159,7 @@ class KeyRing:
 
 
 def check_key(name: str, key: bytes) -> None:
-    """ValueError if `key` is not the cluster key of this name."""
+    """Raises ValueError unless `key` is a cluster key that matches `name`."""
     if len(key) != CLUSTER_KEY_SIZE or (name != FIRST and name != name_of(key)):
         raise ValueError("the cluster key does not match its name")
 

@@ -52,7 +52,7 @@ from raftmft.wire.frames import NONSENSE, FrameError, FrameReader
 PING_PERIOD_S = 0.5
 SILENCE_LIMIT_S = 2.5
 HEARD_WITHIN_S = 3 * PING_PERIOD_S
-"""A member from which nothing was heard for this long is not reachable now, though its link may yet be kept."""
+"""A member that has been silent for this long counts as unreachable, although its link may stay open."""
 MAX_BUFFER_BYTES = 64 << 20
 MAX_WRITE_BYTES = 1 << 20
 READ_BYTES = 256 << 10
@@ -61,9 +61,9 @@ MEMBERS_PERIOD_S = 0.5
 MAX_REQUESTS = 64
 LOOK_AT_KEYS_S = 1.0
 WORN_OUT_BYTES = 2 * RETIRE_BYTES
-"""A link that nothing could succeed is given up then."""
+"""A link that could not be replaced is dropped after this much data."""
 LINGER_S = 30.0
-"""Longer than anybody waits for an answer."""
+"""Longer than the timeout of any request."""
 SUCCEED = "link.succeed"
 
 log = logging.getLogger(__name__)
@@ -71,28 +71,29 @@ log = logging.getLogger(__name__)
 OnMessage = Callable[[str, bytes], None]
 Handler = Callable[[str, dict[str, Any]], Awaitable[Any]]
 Addresses = Callable[[], Mapping[str, tuple[str, int]]]
-"""The other members' peer addresses: member id -> (host, port)."""
+"""Returns the other members' peer addresses, as a mapping from member id to (host, port)."""
 
 _PING = peer.encode_control(peer.PING, b"")
 _LAST = peer.encode_control(peer.LAST, b"")
 
 
 class RequestFailed(RaftmftError):
-    """The peer did not do what was asked, and said so in one line."""
+    """The peer reported that the request failed. The message gives its reason in one line."""
 
 
 class RequestLost(RaftmftError):
-    """No answer came: the peer may or may not have done what was asked."""
+    """No response arrived. The peer may or may not have executed the request."""
 
 
 class PeerLinks:
-    """This member's control links. `run` must be running; `serve` is the listener's `on_control`.
+    """This member's control links. `run` must be running, and `serve` is the listener's `on_control`.
 
-    on_up(member), on_down(member) and message callbacks are called synchronously and must not block. A callback that
-    raises FrameError (what it was given is malformed) drops the link; any other exception is a bug and stops the node.
-    While `dial_all()` holds this member dials all: it moved, and the others look for it elsewhere. `on_removed()` is
-    called when a listed member says that this one was removed: the others cut it off with the entry that removes it, so
-    that it may never see that committed.
+    `on_up(member)`, `on_down(member)` and message callbacks are called synchronously and must not block. A callback
+    that raises FrameError for a malformed message drops the link. Any other exception is a bug and stops the node.
+
+    While `dial_all()` is true, this member dials all others, because its address has changed and they still dial the
+    old one. `on_removed()` is called when a listed member reports that this member was removed. The report is needed
+    because the entry that removes a member also disconnects it, so it may never see that entry committed.
     """
 
     def __init__(self, me: LocalIdentity, addresses: Addresses, directory: Directory, *,
@@ -113,31 +114,34 @@ class PeerLinks:
         self.together = _Together()
         self.counts: Counter[str] = Counter()
 
-    # --- what others use ----------------------------------------------------------------------------------------------
+    # --- public interface ---------------------------------------------------------------------------------------------
     def on_message(self, kind: str, callback: OnMessage) -> None:
-        """`callback(member, body)` gets every message of this kind. One callback a kind, set before `run`."""
+        """Registers `callback(member, body)` for all messages of this kind. Call it once per kind, before `run`."""
         assert kind not in self._callbacks and kind not in (peer.PING, peer.ASK, peer.ANSWER, peer.LAST), kind
         self._callbacks[kind] = callback
 
     def handle(self, op: str, handler: Handler) -> None:
-        """`await handler(member, args)` answers requests for `op`. Its RaftmftError or ValueError: RequestFailed."""
+        """Registers `handler(member, args)` for `op`. Its RaftmftError or ValueError is the peer's RequestFailed."""
         assert op not in self._handlers, op
         self._handlers[op] = handler
 
     def connected(self) -> frozenset[str]:
-        """The members that a link is up to."""
+        """Returns the members to which a link is up."""
         return frozenset(self._links)
 
     def hears(self, member: str) -> bool:
-        """Whether the member is reachable: a link is up, and something came over it within HEARD_WITHIN_S. A busy
-        member is, a stopped one or one behind a cut cable is not. Just after a pause of this process it may be False.
+        """Returns whether the member is reachable: its link is up and delivered data within HEARD_WITHIN_S.
+
+        A busy member is reachable, but a suspended or partitioned one is not. The result may be wrongly False just
+        after this process was paused.
         """
         link = self._links.get(member)
         return link is not None and trio.current_time() - link.heard_at <= HEARD_WITHIN_S
 
     def send(self, member: str, kind: str, body: bytes) -> bool:
-        """Takes the message for sending, in order, without blocking. False: no link, or it was just dropped. True is no
-        promise that it arrives.
+        """Sends or queues a message, in order and without blocking.
+
+        Returns False if there is no link or it has just been dropped. True does not guarantee delivery.
         """
         link = self._links.get(member)
         if link is None:
@@ -148,10 +152,11 @@ class PeerLinks:
         return link.add(peer.encode_control(kind, body))
 
     async def request(self, member: str, op: str, args: dict[str, Any] | None = None, *, timeout_s: float = 5.0) -> Any:
-        """The value with which `member`'s handler of `op` answered.
+        """Sends a request to `member`, and returns the result of its handler for `op`.
 
-        PeerUnreachable: certainly not asked. RequestFailed: it refused or failed. RequestLost: the link broke or
-        `timeout_s` passed; it may have been done. Cancelled: likewise unknown.
+        Raises PeerUnreachable if the request was not sent, RequestFailed if the peer refused it or failed, and
+        RequestLost if the link broke or `timeout_s` passed. After RequestLost or cancellation, the request may have
+        been executed.
         """
         link = self._links.get(member)
         seq, self._next_seq = self._next_seq, self._next_seq + 1
@@ -173,12 +178,12 @@ class PeerLinks:
         return value
 
     def cut_off(self, member: str) -> None:
-        """Closes the link to `member` at once. It comes back only if the directory still lists the member."""
+        """Closes the link to `member` immediately. It is reopened only if the directory still lists the member."""
         if link := self._links.get(member):
             self._drop(link, "cut off")
 
     def refresh(self) -> None:
-        """To be called when members or addresses changed: links to those no longer listed are closed at once."""
+        """Closes the links whose certificates are not listed. Call it whenever members or addresses change."""
         self._changed.set()
         listed = self._directory()
         for current in list(self._links.values()):
@@ -187,7 +192,7 @@ class PeerLinks:
                     self._drop(link, "no longer listed")
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Keeps the links up that are ours to dial, until cancelled; then all of them are closed."""
+        """Maintains the links that this member dials, until cancelled. All links are then closed."""
         try:
             async with trio.open_nursery() as nursery:
                 task_status.started()
@@ -208,14 +213,14 @@ class PeerLinks:
                 self._drop(link, "stopping")
 
     async def serve(self, member: str, stream: TlsStream) -> None:
-        """Makes `stream`, which `member` opened, the link to it and serves it until it is down; it is closed then."""
+        """Serves `stream`, which `member` opened, as the link to that member. Closes it when the link goes down."""
         await self._serve(member, stream, is_in_turn=not self._turns.is_mine(member))
 
-    # --- within -------------------------------------------------------------------------------------------------------
+    # --- internals ----------------------------------------------------------------------------------------------------
     async def _serve(self, member: str, stream: TlsStream, *, is_in_turn: bool) -> None:
         if older := self._links.get(member):
             if older.is_in_turn and not is_in_turn and trio.current_time() - older.opened_at < DIAL_TIMEOUT_S:
-                return  # they crossed: the other side decides likewise
+                return  # both sides dialed at the same time, and the peer keeps the same link
             if trio.current_time() > older.expects_until:
                 self._drop(older, "replaced by a newer connection")
         link = _Link(member, stream, is_in_turn)
@@ -240,7 +245,7 @@ class PeerLinks:
             backoff_s, complaint = BACKOFF_MIN_S, ""
             try:
                 while (address := self._addresses().get(member)) is not None:
-                    if member in self._links:  # it dialled this one: only one that does not find it must be dialled
+                    if member in self._links:  # already linked, so there is no need to dial
                         if not is_in_turn:
                             return
                         await beat(MEMBERS_PERIOD_S)
@@ -261,13 +266,13 @@ class PeerLinks:
                     backoff_s, complaint = BACKOFF_MIN_S, ""
                     await self._serve_dialled(member, stream, is_in_turn)
                     if not is_in_turn:
-                        return  # `run` starts it again if it is wanted still
+                        return  # `run` restarts this task if it is still needed
                     await trio.sleep(BACKOFF_MIN_S)
             finally:
                 del self._dialling[member]
 
     async def _serve_dialled(self, member: str, first: TlsStream, is_in_turn: bool) -> None:
-        """Serves a stream, and one after another those that succeed it, until they are down."""
+        """Serves a dialed stream and each of its successors, until all of them are down."""
         async def serve(stream: TlsStream, is_over: trio.Event) -> None:
             try:
                 await self._serve(member, stream, is_in_turn=is_in_turn)
@@ -283,7 +288,7 @@ class PeerLinks:
                 stream = await self._successor(member, stream, is_over)
 
     async def _successor(self, member: str, stream: TlsStream, is_over: trio.Event) -> TlsStream | None:
-        """Another stream to the member when the keys of this one were used enough; None if it ended before."""
+        """Dials a successor once the stream has carried RETIRE_BYTES. Returns None if the stream ends first."""
         while not is_over.is_set():
             with trio.move_on_at(next_beat(LOOK_AT_KEYS_S)):
                 await is_over.wait()
@@ -298,7 +303,7 @@ class PeerLinks:
                 await self.request(member, SUCCEED)
                 await self._expect_successor(member, {})
             except RaftmftError:
-                pass  # a version that knows no successors: the link goes down for a moment
+                pass  # the peer's version may not support successors, so the link goes down briefly
             try:
                 return await dial(self._me, member, address, peer.CONTROL, self._directory)
             except (PeerUnreachable, PeerRefused) as error:
@@ -311,7 +316,7 @@ class PeerLinks:
             link.expects_until = trio.current_time() + 2 * DIAL_TIMEOUT_S
 
     async def _guarded(self, link: _Link, part: Callable[[], Awaitable[None]]) -> None:
-        """One part of a link's work: what can go wrong with a peer ends the link, nothing else."""
+        """Runs one of a link's tasks. Connection and protocol errors end only the link."""
         try:
             await part()
             reason = "the peer closed it"
@@ -368,7 +373,7 @@ class PeerLinks:
     def _take_answer(self, link: _Link, body: bytes) -> None:
         seq, status, value = peer.decode_answer(body)
         owner, done, answer = self._asked.get(seq, (None, None, None))
-        # Late answers are dropped, and so are answers by a member that was not asked.
+        # Ignore late responses, and responses on a link other than the request's.
         if owner is link and done is not None and answer is not None and not answer:
             answer += (status, value)
             done.set()
@@ -390,7 +395,7 @@ class PeerLinks:
             self._answer(link, seq, peer.OK, await handler(link.member, args))
         except (RaftmftError, *NONSENSE) as error:
             text = str(error)
-            if not isinstance(error, RaftmftError | ValueError):  # what a handler meets in arguments of a wrong shape
+            if not isinstance(error, RaftmftError | ValueError):  # raised by arguments of the wrong shape
                 text = f"wrong arguments ({type(error).__name__}: {error})"
                 log.warning("a request from %s failed", link.member, exc_info=True, extra=fields(member=link.member))
             self._answer(link, seq, peer.FAILED, text[: peer.MAX_TEXT])
@@ -403,7 +408,7 @@ class PeerLinks:
 
 
 class _Together:
-    """Within it, messages wait for its end. Nothing may be awaited meanwhile."""
+    """A context manager that delays messages until the end of its block. The block must not await anything."""
 
     links: dict[_Link, None] | None = None
 
@@ -418,7 +423,7 @@ class _Together:
 
 
 class _Link:
-    """One connection's outgoing side and its liveness."""
+    """The outgoing queue and the liveness of one connection."""
 
     def __init__(self, member: str, stream: TlsStream, is_in_turn: bool) -> None:
         self.member, self.stream, self.is_in_turn = member, stream, is_in_turn
@@ -427,17 +432,17 @@ class _Link:
         self.opened_at = self.heard_at = trio.current_time()
         self.down = self._failing = False
         self.requests = 0
-        self.expects_until = float("-inf")  # a connection that comes before then succeeds this link
+        self.expects_until = float("-inf")  # a connection that arrives before this time is the link's successor
         self.older: _Link | None = None
         self.heir: _Link | None = None
         self.retire_at = float("inf")
-        self.is_read = trio.Event()  # all that the peer sent before it went over to the successor
+        self.is_read = trio.Event()  # set once everything that the peer sent before switching links has been read
         self._queue: deque[bytes] = deque()
         self._queued_bytes = 0
         self._wake = trio.Event()
 
     def hand_over(self, heir: _Link) -> None:
-        """All but answers goes over the other link from now on."""
+        """Switches to the successor `heir`. Only responses and pings continue to use this link."""
         self.heir, heir.older = heir, self
         self.retire_at = trio.current_time() + LINGER_S
         self.send(_LAST)
@@ -446,7 +451,7 @@ class _Link:
         return self.add(frame) and self.flush()
 
     def flush(self) -> bool:
-        """What was added leaves now, or is left to the writer."""
+        """Sends the queued frames immediately if possible, and otherwise wakes the writer."""
         try:
             if self.stream.idle and not self._wake.is_set():
                 for data in self._batch():
@@ -469,7 +474,7 @@ class _Link:
         return True
 
     def _fail(self) -> bool:
-        """The link ends, but not within the sender's call: on_down must not surprise a task that is sending."""
+        """Ends the link after the current call, so that `on_down` never runs inside a sender's call."""
         self._failing = True
         self.scope.cancel()
         return False
@@ -491,7 +496,7 @@ class _Link:
         return (b"".join(batch),) if batch else ()
 
     async def watch(self) -> None:
-        """Pings, and breaks the link when nothing was heard for SILENCE_LIMIT_S."""
+        """Sends pings, and breaks the link if nothing has been received for SILENCE_LIMIT_S."""
         while True:
             slept_at = trio.current_time()
             await beat(PING_PERIOD_S)

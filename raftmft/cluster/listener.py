@@ -29,7 +29,7 @@ from raftmft.wire.frames import FrameError
 
 MAX_HANDSHAKES = 128
 HANDSHAKES_LEAST = 8
-"""The same while this process has hardly any open files left."""
+"""Replaces MAX_HANDSHAKES while this process is nearly out of file descriptors."""
 CONNECTIONS_PER_MEMBER = 32
 BACKLOG = 256
 LOG_PERIOD_S = 10.0
@@ -42,8 +42,9 @@ TakeRelay = Callable[[socket.socket], Awaitable[None]]
 
 
 def open_port(host: str, port: int, kind: socket.SocketKind = socket.SOCK_STREAM) -> socket.socket:
-    """A TCP socket that listens (or a bound one, for UDP) on an address or a name of this host; port 0: any free one.
-    On "::" it takes IPv4 too. OSError if the address cannot be had.
+    """Returns a listening TCP socket, or a bound UDP socket, for an address or name of this host.
+
+    Port 0 selects any free port. A socket on "::" accepts IPv4 too. Raises OSError if the address cannot be bound.
     """
     family, kind_, _, _, address = socket.getaddrinfo(host, port, type=kind, flags=socket.AI_PASSIVE)[0]
     opened = socket.socket(family, kind_)
@@ -86,7 +87,7 @@ class PeerListener:
 
     async def serve(self, listening: socket.socket, *,
                     task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Accepts until cancelled; then every connection and the listening socket are closed."""
+        """Accepts connections until cancelled, and then closes all of them and the listening socket."""
         taking = trio.socket.from_stdlib_socket(listening)
         try:
             async with trio.open_nursery() as nursery:
@@ -98,14 +99,14 @@ class PeerListener:
             listening.close()
 
     def cut_off(self, member: str) -> int:
-        """Closes every connection that `member` opened to us, at once; gives how many."""
+        """Immediately closes all connections that `member` opened to this member, and returns their number."""
         scopes = self._members.get(member, {})
         for scope in scopes:
             scope.cancel()
         return len(scopes)
 
     def recheck(self) -> None:
-        """To be called when the directory changed: closes the connections whose certificate it no longer lists."""
+        """Closes the connections whose certificates are not listed. Call it whenever the directory changes."""
         listed = self._directory()
         for member, scopes in self._members.items():
             for scope, fingerprint in scopes.items():
@@ -153,7 +154,7 @@ class PeerListener:
 
     @contextmanager
     def _deciding(self, sock: socket.socket) -> Iterator[trio.CancelScope]:
-        """Counts a connection as undecided, within its time limit; makes room for it at the cost of the oldest."""
+        """Tracks a connection until it is identified or times out. At the limit, the oldest one is closed first."""
         most = HANDSHAKES_LEAST if descriptors.are_few(sock.fileno()) else MAX_HANDSHAKES
         while len(self._undecided) >= most:
             oldest = next(iter(self._undecided))
@@ -180,7 +181,7 @@ class PeerListener:
                 del scopes[scope]
 
     def _refused(self, count: str, address: str, reason: str) -> None:
-        """Counts a refusal and logs at most one line each LOG_PERIOD_S, whatever strangers do."""
+        """Counts a refusal. Logs at most one line per LOG_PERIOD_S, so that clients cannot flood the log."""
         self.counts[count] += 1
         now = trio.current_time()
         if now - self._logged_at < LOG_PERIOD_S:
@@ -193,7 +194,7 @@ class PeerListener:
 
 
 async def _first_byte(sock: socket.socket) -> bytes:
-    """The connection's first byte, left unread; b"" when it was closed before."""
+    """Returns the connection's first byte without consuming it, or b"" if the connection was closed first."""
     while True:
         await trio.lowlevel.wait_readable(sock)
         try:

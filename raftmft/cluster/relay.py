@@ -33,23 +33,23 @@ from raftmft.wire.preface import LIMIT_MOST_MS, NONCE_SIZE, Preface
 
 CONNECT_TIMEOUT_S = 3.0
 FRESH_S = 30.0
-"""How old a preface may be, and how far the two members' clocks may differ."""
+"""The maximum age of a preface, which is also the maximum difference between the two members' clocks."""
 MAX_NONCES = 65_536
-"""Prefaces remembered against replay. Should more arrive within FRESH_S, the further ones are refused."""
+"""The number of prefaces remembered to detect replays. If more arrive within FRESH_S, the excess is refused."""
 PIPE_BYTES = 256 << 10
 COPY_BYTES = 64 << 10
 HALF_CLOSED_S = 60.0
-"""How long the server's direction may go on after the client's has ended."""
+"""How long the server may continue to send after the client has closed its direction."""
 SERVER_CLOSED_S = 2.0
-"""How long the client's direction may go on after the server's has ended: an SSH server closes both at once."""
+"""How long the client may continue to send after the server has closed. An SSH server closes both directions."""
 FIRST_WORD_S = 3.0
-"""Within this the target must have said something (its SSH banner), or another member is tried."""
+"""The target must begin to send its SSH banner within this time, or another member is tried."""
 
 log = logging.getLogger(__name__)
 
 
 class PrefaceGuard:
-    """Judges prefaces that reach `member`. Clock: ms since the epoch."""
+    """Signs the prefaces that `member` sends, and verifies those that it receives. `clock_ms` is Unix time in ms."""
 
     def __init__(self, cluster_key: bytes, member: str, *,
                  clock_ms: Callable[[], int] = lambda: int(time.time() * 1000)) -> None:
@@ -57,19 +57,20 @@ class PrefaceGuard:
         self._seen: dict[bytes, int] = {}
 
     def rekey(self, cluster_key: bytes) -> None:
-        """From now on prefaces are made with the new cluster key, and those of any other key are refused."""
+        """Switches to a new cluster key. Prefaces that were signed with any other key are refused."""
         self._key = wire.preface_key(cluster_key)
 
     def make(self, target: str, address: str, port: int, limit_s: float) -> bytes:
-        """The signed preface for a client at address:port that this member relays to `target`, and that has `limit_s`
-        left to log in.
+        """Returns the signed preface for relaying the client at address:port to `target`.
+
+        `limit_s` is the time that the client has left to log in.
         """
         limit_ms = min(LIMIT_MOST_MS, max(0, int(limit_s * 1000)))
         return wire.encode_preface(self._key, Preface(address, port, self._member, target, self._clock_ms(),
                                                       secrets.token_bytes(NONCE_SIZE), limit_ms))
 
     def check(self, data: bytes | bytearray) -> Preface:
-        """The preface, accepted once. FrameError if it is forged, stale, replayed, or meant for another member."""
+        """Verifies and returns a preface. Raises FrameError if it is forged, stale, replayed or for another member."""
         preface = wire.decode_preface(self._key, data)
         if preface.target != self._member:
             raise FrameError("a relay preface for another member")
@@ -79,7 +80,7 @@ class PrefaceGuard:
         if preface.nonce in self._seen:
             raise FrameError("a replayed relay preface")
         if len(self._seen) >= MAX_NONCES:
-            # A preface is refused as stale from stamp + FRESH_S on, so that its nonce need not be known any longer.
+            # A preface older than FRESH_S is refused as stale, so its nonce can be forgotten.
             self._seen = {nonce: stamp for nonce, stamp in self._seen.items() if now - stamp <= FRESH_S * 1000}
             if len(self._seen) >= MAX_NONCES:
                 raise FrameError("too many relayed connections within half a minute")
@@ -88,8 +89,9 @@ class PrefaceGuard:
 
 
 class RelayServer:
-    """The target's side: `take` is the listener's `on_relay`. `on_client(sock, preface)` gets the client's stream (as
-    from accept: nothing of it was read) and owns the socket from its call on.
+    """The target's side of a relay. `take` is the listener's `on_relay`.
+
+    `on_client(sock, preface)` takes ownership of the socket. None of the client's data has been read from it.
     """
 
     def __init__(self, guard: PrefaceGuard, on_client: Callable[[socket.socket, Preface], Awaitable[None]]) -> None:
@@ -98,8 +100,9 @@ class RelayServer:
         self.counts: Counter[str] = Counter()
 
     async def take(self, sock: socket.socket) -> None:
-        """Reads exactly the preface and passes the socket on, or closes it. The caller limits the time. Cancelled while
-        reading: closed.
+        """Reads exactly the preface and passes the socket on, or closes it if the preface is invalid.
+
+        The caller sets the timeout. Cancellation during the read closes the socket.
         """
         source = _other_end(sock)
         try:
@@ -118,12 +121,14 @@ class RelayServer:
 
 async def relay(client: socket.socket, host: str, port: int, make_preface: Callable[[], bytes],
                 about: Mapping[str, Any] | None = None) -> None:
-    """Relays `client` (owned by this call) to the member at host:port, until both directions have ended, either broke,
-    or one has lasted too long without the other. Both sockets are closed then, also on cancellation. `make_preface` is
-    called once, when the member has taken the connection: what it says of time counts from there. `about` is the
-    `extra` of log lines: whose connection it is, and which member's now.
+    """Takes ownership of `client` and relays it to the member at host:port.
 
-    OSError if the member could not be reached or said nothing: then `client` is open, unread, and the caller's again.
+    The relay ends when both directions have ended, one of them fails, or one has outlasted the other for too long. Both
+    sockets are then closed, as they are on cancellation. `make_preface` is called once, after connecting, so that the
+    times in the preface count from then. `about` is the `extra` of log lines, and identifies the client and the member.
+
+    Raises OSError if the member is unreachable or sends nothing. `client` is then still open and unread, and belongs to
+    the caller again.
     """
     try:
         target = await _greeted(await _connect(host, port), make_preface())
@@ -157,7 +162,7 @@ async def _connect(host: str, port: int) -> socket.socket:
 
 
 async def _greeted(target: socket.socket, preface: bytes) -> socket.socket:
-    """The same socket once the member has said its first word; it is closed if this raises."""
+    """Sends the preface and returns `target` once the member has begun to send. Closes the socket if this raises."""
     try:
         with trio.move_on_after(FIRST_WORD_S):
             await _send_all(target, memoryview(preface))
@@ -181,7 +186,7 @@ async def _both_ways(client: socket.socket, target: socket.socket) -> None:
                 await _move(source, sink)
                 sink.shutdown(socket.SHUT_WR)
             except OSError:
-                # Reset, or gone: no byte can be passed on truthfully in either direction.
+                # The connection was reset or lost, so neither direction can continue.
                 nursery.cancel_scope.cancel()
             ended += 1
             if ended == 1:
@@ -192,10 +197,10 @@ async def _both_ways(client: socket.socket, target: socket.socket) -> None:
 
 
 async def _move(source: socket.socket, sink: socket.socket) -> None:
-    """Everything from `source` until its end is in `sink`. OSError if either breaks."""
+    """Moves all data from `source` to `sink`, until end of file. Raises OSError if either socket fails."""
     try:
         pipe_out, pipe_in = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
-    except OSError:  # out of descriptors or of the user's pipe budget
+    except OSError:  # out of file descriptors, or the user's limit for pipes is reached
         await _copy(source, sink)
         return
     try:
@@ -212,18 +217,18 @@ async def _move(source: socket.socket, sink: socket.socket) -> None:
 
 
 async def _splice(source: socket.socket, sink: socket.socket, pipe_out: int, pipe_in: int) -> bool:
-    """True at the source's end; False if this kernel cannot splice these sockets (nothing was moved then)."""
+    """Returns True at end of file, or False, without moving any data, if the kernel cannot splice these sockets."""
     flags = os.SPLICE_F_MOVE | os.SPLICE_F_NONBLOCK
     moved = False
     while True:
         try:
             count = os.splice(source.fileno(), pipe_in, PIPE_BYTES, flags=flags)
-        except BlockingIOError:  # the pipe is empty here, so it is the source that has nothing
+        except BlockingIOError:  # the pipe is empty at this point, so the source has no data
             await trio.lowlevel.wait_readable(source)
             continue
         except OSError as error:
-            # Any other error is the connection's own: a reset must not pass for "cannot splice", since it is told once
-            # only, and the copying that follows would take it for a clean end.
+            # Any other error belongs to the connection. A reset must not be mistaken for "cannot splice": it is
+            # reported only once, so the fallback would see a clean end of file.
             if moved or error.errno not in (errno.EINVAL, errno.ENOSYS):
                 raise
             return False
@@ -264,12 +269,12 @@ def _other_end(sock: socket.socket) -> str:
     try:
         host, port = sock.getpeername()[:2]
         return address_text(host, port)
-    except (OSError, ValueError):  # gone already, or no internet socket
+    except (OSError, ValueError):  # already disconnected, or not an IP socket
         return ""
 
 
 async def _read_exactly(sock: socket.socket, size: int) -> bytes:
-    """Exactly `size` bytes: not one more is taken. FrameError if the stream ends before."""
+    """Reads exactly `size` bytes and no more. Raises FrameError if the stream ends early."""
     data = b""
     while len(data) < size:
         try:

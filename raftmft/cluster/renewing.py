@@ -20,19 +20,19 @@ from raftmft.cluster.certificates import CertificateFiles, Issued, write_file
 
 
 def next_to(files: CertificateFiles) -> tuple[Path, Path]:
-    """Where a new pair waits: (certificate, key)."""
+    """Returns the paths of the next certificate and the next key."""
     return files.certificate.with_suffix(".next.crt"), files.key.with_suffix(".next.key")
 
 
 def prepare(files: CertificateFiles, issued: Issued) -> None:
-    """The new pair is durable beside the old one. OSError leaves the old one as it was."""
+    """Writes the new pair durably next to the old one. An OSError leaves the old pair unchanged."""
     certificate, key = next_to(files)
     write_file(key, issued.key)
     write_file(certificate, issued.certificate, mode=0o644)
 
 
 def take(files: CertificateFiles) -> None:
-    """The prepared pair takes the place of the old one."""
+    """Replaces the old pair with the prepared one."""
     certificate, key = next_to(files)
     if key.exists():
         os.rename(key, files.key)
@@ -42,7 +42,7 @@ def take(files: CertificateFiles) -> None:
 
 
 def settle(files: CertificateFiles) -> None:
-    """To be called at start, before the pair is loaded: finishes or forgets a renewal that a crash cut short."""
+    """Completes or discards a renewal that a crash interrupted. Call it at startup, before loading the pair."""
     certificate, key = next_to(files)
     if certificate.exists() and not key.exists() and _fit(certificate, files.key):
         take(files)
@@ -51,14 +51,14 @@ def settle(files: CertificateFiles) -> None:
 
 
 def is_due(certificate: bytes, now: datetime) -> bool:
-    """Whether two thirds of a certificate's life are over."""
+    """Returns whether two thirds of the certificate's validity period have passed."""
     loaded = x509.load_pem_x509_certificate(certificate)
     begin, end = loaded.not_valid_before_utc, loaded.not_valid_after_utc
     return now >= begin + (end - begin) * 2 / 3
 
 
 def utc(now_ms: int) -> datetime:
-    """Milliseconds since 1970 as a time."""
+    """Converts Unix time in milliseconds to a UTC datetime."""
     return datetime.fromtimestamp(now_ms / 1000, timezone.utc)
 
 

@@ -50,33 +50,34 @@ from raftmft.text.display import counted
 PERIOD_S = 30.0
 SETTLE_S = 2.0
 RETRY_S = 5.0
-"""The pause before what is owed is tried again."""
+"""The pause before owed manifests are retried."""
 PAGE = 64
 """References per query."""
 MAX_TAIL_PAGES = 64
 """Pages beyond the horizon in one pass. If there are more, the next pass continues."""
 MAX_FETCHES = 4
-"""Chunks fetched at once for repair: less than Fetcher's bound, so that readers come through."""
+"""Concurrent fetches for repair. This is below the Fetcher's limit, so that downloads can still fetch chunks."""
 BUSY_REST, LONGEST_REST_S = 5.0, 0.5
-"""While clients are busy each fetch is followed by a rest of so many times its length: they keep three quarters of
-their speed where all share two cores (bench/cluster/repair.py).
+"""While clients are busy, each fetch is followed by a pause of BUSY_REST times its duration. Clients then keep three
+quarters of their throughput when everything shares two cores (bench/cluster/repair.py).
 """
 MAX_OWED = 10_000
 MAX_DAMAGED = 10_000
-"""Bad copies that are remembered one by one; beyond that the walk finds what is missing."""
+"""The number of damaged copies that are tracked individually. Beyond it, a full walk finds the missing chunks."""
 POLL_S = 0.05
 MAX_UNSYNCED = 4096
-"""Chunks for which one sync is waited for: one for each file would take longer than all the rest."""
+"""The number of chunks that share one sync. A sync per file would take longer than all the other work."""
 MAX_WHOLE = 4096
-"""Index chunks that are known to name nothing that is missing here."""
+"""The number of index chunks that are remembered as referencing no missing chunk."""
 
 log = logging.getLogger(__name__)
 
 
 class Marker:
-    """Through which Raft index, under which placement epoch, this member durably holds all it should.
+    """Records the Raft index through which this member durably stores its share, and the placement epoch for it.
 
-    A small file: magic, version, index, placement, CRC-32; big-endian. May be used from any thread.
+    The file contains a magic number, a version, the index, the placement epoch and a CRC-32, all big-endian. Any thread
+    may use the marker.
     """
 
     _LAYOUT = struct.Struct(">8sHQQ")
@@ -86,18 +87,20 @@ class Marker:
         self._path, self._lock = path, threading.Lock()
         self.index, self.placement = self._load()
         self.losses = 0
-        """How often `reset` was called."""
+        """The number of calls to `reset`."""
 
     def move(self, index: int, placement: int, losses: int = 0) -> None:
-        """Both are on disk when this returns (blocking: tmp, fsync, rename, fsync). Nothing is changed if copies were
-        lost since there were `losses`: the walk that came here may have passed them before.
+        """Writes both values durably. Blocks.
+
+        Does nothing if `reset` was called after the caller read `losses`, because the caller's walk may already have
+        passed the lost copies.
         """
         with self._lock:
             if losses == self.losses:
                 self._write(index, placement)
 
     def reset(self) -> None:
-        """Copies were lost here, and nobody knows which: nothing is held for certain. On disk when this returns."""
+        """Durably resets the marker to the start, because an unknown set of copies was lost."""
         with self._lock:
             self.losses += 1
             self._write(0, 0)
@@ -117,7 +120,7 @@ class Marker:
             magic, version, index, placement = self._LAYOUT.unpack(data[:size])
             if (magic, version) == (self._MAGIC, self._VERSION):
                 return int(index), int(placement)
-        # Losing the marker costs a walk from the start, never a chunk.
+        # Losing the marker only causes a full walk. No chunk is lost.
         log.warning("%s is not a repair marker that this version can read: checking all content from the start",
                     self._path,
                     extra=fields(file=self._path))
@@ -152,7 +155,7 @@ class Repairer:
         self._nowhere: dict[bytes, None] = {}
         self._is_from_start = self._is_looking = False
         self._must_reach_end = True
-        """Content that is not held here may have moved beyond the horizon."""
+        """Whether content that is missing on this node may have moved beyond the horizon."""
         self._unsynced: list[Place] = []
         self._asked: list[trio.Event] = []
         self._whole: dict[bytes, None] = {}
@@ -164,46 +167,48 @@ class Repairer:
         self.repaired = 0
         self.shortfall = RepairBacklog(manifests_since, owned, stores,
                                    lambda chunk_id: local_chunks.find(chunk_id) is not None, fetcher.read)
-        """How much a walk has still to fetch. Its own `run` must be running for that."""
+        """The chunks that the walk still has to fetch. They are counted only while the backlog's `run` is running."""
         self._last_copies = None if copies is None else LastCopyRepair(
             manifests_since, lambda chunk_id: owned(chunk_id) and local_chunks.find(chunk_id) is None, fetcher.read,
             copies, self._hold)
         self.caught_up = False
-        """Whether a pass since the start has come through to what was applied when it began."""
+        """Whether any pass since startup has reached the index that was applied when that pass began."""
 
     @property
     def held_through(self) -> int:
-        """The durable marker: all that was published up to this Raft index is held, as far as this member should."""
+        """The marker's Raft index. This member durably stores its share of everything published up to it."""
         return self._marker.index
 
     @property
     def held_placement(self) -> int:
-        """The placement epoch under which `held_through` is true."""
+        """The placement epoch to which `held_through` applies."""
         return self._marker.placement
 
     @property
     def missing(self) -> int:
-        """How many chunks this member should hold and found no one to give, when it last looked."""
+        """The number of chunks that this member should store but could not obtain at the last attempt."""
         return sum(self._owed.values()) + len(self._damaged)
 
     @property
     def lacking(self) -> int:
-        """How many chunks this member knows that it should hold and does not: `missing` and `shortfall`, or
-        those being fetched, among which are the missing ones whenever they are tried again.
+        """The number of chunks that this member is known to lack.
+
+        This is `missing` plus the backlog, or the number of chunks being fetched if that is greater. The two are not
+        added, because missing chunks are among those being fetched whenever they are retried.
         """
         return max(self.missing + self.shortfall.chunks, self._coming)
 
     @property
     def given_up(self) -> int:
-        """How many of `missing` were looked for in two passes or more, and nobody had them."""
+        """The number of `missing` chunks that no member could supply in two or more passes."""
         return min(self._stayed, self.missing)
 
     def kick(self) -> None:
-        """Something was published, or a member came back: look soon."""
+        """Schedules a pass, for example because content was published or a member came back."""
         self._wake.set()
 
     def damaged(self, chunk_id: bytes) -> None:
-        """The copy here turned out to be bad (and was dropped from the index): it is to be repaired soon."""
+        """Schedules the repair of a local copy that was found to be damaged and was dropped from the index."""
         if len(self._damaged) < MAX_DAMAGED:
             self._damaged[chunk_id] = None
         else:
@@ -212,7 +217,7 @@ class Repairer:
         self.kick()
 
     def lacks(self, chunk_id: bytes) -> None:
-        """Another member finds that this one should hold the chunk, and it does not."""
+        """Schedules the repair of a chunk that, according to another member, this member should store but lacks."""
         if chunk_id in self._nowhere:
             self.kick()
         else:
@@ -227,7 +232,7 @@ class Repairer:
         return sorted(self._owed)
 
     async def check_all(self) -> None:
-        """Returns when a pass that began later has looked at all that was published, whatever was known to be held."""
+        """Requests a full walk that ignores the marker, and waits until that pass has finished."""
         over = trio.Event()
         self._asked.append(over)
         self._is_from_start = True
@@ -235,7 +240,7 @@ class Repairer:
         await over.wait()
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Looks after each kick, and each period without one, until cancelled."""
+        """Runs a pass after each `kick`, and periodically in the absence of one, until cancelled."""
         task_status.started()
         while True:
             horizon = self._applied()
@@ -247,9 +252,9 @@ class Repairer:
             self._wake = trio.Event()
 
     async def look(self, horizon: int) -> None:
-        """One pass over what is owed and over what was published since, up to Raft index `horizon`.
+        """Runs one pass: retries the owed manifests, and walks through new content up to the Raft index `horizon`.
 
-        Cancelled, the marker stays where it was.
+        If cancelled, the marker does not advance.
         """
         self._is_looking = True
         try:
@@ -267,7 +272,7 @@ class Repairer:
             self._position, self._walked, self._losses = 0, placement, losses
             self._owed.clear()
             self._whole.clear()
-        if self._dropped != self._local_chunks.dropped:  # a bad copy, or one that was deleted
+        if self._dropped != self._local_chunks.dropped:  # a copy was damaged or deleted
             self._dropped = self._local_chunks.dropped
             self._whole.clear()
         nowhere = await self._replace_damaged()
@@ -276,7 +281,7 @@ class Repairer:
             self._position = 0
             self._whole.clear()
         for index in sorted(self._owed):
-            # The file may have been removed or replaced since: then nothing is owed for that index any more.
+            # If the file has been removed or replaced in the meantime, nothing is owed at that index.
             await self._settle(index, [manifest for at, manifest in self._manifests_since(index - 1, 1) if at == index])
         self._must_reach_end |= not self._position
         if not self._position or not self.caught_up:
@@ -293,17 +298,17 @@ class Repairer:
         self.shortfall.reach(self._position + 1)
         if self._position >= horizon:
             for chunk_id in nowhere:
-                self._damaged.pop(chunk_id, None)  # if any file needs it, it is owed now
+                self._damaged.pop(chunk_id, None)  # if any file references the chunk, that file is owed
         if not self._owed:
             self._nowhere.clear()
         await self._sync()
         through = min(self._owed) - 1 if self._owed else self._position
-        # Should the placement have changed during the pass, its early part is not worth a marker.
+        # If the placement changed during the pass, its earlier part is invalid and the marker must not advance.
         is_valid = self._placement() == placement and (bool(self._owed) or not self._must_reach_end)
         if is_valid and (through, placement) != (self._marker.index, self._marker.placement):
             try:
                 await trio.to_thread.run_sync(self._marker.move, through, placement, losses)
-            except OSError as error:  # a full disk, most likely: the next pass tries again
+            except OSError as error:  # most likely a full disk; the next pass tries again
                 log.warning("cannot save the repair marker: %s", error)
         self._stayed = min(before, self.missing)
         self.caught_up = self.caught_up or self._position >= horizon
@@ -359,9 +364,9 @@ class Repairer:
             self._must_reach_end = True  # the content may have moved instead of arriving
 
     async def _hold_all(self, manifest: Manifest) -> int:
-        """How many of the manifest's chunks should be held here and are not."""
+        """Fetches this member's share of a manifest, and returns the number of chunks that are still missing."""
         if not self._stores():
-            return 0  # a witness holds no index chunks either
+            return 0  # a witness does not store index chunks either
         lacking = await self._hold([i for i in manifest.data_ids() if self._owned(i)])
         if not manifest.depth:
             return lacking
@@ -385,7 +390,7 @@ class Repairer:
         return lacking
 
     async def _hold(self, ids: list[bytes]) -> int:
-        """How many of `ids` could not be had. The others are held, and durable after the next `_sync`."""
+        """Fetches the missing `ids` and returns the number that failed. The next `_sync` makes the rest durable."""
         places: list[Place] = []
         wanted: list[bytes] = []
         for chunk_id in dict.fromkeys(ids):
@@ -403,7 +408,7 @@ class Repairer:
         return lacking
 
     async def _fetch(self, wanted: list[bytes], places: list[Place]) -> int:
-        """Adds where they lie now to `places`; how many could not be had."""
+        """Fetches the chunks, appends their locations to `places`, and returns the number that failed."""
         lacking = 0
 
         async def one(chunk_id: bytes) -> None:
@@ -431,6 +436,6 @@ class Repairer:
         return lacking
 
     async def _sync(self) -> None:
-        """All that was found to be held, or fetched, is durable. RaftmftError: it will not be, and the node stops."""
+        """Makes all found and fetched chunks durable. Raises RaftmftError if that fails, and the node then stops."""
         places, self._unsynced = self._unsynced, []
         await self._local_chunks.durable(*places)

@@ -36,41 +36,44 @@ from raftmft.errors import RaftmftError
 from raftmft.wire.peer import MAX_PASSED_ON
 
 RETRY_S = 0.25
-"""How often a waiting put looks for members that came back, and the pause before one that failed is tried again."""
+"""How often a waiting put checks for members that came back, and the pause before a failed member is retried."""
 UNREACHABLE_DEADLINE_S = 2.5
-"""How long fewer than `need` members may be reachable before `put` gives up. That a member is gone, its silent link
-tells 1.5 s after the fact (links.HEARD_WITHIN_S), and docs/contract.md grants 5 s in all."""
+"""How long fewer than `need` members may be reachable before `put` fails. A lost member is detected after 1.5 s
+(links.HEARD_WITHIN_S), and docs/contract.md allows 5 s in total.
+"""
 MAX_LOOK_S = 2 * RETRY_S
-"""As much as one look at who is reachable may add to that: a pause of this process is not the silence of others."""
+"""The most that one check adds to that time, so that a pause of this process does not count as others' silence."""
 PUT_DEADLINE_S = 60.0
-"""How long a put may take although enough members are reachable: they are slow then, or their disks are full."""
+"""How long a put may take while enough members are reachable, but are slow or fail to write."""
 STALL_S = 2.0
-"""An owner that has not answered for this long gets a stand-in beside it."""
+"""If an owner has not answered for this long, the chunk is also sent to a stand-in."""
 NO_ROOM_S = 1.0
-"""For how long too few members must have had room before `put` gives up for that: what they say may be out of date."""
+"""How long too few members must have had space before `put` fails. Their reports may be out of date."""
 MAX_BACKGROUND_BYTES = 16 << 20
 BEHIND_BYTES = 4 << 20
-"""A member that is behind by so much more than another comes after it in chains."""
+"""A member whose backlog exceeds another member's by this much is placed after it in chains."""
 ROOM_WAIT_S = 2.0
-"""How long a put waits for room in the background of a member that got on within STALL_S."""
+"""How long a put waits for a member's backlog to shrink, if that member made progress within STALL_S."""
 CHAIN_PATIENCE_S = 1.0
 SLOW_FIRST_S = 5.0
-"""For how long nothing is chained through a member that cost others CHAIN_PATIENCE_S."""
+"""How long a member is not used to start a chain after it was silent for CHAIN_PATIENCE_S."""
 TOLD_S, MAX_TOLD = 10.0, 10_000
-"""For how long, and how many, copies left to others' repairers count as `owed`. Then those count them by themselves."""
+"""How long a copy that was left to its owner's repairer counts as `owed`, and how many such copies are tracked. After
+that time, the repairer reports the copy itself.
+"""
 
 Buffer = bytes | bytearray | memoryview
 Chain = Callable[[Sequence[str], bytes, Buffer, OnResult], Awaitable[None]]
 
 
 class NotEnoughHolders(RaftmftError):
-    """Too few other members could keep the chunk. The text contains "no quorum" when too few were reachable."""
+    """Too few other members stored the chunk. The message contains "no quorum" if too few were reachable."""
 
     retry_is_safe = True
 
 
 class NoSpaceLeft(RaftmftError):
-    """Too few members have room for the chunk."""
+    """Too few members have space for the chunk."""
 
     retry_is_safe = True
 
@@ -94,14 +97,14 @@ class Replicator:
         self._nursery: trio.Nursery | None = None
         self._background: Counter[str] = Counter()
         self._shrank = trio.Event()
-        self._moved_at: dict[str, float] = {}  # a copy was answered well, or the first one fell behind
+        self._moved_at: dict[str, float] = {}  # when a copy last succeeded, or the backlog began
         self._slow_until: dict[str, float] = {}
         self.chains = True
         self._left_at: deque[float] = deque(maxlen=MAX_TOLD)
         self.counts: Counter[str] = Counter()
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Carries the copies until cancelled; copies under way are then abandoned, and puts fail."""
+        """Sends copies until cancelled. Copies in progress are then abandoned, and puts fail."""
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
             task_status.started()
@@ -112,7 +115,7 @@ class Replicator:
 
     @property
     def owed(self) -> int:
-        """How many copies were lately left to their owners' repairers, which may not have looked yet."""
+        """The number of copies recently left to their owners' repairers, which may not have noticed them yet."""
         late = trio.current_time() - TOLD_S
         while self._left_at and self._left_at[0] < late:
             self._left_at.popleft()
@@ -120,13 +123,13 @@ class Replicator:
 
     async def put(self, chunk_id: bytes, load: Callable[[], Buffer], owners: Sequence[str],
                   need: int | Callable[[], int]) -> tuple[str, ...]:
-        """At least `need` members other than this one hold the chunk durably; gives which did by then.
+        """Waits until at least `need` other members store the chunk durably, and returns those that do so far.
 
-        `owners` are the chunk's owners (this member among them or not): all others of them are sent a copy. `load` is
-        called once and reads the chunk (from the page cache: it was appended just now). NotEnoughHolders or NoSpaceLeft
-        otherwise. If
-        `need` is a function, it is asked again and again: fewer may do once others are known to be away. Cancelled,
-        copies already under way may arrive.
+        All `owners` other than this member are sent a copy. `load` is called once to read the chunk, which was just
+        appended and is in the page cache. If `need` is a function, it is called repeatedly, because fewer copies may
+        suffice once other members are known to be down.
+
+        Raises NotEnoughHolders or NoSpaceLeft. After cancellation, copies that are in progress may still arrive.
         """
         if self._nursery is None:
             raise NotEnoughHolders("this member is stopping; upload again through another member")
@@ -142,13 +145,13 @@ class Replicator:
             self._settle(job)
         return tuple(job.held_by)
 
-    # --- within -------------------------------------------------------------------------------------------------------
+    # --- internals ----------------------------------------------------------------------------------------------------
     async def _gather(self, job: _Job, owners: list[str], wanted: Callable[[], int]) -> None:
-        """Starts copies, and stand-ins as needed, until enough are held. All decisions of a put are taken here."""
+        """Starts copies, to stand-ins if necessary, until enough are stored. This method makes the put's decisions."""
         started = trio.current_time()
         alone, full = Alone(started), Alone(started)
         self._start_all(job, [owner for owner in self._with_room(job.chunk_id, owners) if self._alive(owner)])
-        if len(job.copies) == len(owners) >= job.need:  # all of them are sent it: nothing to decide until they answer
+        if len(job.copies) == len(owners) >= job.need:  # sent to all owners: nothing to decide until one answers
             await job.change()
             job.need = wanted()
         while len(job.held_by) < job.need:
@@ -159,7 +162,7 @@ class Replicator:
             roomy = {m for m in reachable if self._has_room(m)}
             full_s = full.look(now, len(reachable | job.held_by.keys()) >= job.need > len(roomy | job.held_by.keys()))
             self._look_at_chains(job, now)
-            # An owner that is dead, failed or has stalled gets the next in rank to stand in for it.
+            # The next member in rank stands in for an owner that is dead, has failed or has stalled.
             hopeful = sum(1 for m, copy in job.copies.items()
                           if m in job.held_by or (copy.running and now - copy.started_at < STALL_S))
             for member in candidates:
@@ -185,7 +188,7 @@ class Replicator:
             job.need = wanted()
 
     def _with_room(self, chunk_id: bytes, owners: list[str]) -> list[str]:
-        """The owners, and for those whose disks are full the next members in rank that have room."""
+        """Returns the owners, replacing those whose disks are full with the next members in rank that have space."""
         roomy = [owner for owner in owners if self._has_room(owner)]
         if len(roomy) < len(owners):
             next_ones = (m for m in self._ranking(chunk_id)
@@ -195,8 +198,8 @@ class Replicator:
         return roomy
 
     def _start_all(self, job: _Job, owners: Sequence[str]) -> None:
-        """The first copies: along a chain, or to each of the owners."""
-        # A member that is behind goes last: nobody is to wait for it.
+        """Starts the first copies, either along a chain or directly to each owner."""
+        # A member with a backlog goes last, so that no other member waits for it.
         owners = sorted(owners, key=lambda owner: self._background[owner] // BEHIND_BYTES)
         if self.chains and job.size >= CHUNK_SIZE and len(owners) > 1 and (
                 self._slow_until.get(owners[0], 0.0) <= trio.current_time()):
@@ -207,7 +210,7 @@ class Replicator:
             self._start(job, (owner,))
 
     def _look_at_chains(self, job: _Job, now: float) -> None:
-        """A member behind a silent first one is sent its copy from here."""
+        """Sends copies directly to the later members of any chain whose first member is silent."""
         for route in {copy.route for copy in job.copies.values() if copy.running}:
             first, *then = route.members
             if then and first in route.left and now - route.started_at >= CHAIN_PATIENCE_S:
@@ -240,7 +243,7 @@ class Replicator:
                 self._over(job, route, member, is_own=True)
 
     def _on_result(self, job: _Job, route: _Route, member: str, refusal: str) -> None:
-        """A member of a route answered, or another for it."""
+        """Handles the result for one member of a route, reported by that member or by an earlier one."""
         if not refusal:
             self.counts["copies"] += 1
             self._moved_at[member] = trio.current_time()
@@ -254,7 +257,7 @@ class Replicator:
         job.changed.set()
 
     def _over(self, job: _Job, route: _Route, member: str, *, is_own: bool) -> None:
-        """Nothing more comes of this copy. If that is not the member's `own` doing, it is sent one from here."""
+        """Ends an attempt. If an earlier member caused its failure (not `is_own`), sends the copy directly."""
         background = self._leave(job, member)
         if not is_own and self._nursery is not None and self._alive(member):
             self.counts["sent_instead"] += 1
@@ -268,7 +271,7 @@ class Replicator:
         job.changed.set()
 
     def _leave(self, job: _Job, member: str) -> bool:
-        """The member's copy is not under way any more; True if it was in the background."""
+        """Marks the member's copy as not in progress, and returns whether it was a background copy."""
         copy = job.copies[member]
         copy.route.left.discard(member)
         copy.running = False
@@ -285,7 +288,7 @@ class Replicator:
         self._left_at.append(trio.current_time())
 
     async def _find_room(self, job: _Job) -> None:
-        """Returns when the copies still under way fit into the background, or when that is not to be waited for."""
+        """Waits until the unfinished copies fit into their members' backlogs, unless those stall or time runs out."""
         give_up = trio.current_time() + ROOM_WAIT_S
         while (now := trio.current_time()) < give_up and any(
                 copy.running and self._background[member] + job.size > MAX_BACKGROUND_BYTES
@@ -296,7 +299,7 @@ class Replicator:
                 await self._shrank.wait()
 
     def _settle(self, job: _Job) -> None:
-        """Nobody waits any more: copies still under way go on in the background as far as its bound allows."""
+        """Moves the unfinished copies to the background when the put ends, within MAX_BACKGROUND_BYTES."""
         for member, copy in list(job.copies.items()):
             if copy.running:
                 self._put_behind(job, member)
@@ -317,13 +320,13 @@ class Replicator:
 
 
 class Alone:
-    """For how long too few members have been reachable. Pauses of this process itself are not counted."""
+    """Measures how long too few members have been available, excluding pauses of this process."""
 
     def __init__(self, now: float) -> None:
         self._looked_at, self._alone_s = now, 0.0
 
     def look(self, now: float, is_alone: bool) -> float:
-        """Seconds of it until `now`, at most MAX_LOOK_S of them since the last look; 0.0 as soon as enough are."""
+        """Returns that time in seconds, or 0.0 if `is_alone` is false. Each call adds at most MAX_LOOK_S."""
         step = min(now - self._looked_at, MAX_LOOK_S)
         self._looked_at = now
         self._alone_s = self._alone_s + step if is_alone else 0.0
@@ -331,7 +334,7 @@ class Alone:
 
 
 class _Route:
-    """One way that a chunk goes: to one member, or along a chain. `left` are those not answered for yet."""
+    """The path of a chunk to one member or along a chain. `left` contains the members without a result yet."""
 
     def __init__(self, members: tuple[str, ...], started_at: float) -> None:
         self.members, self.started_at = members, started_at
@@ -340,7 +343,7 @@ class _Route:
 
 
 class _Copy:
-    """The latest attempt to put the chunk to one member."""
+    """The latest attempt to send the chunk to one member."""
 
     def __init__(self, route: _Route) -> None:
         self.route, self.started_at, self.failed_at = route, route.started_at, float("-inf")
@@ -348,7 +351,7 @@ class _Copy:
 
 
 class _Job:
-    """One put, as long as any of its copies is under way."""
+    """The state of one put, which lasts as long as any of its copies is in progress."""
 
     def __init__(self, chunk_id: bytes, data: Buffer, need: int) -> None:
         self.chunk_id, self.data, self.size, self.need = chunk_id, data, len(data), need
@@ -359,18 +362,18 @@ class _Job:
         self.changed = trio.Event()
 
     async def change(self) -> None:
-        """Somebody answered or failed, or RETRY_S passed."""
+        """Waits until a member answers or fails, or for RETRY_S."""
         self.changed = trio.Event()
         with trio.move_on_after(RETRY_S):
             await self.changed.wait()
 
     def may_start(self, member: str, now: float) -> bool:
-        """Not while a copy is under way or there, nor right after it failed."""
+        """Returns False if the member's copy is in progress, is stored, or failed less than RETRY_S ago."""
         copy = self.copies.get(member)
         return copy is None or not (copy.running or member in self.held_by or now - copy.failed_at < RETRY_S)
 
     def answered(self, member: str, refusal: str = "") -> None:
-        """The member spoke: what was said of it before is out of date."""
+        """Records the member's result, which replaces any earlier error."""
         self.unreachable.pop(member, None)
         self.refusals.pop(member, None)
         if refusal:
@@ -379,11 +382,11 @@ class _Job:
             self.held_by[member] = None
 
     def let_go(self) -> None:
-        """Nobody waits any more: the bytes are not needed once no copy is under way. Late answers may still come."""
+        """Frees the data if no copy is in progress. Called after the put has ended. Late results may still arrive."""
         if not any(copy.running for copy in self.copies.values()):
             self.data = b""
 
     def complaints(self) -> str:
-        """What went wrong with whom, for the one line that people see."""
+        """Returns the members' errors, formatted as a suffix for a one-line error message."""
         said = {**self.unreachable, **self.refusals}
         return f" ({'; '.join(said[member] for member in sorted(said))})" if said else ""

@@ -21,7 +21,7 @@ from raftmft.cluster.keyring import name_of
 
 @dataclass(slots=True)
 class Rotation:
-    """One attempt to replace the key named `base`, for the cut-offs until `owed`."""
+    """One attempt to replace the key named `base`. It covers the exclusions up to `owed`."""
 
     base: str
     owed: int
@@ -34,13 +34,13 @@ class Rotation:
         return name_of(self.key)
 
     def suits(self, base: str, owed: int) -> bool:
-        """Whether this attempt is still the right one; otherwise its key must not be used."""
+        """Returns whether this attempt is still valid. If it is not, its key must not be used."""
         return (self.base, self.owed) == (base, owed)
 
     def to_ask(self, members: Collection[str], reachable: Collection[str]) -> list[str]:
-        """The members that can be given the key now and do not have it."""
+        """Returns the reachable members that do not have the key yet."""
         return sorted(set(members) & set(reachable) - self.holders)
 
     def may_commit(self, members: Collection[str]) -> bool:
-        """Whether a majority of the members has it on disk."""
+        """Returns whether a majority of the members has the key on disk."""
         return len(self.holders & set(members)) > len(members) // 2

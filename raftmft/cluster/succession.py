@@ -43,21 +43,23 @@ from raftmft.wire.peer import MAX_CERTIFICATE, MAX_ENDORSEMENTS, MAX_SIGNATURE, 
 LONG_AWAY = ("one of its predecessors has expired, so this member was offline for too long: remove the member and join "
              "this host again with a new data directory")
 WAS_REMOVED = "its member was removed from this cluster"
-"""The only objection that makes the refused peer act: it stops (hello.py)."""
+"""The only objection that the refused peer acts on: it stops (hello.py)."""
 _CONTEXT = b"raftmft certificate succession v1\0"
 _LABEL = "RAFTMFT ENDORSEMENT"
 _BLOCK = re.compile(f"-----BEGIN {_LABEL}-----\n(.*?)-----END {_LABEL}-----".encode(), re.DOTALL)
 _LINE_CHARS = 64
 
 Standing = Callable[[str], bool | None]
-"""What is known of a certificate, by its fingerprint: True, it lets the member link; False, it does not (it is revoked,
-retired or another member's); None, it was never heard of.
+"""Looks up a certificate by its fingerprint. Returns True if it may open a link for the member, False if it may not (it
+is revoked, retired or another member's), and None if it is unknown.
 """
 
 
 def succeed(old: Issued, certificate: bytes, cluster_id: str, member: str, now: datetime) -> bytes:
-    """`certificate` (PEM) with its chain behind it: `old` vouches for it, and what vouched for `old` follows, as far as
-    that has not expired; MAX_ENDORSEMENTS at most.
+    """Returns the PEM `certificate` followed by its chain.
+
+    The chain consists of the unexpired endorsements of `old`, followed by the endorsement that `old` gives to
+    `certificate`. Only the last MAX_ENDORSEMENTS are kept.
     """
     old_der = der_of_pem(old.certificate)
     signature = sign(old.key, _statement(cluster_id, member, fingerprint(old_der), fingerprint_of_pem(certificate)))
@@ -68,7 +70,10 @@ def succeed(old: Issued, certificate: bytes, cluster_id: str, member: str, now: 
 
 
 def chain_of(certificate: bytes) -> Chain:
-    """The chain behind a certificate in PEM, the oldest first. Damaged or too many: none; it is a help, not a must."""
+    """Returns the chain that follows a PEM certificate, oldest first.
+
+    A chain is optional, so a damaged or overlong one is treated as empty.
+    """
     links: list[tuple[bytes, bytes]] = []
     for text in _BLOCK.findall(certificate):
         try:
@@ -83,7 +88,7 @@ def chain_of(certificate: bytes) -> Chain:
 
 
 def objection(cluster_id: str, member: str, certificate: bytes, chain: Chain, standing: Standing, now: datetime) -> str:
-    """"" if `certificate` (DER) is to be believed as that of `member`, else one line that says why not."""
+    """Returns "" if the DER `certificate` can be trusted as that of `member`, and otherwise a one-line reason."""
     if len(chain) > MAX_ENDORSEMENTS:
         return f"it comes with more than {MAX_ENDORSEMENTS} endorsements"
     successor, seen = fingerprint(certificate), set[str]()
@@ -107,7 +112,7 @@ def objection(cluster_id: str, member: str, certificate: bytes, chain: Chain, st
 
 
 def _signed_until(der: bytes, statement: bytes, signature: bytes) -> datetime | None:
-    """When the certificate ends whose key signed the statement; None if that is not so."""
+    """Returns the certificate's expiry time if its key signed the statement, and otherwise None."""
     try:
         certificate = x509.load_der_x509_certificate(der)
         key = certificate.public_key()

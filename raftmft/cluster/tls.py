@@ -23,19 +23,19 @@ import trio
 from raftmft.cluster.certificates import fingerprint
 
 PIECE_BYTES = 1 << 20
-"""How much plaintext is encrypted before it is handed to the socket."""
+"""The amount of plaintext that is encrypted before it is passed to the socket."""
 HANDSHAKE_BUFFER_BYTES = 16 << 10
-"""The receive buffer until `tune`: strangers shall cost little memory."""
+"""The size of the receive buffer until `tune` is called. It is small so that unauthenticated peers cost little."""
 RETIRE_BYTES = 128 << 30
-"""After so much a connection makes room for another, with other keys: a third of what may be encrypted by AES-GCM under
-one key (RFC 8446, 5.5).
+"""After this much data, a connection is replaced by one with new keys. It is a third of what AES-GCM may encrypt with
+one key (RFC 8446, section 5.5).
 """
 
 Buffer = bytes | bytearray | memoryview
 
 
 class TlsStream:
-    """One TLS connection. It owns `sock` from here on; nothing is sent before `handshake`."""
+    """One TLS connection. It takes ownership of `sock`, and sends nothing before `handshake`."""
 
     def __init__(self, sock: socket.socket, context: ssl.SSLContext, *, server_side: bool) -> None:
         sock.setblocking(False)
@@ -46,14 +46,15 @@ class TlsStream:
         self._ciphertext = memoryview(bytearray(HANDSHAKE_BUFFER_BYTES))
         self._unsent = memoryview(b"")
         self._sending = self._receiving = self._broken = self._closed = False
-        self._is_drained = False  # the last read took all that there was: another one would be in vain
+        self._is_drained = False  # the last read emptied the socket, so wait before reading again
         self.moved_bytes = 0
 
     async def handshake(self, timeout_s: float) -> None:
-        """Both sides have proved their certificates. trio.TooSlowError after `timeout_s`; BrokenResourceError with the
-        reason if the peer's certificate or protocol is refused. Anything but success leaves a stream to be closed.
+        """Performs the TLS handshake. On any failure, the caller must close the stream.
 
-        A TLS 1.3 client is done before the server has judged its certificate: it learns of a refusal when it receives.
+        Raises trio.TooSlowError after `timeout_s`, and BrokenResourceError with the reason if the peer's certificate or
+        protocol is refused. A TLS 1.3 client finishes before the server has checked its certificate, so it learns of a
+        refusal only when it next receives.
         """
         with trio.fail_after(timeout_s):
             while True:
@@ -64,7 +65,7 @@ class TlsStream:
                     if not await self._receive_ciphertext():
                         raise trio.BrokenResourceError("the peer closed during the TLS handshake") from None
                 except ssl.SSLError as error:
-                    # The alert tells the peer why; if it cannot leave at once, it need not.
+                    # The alert gives the peer the reason. It is not worth waiting for if the socket is full.
                     self._flush_now()
                     raise trio.BrokenResourceError(f"TLS handshake refused: {_reason(error)}") from None
                 else:
@@ -72,19 +73,21 @@ class TlsStream:
                     return
 
     def tune(self, buffer_bytes: int, *, user_timeout_s: float) -> None:
-        """Sets the size of the receive buffer, and after how long bytes that the peer does not take (dead, cut off, or
-        not reading) break the connection. Not while another task receives.
+        """Sets the size of the receive buffer and the TCP user timeout. No other task may be receiving.
+
+        The connection breaks if the peer accepts no data for `user_timeout_s`, because it is dead, unreachable or not
+        reading.
         """
         self._ciphertext = memoryview(bytearray(buffer_bytes))
         self._sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         self._sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(user_timeout_s * 1000))
 
     def peer_fingerprint(self) -> str:
-        """The fingerprint of the peer's certificate, as Raft lists it. Only after the handshake."""
+        """Returns the fingerprint of the peer's certificate, as in the member list. Requires a finished handshake."""
         return fingerprint(self.peer_certificate())
 
     def peer_certificate(self) -> bytes:
-        """The peer's certificate, DER. Only after the handshake."""
+        """Returns the peer's certificate in DER format. Requires a finished handshake."""
         der = self._tls.getpeercert(binary_form=True)
         if not der:
             raise trio.BrokenResourceError("the peer presented no certificate")
@@ -92,13 +95,13 @@ class TlsStream:
 
     @property
     def idle(self) -> bool:
-        """True when no send is under way and nothing waits to leave, so that `send_now` may be used."""
+        """Whether no send is in progress and no data is queued, so that `send_now` may be used."""
         return not (self._sending or self._broken or self._unsent or self._outgoing.pending)
 
     async def send_all(self, *buffers: Buffer) -> None:
-        """Everything in `buffers` was handed to the kernel, in order. The buffers must not change meanwhile.
+        """Passes all `buffers` to the kernel, in order. They must not change until this returns.
 
-        Cancelled halfway, the stream is broken: its TLS records would continue in the middle. Close it then.
+        Cancellation during the send leaves an incomplete TLS record, so the stream is broken and must be closed.
         """
         self._check_usable()
         if self._sending:
@@ -124,8 +127,9 @@ class TlsStream:
                 self._broken = True
 
     def send_now(self, data: Buffer) -> None:
-        """Sends without waiting, as far as the kernel takes it; what is left leaves with the next `send_all` (`idle` is
-        False until then). Only when `idle`.
+        """Sends as much as the kernel accepts without waiting. The stream must be `idle`.
+
+        The rest is sent by the next `send_all`, and `idle` is False until then.
         """
         self._check_usable()
         if not self.idle:
@@ -144,10 +148,9 @@ class TlsStream:
         return True
 
     async def receive_into(self, view: memoryview) -> int:
-        """Fills as much of `view` as has arrived, at least one byte; 0 when the peer closed.
+        """Reads at least one byte into `view` and returns the count, or returns 0 if the peer has closed.
 
-        Does not give way to other tasks when bytes are at hand (at most one buffer's worth). Cancellation loses
-        nothing.
+        Does not yield to other tasks while buffered data is available (at most one buffer). Cancellation loses no data.
         """
         self._check_usable()
         if self._receiving:
@@ -164,9 +167,10 @@ class TlsStream:
             self._receiving = False
 
     async def receive_exactly_into(self, view: memoryview) -> bool:
-        """`view` is full: True. The peer closed before the first byte: False; in the middle: BrokenResourceError.
+        """Fills `view` and returns True, or returns False if the peer closes before the first byte.
 
-        Cancelled in the middle, the bytes so far are in `view` and gone from the stream: close it then.
+        Raises BrokenResourceError if the peer closes after that. On cancellation, the bytes read so far are in `view`
+        and have been consumed, so the stream must be closed.
         """
         offset, length = 0, len(view)
         while offset < length:
@@ -179,8 +183,9 @@ class TlsStream:
         return True
 
     def close(self) -> None:
-        """The connection is gone at once, without a goodbye (frames tell where messages end). Tasks that wait on it get
-        ClosedResourceError. Closing twice is fine.
+        """Closes the connection immediately. Waiting tasks get ClosedResourceError. Closing twice is harmless.
+
+        No TLS close_notify is sent, because the framing already shows where messages end.
         """
         if not self._closed:
             self._closed = True
@@ -188,7 +193,7 @@ class TlsStream:
                 trio.lowlevel.notify_closing(self._sock)
             self._sock.close()
 
-    # --- within -------------------------------------------------------------------------------------------------------
+    # --- internals ----------------------------------------------------------------------------------------------------
     def _check_usable(self) -> None:
         if self._closed:
             raise trio.ClosedResourceError("this stream was closed")
@@ -205,11 +210,11 @@ class TlsStream:
         return count
 
     def _decrypt(self, view: memoryview) -> int | None:
-        """How many bytes were put into `view`; 0 at the peer's end, None when more ciphertext is needed first."""
+        """Decrypts into `view` and returns the byte count: 0 at end of stream, or None if more input is needed."""
         tls_read, offset, length = self._tls.read, 0, len(view)
         try:
             while offset < length:
-                if not self._incoming.pending and not self._tls.pending():  # the error below takes ten times as long
+                if not self._incoming.pending and not self._tls.pending():  # ten times faster than catching the error
                     self.moved_bytes += offset
                     return offset or None
                 count = tls_read(length - offset, view[offset:])
@@ -280,5 +285,5 @@ class TlsStream:
 
 
 def _reason(error: ssl.SSLError) -> str:
-    """One short line: OpenSSL's own texts carry source file names."""
+    """Returns a short reason. OpenSSL's own messages contain source file names."""
     return getattr(error, "verify_message", None) or (error.reason or str(error)).lower().replace("_", " ")
