@@ -32,12 +32,12 @@ from raftmft.store.contentkeys import ContentKeys
 
 T = TypeVar("T")
 MAX_PLACEMENTS = 8
-"""How often members may change while one content is committed."""
+"""The number of placements under which a commit is attempted before it fails."""
 FETCH_LIMIT_S = 30.0
 
 
 class Contents:
-    """`secrets` gives the keys of stored content, the newest last."""
+    """Reads and stores content. `secrets` returns the content encryption keys, with the newest last."""
 
     def __init__(self, me: str, machine: Machine, epoch: Epoch, fetcher: Fetcher, coverage: Coverage, in_use: InUse,
                  secrets: Callable[[], Sequence[bytes]], presence: Presence) -> None:
@@ -47,7 +47,10 @@ class Contents:
         """Call this before content gets a new name by reference."""
 
     async def read(self, manifest: Manifest) -> AsyncGenerator[bytes, None]:
-        """The plain bytes, verified, a chunk at a time. The state must name them meanwhile. RaftmftError."""
+        """Yields the verified plaintext, one chunk at a time. Raises RaftmftError.
+
+        The replicated state must keep referencing the content while it is read.
+        """
         keys, left = self._keys(), manifest.size
         for index_id in [*manifest.index_ids(), None]:
             for chunk_id in manifest.data_ids() if index_id is None else split_ids(await self._fetch(index_id)):
@@ -59,9 +62,10 @@ class Contents:
 
     async def store(self, content: AsyncIterator[bytes], commit: Callable[[Manifest, str, int], Awaitable[T]], *,
                     encrypts: bool = True) -> T:
-        """Stores all of `content` on a write quorum, then gives what `commit(manifest, digest, placement)` gives. That
-        is called again if it raises Rejected(STALE_PLACEMENT). RaftmftError. Failed or cancelled, it leaves chunks
-        for the sweep.
+        """Stores `content` on a write quorum, and returns the result of `commit(manifest, digest, placement)`.
+
+        `commit` is called again if it raises Rejected(STALE_PLACEMENT). Raises RaftmftError. After a failure or
+        cancellation, the sweep deletes any unreferenced chunks.
         """
         epoch = self._epoch.number
         if not self._machine.writers.has(self._me):

@@ -25,17 +25,19 @@ from raftmft.store.errors import StoreFull
 
 OPERATION = "chunks.durable"
 MAX_IDS = 1024
-"""Ids in one request."""
+"""The maximum number of ids in one request."""
 LOOK_SLICE = 256
-"""Chunks whose owners are worked out before other tasks get their turn."""
+"""The number of chunks whose owners are computed before yielding to other tasks."""
 ASK_LIMIT_S = 2.0
 MAX_COPIES = 4
-"""Chunks copied at once."""
+"""The number of chunks that are copied concurrently."""
 
 
 class Coverage:
-    """Answers for this member, and asks for `ensure`. `storing` gives the members that store; `replicas` R; `epoch` the
-    placement epoch that both belong to; `write_quorum` as in Chunks.
+    """Confirms copies with their owners, and answers the same requests from other members.
+
+    `storing` returns the storing members, `replicas` the number of copies, and `epoch` the placement epoch to which
+    both belong. `write_quorum` is the same as in Chunks.
     """
 
     def __init__(self, me: str, links: PeerLinks, local_chunks: LocalChunks, fetcher: Fetcher, replicator: Replicator,
@@ -48,15 +50,17 @@ class Coverage:
         links.handle(OPERATION, self._answer)
 
     def epoch(self) -> int:
-        """The present placement epoch."""
+        """Returns the current placement epoch."""
         return self._epoch()
 
     async def ensure(self, manifest: Manifest) -> int:
-        """Every chunk of `manifest`, index chunks included, is durable on a write quorum of the owners (or stand-ins)
-        under the placement epoch that is returned. RaftmftError if that cannot be had; cancelled: copies may be left.
+        """Ensures that all chunks of `manifest`, including index chunks, are durable on a write quorum.
+
+        Returns the placement epoch whose owners or stand-ins store them. Raises RaftmftError on failure. Cancellation
+        may leave additional copies behind.
         """
         epoch, storing, replicas = self._epoch(), self._storing(), self._replicas()
-        # A sparse file names few chunks, many times.
+        # A sparse file references the same few chunks many times.
         index_ids = list(dict.fromkeys(manifest.index_ids()))
         if index_ids:
             await self._ensure_all(index_ids, storing, len(storing), replicas)
@@ -67,7 +71,7 @@ class Coverage:
         return epoch
 
     async def put(self, chunk_id: bytes, data: bytes, *, is_index: bool) -> None:
-        """A new chunk is durable on a write quorum of its present owners (or stand-ins), or RaftmftError."""
+        """Stores a new chunk durably on a write quorum of its current owners or stand-ins. Raises RaftmftError."""
         storing, replicas = self._storing(), self._replicas()
         owners, own = placement.owners(chunk_id, storing, len(storing) if is_index else replicas), 0
         if self._me in owners:
@@ -110,7 +114,7 @@ class Coverage:
         try:
             data = await self._fetcher.read(chunk_id)
             need = quorum
-            if (place := self._local_chunks.find(chunk_id)) is not None:  # else there is no room for it here
+            if (place := self._local_chunks.find(chunk_id)) is not None:  # None if this node has no space for it
                 await self._local_chunks.durable(place)
                 need -= 1 if self._me in owners else 0
             await self._replicator.put(chunk_id, lambda: data, owners, need)
@@ -126,7 +130,7 @@ class Coverage:
                 held = (await self._durable(some) if member == self._me else await self._links.request(
                     member, OPERATION, {"ids": some}, timeout_s=ASK_LIMIT_S))
             except RaftmftError:
-                return  # it counts for nothing, and a stand-in may hold the chunk instead
+                return  # the member counts as having no copies, and a stand-in may be used
             if isinstance(held, list) and len(held) == len(some):
                 for chunk_id, is_held in zip(some, held, strict=True):
                     if is_held is True:

@@ -26,14 +26,14 @@ WhoHolds = Callable[[Sequence[bytes], Sequence[str]], Awaitable[dict[str, list[b
 ReadIndex = Callable[[bytes], Awaitable[bytes | bytearray]]
 OK, DEGRADED, UNKNOWN, LOST = "ok", "degraded", "unknown", "lost"
 VERDICTS = (OK, DEGRADED, UNKNOWN, LOST)
-"""Each is worse than the one before."""
+"""Ordered from best to worst."""
 LOOK_SLICE = 256
-"""Chunks whose owners are worked out before other tasks get their turn."""
+"""The number of chunks whose owners are computed before yielding to other tasks."""
 
 
 @dataclass(frozen=True, slots=True)
 class Placing:
-    """Where chunks belong now: the members, those that store, the effective R, and whose disk is full."""
+    """The current placement: all members, the storing ones, the effective number of copies, and the full disks."""
 
     members: Sequence[MemberSpec]
     storing: placement.Members
@@ -41,7 +41,7 @@ class Placing:
     full: frozenset[str] = frozenset()
 
     def owners(self, chunk_id: bytes, *, is_index: bool = False) -> tuple[str, ...]:
-        """The ids of those that should hold a chunk."""
+        """Returns the ids of the members that should store the chunk."""
         if is_index or self.replicas >= len(self.storing):
             return tuple([member.id for member in self.storing])
         return placement.owners(chunk_id, self.storing, self.replicas)
@@ -49,9 +49,15 @@ class Placing:
 
 @dataclass(slots=True)
 class Health:
-    """"ok": every member that should hold a chunk does; "degraded": copies are missing; "lost": some chunk is nowhere;
-    "unknown": some were found nowhere, but members are silent that may hold them. `lacking`: how many different chunks
-    lack copies, as far as they were found; `missing_on`: on whom; `silent`: who did not answer.
+    """The health of some content. `verdict` is one of:
+
+    - "ok": every member that should store a chunk does.
+    - "degraded": some copies are missing.
+    - "unknown": a chunk was not found, but a member that did not answer may have it.
+    - "lost": no member has one of the chunks.
+
+    `lacking` counts the distinct chunks that were found to lack copies, and `missing_on` contains the members that lack
+    them. `silent` contains the members that did not answer.
     """
 
     verdict: str = OK
@@ -60,32 +66,32 @@ class Health:
     silent: set[str] = field(default_factory=set)
 
     def worsen(self, verdict: str) -> None:
-        """It is this, or as bad as it was."""
+        """Sets the verdict, unless the current one is worse."""
         self.verdict = max(self.verdict, verdict, key=VERDICTS.index)
 
 
 class HealthQuery:
-    """Asks for the chunks of many files together. What was found is in their Healths after `flush`."""
+    """Checks the chunks of many files in shared batches. Their Health objects are complete after `flush`."""
 
     def __init__(self, placing: Placing, who_holds: WhoHolds) -> None:
         self._placing, self._who_holds = placing, who_holds
         self._members = [member.id for member in placing.members]
         self._asked: list[tuple[Health, bytes, bool]] = []
         self.silent: set[str] = set()
-        """Members that left a question unanswered. They are not asked again: each would take its time."""
+        """The members that failed to answer. They are not asked again, because each request would have to time out."""
         self.wanted: dict[str, list[bytes]] = {}
-        """Members that answered -> chunks that they should hold and do not."""
+        """For each member that answered, the chunks that it should store but lacks."""
         self.chunks = 0
 
     async def add(self, health: Health, ids: Sequence[bytes], *, is_index: bool = False) -> None:
-        """These chunks, of which no two are the same, are asked for by the next `flush` at the latest."""
+        """Queues distinct chunks. They are checked by the next `flush` at the latest."""
         for chunk_id in ids:
             self._asked.append((health, chunk_id, is_index))
             if len(self._asked) == MAX_IDS:
                 await self.flush()
 
     async def flush(self) -> None:
-        """All that was added is in the Healths."""
+        """Checks all queued chunks and updates their Health objects."""
         asked, self._asked = self._asked, []
         if not asked:
             return
@@ -124,7 +130,7 @@ def content_totals(machine: Machine) -> tuple[int, int]:
 
 
 async def examine(manifest: Manifest, placing: Placing, who_holds: WhoHolds, read_index: ReadIndex) -> Health:
-    """Looks at every chunk of one file. Nothing is raised for what cannot be found."""
+    """Checks every chunk of one file. Missing chunks are reported in the result rather than raised."""
     health, inquiry = Health(), HealthQuery(placing, who_holds)
     for part in range(parts(manifest)):
         await add_part(manifest, part, health, inquiry, read_index)
@@ -133,12 +139,12 @@ async def examine(manifest: Manifest, placing: Placing, who_holds: WhoHolds, rea
 
 
 def parts(manifest: Manifest) -> int:
-    """In how many parts a file is looked at: what the manifest names, and what each of its index chunks does."""
+    """Returns the number of parts in which a file is checked: one for the manifest, and one per index chunk."""
     return 1 + len(dict.fromkeys(manifest.index_ids()))
 
 
 async def add_part(manifest: Manifest, part: int, health: Health, inquiry: HealthQuery, read_index: ReadIndex) -> None:
-    """Adds the chunks of one part to the inquiry. An index chunk that comes from nowhere makes the file lost."""
+    """Adds the chunks of one part to the query. An unavailable index chunk makes the file lost or unknown."""
     index_ids = list(dict.fromkeys(manifest.index_ids()))
     if not part:
         await inquiry.add(health, index_ids, is_index=True)
@@ -147,7 +153,7 @@ async def add_part(manifest: Manifest, part: int, health: Health, inquiry: Healt
     try:
         async for ids in _named(index_ids[part - 1], read_index):
             await inquiry.add(health, ids)
-    except RaftmftError:  # and nobody knows what the file is made of
+    except RaftmftError:  # without the index chunk, the file's chunks are unknown
         await inquiry.flush()
         health.worsen(UNKNOWN if inquiry.silent else LOST)
 

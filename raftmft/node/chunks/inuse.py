@@ -29,20 +29,20 @@ from raftmft.errors import RaftmftError
 
 OPERATION = "chunks.in_use"
 MAX_KEYS = 8192
-"""Keys in one question."""
+"""The maximum number of keys in one request."""
 KEY_SIZE = 8
 DOUBT_S = 3600.0
-"""For so long the node's own content is in use after a commit of which nobody heard the end."""
+"""How long the node's own content stays in use after a commit with an unknown outcome."""
 _WORDS = ID_SIZE // KEY_SIZE
 
 
 def key_of(chunk_id: bytes) -> int:
-    """The part of an id that questions are about: that two chunks share one does no harm, and happens to nobody."""
+    """Returns the prefix of a chunk id that requests use as its key. Collisions are harmless and extremely rare."""
     return int.from_bytes(chunk_id[:KEY_SIZE], "little")
 
 
 def keys_of(ids: bytes) -> list[int]:
-    """The keys of a concatenation of ids."""
+    """Returns the keys of concatenated chunk ids."""
     if not ids:
         return []
     words = array("Q", ids)
@@ -56,7 +56,7 @@ _IS_LITTLE = array("Q", [1]).tobytes()[0] == 1
 
 @dataclass(slots=True, eq=False)
 class Used:
-    """What one upload uses: contents that it continues from, and the keys of what it has stored or was said to have."""
+    """What one upload uses: the contents that it builds on, and the keys of its stored or deduplicated chunks."""
 
     contents: list[Manifest]
     stored: array[int] = field(default_factory=lambda: array("Q"))
@@ -64,17 +64,19 @@ class Used:
 
 
 class InUse:
-    """`is_live(upload)`: whether the state lists it. `is_current(file, version)`: whether the state names this version,
-    so that it needs no protection. `read_index` gives the content of an index chunk.
+    """The content that is in use on this node.
+
+    `is_live(upload)` returns whether the state lists the upload. `is_current(file, version)` returns whether the state
+    references that version, which then needs no protection. `read_index` returns the content of an index chunk.
     """
 
     def __init__(self, is_live: Callable[[int], bool], is_current: Callable[[int, int], bool],
                  read_index: Callable[[bytes], Awaitable[bytes | bytearray]]) -> None:
         self._is_live, self._is_current, self._read_index = is_live, is_current, read_index
         self._uploads: dict[int, Used] = {}
-        self._made: dict[Used, float] = {}  # each with the time until which it counts
+        self._made: dict[Used, float] = {}  # the value is the time until which the content counts
         self._reads: dict[int, dict[int, tuple[int, int, Manifest]]] = {}
-        self._asking: dict[trio.Event, None] = {}  # in order, so that a simulation replays
+        self._asking: dict[trio.Event, None] = {}  # ordered, so that simulations are reproducible
 
     @contextmanager
     def asking(self) -> Iterator[None]:
@@ -89,41 +91,43 @@ class InUse:
 
     # --- uploads ---------------------------------------------------------------------------------
     def begun(self, upload: int, content: Manifest = EMPTY) -> None:
-        """An upload was begun, and continues from `content`."""
+        """Records a new upload that continues from `content`."""
         self._uploads[upload] = Used([content] if content.size else [])
 
     def inherits(self, upload: int, content: Manifest) -> None:
-        """The upload takes chunks from this content, too."""
+        """Records that the upload also uses chunks of `content`."""
         if (used := self._uploads.get(upload)) is not None:
             used.contents.append(content)
 
     def stores(self, upload: int, chunk_id: bytes) -> None:
-        """The upload is about to store this chunk, or to count on copies of it."""
+        """Records that the upload is about to store this chunk, or to rely on existing copies of it."""
         if (used := self._uploads.get(upload)) is not None:
             used.stored.append(key_of(chunk_id))
 
     def stored(self, upload: int) -> int:
-        """How many chunks the upload has stored until now: for `goes_on`."""
+        """Returns the number of chunks recorded for the upload so far, for a later call to `goes_on`."""
         used = self._uploads.get(upload)
         return 0 if used is None else len(used.stored)
 
     def goes_on(self, upload: int, content: Manifest, stored: int) -> None:
-        """The upload was published as `content` and continues that; of the chunks that it had stored before it asked
-        for that (`stored`), it uses no others any more.
+        """Records that the upload was published as `content` and continues from it.
+
+        `stored` is the number of chunks recorded before the publish was requested. Those chunks stay in use only if
+        they are part of `content`.
         """
         if (used := self._uploads.get(upload)) is not None:
             used.contents = [content]
             del used.stored[:stored]
 
     def ended(self, upload: int) -> None:
-        """The upload is over for its worker."""
+        """Records that the worker has ended the upload."""
         if (used := self._uploads.get(upload)) is not None:
             used.is_over = True
 
     # --- the node's own content (contents.py) ----------------------------------------------------
     @contextmanager
     def making(self) -> Iterator[Used]:
-        """What is entered in it is in use until the block ends."""
+        """Yields a Used object. The chunks that are added to it are in use until the block ends."""
         used = Used([])
         self._made[used] = math.inf
         try:
@@ -133,24 +137,24 @@ class InUse:
                 del self._made[used]
 
     def doubt(self, used: Used) -> None:
-        """A command that names it may yet be committed: it outlives its block."""
+        """Keeps the content in use for DOUBT_S, because a command that references it may still be committed."""
         self._made[used] = trio.current_time() + DOUBT_S
 
     # --- reads -----------------------------------------------------------------------------------
     def opened(self, session: int, number: int, file: int, version: int, content: Manifest) -> None:
-        """A session has this version open."""
+        """Records that a session has opened this version for reading."""
         if content.size:
             self._reads.setdefault(session, {})[number] = file, version, content
 
     def closed(self, session: int, number: int) -> None:
-        """It has closed it."""
+        """Records that the session has closed the file."""
         self._reads.get(session, {}).pop(number, None)
 
     def over(self, session: int) -> None:
-        """The session has nothing open to read any more."""
+        """Records that the session has no files open for reading."""
         self._reads.pop(session, None)
 
-    # --- the question ----------------------------------------------------------------------------
+    # --- queries ------------------------------------------------------------------------------------------------------
     async def among(self, keys: set[int]) -> set[int]:
         """Returns the keys whose chunks are in use, or may be.
 
@@ -185,12 +189,12 @@ class InUse:
 
 
 def pack_keys(keys: list[int]) -> bytes:
-    """Keys as a question or its answer carries them."""
+    """Encodes keys for a request or a response."""
     return b"".join(key.to_bytes(KEY_SIZE, "little") for key in keys)
 
 
 def unpack_keys(value: Any) -> set[int]:
-    """The keys of a question or an answer. ValueError if it is none."""
+    """Decodes the keys of a request or a response. Raises ValueError if they are malformed."""
     if not isinstance(value, bytes) or len(value) % KEY_SIZE or len(value) > MAX_KEYS * KEY_SIZE:
         raise ValueError(f"keys must be at most {MAX_KEYS} times {KEY_SIZE} bytes")
     return {int.from_bytes(value[at : at + KEY_SIZE], "little") for at in range(0, len(value), KEY_SIZE)}

@@ -21,7 +21,7 @@ _SHIFTS = (0, 20, 33)
 
 
 class Marks:
-    """`expected`: about how many ids will be marked. All methods may be called in a thread, by one at a time."""
+    """The set of marked ids. `expected` estimates their number. Any thread may use it, but only one at a time."""
 
     def __init__(self, expected: int, turn: int = 0) -> None:
         wanted = min(max(expected * BYTES_A_CHUNK, LEAST_BYTES), MAX_BYTES)
@@ -33,15 +33,15 @@ class Marks:
 
     @property
     def size(self) -> int:
-        """Bytes that they take."""
+        """The size of the table in bytes."""
         return len(self._table)
 
     def add(self, ids: bytes) -> None:
-        """Marks the ids of a concatenation."""
+        """Marks each of the concatenated ids."""
         deque(map(self._table.__setitem__, self._places(ids), repeat(1)), maxlen=0)
 
     def unmarked(self, ids: Sequence[bytes]) -> list[bytes]:
-        """Those of `ids` that were certainly not marked."""
+        """Returns the `ids` that were definitely not marked."""
         marks = map(self._table.__getitem__, self._places(b"".join(ids)))
         return [chunk_id for chunk_id, mark in zip(ids, marks, strict=True) if not mark]
 

@@ -23,7 +23,7 @@ MAX_ROUNDS = 2
 
 
 class ContentLost(Rejected):
-    """Every member has answered, and none holds one of the chunks. A retry will not help."""
+    """Every member has answered, and one of the chunks is stored on none of them. A retry will not help."""
 
     final = True
     """An action that fails with this is not attempted again (node/rules/delivery.py)."""
@@ -34,7 +34,7 @@ class ContentLost(Rejected):
 
 
 class ContentUnreachable(RaftmftError):
-    """No reachable member holds one of the chunks, but an unreachable one may."""
+    """One of the chunks is stored on no reachable member, but an unreachable one may have it."""
 
     retry_is_safe = True
 
@@ -51,7 +51,7 @@ class Presence:
         self._who_holds, self._read_index = who_holds, read_index
 
     async def require(self, manifest: Manifest, what: str) -> None:
-        """Returns if some member holds each chunk. Raises ContentLost or ContentUnreachable, which name `what`."""
+        """Checks that each chunk is stored somewhere. Raises ContentLost or ContentUnreachable, which name `what`."""
         await self._require(list(dict.fromkeys(manifest.id_list())), what)
         for index_id in dict.fromkeys(manifest.index_ids()):
             try:
@@ -76,8 +76,10 @@ class Presence:
         raise ContentLost(what)
 
     async def _ask_others(self, missing: set[bytes]) -> list[str]:
-        """Removes from `missing` what another member holds, and returns the names of those that did not answer. It
-        does not wait for a slow member once everything has been found.
+        """Removes the chunks that other members store from `missing`, and returns the names of those that did not
+        answer.
+
+        Once all chunks have been found, it does not wait for slow members.
         """
         ids, unanswered = list(missing), dict(self._others())
 

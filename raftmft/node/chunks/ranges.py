@@ -33,14 +33,15 @@ OPERATION = "chunks.ranges"
 ASK_LIMIT_S = 30.0
 CHUNKS_A_QUESTION = 1 << 15
 MAX_DIFFERENT = 1 << 14
-"""Ids in one answer, and ids that are missed here. With more, going through all files is the shorter way."""
+"""Limits the ids in one response and the missing chunks. Beyond it, walking through all files is faster."""
 FIRST_BYTES = 256
 _DIGEST = struct.Struct(">2sQ")
 
 
 class Ranges:
-    """Asks, and answers for this member. `placed` as in Surplus; `is_any_named`: whether the state names one of these
-    chunks.
+    """Compares ranges with other members, and answers their requests.
+
+    `placed` is the same as in Surplus. `is_any_named` returns whether the state references any of the given chunks.
     """
 
     def __init__(self, me: str, links: PeerLinks, index: ChunkTable, repairer: Repairer,
@@ -48,11 +49,11 @@ class Ranges:
                  is_any_named: Callable[[set[bytes]], Awaitable[bool]]) -> None:
         self._me, self._links, self._index, self._repairer = me, links, index, repairer
         self._placed, self._is_any_named = placed, is_any_named
-        self._was_here = repairer.held_through > 0  # else the repairer goes through all files anyway
+        self._was_here = repairer.held_through > 0  # otherwise the repairer walks through all files anyway
         links.handle(OPERATION, self._answer)
 
     async def run(self) -> None:
-        """Compares once, when the repairer has caught up. Where that cannot be done, all files are gone through."""
+        """Compares once, after the repairer has caught up. Falls back to a full walk if the comparison fails."""
         if not self._was_here:
             return
         await self._repairer.owed()
@@ -99,7 +100,10 @@ class Ranges:
 
     def _shared(self, other: str, first: int, end: int, storing: placement.Members,
                 replicas: int) -> Iterator[tuple[bytes, list[bytes]]]:
-        """For a thread: the ranges with first bytes from `first` to before `end`, each with what both own here."""
+        """Yields each range whose first byte is in [first, end), with the local chunks that both members own.
+
+        Iterate over the result in a thread.
+        """
         both, throttle = {self._me, other}, CpuThrottle()
         within = takewhile(lambda chunk_id: first <= chunk_id[0] < end, self._index.ids(first))
         for _, some in groupby(within, lambda chunk_id: chunk_id[0]):

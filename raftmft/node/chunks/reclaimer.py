@@ -25,21 +25,21 @@ from raftmft.wire.worker.chunks import TidySegment
 log = logging.getLogger(__name__)
 
 SETTLE_S = 2.0
-"""The pause between a drop and the work: many come together."""
+"""The pause between a drop and reclaiming, because drops come in bursts."""
 IDLE_S = 30.0
 MOST_BYTES_S = 50 << 20
-"""What is rewritten at most."""
+"""The maximum rate at which data is rewritten."""
 WORK_SHARE = 0.3
-"""The part of a core that reclaiming may take."""
+"""The fraction of a core that reclaiming may use."""
 BUSY_BYTES_S, BUSY_FACTOR = 10 << 20, 5
-"""While clients move more than this, reclaiming is slower by the factor."""
+"""While clients transfer more than this per second, reclaiming is slower by the factor."""
 SHORTEST_NAP_S, LONGEST_NAP_S = 0.005, 0.25
 MOST_CREDIT_S = 0.02
-"""Time that went by without work and may be worked later: the loop has to wait for a thread that works on and on."""
+"""The most idle time that can be saved up for later work. A thread that works without pause delays the event loop."""
 FINISH_BUSY, FINISH_IDLE = 16 << 20, 1 << 20
-"""Garbage in an open segment that is worth finishing it."""
+"""The amount of garbage at which an open segment is finished, while busy and while idle."""
 AHEAD = 1 << 20
-"""What an open segment may take beyond its content while nothing is stored."""
+"""The space that an open segment may occupy beyond its content while the node is idle."""
 ANSWER_LIMIT_S = 10.0
 
 
@@ -58,13 +58,13 @@ class Reclaimer:
         self._wake = trio.Event()
         self._wake.set()
         self._awaited: dict[str, set[int]] = {}
-        self._has_waste = True  # a restart may have come in the middle
+        self._has_waste = True  # a restart may have interrupted reclaiming
         storage.on_waste = self._dropped
         storage.reclaimer.on_damaged = lambda chunk_id: trio.from_thread.run_sync(damaged, chunk_id)
         storage.reclaimer.is_settled = self._is_settled
 
     def stored(self) -> None:
-        """Something was stored, here or elsewhere: writers are not idle."""
+        """Records that content was stored on this or another member, so the writers are not idle."""
         self._wake.set()
 
     def _dropped(self) -> None:
@@ -72,7 +72,7 @@ class Reclaimer:
         self._wake.set()
 
     async def run(self) -> None:
-        """Until cancelled; a step that is under way ends cleanly. StoreBroken: the node must stop."""
+        """Runs until cancelled. A step in progress ends cleanly. If this raises StoreBroken, the node must stop."""
         is_idle = True
         while True:
             with trio.move_on_after(float("inf") if is_idle else self._idle_s) as waiting:
@@ -85,7 +85,7 @@ class Reclaimer:
                 self._has_waste = False
                 await self._tidy(is_idle=is_idle)
                 await self._reclaim()
-            await trio.to_thread.run_sync(self._storage.usage)  # so that it is known
+            await trio.to_thread.run_sync(self._storage.usage)  # keeps the reported usage up to date
 
     async def _reclaim(self) -> None:
         try:
@@ -98,9 +98,7 @@ class Reclaimer:
             log.error("cannot reclaim disk space: %s", error)
 
     async def _tidy(self, *, is_idle: bool) -> None:
-        """Asks the writers of open segments to finish them, or to give back what they allocated ahead, if it is worth
-        it.
-        """
+        """Asks writers to finish open segments or release preallocated space, if that frees enough."""
         wishes: dict[str, bool] = {}
         segments = await trio.to_thread.run_sync(self._storage.space.open_segments)
         for segment, (garbage, waste) in segments.items():
@@ -121,10 +119,11 @@ class Reclaimer:
                              extra=fields(worker=worker.number))
 
     def _is_settled(self, segment: str) -> bool:
-        """Whether every upload has ended that may have appended to a finished segment. For any thread."""
+        """Returns whether all uploads that may have appended to a finished segment have ended. Any thread may call it.
+        """
         writer = (parse_segment_name(segment) or ("",))[0]
         if not any(worker.name == writer for worker in self._workers()):
-            return False  # this node's own, or adopted soon, and then all of it is named
+            return False  # the node's own segment, or one that it will soon adopt and index completely
         running = self._uploads_of(writer)
         awaited = self._awaited.setdefault(segment, running)
         awaited &= running
@@ -134,8 +133,9 @@ class Reclaimer:
 
 
 class Pace:
-    """Called by one thread before it handles so many bytes: holds it to the shares above. Raises trio.Cancelled once
-    the task that waits for the thread is cancelled.
+    """Throttles one thread to the limits above. The thread calls it before it processes `size` bytes.
+
+    Raises trio.Cancelled once the task that waits for the thread is cancelled.
     """
 
     def __init__(self, is_busy: Callable[[], bool]) -> None:

@@ -37,17 +37,17 @@ from raftmft.wire.frames import NONSENSE, unpack
 BURST_BYTES = 64 << 20
 REST, REST_ASKED = 4.0, 1.0
 QUIET_BYTES_S = 32 << 20
-"""The most that is read in a second unless a round was asked for or the time demands more."""
+"""The maximum read rate, unless an administrator started the round or it must be faster to finish in time."""
 MAX_SLEEP_S = 3600.0
-"""How long a changed option may go unnoticed."""
+"""The longest time before a change of `scrub.days` is noticed."""
 RETRY_S = 60.0
 DAY_S = 86_400
 MAX_TOLD = 20
-"""Bad copies of one burst that have a line in the log each."""
+"""The number of damaged copies per burst that are logged individually."""
 MAX_KEPT = 1000
-"""Bad copies that are remembered for the next start."""
+"""The number of damaged copies that are remembered across a restart."""
 MAX_LOST = 10_000
-"""Bad copies of a round that are followed until they are repaired; further ones are counted at its end."""
+"""The number of damaged copies per round that are tracked until repaired. The rest are counted at its end."""
 OFF, WAITING, READING, COMPARING = "off", "waiting", "reading", "comparing"
 
 log = logging.getLogger(__name__)
@@ -56,7 +56,7 @@ FilesOf = Callable[[Sequence[bytes]], Awaitable[dict[bytes, str]]]
 
 @dataclass(frozen=True, slots=True)
 class Round:
-    """When it began (it may be due later), when it ended (0: not yet), what it read and found."""
+    """One round: its start time, which may be in the future, its end time (0 until it ends), and its counts."""
 
     began_ms: int = 0
     ended_ms: int = 0
@@ -68,8 +68,9 @@ class Round:
 
 @dataclass(slots=True)
 class Mark:
-    """Where the scrub is: all up to `offset` of `segment` is done, in the order of names. `bad`: copies that were found
-    to be damaged, by anybody, and that nothing has replaced.
+    """The scrub's position. All segments whose names sort before `segment` are done, as is that one up to `offset`.
+
+    `bad` lists the damaged copies that have not been replaced, whether the scrub or a reader found them.
     """
 
     now: Round = Round()
@@ -81,7 +82,7 @@ class Mark:
 
 
 class MarkFile:
-    """A small file: magic, version (u16), the mark in msgpack, CRC-32; numbers are big-endian. Blocks."""
+    """The mark's file: magic, version (u16), the mark in msgpack, and a CRC-32, in big-endian. Methods block."""
 
     _HEAD = struct.Struct(">8sH")
     _MAGIC, _VERSION = b"RMFTSCRB", 1
@@ -90,7 +91,7 @@ class MarkFile:
         self._path = path
 
     def write(self, mark: Mark) -> None:
-        """It is on disk when this returns. OSError."""
+        """Writes the mark durably. Raises OSError."""
         body = self._HEAD.pack(self._MAGIC, self._VERSION) + msgpack.packb(astuple(mark))
         write_file(self._path, body + struct.pack(">I", crc32(body)))
 
@@ -114,8 +115,10 @@ class MarkFile:
 
 
 class Scrubber:
-    """`run` must be running. `days()` is the option scrub.days, `now_ms()` this host's clock; `files_of` gives the
-    names of files for some of the chunks that it is asked about.
+    """Scrubs this member's copies. `run` must be running.
+
+    `days()` returns the option `scrub.days`, and `now_ms()` this host's time. `files_of` returns file names for as many
+    of the given chunks as it finds.
     """
 
     def __init__(self, storage: SegmentStore, local_chunks: LocalChunks, repairer: Repairer, path: Path,
@@ -131,10 +134,10 @@ class Scrubber:
         self._is_comparing = False
         self._wake = trio.Event()
         self.read_bytes = 0
-        """Since this node runs."""
+        """The bytes read since this node started."""
 
     def begin(self) -> int:
-        """A round at full speed has begun, unless one is under way already; returns when it began (ms)."""
+        """Starts a full-speed round unless one is already in progress, and returns its start time in ms."""
         if not self._mark.is_asked:
             self._mark = Mark(Round(max(self._now_ms(), self._mark.last.began_ms + 1)), self._mark.last, True)
             self._lost.clear()
@@ -142,7 +145,7 @@ class Scrubber:
         return self._mark.now.began_ms
 
     def standing(self) -> dict[str, Any]:
-        """Where it is, in plain values: `now` and `last` are rounds."""
+        """Returns the scrub's progress as plain values. `now` and `last` are the current and previous rounds."""
         self._count_repaired()
         state = (COMPARING if self._is_comparing else READING if self._mark.is_asked else WAITING if self._days() else
                  OFF)
@@ -150,13 +153,13 @@ class Scrubber:
                 "done_bytes": self._done_bytes, "all_bytes": self._all_bytes, "missing": self._repairer.missing}
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Scrubs until cancelled; then at most a burst is read again."""
+        """Scrubs until cancelled. After a restart, at most one burst is read again."""
         task_status.started()
         await self._look_again()
         while True:
             try:
                 if not self._mark.now.began_ms:
-                    # On disk at once: who is often restarted would otherwise never come to the end of the time.
+                    # Save immediately. Otherwise, a node that is restarted often would never reach the due time.
                     self._mark.now = Round(self._now_ms())
                     await self._save()
                 await self._until_due()
@@ -202,12 +205,13 @@ class Scrubber:
     async def _until_due(self) -> None:
         while not self._mark.is_asked:
             if self._storage.damaged != self._saved_damage:
-                await self._save()  # a reader found some
+                await self._save()  # a reader found damaged copies
             self._measure()
             days, wait_s = self._days(), MAX_SLEEP_S
             if days:
                 self._mark.now = replace(self._mark.now, began_ms=min(
-                    self._mark.now.began_ms, self._now_ms() + days * DAY_S * 1000))  # the clock, or the option, changed
+                    # the clock or the option may have changed
+                    self._mark.now.began_ms, self._now_ms() + days * DAY_S * 1000))
                 part = min(1.0, (self._done_bytes + BURST_BYTES) / max(1, self._all_bytes))
                 wait_s = (self._mark.now.began_ms - self._now_ms()) / 1000 + part * days * DAY_S
                 if wait_s <= 0:
@@ -217,7 +221,7 @@ class Scrubber:
             self._wake = trio.Event()
 
     def _measure(self) -> list[str]:
-        """The segments that are not done, in their order."""
+        """Updates the progress, and returns the remaining segments in order."""
         sizes = walk.segments(self._storage.index)
         done, offset = self._mark.segment, self._mark.offset
         self._all_bytes = sum(sizes.values())
@@ -225,7 +229,7 @@ class Scrubber:
         return [name for name in sizes if name > done or (name == done and offset < MAX_SEGMENT)]
 
     async def _burst(self) -> bool:
-        """Reads BURST_BYTES; True if that was the last of the round."""
+        """Reads up to BURST_BYTES, and returns whether the round has read everything."""
         asked, read = self._mark, 0
         for segment in self._measure():
             start = self._mark.offset if segment == self._mark.segment else 0
@@ -253,7 +257,7 @@ class Scrubber:
         return max(took_s * REST, size / max(QUIET_BYTES_S, needed) - took_s)
 
     def _take(self, segment: str, step: walk.Step) -> None:
-        """What a step read is counted, and what is bad is dropped and will be repaired."""
+        """Counts what a step has read, drops the damaged copies, and schedules their repair."""
         bad = [copy for copy in step.bad if self._is_dropped(copy)]
         now, self.read_bytes = self._mark.now, self.read_bytes + step.bytes
         self._mark.now = replace(now, copies=now.copies + step.copies, bytes=now.bytes + step.bytes,
@@ -262,7 +266,7 @@ class Scrubber:
         self._done_bytes = min(self._all_bytes, self._done_bytes + step.bytes)
 
     def _is_dropped(self, copy: Copy) -> bool:
-        """A bad copy is no longer named. False if it was not any more: its place was used for something else."""
+        """Drops a damaged copy and schedules its repair. Returns False if the index does not list that copy."""
         chunk_id, place = copy
         if not self._storage.index.is_named(chunk_id, place):
             return False
@@ -274,7 +278,7 @@ class Scrubber:
         return True
 
     async def _tell(self) -> None:
-        """The log has what was found to be bad."""
+        """Logs the damaged copies that have not been logged yet."""
         bad, self._untold = self._untold, []
         if not bad:
             return
@@ -293,7 +297,7 @@ class Scrubber:
         self._mark.now = replace(self._mark.now, repaired=self._mark.now.repaired + len(again))
 
     async def _end_round(self) -> None:
-        """All is read; what is missing is looked for, too. The next round is due when this one's time is over."""
+        """Checks for missing copies, ends the round, and schedules the next one for the end of its period."""
         mark, self._is_comparing = self._mark, True
         try:
             await self._repairer.check_all()
@@ -302,7 +306,7 @@ class Scrubber:
         if self._mark is not mark:
             return
         self._count_repaired()
-        # A bad copy that is neither here again nor missed was of a removed file: dropping it was all that it needed.
+        # A damaged copy that is neither restored nor missing belonged to a removed file, so it counts as repaired.
         repaired = max(mark.now.repaired, mark.now.bad - self._repairer.missing)
         last = replace(mark.now, ended_ms=max(self._now_ms(), mark.now.began_ms), repaired=repaired)
         log.info("scrub: %d copies read, %d damaged, %d repaired", last.copies, last.bad,

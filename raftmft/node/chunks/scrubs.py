@@ -16,7 +16,7 @@ ASK_LIMIT_S = 3.0
 
 
 class Scrubs:
-    """Asks, and answers for this member."""
+    """Sends scrub requests to members, and answers them for this member."""
 
     def __init__(self, me: str, links: PeerLinks, scrubber: Scrubber) -> None:
         self._me, self._links, self._scrubber = me, links, scrubber
@@ -24,11 +24,11 @@ class Scrubs:
         links.handle(BEGIN, self._begin)
 
     async def standing(self, members: Collection[str]) -> dict[str, Any]:
-        """Member id -> Scrubber.standing() of it; None if it does not answer, or runs a version without a scrub."""
+        """Returns each member's Scrubber.standing() by id, or None if it does not answer or has no scrub support."""
         return await self._ask_all(STANDING, members)
 
     async def begin(self, members: Collection[str]) -> dict[str, Any]:
-        """A round at full speed has begun on these members. The answer is as of `standing`."""
+        """Starts a full-speed round on these members, and returns the same as `standing`."""
         return await self._ask_all(BEGIN, members)
 
     async def _ask_all(self, operation: str, members: Collection[str]) -> dict[str, Any]:

@@ -31,15 +31,15 @@ log = logging.getLogger(__name__)
 FILLING_SHARE = 20
 """A disk is reported as filling up when less than 1/FILLING_SHARE of it (5 %) is left for content."""
 LEAST_ROOM_BYTES = 4 * CHUNK_SIZE
-"""With less room the disk is full: there are several writers, and each may take a chunk before the next look."""
+"""With less space, the disk counts as full, because several writers may each add a chunk before the next check."""
 RESUME_SHARE, MOST_RESUME_BYTES = 100, 256 << 20
 STALLED_S = 2.0
 """A longer sync is reported to the other members, which then route new sessions elsewhere."""
 ANSWERS_S = 0.5
-"""One that takes longer may be the beginning of that."""
+"""A sync that takes longer than this may be the beginning of a stall."""
 
 PACE_S = 20.0
-"""So far back goes what is called the present pace."""
+"""The window over which the current rate is measured."""
 _DESCRIPTIONS = {
     Disk.FILLING: "disk {percent} % full",
     Disk.FULL: "disk full, accepts no new content",
@@ -49,15 +49,16 @@ _DESCRIPTIONS = {
 
 
 def describe_disk(name: str, disk: Disk, percent: int) -> str:
-    """One line about a member's disk, the same in `status` and in the log; "" if all is well."""
+    """Returns the one-line description of a disk for `status` and the log, or "" if the disk is healthy."""
     text = _DESCRIPTIONS.get(disk, "")
     return f"{name}: {text.format(percent=percent)}" if text else ""
 
 
 @dataclass(frozen=True, slots=True)
 class DiskUsage:
-    """What a look at the disk found, in bytes. `size`: of what is used or free for this node; `room`: what content may
-    still take.
+    """A measurement of the disk, in bytes.
+
+    `size` is the used space plus the space that is available to this node. `room` is the space left for content.
     """
 
     size: int
@@ -67,17 +68,17 @@ class DiskUsage:
 
     @property
     def percent(self) -> int:
-        """How full it is, as `df` tells it."""
+        """The percentage in use, as `df` reports it."""
         return percent_full(self.size, self.free)
 
 
 def percent_full(size: int, free: int) -> int:
-    """0 to 100, rounded as `df` does."""
+    """Returns the percentage in use, rounded up as `df` does."""
     return -(-100 * (size - free) // size) if size else 0
 
 
 def look_at(directory: str | os.PathLike[str], segment_bytes: int) -> DiskUsage:
-    """The disk below a directory, now. OSError."""
+    """Measures the file system that contains `directory`. Raises OSError."""
     disk = os.statvfs(directory)
     whole, free = disk.f_blocks * disk.f_frsize, disk.f_bavail * disk.f_frsize
     used = (disk.f_blocks - disk.f_bfree) * disk.f_frsize
@@ -85,10 +86,10 @@ def look_at(directory: str | os.PathLike[str], segment_bytes: int) -> DiskUsage:
 
 
 class DiskSpace:
-    """This member's disk. `look` is to be called several times a second; it blocks for microseconds.
+    """This member's disk. Call `look` several times per second. It blocks for microseconds.
 
-    `load_of` gives a member's last load; `syncing_s` for how long a sync of this node has been under way (0.0: none);
-    `usage` what the chunk store takes.
+    `load_of` returns a member's last reported load. `syncing_s` returns the duration of this node's sync in progress,
+    or 0.0 if there is none. `usage` returns the space that the chunk store occupies.
     """
 
     def __init__(self, name: str, directory: str, segment_bytes: int, load_of: Callable[[str], Load | None],
@@ -100,7 +101,7 @@ class DiskSpace:
         self.counts_as_full = False  # in a drill
 
     def look(self) -> Disk:
-        """Measures, and logs what has changed."""
+        """Measures the disk, logs any change of its state, and returns the state."""
         try:
             self.now = look_at(self._directory, self._segment_bytes)
         except OSError as error:
@@ -113,35 +114,35 @@ class DiskSpace:
         return self.disk
 
     def report(self) -> dict[str, Any]:
-        """Looks, and gives what this member's Load says of its disk."""
+        """Measures the disk, and returns the disk-related fields of this member's Load."""
         disk, now, used = self.look(), self.now, self._usage()
         return {"disk": disk, "disk_free": now.free, "disk_mib": now.size >> 20, "room_mib": now.room >> 20,
                 "live_mib": -(-used.live >> 20), "reclaimable_mib": used.reclaimable >> 20}
 
     def numbers(self) -> dict[str, float]:
-        """For metrics.py, as of the last look."""
+        """Returns the metrics of the last measurement."""
         now, used = self.now, self._usage()
         return {"disk_free_bytes": now.free, "disk_size_bytes": now.size, "disk_room_bytes": now.room,
                 "disk_full": not self.disk.has_room, "chunk_bytes": used.live,
                 "reclaimable_bytes": used.reclaimable}
 
     def has_room(self) -> bool:
-        """Whether this member takes new content."""
+        """Returns whether this member accepts new content."""
         return self.disk.has_room
 
     def answers(self) -> bool:
-        """Whether what is written here reaches the disk before long."""
+        """Returns whether writes currently reach the disk promptly."""
         return self._syncing_s() < ANSWERS_S and self.disk is not Disk.STUCK
 
     def takes(self, member: str) -> bool:
-        """Whether a member takes new content, as far as it has said."""
+        """Returns whether a member accepts new content, according to its last report."""
         load = self._load_of(member)
         return load is None or load.disk.has_room
 
     def volume(self, members: Iterable[str], replicas: int) -> tuple[int, int]:
-        """How many bytes of files these members can keep together, and how many more they can take now."""
+        """Returns the total and the remaining capacity of these members, in bytes of files."""
         loads = [load for member in members if (load := self._load_of(member)) is not None]
-        # Version 0.1.0 tells only what is free.
+        # Version 0.1.0 reports only the free space.
         sizes = [(load.disk_mib << 20) or load.disk_free for load in loads]
         rooms = [load.room_mib << 20 if load.disk_mib else load.disk_free for load in loads]
         copies = min(replicas, len(loads))
@@ -174,14 +175,14 @@ class DiskSpace:
 
 
 class GrowthRate:
-    """How fast a count grew in the last `over_s` seconds."""
+    """Measures how fast a counter has grown over the last `over_s` seconds."""
 
     def __init__(self, over_s: float = PACE_S) -> None:
         self._over_s = over_s
         self._seen: deque[tuple[float, int]] = deque()
 
     def per_s(self, now: float, count: int) -> float:
-        """Takes the count as of `now` (any steady clock, in s); by how much it grew a second."""
+        """Records the count at `now` (seconds on any monotonic clock), and returns its growth per second."""
         seen = self._seen
         seen.append((now, count))
         while seen[0][0] < now - self._over_s:
@@ -191,8 +192,9 @@ class GrowthRate:
 
 
 def files_bytes(rooms: Iterable[int], replicas: int) -> int:
-    """How many bytes of files members with this much room can take: with `replicas` copies while so many have room, and
-    with fewer as long as a write quorum has.
+    """Returns how many bytes of files fit on members with these amounts of space.
+
+    Files get `replicas` copies while that many members have space, and then fewer, as long as a write quorum has space.
     """
     left, total = [room for room in rooms if room > 0], 0
     while len(left) >= write_quorum(replicas):
@@ -204,9 +206,9 @@ def files_bytes(rooms: Iterable[int], replicas: int) -> int:
 
 
 def cluster_bytes(rooms: Iterable[int], replicas: int) -> int:
-    """How many bytes of content fit if each is kept by `replicas` of the members that have this much room."""
+    """Returns how many bytes of content fit on members with these amounts of space, at `replicas` copies."""
     left, copies = sorted(rooms, reverse=True), max(1, replicas)
-    # A member with more than its share keeps a copy of everything; the others divide the rest of the copies.
+    # A member with more than its share of space stores a copy of everything. The others share the other copies.
     while left and copies > 1 and left[0] * copies > sum(left):
         left.pop(0)
         copies -= 1

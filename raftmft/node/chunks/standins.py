@@ -24,8 +24,10 @@ LOOK_EVERY_S = 5.0
 
 
 class StandIns:
-    """`run` must be running. `storing` and `replicas` as in Chunks; `dead()`: who is dead now; `after_s()`: the option,
-    0 for never; `copies` and `is_busy` as in Repairer.
+    """Fetches the chunks for which this member stands in. `run` must be running.
+
+    `storing` and `replicas` are the same as in Chunks, and `copies` and `is_busy` as in Repairer. `dead()` returns the
+    members that are currently dead. `after_s()` returns the option `repair.after_s`, where 0 means never.
     """
 
     def __init__(self, me: str, storing: Callable[[], placement.Members], replicas: Callable[[], int],
@@ -43,11 +45,11 @@ class StandIns:
 
     @property
     def copied(self) -> int:
-        """How many chunks were fetched in place of others since this node runs."""
+        """The number of chunks fetched as a stand-in since this node started."""
         return self._repairer.repaired
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Watches for dead members and fetches their chunks, until cancelled."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._watch)
             while True:
@@ -72,10 +74,10 @@ class StandIns:
 
 
 class _Unwritten(Marker):
-    """Nothing is remembered over a restart: who is dead then shows again."""
+    """A marker that is never saved, because dead members are detected again after a restart."""
 
     def __init__(self) -> None:
         self.index = self.placement = self.losses = 0
 
     def move(self, index: int, placement: int, losses: int = 0) -> None:
-        """Nobody reads it."""
+        """Does nothing."""

@@ -32,15 +32,19 @@ from raftmft.store.format import Location
 OPERATION = "chunks.confirm"
 ASK_LIMIT_S = 10.0
 MAX_AT_ONCE = 1 << 14
-"""Chunks that one look is about; the next one goes on."""
+"""The number of chunks that one pass handles. The next pass continues with the rest."""
 SLICE = 1024
-"""Ids in one question to the owners, and chunks looked at in a thread before it may have to rest."""
+"""The number of ids per request to an owner, and of chunks that a thread checks before it may pause."""
 
 
 class Surplus:
-    """`state_path`: the state that a thread reads. `placed()`: placement epoch, members that store, number of copies,
-    all as of one state. `shares()`: whether homes may know of each other's content. `is_coming()`: this member will be
-    an owner in a moment, as one that came back with its chunks; until then none of them is a stray.
+    """Finds and deletes surplus copies.
+
+    - `state_path` is the state's file, which a thread reads.
+    - `placed()` returns the placement epoch, the storing members and the number of copies, all from the same state.
+    - `shares()` returns whether deduplication applies across all users.
+    - `is_coming()` returns whether this member is about to become an owner, because it has rejoined with its chunks.
+      Until then, none of them is a stray.
     """
 
     def __init__(self, me: str, links: PeerLinks, local_chunks: LocalChunks, storage: SegmentStore, state_path: str,
@@ -52,12 +56,12 @@ class Surplus:
         self._placed, self._shares, self._read_index, self._is_coming = placed, shares, read_index, is_coming
         links.handle(OPERATION, self._confirm)
         self.dropped_chunks = self.dropped_bytes = 0
-        """Since this node runs."""
+        """Totals since this node started."""
         self.is_waiting = False
-        """Whether the last look left strays of which an owner had no copy yet."""
+        """Whether the last pass kept strays because an owner had not confirmed its copy."""
 
     async def look(self) -> int:
-        """Deletes what is found to be too much now; gives the number of copies. RaftmftError, OSError: the disk."""
+        """Deletes surplus copies and returns their number. Raises RaftmftError or OSError."""
         return await self._drop_repeats() + await self._drop_strays()
 
     # --- repeats ---------------------------------------------------------------------------------
@@ -76,7 +80,7 @@ class Surplus:
                 await trio.to_thread.run_sync(self._storage.read, places[0], chunk_id)
             except ChunkDamaged:
                 self._local_chunks.drop(chunk_id, places[0])
-                continue  # another copy is the first one now, and is looked at next time
+                continue  # the next pass checks the copy that has become the first
             await self._local_chunks.durable(*places[:wanted])
             if self._storage.index.all(chunk_id)[:wanted] == places[:wanted]:
                 dropped += self._drop(chunk_id, places[wanted:])
@@ -92,7 +96,7 @@ class Surplus:
         return found
 
     async def _homes_of(self, keys: set[int]) -> dict[int, set[int]]:
-        """Key of a chunk -> the homes that name it."""
+        """Returns the homes that reference each chunk, by key."""
         homes: dict[int, set[int]] = {}
         indexed = await trio.to_thread.run_sync(self._look_in_state, keys, homes)
         for index_id, uids in indexed.items():
@@ -101,7 +105,10 @@ class Surplus:
         return homes
 
     def _look_in_state(self, keys: set[int], homes: dict[int, set[int]]) -> dict[bytes, set[int]]:
-        """For a thread: fills `homes` with what the state names itself; gives index chunk -> homes that name it."""
+        """Adds the chunks that manifests list directly to `homes`. Runs in a thread.
+
+        Returns the index chunks, each with the homes that reference it.
+        """
         indexed: dict[bytes, set[int]] = {}
         reader, throttle = open_reader(self._state_path), CpuThrottle()
         try:
@@ -137,7 +144,7 @@ class Surplus:
 
     async def _confirmed(self, ids: Sequence[bytes], epoch: int, storing: placement.Members,
                          copies: int) -> list[bytes]:
-        """Those that all of their owners hold durably."""
+        """Returns the chunks that all of their owners store durably."""
         asked: dict[str, list[bytes]] = {}
         for chunk_id in ids:
             for member in placement.owners(chunk_id, storing, copies):
@@ -149,7 +156,7 @@ class Surplus:
                 held = await self._links.request(
                     member, OPERATION, {"ids": wanted, "placement": epoch}, timeout_s=ASK_LIMIT_S)
             except RaftmftError:
-                held = None  # it is away, or does not know such a question
+                held = None  # the member is down, or does not support this request
             if not isinstance(held, list) or len(held) != len(wanted):
                 held = [False] * len(wanted)
             lacking.update(chunk_id for chunk_id, is_held in zip(wanted, held, strict=True) if is_held is not True)
@@ -160,7 +167,7 @@ class Surplus:
         return [chunk_id for chunk_id in ids if chunk_id not in lacking]
 
     async def _confirm(self, _: str, args: dict[str, Any]) -> list[bool]:
-        """Which chunks this member holds durably, for one that would let go of them."""
+        """Reports which chunks this member stores durably, to a member that wants to delete its copies."""
         ids = args.get("ids")
         if not isinstance(ids, list) or len(ids) > SLICE or not all(
                 isinstance(chunk_id, bytes) and len(chunk_id) == ID_SIZE for chunk_id in ids):
@@ -173,7 +180,10 @@ class Surplus:
                 for chunk_id, place in zip(ids, places, strict=True)]
 
     def _strays(self, storing: placement.Members, replicas: int) -> tuple[list[bytes], list[bytes]]:
-        """For a thread: data chunks that others own, and index chunks if this member stores nothing: all others do."""
+        """Returns the stray data chunks and the stray index chunks. Runs in a thread.
+
+        Every storing member keeps all index chunks, so they are strays only if this member stores no content.
+        """
         index_ids: dict[bytes, None] = {}
         reader, throttle = open_reader(self._state_path), CpuThrottle()
         try:

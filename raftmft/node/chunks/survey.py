@@ -30,16 +30,16 @@ from raftmft.node.state import ReplicatedState
 OWED, LACKING = "repair.owed", "repair.lacking"
 PAGE_S = 1.5
 MAX_FILES = 4096
-"""Files in one page."""
+"""The maximum number of files in one page."""
 MAX_REFERENCES = 100
-"""References that are reported for the same content."""
+"""The maximum number of references that are reported for the same content."""
 READ_AT_ONCE = 512
 PATIENCE_S = 3.0
-"""How long what is missing may take to arrive."""
+"""How long to wait for missing copies to arrive."""
 LOOK_AGAIN_S = 0.2
 ASK_LIMIT_S = 4.0
 MAX_IDS = 1024
-"""Ids in one message. What is behind them, the repairer of that member finds by itself."""
+"""The maximum number of ids in one message. The member's repairer finds the rest on its own."""
 
 
 class Position(NamedTuple):
@@ -75,7 +75,7 @@ class _Part(NamedTuple):
     manifest: Manifest
     part: int
     number: int
-    """Among the parts of all manifests at this position."""
+    """The part's index among the parts of all manifests at this position."""
 
 
 def _bad(healths: dict[_Part, Health]) -> dict[_Part, Health]:
@@ -83,7 +83,7 @@ def _bad(healths: dict[_Part, Health]) -> dict[_Part, Health]:
 
 
 class Survey:
-    """Looks, and answers for this member. `read_index` gives the content of an index chunk, wherever it lies."""
+    """Runs surveys, and answers other members' requests. `read_index` reads an index chunk from any member."""
 
     def __init__(self, me: str, links: PeerLinks, state: ReplicatedState, repairer: Repairer,
                  placing: Callable[[], Placing], who_holds: WhoHolds, read_index: ReadIndex,
@@ -95,11 +95,11 @@ class Survey:
         links.handle(LACKING, self._told)
 
     def begin(self) -> Position:
-        """Where a survey of all that is published now begins."""
+        """Returns the starting position for a survey of everything that is currently published."""
         return Position(0, 0, self._state.applied)
 
     async def look(self, position: Position, *, owed: bool = False) -> Page:
-        """The next page from there on; with `owed`, only files of which a member says that it lacks copies."""
+        """Returns the page at `position`. With `owed`, checks only files for which a member reports missing copies."""
         placing = self._placing()
         versions, until = await self._all_owed(placing) if owed else None, trio.current_time() + PAGE_S
         inquiry, healths, looked = HealthQuery(placing, self._who_holds), dict[_Part, Health](), 0
@@ -120,7 +120,7 @@ class Survey:
         return Page(looked, chunks, silent, found, following)
 
     def _parts(self, position: Position, versions: list[int] | None) -> Iterator[_Part]:
-        """What is to be looked at, in order."""
+        """Yields the parts to be checked, in order."""
         after = position.after
         while True:
             if versions is None:
@@ -165,10 +165,10 @@ class Survey:
             else:
                 await self._links.request(member, LACKING, {"ids": ids}, timeout_s=ASK_LIMIT_S)
         except RaftmftError:
-            pass  # it is busy, or of a version that finds out by itself
+            pass  # the member is busy or runs an older version, and its repairer finds the chunks later
 
     async def _all_owed(self, placing: Placing) -> list[int] | None:
-        """Raft indexes of the files that some member owes copies of; None if a member does not say."""
+        """Returns the positions for which any member owes copies, or None if a member does not report them."""
         answers: list[Any] = []
 
         async def ask(member: str) -> None:

@@ -58,23 +58,23 @@ from raftmft.store.format import Location
 log = logging.getLogger(__name__)
 
 SETTLE_S = 5.0
-"""The pause between a change that may free content and the pass: many come together."""
+"""The pause between a change that may free content and the pass, because such changes come in bursts."""
 PAUSE_S = 5.0
 AGAIN_S = 20.0
-"""The pause after a pass that could not be ended."""
+"""The pause after a failed pass."""
 LOOK_EVERY_S = 60.0
-"""How often a quiet node sees whether copies came late, after all was looked through."""
+"""How often an idle node checks whether copies have arrived since its last pass."""
 LONGEST_PAUSE_S = 3600.0
-"""Copies are looked through this often in any case: a member may have been away that is back."""
+"""A pass runs at least this often, because a member that was offline may have come back."""
 QUIET_PASSES = 3
-"""So many passes in a row find nothing before they end: each takes other ids for marked by mistake (marks.py)."""
+"""Sweeping stops after this many consecutive passes find nothing. Each has different false positives (marks.py)."""
 MAX_CONDEMNED = 1 << 16
-"""Chunks that one pass may drop; the next one follows at once."""
+"""The number of chunks that one pass may drop. The next pass continues with the rest."""
 STRIDE = 37
-"""First bytes of ids from where one pass begins to where the next one does."""
+"""The first id byte at which a pass starts advances by this much with each pass."""
 ASK_LIMIT_S = 10.0
 SLICE = 256
-"""Chunks that are condemned or dropped before other tasks get their turn."""
+"""The number of chunks that are condemned or dropped before yielding to other tasks."""
 _FREES_NOTHING = (c.NoOp, c.Login, c.LoginRefused, c.OpenRead, c.RecordOpens, c.Mkdir, c.TotpTry, RetentionTick,
                   SyslogSent)
 _CONTENT_FIELDS = {kind: [name for name, hint in kind.__annotations__.items() if hint.startswith("Manifest")]
@@ -84,25 +84,25 @@ ReadIndex = Callable[[bytes], Awaitable[bytes | bytearray]]
 
 
 def contents_of(entries: Sequence[Entry]) -> list[Manifest]:
-    """What their commands have in fields of type Manifest."""
+    """Returns the values of all Manifest fields in the entries' commands."""
     commands = (entry.envelope.command for entry in entries)
     return [content for command in commands for name in _CONTENT_FIELDS.get(type(command), ())
             if (content := getattr(command, name)) is not None]
 
 
 class Names:
-    """What entries have named since this was made."""
+    """The chunks that log entries have referenced since this object was created."""
 
     def __init__(self) -> None:
         self.keys: set[int] = set()
         self.index_ids: list[bytes] = []
-        """Index chunks whose own names are still to be added."""
+        """Index chunks whose listed ids still have to be added to `keys`."""
         self._known: set[bytes] = set()
         self.is_whole = True
-        """False once a snapshot took the state's place, whose entries nobody saw."""
+        """False once a snapshot has been installed, because the entries that it covers were not seen."""
 
     def applied(self, entries: Sequence[Entry]) -> None:
-        """Notes what these entries name, whatever came of them."""
+        """Records the chunks that these entries reference, regardless of their outcomes."""
         for content in contents_of(entries):
             self.keys.update(keys_of(content.ids))
             if content.depth:
@@ -112,7 +112,7 @@ class Names:
 
 
 class Sweeper:
-    """`run` must be running. `read_index` gives the content of an index chunk, from any member."""
+    """Runs the sweep. `run` must be running. `read_index` reads an index chunk from any member."""
 
     def __init__(self, me: str, state: ReplicatedState, epoch: Epoch, links: PeerLinks, local_chunks: LocalChunks,
                  storage: SegmentStore, in_use: InUse, surplus: Surplus, read_index: ReadIndex) -> None:
@@ -124,21 +124,21 @@ class Sweeper:
         self._changed.set()
         self._expired = self._turn = 0
         self._has_spared = False
-        """Whether the last pass kept copies that the state does not name."""
+        """Whether the last pass kept copies that the state does not reference."""
         self.dropped_chunks = self.dropped_bytes = 0
-        """Since this node runs."""
+        """Totals since this node started."""
         self.last_error = ""
-        """Why the last pass could not be ended; "" if it was."""
+        """Why the last pass failed, or "" if it succeeded."""
         state.subscribe(self._applied)
         state.on_installed(self._installed)
         links.handle(OPERATION, self._answer)
 
     async def run(self) -> None:
-        """Looks after whatever may have freed content, until cancelled."""
+        """Runs passes after each change that may have freed content, until cancelled."""
         held, pause_s = 0, LOOK_EVERY_S
         while True:
-            # No entry reports that an owner has received its copy of a stray, or that the look-ups which saved a
-            # condemned chunk have ended. Both are checked again, at growing intervals.
+            # No log entry signals that an owner has received its copy of a stray, or that a spared chunk has stopped
+            # being used. Both are therefore checked again, at growing intervals.
             is_waiting = self._surplus.is_waiting or self._has_spared
             await self._until_due(held, pause_s if is_waiting else LONGEST_PAUSE_S)
             await trio.sleep(SETTLE_S)
@@ -164,19 +164,22 @@ class Sweeper:
                 await trio.sleep(max(PAUSE_S, took / WORK_SHARE - took))
 
     def _may_delete(self) -> bool:
-        """Whether there is something to look through, and all members know this rule."""
+        """Returns whether this node stores any chunks, and all members support the sweep."""
         machine = self._state.machine
         return bool(len(self._storage)) and machine.is_bootstrapped and machine.settings.level >= SECOND
 
     async def _until_due(self, held: int, pause_s: float) -> None:
-        """Something changed, a copy came after there were `held`, or the pause is over."""
+        """Waits until the state changes, the number of stored chunks differs from `held`, or `pause_s` passes."""
         due = trio.current_time() + pause_s
         while not self._changed.is_set() and len(self._storage) == held and trio.current_time() < due:
             with trio.move_on_after(LOOK_EVERY_S):
                 await self._changed.wait()
 
     async def look(self) -> int:
-        """One pass; gives how many copies were dropped. RaftmftError if it cannot be ended now: some may be dropped."""
+        """Runs one pass, and returns the number of dropped copies.
+
+        Raises RaftmftError if the pass cannot be completed. Some copies may already have been dropped.
+        """
         names = self._names = Names()
         self._turn += 1
         try:
@@ -197,14 +200,14 @@ class Sweeper:
 
     # --- steps -----------------------------------------------------------------------------------
     async def _mark(self) -> Marks:
-        """All that the state names."""
+        """Marks all chunks that the state references."""
         marks = Marks(len(self._storage), self._turn)
         for index_id in await trio.to_thread.run_sync(self._mark_contents, marks):
             await trio.to_thread.run_sync(marks.add, bytes(await self._read_index(index_id)))
         return marks
 
     def _mark_contents(self, marks: Marks) -> list[bytes]:
-        """For a thread: marks what the state names itself, and gives the index chunks, which name the rest."""
+        """Marks the chunks that manifests list directly, and returns the index chunks. Runs in a thread."""
         index_ids: dict[bytes, None] = {}
         reader, throttle = open_reader(self._state.machine.path), CpuThrottle()
         try:
@@ -219,8 +222,10 @@ class Sweeper:
         return list(index_ids)
 
     def _unmarked(self, marks: Marks) -> list[bytes]:
-        """For a thread: copies here of what is not marked, at most MAX_CONDEMNED. Each turn begins elsewhere, so that a
-        huge upload, whose chunks are found each time and spared, hides nothing.
+        """Returns up to MAX_CONDEMNED local chunks that are not marked. Runs in a thread.
+
+        Each pass starts at a different id. Otherwise, the chunks of a huge upload, which are found and spared every
+        time, could hide all others.
         """
         found: list[bytes] = []
         some: list[bytes] = []
@@ -236,7 +241,7 @@ class Sweeper:
         return (found + marks.unmarked(some))[:MAX_CONDEMNED]
 
     async def _condemn(self, ids: list[bytes]) -> dict[bytes, list[Location]]:
-        """The chunks are condemned; gives the places of the copies that this is about. Later ones are not."""
+        """Condemns the chunks, and returns the locations of their copies. Copies added later are not affected."""
         condemned: dict[bytes, list[Location]] = {}
         for start in range(0, len(ids), SLICE):
             for chunk_id in ids[start : start + SLICE]:
@@ -246,7 +251,7 @@ class Sweeper:
         return condemned
 
     async def _spare_what_is_used(self, condemned: dict[bytes, list[Location]]) -> None:
-        """What clients of any member have in hand is not condemned any more."""
+        """Spares the condemned chunks that the clients of any member are using."""
         machine = self._state.machine
         members = [(row.id, row.name) for row in machine.members.list()
                    if machine.sessions.count(row.id) or machine.writers.has(row.id)]
@@ -276,7 +281,7 @@ class Sweeper:
             self._local_chunks.condemned.discard(by_key[key])
 
     async def _drop(self, condemned: dict[bytes, list[Location]], names: Names) -> int:
-        """What is still condemned and was not named is gone from the index. Gives the number of copies."""
+        """Drops the copies that are still condemned and unreferenced from the index, and returns their number."""
         ids, chunks, size = list(condemned), 0, 0
         try:
             for start in range(0, len(ids), SLICE):
@@ -285,7 +290,7 @@ class Sweeper:
                     names.index_ids.pop()
                 if not names.is_whole:
                     raise RaftmftError("this member installed a snapshot during the sweep")
-                # Nothing may be awaited between the look at the names and the drops.
+                # Nothing may be awaited between checking the references and dropping the copies.
                 for chunk_id in ids[start : start + SLICE]:
                     if chunk_id in self._local_chunks.condemned and key_of(chunk_id) not in names.keys:
                         for place in condemned[chunk_id]:
@@ -301,14 +306,14 @@ class Sweeper:
         return chunks
 
     async def _answer(self, _: str, args: dict[str, Any]) -> bytes:
-        """What clients of this node use, of the chunks that another member would delete."""
+        """Reports which of the chunks that a member wants to delete are in use on this node."""
         keys = unpack_keys(args.get("keys"))
         if not self._epoch.begun.is_set():
-            raise RaftmftError("the node has only just started")  # uploads of its former life may still be published
+            raise RaftmftError("the node has only just started")  # its previous run's uploads may still be published
         await self._epoch.barrier()
         return pack_keys(list(await self._in_use.among(keys)))
 
-    # --- what is applied -------------------------------------------------------------------------
+    # --- state changes ------------------------------------------------------------------------------------------------
     def _applied(self, entries: Sequence[Entry], _: Sequence[Outcome]) -> None:
         if self._names is not None:
             self._names.applied(entries)

@@ -28,19 +28,19 @@ LOOK_EVERY_S = 0.5
 
 
 class Address:
-    """Compares this host's settings with its row in the list."""
+    """Keeps this member's entry in the member list consistent with the host's settings."""
 
     def __init__(self, settings: Settings, roster: Roster, epoch: Epoch, level: Callable[[], int]) -> None:
         self._settings, self._roster, self._epoch, self._level = settings, roster, epoch, level
 
     def is_stale(self) -> bool:
-        """Whether the others look for this member elsewhere."""
+        """Returns whether the member list has a different address or port for this member."""
         row, here = self._roster.mine(), self._settings
         return row is not None and (row.host, row.peer_port, row.gossip_port, row.sftp_port) != (
             here.advertise, here.peer_port, here.gossip_port, here.sftp_port)
 
     async def run(self) -> None:
-        """Tells the cluster whenever the list is stale, until cancelled; to be started once the epoch has begun."""
+        """Updates the member list whenever it is stale, until cancelled. Start it once the boot epoch has begun."""
         here, has_zone_to_tell = self._settings, bool(self._settings.zone)
         while True:
             row = self._roster.mine()
@@ -49,7 +49,7 @@ class Address:
                          here.peer_port, extra=fields(
                              member=row.id, address=address_text(here.advertise, here.peer_port)))
                 try:
-                    # Asked for again after "unknown": the same values once more change nothing.
+                    # The command is idempotent, so it is safe to repeat after an unknown outcome.
                     await self._epoch.value(MemberSet(row.id, here.advertise, here.peer_port, here.gossip_port,
                                                       here.sftp_port))
                 except RaftmftError as error:

@@ -32,13 +32,15 @@ from raftmft.wire.joining import Admitted, decode_join, decode_renew, decode_ret
 from raftmft.wire.token import hash_of
 
 DEAD_WAIT_S, LOOK_EVERY_S = 4.5, 0.1
-"""A member that ended just now is not held for dead yet. Below joining.ANSWER_LIMIT_S."""
+"""How long to wait for a member that has just stopped to be declared dead. Less than joining.ANSWER_LIMIT_S."""
 _SPEC = ("id", "name", "host", "peer_port", "gossip_port", "sftp_port", "fingerprint", "mode", "weight")
 
 
 class Admitting:
-    """Answers those who ask to be let in. `cluster_key` gives the key that the replicated secrets are sealed with now,
-    `is_dead` whether a member is dead as far as this one can tell.
+    """Handles requests to join, to rejoin, and to renew an expired certificate.
+
+    `cluster_key` returns the key that currently seals the replicated secrets. `is_dead` returns whether this node
+    considers a member dead.
     """
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, files: CertificateFiles, cluster_key: Callable[[], bytes],
@@ -48,13 +50,16 @@ class Admitting:
         self._cluster_key, self._clock_ms = cluster_key, clock_ms
 
     async def join(self, table: dict[str, Any]) -> Admitted:
-        """What the new member's directory is made of; its admission is committed. The member's id comes from its key,
-        so that the same host asking twice gets the same. Raises RaftmftError, FrameError.
+        """Commits the host's admission, and returns the data from which it creates its data directory.
+
+        The member id is derived from the host's key, so a repeated request yields the same member. Raises RaftmftError
+        or FrameError.
         """
         request = decode_join(table)
         check_clock(request.clock_ms, self._clock_ms(), "this cluster")
         await self._epoch.barrier()
-        if request.echo and self._state.machine.admission.is_unused(hash_of(request.secret)):  # not for strangers
+        # Connect to the host only if its token is valid.
+        if request.echo and self._state.machine.admission.is_unused(hash_of(request.secret)):
             await echo.check(request.host, request.peer_port, request.echo)
         settings = self._state.machine.settings
         cluster_key = self._cluster_key()
@@ -71,7 +76,10 @@ class Admitting:
         return self._all(admitted["member"], admitted["mode"], certificate)
 
     async def _dead_one(self, name: str, member: str) -> str:
-        """The id of the member of this name, which must be dead, or die within DEAD_WAIT_S; "" if there is none."""
+        """Waits up to DEAD_WAIT_S for the member with this name to be dead, and returns its id.
+
+        Returns "" if no other member has the name, and raises RaftmftError if that member stays alive.
+        """
         deadline = trio.current_time() + DEAD_WAIT_S
         while True:
             row = next((m for m in self._state.machine.members.list() if m.name == name and m.id != member), None)
@@ -85,8 +93,10 @@ class Admitting:
             await trio.sleep(LOOK_EVERY_S)
 
     async def renew(self, table: dict[str, Any]) -> Admitted:
-        """Another certificate for a member whose own has expired, so that it can link with nobody. It must be listed
-        still, and the request signed with its key. Raises RaftmftError, FrameError.
+        """Issues a new certificate to a member that cannot open links because its certificate has expired.
+
+        The expired certificate must still be listed, and its key must have signed the request. Raises RaftmftError or
+        FrameError.
         """
         request = decode_renew(table)
         check_clock(request.clock_ms, self._clock_ms(), "this cluster")
@@ -107,8 +117,10 @@ class Admitting:
         return self._all(member.id, member.mode, certificate)
 
     async def take_back(self, table: dict[str, Any]) -> Admitted:
-        """As `join`, for a member that is damaged and comes back as another one. Its own listed certificate, and the
-        key of that, stand in for a token. Raises RaftmftError, FrameError.
+        """Like `join`, but for a damaged member that rejoins with a new identity.
+
+        The member authenticates with its listed certificate and that certificate's key instead of a token. Raises
+        RaftmftError or FrameError.
         """
         request = decode_return(table)
         check_clock(request.clock_ms, self._clock_ms(), "this cluster")
@@ -139,16 +151,18 @@ class Admitting:
         shown = self._shown()
         members = [{name: value for name, value in asdict(row).items() if name in _SPEC}
                    | {"fingerprint": shown.get(row.id, row.fingerprint)} for row in self._state.machine.members.list()]
-        # The key and what it sealed are read here together: it may have been changed since it signed above.
+        # Read the key and the sealed secrets together, because the key may have been rotated since the signing.
         return Admitted(
             member, mode, settings.cluster, settings.cluster_id, settings.replicas, certificate,
             settings.key, self._cluster_key(), settings.host_public_key, settings.sealed_host_key,
             settings.sealed_ca_key, members)
 
     def _shown(self) -> dict[str, str]:
-        """Member id -> the certificate by which a new member will know it: its oldest that is listed and has not
-        expired, since where a renewal is under way that one vouches for the next (cluster/succession.py); the newest
-        if all have. The one that it once joined with is not listed any more.
+        """Returns, by member id, the fingerprint by which a new member will recognize each member.
+
+        This is the oldest listed certificate that has not expired, because during a renewal it endorses the next one
+        (cluster/succession.py). If all have expired, it is the newest. The certificate that a member joined with cannot
+        be used, because it is retired at the first renewal.
         """
         now, found = self._clock_ms(), dict[str, str]()
         rows = [row for row in self._state.machine.certificates.list() if row.state == LISTED]

@@ -30,13 +30,13 @@ class Copies(NamedTuple):
 
     @property
     def text(self) -> str:
-        """Both numbers, for people."""
+        """A human-readable description of both numbers."""
         return f"each file has {counted(self.kept, 'copy', 'copies')}" + (
             f" instead of the configured {self.configured}" if self.are_too_few else "")
 
     @property
     def advice(self) -> str:
-        """The next step if there are too few."""
+        """The next step for the administrator if there are too few copies."""
         return ("add a member, let a witness or leaving member store files again, or accept it with raftmft config set "
                 f"replicas {self.kept}")
 

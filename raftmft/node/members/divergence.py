@@ -26,19 +26,19 @@ from raftmft.wire.digests import decode_claims, encode_claims
 log = logging.getLogger(__name__)
 
 DIGESTS = "digests"
-"""The kind of these messages on a control link."""
+"""The kind of control message that carries digests."""
 REPEAT_S = 10.0
 
 
 class Raft(Protocol):
-    """What is asked of the driver."""
+    """The part of the Raft driver that this module uses."""
 
     def status(self) -> RaftStatus:
-        """Who votes."""
+        """Returns the Raft status, which includes the voters and the commit index."""
 
 
 class Links(Protocol):
-    """What is asked of the control links."""
+    """The part of the control links that this module uses."""
 
     def on_message(self, kind: str, callback: Callable[[str, bytes], None]) -> None:
         """See PeerLinks."""
@@ -48,11 +48,11 @@ class Links(Protocol):
 
 
 class Diverged(RaftmftError):
-    """This member's state is not the one that the majority holds."""
+    """This member's state differs from that of a majority."""
 
 
 class Divergence:
-    """To be run as one task, which raises Diverged."""
+    """Exchanges and compares digests. `run` must be running, and raises Diverged if this member is the outlier."""
 
     def __init__(self, me: str, state: ReplicatedState, raft: Raft, links: Links) -> None:
         self._me, self._state, self._raft, self._links = me, state, raft, links
@@ -63,20 +63,20 @@ class Divergence:
         state.machine.on_point = self._at_point
         links.on_message(DIGESTS, self.heard)
 
-    # --- what comes in -----------------------------------------------------------------------------------------------
+    # --- inputs -------------------------------------------------------------------------------------------------------
     def heard(self, member: str, body: bytes) -> None:
-        """A message of DIGESTS. FrameError if it is malformed."""
+        """Handles a DIGESTS message. Raises FrameError if it is malformed."""
         for claim in decode_claims(body):
             self._comparison.add(member, claim)
         self._news.set()
 
     def link_up(self, member: str) -> None:
-        """Tells a member that may have missed some."""
+        """Sends this member's digests to a member that may have missed some."""
         if claims := self._comparison.own():
             self._links.send(member, DIGESTS, encode_claims(claims))
 
     def _at_point(self, point: int, chain: bytes) -> None:
-        """Between two transactions of the state machine: what a reader sees now is the state at `point`."""
+        """Records the digest at `point`. Called between transactions, so a reader sees the state at that point."""
         claim = Claim(point, chain)
         self._comparison.add(self._me, claim)
         self._news.set()
@@ -93,9 +93,9 @@ class Divergence:
         self._pinned = (claim, reader)
         self._work.set()
 
-    # --- the work ----------------------------------------------------------------------------------------------------
+    # --- background tasks ---------------------------------------------------------------------------------------------
     async def run(self) -> None:
-        """Until cancelled. Raises Diverged; then the state must not be closed as a clean one."""
+        """Runs until cancelled. If it raises Diverged, the state must not be marked as cleanly closed."""
         try:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._digest_rows)
@@ -109,7 +109,7 @@ class Divergence:
                             self.link_up(member)
                     for difference in self._comparison.judge(voters):
                         self._tell(difference)
-                    await trio.sleep(0.1)  # news come in bursts
+                    await trio.sleep(0.1)  # digests arrive in bursts
         finally:
             self._state.machine.on_point = None
             if self._pinned is not None:
@@ -140,7 +140,7 @@ class Divergence:
             claim, reader = self._pinned
             began, took_s = trio.current_time(), 0.0
             try:
-                # Not abandoned when cancelled: the thread uses the reader.
+                # Cancellation waits for the thread, because it is using the reader.
                 rows, took_s = await trio.to_thread.run_sync(_timed_digest, reader, limiter=self._limiter)
             except sqlite3.Error as error:
                 self._no_digest(claim.point, error)
@@ -154,6 +154,6 @@ class Divergence:
 
 
 def _timed_digest(reader: sqlite3.Connection) -> tuple[str, float]:
-    """For a thread: the digest of every row, and the seconds of CPU that it took."""
+    """Returns the digest of all rows and the CPU seconds that it took. Runs in a thread."""
     began = time.thread_time()
     return digest(reader), time.thread_time() - began

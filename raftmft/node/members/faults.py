@@ -30,7 +30,7 @@ Harm = Callable[[float], Awaitable[None]]
 
 
 def why_not(facts: Facts, member: str) -> str:
-    """Why the cluster could not bear the loss of this member now; "" if it could."""
+    """Returns why the cluster cannot currently tolerate the loss of this member, or "" if it can."""
     for one in facts.members:
         if (state := facts.states.get(one.id, "dead")) != "alive" or not one.joined:
             return f"{one.name} is {state if one.joined else 'joining'}"
@@ -39,7 +39,11 @@ def why_not(facts: Facts, member: str) -> str:
 
 
 class Faults:
-    """`harms`: what may be done here, by kind. `not_ready()`: why this node is not well yet, if it is not."""
+    """Injects faults on request. `run` must be running.
+
+    `harms` maps each available kind of fault to its implementation. `not_ready()` returns why this node is not ready,
+    or None if it is.
+    """
 
     def __init__(self, me: str, links: PeerLinks, facts: Callable[[], Facts], harms: Mapping[str, Harm],
                  not_ready: Callable[[], str | None]) -> None:
@@ -50,7 +54,7 @@ class Faults:
         links.handle(STANDING, self._standing)
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Executes the accepted faults until cancelled."""
         async for seconds in self._orders:
             await trio.sleep(ANSWER_LEAVES_S)
             log.warning("drill: %s", self._present)
@@ -59,13 +63,16 @@ class Faults:
             self._present = ""
 
     async def begin(self, member: str, kind: str, seconds: int) -> str:
-        """Why the member refuses; "" if the fault begins in a moment."""
+        """Asks a member to inject a fault. Returns its reason for refusing, or "" if the fault is about to begin."""
         order = {"kind": kind, "seconds": seconds}
         return str(await (self._begin(member, order) if member == self._me else
                           self._links.request(member, BEGIN, order, timeout_s=3 * ANSWER_LIMIT_S)))
 
     async def standing(self, member: str) -> dict[str, Any]:
-        """A member's present fault, why it is not ready, and which faults it takes. RaftmftError if it is silent."""
+        """Returns a member's current fault, why it is not ready, and the kinds of fault that it supports.
+
+        Raises RaftmftError if the member does not answer.
+        """
         return dict(await (self._standing(member, {}) if member == self._me else
                            self._links.request(member, STANDING, timeout_s=ANSWER_LIMIT_S)))
 

@@ -29,8 +29,10 @@ COPYING, STUCK, SILENT, DEAD = "copying", "stuck", "silent", "dead"
 
 @dataclass(frozen=True, slots=True)
 class Lacking:
-    """A member that does not hold yet what it should. `state`: "copying"; "stuck", if no member that answers has what
-    it lacks; "silent" or "dead", if it does not answer. `chunks` and `bytes` as far as they are known, else None.
+    """A member that does not store its full share yet.
+
+    `state` is "copying", "stuck" if no responding member has the chunks that it lacks, or "silent" or "dead" if it does
+    not answer. `chunks` and `bytes` are the amount that it lacks, or None if that is unknown.
     """
 
     name: str
@@ -40,8 +42,10 @@ class Lacking:
 
 
 class Handover:
-    """This member's part in it. `states` gives member id -> alive, suspect or dead. `handle` for the links is
-    registered at once.
+    """Performs these operations, and answers the related requests from other members.
+
+    `states` returns each member's liveness by id: alive, suspect or dead. The constructor registers the request
+    handlers.
     """
 
     def __init__(self, me: str, links: PeerLinks, driver: RaftDriver, roster: Roster, repairer: Repairer,
@@ -52,9 +56,10 @@ class Handover:
         links.handle(STANDING, self._asked_for_standing)
 
     async def lead(self, member: str | None, *, other_than: str = "") -> None:
-        """Returns when `member` leads, or, without one, when `other_than` does not. Done already: at once.
+        """Transfers leadership to `member` or, if that is None, to any member except `other_than`.
 
-        RaftmftError if it did not come about in HAND_OVER_LIMIT_S; then nothing is changed for good.
+        Returns immediately if such a member already leads. Raises RaftmftError after HAND_OVER_LIMIT_S, without any
+        permanent change.
         """
         with trio.move_on_after(HAND_OVER_LIMIT_S):
             while True:
@@ -68,7 +73,7 @@ class Handover:
                     try:
                         await self._links.request(leader, HAND_OVER, {"to": member}, timeout_s=ANSWER_LIMIT_S)
                     except (PeerUnreachable, RequestFailed, RequestLost):
-                        pass  # whoever leads in a moment is asked next
+                        pass  # the next iteration asks the member that leads then
                 await trio.sleep(LOOK_EVERY_S)
         if self._driver.status().leader is None:
             raise NoQuorum("no quorum: there is no leader, so leadership cannot be transferred")
@@ -76,8 +81,10 @@ class Handover:
                            "alive and is a voter")
 
     async def lacking(self, placement: int, index: int) -> list[Lacking]:
-        """The storing members that do not hold yet, durably, what is theirs under the placement epoch `placement` (or a
-        later one) of all that was published through `index`, by name.
+        """Returns the storing members, sorted by name, that do not durably store their share yet.
+
+        The share covers all content published through the Raft index `index`, under the placement epoch `placement` or
+        a later one.
         """
         lacking: list[Lacking] = []
 
@@ -86,7 +93,7 @@ class Handover:
                 standing = (self._standing() if member == self._me else
                             await self._links.request(member, STANDING, timeout_s=ANSWER_LIMIT_S))
                 if standing["placement"] < placement or standing["through"] < index or standing["missing"]:
-                    # Version 0.1.0 says no more than that.
+                    # Version 0.1.0 reports only the three fields above.
                     is_stuck = bool(standing.get("nowhere"))
                     lacking.append(Lacking(name, STUCK if is_stuck else COPYING, standing.get("chunks"),
                                            standing.get("bytes")))

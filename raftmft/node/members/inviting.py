@@ -24,7 +24,7 @@ BY_SECRET_TTL_S = 120
 
 
 class Inviting:
-    """`cluster_key` gives the key in force."""
+    """Creates join tokens. `cluster_key` returns the current cluster key."""
 
     def __init__(self, seed: Seed, files: CertificateFiles, epoch: Epoch, view: ClusterView,
                  cluster_key: Callable[[], bytes]) -> None:
@@ -32,7 +32,7 @@ class Inviting:
         self._authority = fingerprint_of_pem(files.authority.read_bytes())
 
     async def token(self, mode: str, ttl_s: int, actor: str) -> JoinToken:
-        """A committed token; it names living members first."""
+        """Creates and commits a token. It lists this member's address first, followed by those of live members."""
         secret = secrets.token_bytes(SECRET_BYTES)
         members = sorted(self._view.members(), key=lambda m: (m.id != self._seed.me, not self._view.alive(m.id)))
         addresses = tuple(address_text(m.host, m.peer_port) for m in members)[:MAX_ADDRESSES]

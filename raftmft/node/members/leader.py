@@ -30,13 +30,13 @@ LOOK_EVERY_S = 0.25
 SILENT_FOR_S = 3.0
 ATTEMPT_S = 4.0
 CAUGHT_UP_ENTRIES = 256
-"""A learner this near to the log's end has it all in a moment: making it a voter holds up nothing."""
+"""A learner within this many entries of the end of the log can be promoted without delaying commits."""
 FRESH_S = 1.0
 HAND_OVER_LIMIT_S = 2.0
 
 
 class LeaderDuties:
-    """Runs on every member and acts only on the one that leads. Every command may be proposed twice without harm."""
+    """Runs on every member, but acts only on the leader. All of its commands are idempotent."""
 
     def __init__(self, driver: RaftDriver, state: ReplicatedState, bootstrap: Bootstrap | None,
                  dead_members: Callable[[], Mapping[str, float]], me: str) -> None:
@@ -44,7 +44,7 @@ class LeaderDuties:
         self._me = me
 
     async def run(self) -> None:
-        """Looks every LOOK_EVERY_S until cancelled."""
+        """Checks for work every LOOK_EVERY_S until cancelled."""
         while True:
             if self._driver.status().role == "leader":
                 try:
@@ -54,7 +54,7 @@ class LeaderDuties:
             await beat(LOOK_EVERY_S)
 
     def level_due(self) -> int:
-        """The feature level that the leader is about to put in force; 0 if none."""
+        """Returns the feature level that the leader is about to activate, or 0 if there is none."""
         machine = self._state.machine
         level = min((row.supports for row in machine.members.list()), default=0)
         return level if machine.settings.level < level <= features.CURRENT.newest else 0
@@ -63,7 +63,7 @@ class LeaderDuties:
         machine = self._state.machine
         if not machine.is_bootstrapped:
             if self._bootstrap is None:
-                return  # a joined host that leads has applied the bootstrap, or is about to
+                return  # a joined member that leads has applied the bootstrap, or is about to
             await self._driver.propose(Envelope(self._bootstrap), timeout_s=ATTEMPT_S)
             return
         for member, silent_s in self._dead().items():
@@ -77,7 +77,7 @@ class LeaderDuties:
         await self._raise_level()
 
     async def _raise_level(self) -> None:
-        """Puts the highest feature level in force that every listed member knows."""
+        """Activates the highest feature level that every listed member supports."""
         if level := self.level_due():
             log.info("every member supports feature level %d: upgrading the cluster from level %d", level,
                      self._state.machine.settings.level)
@@ -88,7 +88,7 @@ class LeaderDuties:
         rows = members.list()
         if not any(row.id == self._me for row in rows):
             with trio.move_on_after(HAND_OVER_LIMIT_S):
-                await self._driver.hand_over()  # whoever leads next takes this member out
+                await self._driver.hand_over()  # the next leader removes this member from the configuration
             return
         near = status.last_index - CAUGHT_UP_ENTRIES
         ready = [row.id for row in rows if row.epoch and status.matched.get(row.id, 0) >= near

@@ -21,8 +21,10 @@ LOOK_EVERY_S = 0.25
 
 
 class QuorumWatch:
-    """`has_quorum` tells whether a majority was heard of freshly, and this member's disk takes what it says;
-    `end_sessions` ends all sessions of this node.
+    """Watches the quorum and the boot epoch.
+
+    `has_quorum` returns whether a majority was heard from recently and this member's disk accepts writes.
+    `end_sessions` ends all sessions on this node.
     """
 
     def __init__(self, epoch: Epoch, has_quorum: Callable[[], bool],

@@ -47,8 +47,10 @@ EXPIRED_LINE = ("the certificate of this member has expired (%s), so other membe
 
 
 class Renewal:
-    """`authority_key()` gives the CA's private key (PEM), or raises RaftmftError; `contexts` are the TLS contexts in
-    use, which take the new pair for their next handshakes.
+    """Maintains this member's certificate.
+
+    `authority_key()` returns the CA's private key in PEM format, or raises RaftmftError. `contexts` are the TLS
+    contexts in use. A new pair is loaded into them for subsequent handshakes.
     """
 
     def __init__(self, cluster_id: str, me: str, files: CertificateFiles, state: ReplicatedState, epoch: Epoch,
@@ -59,14 +61,14 @@ class Renewal:
         self._one_at_a_time = trio.Lock()
 
     async def run(self) -> None:
-        """Looks every LOOK_EVERY_S until cancelled; to be started once the epoch has begun."""
+        """Checks the certificate every LOOK_EVERY_S until cancelled. Start it once the boot epoch has begun."""
         while True:
             pause_s = LOOK_EVERY_S
             try:
                 await self._tell()
                 if is_due(self._files.certificate.read_bytes(), utc(self._clock_ms())):
                     await self.renew()
-                async with self._one_at_a_time:  # a renewal under way has one listed that is not in use yet
+                async with self._one_at_a_time:  # a renewal in progress lists a certificate that is not in use yet
                     await self._retire_others()
             except (RaftmftError, OSError) as error:
                 log.warning("certificate maintenance is postponed: %s", error)
@@ -74,7 +76,7 @@ class Renewal:
             await trio.sleep(pause_s)
 
     def warn_if_expired(self) -> bool:
-        """Whether the certificate is over by this host's clock; says so in the log."""
+        """Returns whether the certificate has expired according to this host's clock, and logs an error if so."""
         until = expires_at(self._files.certificate.read_bytes())
         if utc(self._clock_ms()) < until:
             return False
@@ -117,9 +119,10 @@ class Renewal:
             context.load_cert_chain(self._files.certificate, self._files.key)
 
     async def renew(self) -> str:
-        """Another key and certificate are in use; gives the fingerprint. RaftmftError or OSError: the old ones are.
+        """Switches to a new key and certificate, and returns the new fingerprint. Raises RaftmftError or OSError.
 
-        Cancelled before the commit, nothing is changed; after it, the next look retires whichever is not in use.
+        A failure or cancellation before the commit leaves the old pair in use. After the commit, the next periodic
+        check retires whichever certificate is not in use.
         """
         async with self._one_at_a_time:
             authority = Issued(self._files.authority.read_bytes(), self._authority_key())
@@ -137,7 +140,7 @@ class Renewal:
             return issued.fingerprint
 
     async def _tell(self) -> None:
-        """The end of the certificate in use stands in the list."""
+        """Ensures that the replicated state lists the current certificate with its expiry time."""
         certificate = self._files.certificate.read_bytes()
         used = Issued(certificate, b"").fingerprint
         row = self._state.machine.certificates.get(used)
@@ -149,7 +152,7 @@ class Renewal:
         try:
             await self._epoch.value(command)
         except OutcomeUnknown:
-            await self._epoch.value(command)  # twice is once
+            await self._epoch.value(command)  # the command is idempotent
         except NotApplied:
             await trio.sleep(RETRY_S / 10)
             await self._epoch.value(command)

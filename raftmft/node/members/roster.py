@@ -48,7 +48,7 @@ _CHANGES = (c.Bootstrap, c.MemberAdmit, c.MemberReturn, c.MemberReady, c.MemberS
 
 @dataclass(frozen=True, slots=True)
 class Contact:
-    """A certificate that may link, whose it is, and where that member is found."""
+    """A certificate that may open a link, the member that it belongs to, and that member's address."""
 
     fingerprint: str
     member: str
@@ -58,8 +58,10 @@ class Contact:
 
 
 class Roster:
-    """The members. `on_change(gone)` is called in the loop after each change, with the ids whose certificates changed
-    or went; it must not block.
+    """Tracks the members and their contacts.
+
+    `on_change(gone)` is called on the event loop after each change, with the ids of the members that had a certificate
+    removed or replaced. It must not block.
     """
 
     def __init__(self, seed: Seed, state: ReplicatedState, on_change: Callable[[set[str]], None],
@@ -68,15 +70,15 @@ class Roster:
         self._introduced: tuple[int, tuple[Contact, ...]] = (0, ())
         self._endorsed: dict[str, tuple[bytes, Chain]] = {}
         self.is_cut_off = False
-        """In a drill: all members are looked for at port 0, where nothing can be."""
+        """Simulates a partition in a drill: all peer ports are reported as 0, which cannot be reached."""
         self._rows: tuple[MemberRow, ...] | None = None
         self._contacts = self._gather()
         state.subscribe(self._applied)
         state.on_installed(self._installed)
 
-    # --- agreed ---------------------------------------------------------------------------------------
+    # --- the replicated list ------------------------------------------------------------------------------------------
     def rows(self) -> tuple[MemberRow, ...]:
-        """The members as the replicated list has them; before there is one, those of the seed."""
+        """Returns the members in the replicated list, or those of the seed while that list is empty."""
         if self._rows is None:
             rows = tuple(self._state.machine.members.list())
             if not rows:
@@ -85,37 +87,37 @@ class Roster:
         return self._rows
 
     def mine(self) -> MemberRow | None:
-        """This member's own row; None before it is listed, and after it was removed."""
+        """Returns this member's own row, or None before it is listed and after it is removed."""
         return next((row for row in self.rows() if row.id == self._seed.me), None)
 
     @property
     def is_removed(self) -> bool:
-        """Whether this member was listed and is not any more."""
+        """Whether this member was listed and has since been removed."""
         machine = self._state.machine
         listed_once = any(row.member == self._seed.me for row in machine.certificates.list())
         return machine.is_bootstrapped and listed_once and machine.members.get(self._seed.me) is None
 
-    # --- contact --------------------------------------------------------------------------------------
+    # --- contacts -----------------------------------------------------------------------------------------------------
     def directory(self) -> dict[str, str]:
-        """Certificate fingerprint -> member id: who may link."""
+        """Returns the certificates that may open a link, as a mapping from fingerprint to member id."""
         return {contact.fingerprint: contact.member for contact in self._contacts.values()}
 
     def peer_addresses(self) -> dict[str, tuple[str, int]]:
-        """Member id -> host and peer port."""
+        """Returns each member's host and peer port, by member id."""
         return {contact.member: (contact.host, 0 if self.is_cut_off else contact.peer_port)
                 for contact in self._contacts.values()}
 
     def gossip_addresses(self) -> dict[str, tuple[str, int]]:
-        """Member id -> host and gossip port."""
+        """Returns each member's host and gossip port, by member id."""
         return {contact.member: (contact.host, contact.gossip_port) for contact in self._contacts.values()}
 
     def others(self) -> tuple[Other, ...]:
-        """How this member knows the others again when it has lost its state."""
+        """Returns what this member needs to find and recognize the others after it has lost its state."""
         return tuple(Other(contact.fingerprint, contact.host, contact.peer_port)
                      for contact in self._contacts.values() if contact.member != self._seed.me)
 
     def introduction(self) -> bytes:
-        """What this member tells on a fresh link."""
+        """Returns the introduction that this member sends on each new link."""
         known = [[k.fingerprint, k.member, k.host, k.peer_port, k.gossip_port] for k in self._listed()]
         return bytes(msgpack.packb([FORMAT, self._state.applied, known[:MAX_INTRODUCED]]))
 
@@ -131,8 +133,10 @@ class Roster:
         self._changed()
 
     def endorsed(self, member: str, certificate: bytes, chain: Chain) -> str:
-        """A peer shows a certificate (DER) that the directory lacks, as that of `member`. "": it is in the directory
-        from now on, in place of one that was there by the same right. Else why not, in one line.
+        """Evaluates an unlisted DER certificate that a peer presents as that of `member`.
+
+        Returns "" if it is accepted, and otherwise a one-line reason. An accepted certificate is added to the
+        directory, where it replaces any earlier endorsed certificate of that member.
         """
         why_not = self._objection(member, certificate, chain, self._known_contacts())
         if why_not:
@@ -144,7 +148,7 @@ class Roster:
         self._changed()
         return ""
 
-    # --- within ---------------------------------------------------------------------------------------
+    # --- internals ----------------------------------------------------------------------------------------------------
     def _objection(self, member: str, certificate: bytes, chain: Chain, known: dict[str, Contact]) -> str:
         machine = self._state.machine
         if machine.members.get(member) is None and any(row.member == member for row in machine.certificates.list()):
@@ -195,7 +199,7 @@ class Roster:
         if caught_up or any(type(entry.envelope.command) in _CHANGES for entry in entries):
             self._changed()
         elif any(type(entry.envelope.command) is c.MemberBoot for entry in entries):
-            self._rows = None  # what it runs; who may link did not change
+            self._rows = None  # the member's version may have changed, but the contacts have not
 
     def _installed(self) -> None:
         if self._introduced[0] <= self._state.applied:

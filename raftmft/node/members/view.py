@@ -22,11 +22,11 @@ from raftmft.node.state import ReplicatedState
 from raftmft.raft.driver import RaftDriver
 
 BUSY_BYTES_S = 1 << 20
-"""A member whose clients move more than that is busy: little, since clients that are held up move little."""
+"""A member is busy if its clients transfer more than this. It is low because delayed clients transfer little."""
 
 
 class ClusterView:
-    """Answers for the wiring: who is a member and where, who is alive, who owns a chunk, who gets a new session."""
+    """Provides the members, their liveness, the owners of chunks, and the member that gets a new session."""
 
     def __init__(self, seed: Seed, state: ReplicatedState, driver: RaftDriver, roster: Roster) -> None:
         self._seed, self._state, self._driver, self._roster = seed, state, driver, roster
@@ -36,37 +36,40 @@ class ClusterView:
         self._storing: list[placement.StorageMember] = []
 
     def listen_to(self, gossip: Gossip, my_load: Callable[[], Load], hears: Callable[[str], bool]) -> None:
-        """Takes liveness and loads from here; the gossip itself asks this view for addresses, so it comes second.
-        `my_load` gives this node's own load as of now, not as of its last report; `hears` whether a link talks.
+        """Connects the sources of liveness and load, which are created after this view.
+
+        `my_load` returns this node's current load rather than its last report. `hears` returns whether a member's link
+        has recently delivered data.
         """
         self._gossip, self._my_load, self._hears = gossip, my_load, hears
 
     def members(self) -> tuple[MemberRow, ...]:
-        """As Raft lists them, and before that, as the seed does."""
+        """Returns the members in the replicated list, or those of the seed while that list is empty."""
         return self._roster.rows()
 
     def member(self, member_id: str) -> MemberRow | None:
-        """One member."""
+        """Returns the member with this id, or None."""
         return next((m for m in self.members() if m.id == member_id), None)
 
     def storing(self) -> list[placement.StorageMember]:
-        """The members that store chunks."""
+        """Returns the members that store chunks."""
         rows = self._roster.rows()
-        if rows is not self._stored_in:  # asked several times for each chunk
+        if rows is not self._stored_in:  # cached, because this is called several times per chunk
             self._stored_in = rows
             self._storing = [placement.StorageMember(m.id, m.weight, m.zone) for m in rows if m.stores]
         return self._storing
 
     def placed(self) -> tuple[int, list[placement.StorageMember], int]:
-        """The placement epoch, who stores, and how many copies a chunk should have, all as of one state. `storing` may
-        be a little behind that.
+        """Returns the placement epoch, the storing members and the number of copies, all from the same state.
+
+        The result of `storing` may lag slightly behind this.
         """
         machine = self._state.machine
         storing = [placement.StorageMember(m.id, m.weight, m.zone) for m in machine.members.list() if m.stores]
         return machine.settings.placement, storing, max(1, min(self._wanted_replicas(), len(storing)))
 
     def replicas(self) -> int:
-        """How many copies a chunk should have."""
+        """Returns the number of copies that a chunk should have."""
         return max(1, min(self._wanted_replicas(), len(self.storing())))
 
     def write_quorum(self) -> int:
@@ -87,7 +90,7 @@ class ClusterView:
         return max(floor, min(wanted, sum(self.is_here(member.id) for member in storing)))
 
     def is_here(self, member_id: str) -> bool:
-        """Whether anything tells that the member lives: gossip, or its link."""
+        """Returns whether either gossip or its link indicates that the member is alive."""
         return self.alive(member_id) or self._hears(member_id)
 
     def _wanted_replicas(self) -> int:
@@ -95,12 +98,14 @@ class ClusterView:
         return int(machine.options.get("replicas")) if machine.is_bootstrapped else self._seed.replicas
 
     def ranking(self, chunk_id: bytes) -> tuple[str, ...]:
-        """All storing members in the order of a chunk's rendezvous."""
+        """Returns all storing members in the chunk's rendezvous order."""
         return placement.ranking(chunk_id, self.storing())
 
     def takers(self, chunk_id: bytes, has_room: Callable[[str], bool]) -> tuple[str, ...]:
-        """All storing members in the order in which they are given a chunk: as if those that do not answer, or have no
-        room, were no members, and then those. So the next one of its own zone stands in for an owner.
+        """Returns all storing members in the order in which they are sent a chunk.
+
+        The live members with space are ranked as if the others did not exist, and the others follow them. As a result,
+        an owner's stand-in is the next member of its own zone.
         """
         storing = self.storing()
         here = [member for member in storing if self.alive(member.id) and has_room(member.id)]
@@ -110,42 +115,43 @@ class ClusterView:
         return placement.ranking(chunk_id, here) + placement.ranking(chunk_id, away)
 
     def places(self, chunk_id: bytes) -> tuple[str, ...]:
-        """All members in the order in which they are asked for a chunk: a leaving member, which is to store nothing any
-        more, comes last, and may have the last copy.
+        """Returns all members in the order in which they are asked for a chunk.
+
+        Members that own no chunks come last. They are included because a leaving member may have the last copy.
         """
         ranking = self.ranking(chunk_id)
         return (*ranking, *(member.id for member in self.members() if member.id not in ranking))
 
     def owns(self, chunk_id: bytes) -> bool:
-        """Whether this member should hold the chunk."""
+        """Returns whether this member should store the chunk."""
         return self._seed.me in placement.owners(chunk_id, self.storing(), self.replicas())
 
     def alive(self, member_id: str) -> bool:
-        """Whether gossip holds the member for alive."""
+        """Returns whether gossip reports the member as alive."""
         assert self._gossip is not None, "the view is asked before it listens to the gossip"
         return member_id == self._seed.me or self._gossip.state_of(member_id) == "alive"
 
     def states(self) -> dict[str, str]:
-        """Member id -> alive, suspect or dead."""
+        """Returns each member's liveness by id: alive, suspect or dead."""
         seen = {member: view.state for member, view in self._seen().items()}
         return {**seen, self._seed.me: "alive"}
 
     def loads(self) -> Mapping[str, Mapping[str, Any]]:
-        """Member id -> its last reported load, as a dict. This member's own load is the current one."""
+        """Returns each member's last reported load by id, as a dict. This member's own load is the current one."""
         reported = {member: asdict(view.load) for member, view in self._seen().items() if view.load is not None}
         return {**reported, self._seed.me: asdict(self._my_load())}
 
     def is_busy(self) -> bool:
-        """Whether clients of any member move much now: long work in the background is to leave them room."""
+        """Returns whether any member has significant client traffic, so that background work should slow down."""
         return any(view.load is not None and view.load.bytes_per_s > BUSY_BYTES_S for view in self._seen().values())
 
     def has_quorum(self) -> bool:
-        """Whether this node is in fresh contact with a majority and knows a leader."""
+        """Returns whether this node has had recent contact with a majority and knows a leader."""
         status = self._driver.status()
         return status.has_quorum and status.leader is not None
 
     def choose(self, tried: Collection[str] = ()) -> str | None:
-        """The member that gets the next session; None if nobody here or elsewhere can serve it."""
+        """Chooses the member for the next session. Returns None if no member can serve it."""
         loads = {member: view.load for member, view in self._seen().items()
                  if view.state == "alive" and view.load is not None}
         loads[self._seed.me] = self._my_load()
@@ -161,13 +167,16 @@ class ClusterView:
         return self._gossip.view()
 
     def dead(self) -> dict[str, float]:
-        """Members that gossip holds for dead -> seconds since their last Raft acknowledgement (on the leader)."""
+        """Returns the seconds since the last Raft acknowledgment for each member that gossip reports as dead.
+
+        The times are meaningful only on the leader.
+        """
         contacts = self._driver.status().contacts
         dead = [member for member, state in self.states().items() if state == "dead"]
         return {member: contacts.get(member, float("inf")) for member in dead}
 
     def facts(self) -> Facts:
-        """What `status` is made of."""
+        """Collects the input of the status document."""
         status = self._driver.status()
         machine = self._state.machine
         chunks, size = content_totals(machine)
