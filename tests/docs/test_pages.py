@@ -73,7 +73,7 @@ ABSENT = {
 """Lines that are not run here, and why."""
 LASTING = {
     "raftmft dev": "try: sftp",
-    "raftmft node --data-dir raftmft-dev/n2": "serves",
+    "raftmft node --data-dir raftmft-dev/n2": "is serving in epoch",
     "raftmft audit tail --follow": "login",
 }
 """Lines that run until Ctrl-C, and the text that shows that they have started."""
