@@ -1,6 +1,6 @@
-"""What the pages for users and operators say to a shell, and a shell that does it as a reader would.
+"""Extracts the shell commands from the manual's pages, and runs them as a reader would.
 
-A page's commands stand in blocks that begin with ```sh. A label there says who runs them, or which program is needed.
+Commands are in blocks that begin with ```sh. A label on that line names the host, the step or a required program.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ from tests.e2e.harness import wait_for
 
 CHECKOUT = Path(__file__).parents[2]
 PAGES = sorted(path.relative_to(CHECKOUT).as_posix() for path in (
-    *CHECKOUT.glob("*.md"), *(path for room in ("docs", "raftmft", "bench", "tests", "scripts", "deploy")
-                              for path in (CHECKOUT / room).rglob("*.md"))))
+    *CHECKOUT.glob("*.md"), *(path for directory in ("docs", "raftmft", "bench", "tests", "scripts", "deploy")
+                              for path in (CHECKOUT / directory).rglob("*.md"))))
 _BLOCK = re.compile(r"^( *)```(\S*) ?(.*)\n((?:.*\n)*?)\1```$", re.MULTILINE)
 _STATUS_BEFORE_MORE = re.compile(r"^(?=raftmft status.*\n.)", re.MULTILINE)
-"""It must say ok, but not at once: what a member knows of the others lags behind a restart or a copy."""
+"""Such a status must be ok eventually: a member's view of the others lags behind a restart or a copy."""
 _SHELL = """
 until_ok() { until "$@"; do local code=$?; [[ $code == [34] && $SECONDS -lt 90 ]] || return $code; sleep 0.2; done; }
 if [ -e "$STATE" ]; then . "$STATE"; cd "$OLD_PWD"; fi
@@ -31,7 +31,7 @@ set -aeuo pipefail
 trap 'echo "the line that failed: $BASH_COMMAND" >&2' ERR
 trap '{ export -p; umask -p; echo "OLD_PWD=$(printf %q "$PWD")"; } > "$STATE"' EXIT
 """
-"""What one block exports, the next one has, as in a terminal; `set -a` exports all that is assigned."""
+"""Carries variables over from one block to the next, as in a terminal. `set -a` exports every assignment."""
 
 
 @dataclass(frozen=True)
@@ -49,30 +49,30 @@ class Block:
 
 
 def blocks(page: str) -> list[Block]:
-    """All blocks of a page, in its order."""
+    """Returns all blocks of a page, in order."""
     text = (CHECKOUT / page).read_text()
     return [Block(page, text.count("\n", 0, found.start()) + 1, found[2], found[3],
                   re.sub(f"^{found[1]}", "", found[4], flags=re.MULTILINE)) for found in _BLOCK.finditer(text)]
 
 
 def shell_blocks(page: str) -> list[Block]:
-    """Those that a shell runs."""
+    """Returns the blocks of a page that a shell runs."""
     return [block for block in blocks(page) if block.kind == "sh"]
 
 
 def labelled_blocks(page: str) -> dict[str, Block]:
-    """The same by their labels, each of which there is once."""
-    told = shell_blocks(page)
-    found = {block.label: block for block in told}
-    assert len(found) == len(told), f"{page} has two blocks with one label"
+    """Returns the shell blocks of a page by their labels, which must be unique."""
+    in_order = shell_blocks(page)
+    found = {block.label: block for block in in_order}
+    assert len(found) == len(in_order), f"{page} has two blocks with one label"
     return found
 
 
 class Terminal:
-    """A shell at a host: exports, umask and directory last from block to block.
+    """A shell on a host. Variables, the umask and the working directory persist between blocks.
 
-    `absent`: lines that cannot be run here, and why. `replaced`: texts that stand for something of the reader's own.
-    `lasting`: lines that run until Ctrl-C, and what they print once they work.
+    `absent` maps lines that cannot be run here to the reason. `replaced` maps example values to the test's own.
+    `lasting` maps lines that run until Ctrl-C to the text that they print once they have started.
     """
 
     def __init__(self, folder: Path, environment: Mapping[str, str], *, absent: Mapping[str, str] | None = None,
@@ -84,7 +84,7 @@ class Terminal:
         self._running: list[tuple[str, subprocess.Popen[bytes]]] = []
 
     def run(self, block: Block) -> str:
-        """What the block's commands print; AssertionError with the line that failed."""
+        """Runs the block and returns its output. Raises AssertionError with the line that failed."""
         begun = time.monotonic()
         printed = self._run(block)
         print(f"{block}: {time.monotonic() - begun:.1f} s")
@@ -116,7 +116,7 @@ class Terminal:
         return done.stdout.decode()
 
     def _start(self, line: str) -> None:
-        """A command that lasts, in a terminal of its own."""
+        """Starts a command that runs until Ctrl-C, as if in a separate terminal."""
         log = self._state.with_name(f"output-{len(self._running)}")
         with open(log, "wb") as output:
             process = subprocess.Popen(["bash", "-c", f"{_SHELL}trap - EXIT\nexec {line}"], cwd=self._folder,
@@ -126,7 +126,7 @@ class Terminal:
                  lambda: self._lasting[line] in log.read_text() or _ended(line, process, log), 180)
 
     def close(self) -> None:
-        """Ctrl-C for all that still runs, the last one first."""
+        """Sends Ctrl-C to every command that is still running, the most recent first."""
         while self._running:
             _, process = self._running.pop()
             process.send_signal(signal.SIGINT)
