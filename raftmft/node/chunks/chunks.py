@@ -131,7 +131,7 @@ class Chunks:
         return None if known is None else known.worker
 
     def uploads_of(self, writer: str) -> set[int]:
-        """The running uploads of the worker that writes segments of this name. For any thread."""
+        """Returns the running uploads of the worker with this segment writer name. Any thread may call it."""
         return {upload for upload, known in self._uploads.copy().items() if known.worker.name == writer}
 
     def end(self, upload: int) -> None:
@@ -147,7 +147,7 @@ class Chunks:
             self.end(upload)
 
     def check_all_held(self, upload: int) -> None:
-        """Raises RaftmftError unless every chunk put of the upload was answered well."""
+        """Raises RaftmftError unless all puts of the upload have completed successfully."""
         known = self._uploads.get(upload)
         if known is None:
             raise RaftmftError("the upload has ended")
@@ -156,10 +156,10 @@ class Chunks:
 
     @handles
     async def put(self, worker: Worker, request: PutChunk) -> None:
-        """Takes a chunk that the worker appended into the index and onto enough other owners.
+        """Indexes a chunk that the worker has appended, and replicates it to the other owners.
 
-        Returns when a write quorum holds it, the worker's own copy counted if this member is an owner. Raises
-        RaftmftError, and the upload can no longer be published, if too few owners can be reached.
+        Returns once a write quorum stores it. The worker's copy counts if this member is an owner. Raises RaftmftError
+        if too few owners can be reached, and the upload then cannot be published.
         """
         chunk_id, location = _id(request.id), _location(request)
         if not location.segment.startswith(f"{worker.name}-"):
@@ -169,8 +169,8 @@ class Chunks:
         owners = self._owners(chunk_id, self._members(), request.is_index)
 
         def content() -> bytes:
-            # What a worker says is looked at before the index believes it: a place that is not there would later fail a
-            # sync, and with it the node. Read from the page cache: it was written just now.
+            # Verify the reported location before indexing it. A location that does not exist would later fail a sync
+            # and stop the node. The data was just written, so it is read from the page cache.
             data = b""
             if any(owner != self._me for owner in owners):
                 data = self._storage.read(location, chunk_id)
@@ -183,7 +183,7 @@ class Chunks:
 
     @handles
     async def pass_on(self, worker: Worker, request: PassChunk) -> None:
-        """chunk.pass: takes a chunk for which there is no room here, as `put` does, and has others keep all copies."""
+        """Handles chunk.pass: like `put`, but the local disk is full, so other members store all copies."""
         chunk_id, data = _id(request.id), request.data
         if not 0 < len(data) <= MAX_STORED:
             raise ValueError("not the content of a chunk")
@@ -193,13 +193,13 @@ class Chunks:
         await self._copy(upload, chunk_id, lambda: data, self._owners(chunk_id, others, request.is_index), own=0)
 
     def _owners(self, chunk_id: bytes, members: placement.Members, is_index: bool) -> Sequence[str]:
-        """Which of these members should keep the chunk that a request is about."""
+        """Returns those of `members` that should store the chunk."""
         return placement.owners(chunk_id, members,
                                 len(members) if is_index else min(self._replicas(), len(members)))
 
     async def _copy(self, upload: Upload, chunk_id: bytes, content: Callable[[], bytes], owners: Sequence[str], *,
                     own: int) -> None:
-        """Enough members hold the chunk besides the `own` copy, or the upload has failed."""
+        """Replicates the chunk until a write quorum, including `own` local copies, stores it, or fails the upload."""
         def need() -> int:
             return self._quorum(upload) - own
 
@@ -216,8 +216,9 @@ class Chunks:
 
     @handles
     async def offer(self, worker: Worker, request: OfferChunk) -> bool:
-        """chunk.offer: True if a write quorum of the chunk's owners holds it durably, and the upload's user
-        may know that. Then it counts for the upload as if it had been put; else nothing has happened.
+        """Handles chunk.offer: returns whether a write quorum stores the chunk durably and the user may know that.
+
+        If so, the chunk counts for the upload as if it had been put. Otherwise, the worker must store it as usual.
         """
         chunk_id, upload, members = _id(request.id), self._live(worker, request.upload), self._members()
         self.in_use.stores(request.upload, chunk_id)
@@ -253,11 +254,11 @@ class Chunks:
         finally:
             upload.pending -= 1
             upload.under_way[epoch] -= 1
-            upload.under_way += Counter()  # drops what is none
+            upload.under_way += Counter()  # removes the zero counts
 
     @handles
     async def locate_request(self, _: Worker, request: LocateChunks) -> list[Place | None]:
-        """chunk.locate."""
+        """Handles chunk.locate."""
         ids = [_id(i) for i in request.ids]
         if len(ids) > MAX_IDS_A_REQUEST:
             raise RaftmftError(f"at most {MAX_IDS_A_REQUEST} ids a request")
@@ -265,8 +266,9 @@ class Chunks:
 
     @handles
     async def fetch(self, _: Worker, request: FetchChunk) -> Place | bytes:
-        """chunk.fetch: brings a chunk here from any member that holds it; RaftmftError if none does. If there is no
-        room for it here, the answer has its content.
+        """Handles chunk.fetch: fetches a chunk from any member that stores it, and returns its local place.
+
+        Returns the chunk's data instead if this node has no space for it. Raises RaftmftError if it is unavailable.
         """
         chunk_id = _id(request.id)
         with trio.move_on_after(FETCH_LIMIT_S):
@@ -279,7 +281,7 @@ class Chunks:
 
     @handles
     async def bad(self, _: Worker, request: BadChunk) -> None:
-        """chunk.bad: the copy at this place fails its hash. It is forgotten, and repaired from another member."""
+        """Handles chunk.bad: drops a copy that does not match its hash, and schedules its repair."""
         chunk_id = _id(request.id)
         location = self._storage.find(chunk_id)
         if location is not None and (location.segment, location.offset) == (request.segment, request.offset):

@@ -119,8 +119,7 @@ class Reclaimer:
                              extra=fields(worker=worker.number))
 
     def _is_settled(self, segment: str) -> bool:
-        """Returns whether all uploads that may have appended to a finished segment have ended. Any thread may call it.
-        """
+        """Returns whether all uploads that may have appended to a finished segment have ended. Thread-safe."""
         writer = (parse_segment_name(segment) or ("",))[0]
         if not any(worker.name == writer for worker in self._workers()):
             return False  # the node's own segment, or one that it will soon adopt and index completely
