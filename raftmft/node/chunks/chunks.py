@@ -163,7 +163,7 @@ class Chunks:
         """
         chunk_id, location = _id(request.id), _location(request)
         if not location.segment.startswith(f"{worker.name}-"):
-            raise RaftmftError("a worker may only name segments of its own")
+            raise RaftmftError("a worker may only report chunks in its own segments")
         upload = self._live(worker, request.upload)
         self.in_use.stores(request.upload, chunk_id)
         owners = self._owners(chunk_id, self._members(), request.is_index)
@@ -186,7 +186,7 @@ class Chunks:
         """Handles chunk.pass: like `put`, but the local disk is full, so other members store all copies."""
         chunk_id, data = _id(request.id), request.data
         if not 0 < len(data) <= MAX_STORED:
-            raise ValueError("not the content of a chunk")
+            raise ValueError("the chunk is empty or too large")
         upload = self._live(worker, request.upload)
         self.in_use.stores(request.upload, chunk_id)
         others = [member for member in self._members() if member.id != self._me]
@@ -261,7 +261,7 @@ class Chunks:
         """Handles chunk.locate."""
         ids = [_id(i) for i in request.ids]
         if len(ids) > MAX_IDS_A_REQUEST:
-            raise RaftmftError(f"at most {MAX_IDS_A_REQUEST} ids a request")
+            raise RaftmftError(f"at most {MAX_IDS_A_REQUEST} ids are allowed per request")
         return self.locate(ids)
 
     @handles
@@ -277,7 +277,7 @@ class Chunks:
             except StoreFull:
                 return bytes(await self._fetcher.read(chunk_id))
             return place.segment, place.offset, place.length
-        raise RaftmftError(f"a chunk of this file did not come within {FETCH_LIMIT_S:.0f} s; try again")
+        raise RaftmftError(f"a chunk of this file could not be fetched within {FETCH_LIMIT_S:.0f} s; try again")
 
     @handles
     async def bad(self, _: Worker, request: BadChunk) -> None:
@@ -285,7 +285,7 @@ class Chunks:
         chunk_id = _id(request.id)
         location = self._storage.find(chunk_id)
         if location is not None and (location.segment, location.offset) == (request.segment, request.offset):
-            log.error("chunk %s at %s:%d is damaged; it is repaired from another member",
+            log.error("chunk %s at %s:%d is damaged; fetching it from another member",
                       chunk_id.hex()[:16], location.segment, location.offset,
                       extra=fields(chunk=chunk_id, file=location.segment))
             self._storage.forget(chunk_id, location)
@@ -301,5 +301,5 @@ def _id(value: bytes) -> bytes:
 def _location(request: PutChunk) -> Location:
     segment, offset, length = request.segment, request.offset, request.length
     if "/" in segment or offset < 0 or not 0 < length <= MAX_STORED:
-        raise ValueError("not a place of a chunk")
+        raise ValueError("the chunk location is invalid")
     return Location(segment, offset, length)

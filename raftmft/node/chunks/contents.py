@@ -77,14 +77,14 @@ class Contents:
                 if placement != self._coverage.epoch():
                     placement = await self._coverage.ensure(manifest)
                 if epoch != self._epoch.number:
-                    raise RaftmftError("this member was taken for dead while it stored a file; try again")
+                    raise RaftmftError("this member was declared dead while storing a file; try again")
                 try:
                     return await self._commit(used, commit(manifest, digest, placement))
                 except Rejected as refusal:
                     if refusal.code != Code.STALE_PLACEMENT:
                         raise
                 await self._epoch.barrier()
-        raise RaftmftError("the members kept changing while a file was stored; try again")
+        raise RaftmftError("the membership kept changing while a file was being stored; try again")
 
     async def _commit(self, used: Used, commit: Awaitable[T]) -> T:
         try:
@@ -120,7 +120,7 @@ class Contents:
     async def _fetch(self, chunk_id: bytes) -> bytes:
         with trio.move_on_after(FETCH_LIMIT_S):
             return bytes(await self._fetcher.read(chunk_id))
-        raise RaftmftError(f"a chunk of this file did not come within {FETCH_LIMIT_S:.0f} s; try again")
+        raise RaftmftError(f"a chunk of this file could not be fetched within {FETCH_LIMIT_S:.0f} s; try again")
 
     def _keys(self) -> ContentKeys:
         keys = ContentKeys()

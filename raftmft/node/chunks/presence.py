@@ -39,7 +39,7 @@ class ContentUnreachable(RaftmftError):
     retry_is_safe = True
 
     def __init__(self, what: str, reason: str) -> None:
-        super().__init__(f"the content of {what} is unavailable now: {reason}; see raftmft status, and try again")
+        super().__init__(f"the content of {what} is currently unavailable: {reason}; see raftmft status and try again")
 
 
 class Presence:
