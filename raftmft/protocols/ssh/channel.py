@@ -1,7 +1,8 @@
-"""SSH's window, honoured: what a channel's client may have sent that nobody has read yet.
+"""An SSH channel whose window limits the data that was received but not yet read.
 
-asyncssh 2.24 grants the whole window anew whenever a piece is read, although the rest of it still waits in memory. A
-client that is faster than its uploads so piles up megabytes at each pause, without an end. Here what waits counts.
+asyncssh 2.24 restores the whole window whenever one piece is read, although the rest is still in memory. A client that
+sends faster than its uploads are stored could therefore queue megabytes at each pause, without limit. This channel
+counts the waiting bytes against the window.
 """
 
 from __future__ import annotations
@@ -16,11 +17,11 @@ from raftmft.files.write.buffers import MAX_WINDOW_BYTES, WorkerBudget
 WINDOW_BYTES = MAX_WINDOW_BYTES
 PIECE_BYTES = 32 << 10
 EARLY_BYTES = 64 << 10
-"""What may be sent before it is said for which subsystem."""
+"""The most that a client may send before it has requested a subsystem."""
 
 
 def assert_patched_names() -> None:
-    """AssertionError unless asyncssh's channel still works as this one relies on."""
+    """Raises AssertionError if the asyncssh internals that this module relies on have changed."""
     source = inspect.getsource(asyncssh.channel)
     for line in ("self._recv_buf.append((data, datatype))", "self._deliver_data(*self._recv_buf.pop(0))",
                  "if self._recv_window < self._init_recv_window / 2:",
@@ -29,7 +30,7 @@ def assert_patched_names() -> None:
 
 
 class WindowedChannel(asyncssh.SSHServerChannel[bytes]):
-    """A channel that holds at most `window` bytes which its session has not taken."""
+    """A channel that buffers at most `window` bytes for its session."""
 
     _waiting_bytes = 0
     _budget: WorkerBudget | None = None
@@ -37,8 +38,9 @@ class WindowedChannel(asyncssh.SSHServerChannel[bytes]):
     @classmethod
     def of(cls, connection: Any, loop: Any, errors: str, window: int, max_pktsize: int,
            budget: WorkerBudget) -> WindowedChannel:
-        """A connection's new channel, for bytes, without a terminal. Until it is gone its window, which may be smaller
-        than asked for, counts among those of the worker.
+        """Creates a binary channel without a terminal.
+
+        Its window may be smaller than requested, and counts against the worker's budget until the channel is closed.
         """
         window = min(window, budget.window_bytes())
         channel = cls(connection, loop, False, False, False, 0, 0, None, errors, window, max_pktsize)
@@ -59,10 +61,10 @@ class WindowedChannel(asyncssh.SSHServerChannel[bytes]):
             self._waiting_bytes += len(data)
             self._join_small()
             if self._recv_paused == "starting" and self._waiting_bytes > EARLY_BYTES:
-                raise asyncssh.ProtocolError("Data came before a subsystem was asked for")
+                raise asyncssh.ProtocolError("Received data before a subsystem was requested")
 
     def _join_small(self) -> None:
-        """A window of one-byte pieces would take a hundred times its size."""
+        """Merges small pieces, because a window full of one-byte pieces would use a hundred times its size."""
         if len(self._recv_buf) > 1:
             (before, kind), (last, same) = self._recv_buf[-2:]
             if kind == same and len(before) + len(last) <= PIECE_BYTES:
@@ -71,7 +73,7 @@ class WindowedChannel(asyncssh.SSHServerChannel[bytes]):
                 self._recv_buf[-2:] = [(joined, kind)]  # type: ignore[list-item]
 
     def _deliver_data(self, data: bytes, datatype: Any) -> None:
-        # A piece that comes while nothing waits is delivered at once; else this one is the first of those that wait.
+        # If the buffer is empty, this piece has just arrived and was never counted. Otherwise it is the oldest piece.
         waiting = self._waiting_bytes = self._waiting_bytes - len(data) if self._recv_buf else 0
         self._recv_window += waiting
         try:
@@ -80,16 +82,14 @@ class WindowedChannel(asyncssh.SSHServerChannel[bytes]):
             self._recv_window -= waiting
 
     def take(self, data: memoryview) -> bool:
-        """Takes what the client sent, as asyncssh would; False, and nothing has happened, if the client may not send
-        it.
-        """
+        """Accepts data as asyncssh would. Returns False, and changes nothing, if the client may not send it."""
         if self._recv_state != "open" or len(data) > self._recv_window:
             return False
         self._accept_data(data)
         return True
 
     def write(self, data: Any, datatype: Any = None) -> None:
-        """As asyncssh, but what the client's window takes at once is not copied first."""
+        """Sends data like asyncssh, but does not copy the part that fits into the client's window."""
         if datatype is None and self._send_state == "open" and not self._send_buf:
             at_once = min(len(data), self._send_window)
             connection: Any = self._conn
@@ -100,11 +100,11 @@ class WindowedChannel(asyncssh.SSHServerChannel[bytes]):
             super().write(data, datatype)
 
     def _process_exec_request(self, packet: Any) -> bool:
-        """As asyncssh, but the names in a command may be any bytes."""
+        """Starts a command like asyncssh, but accepts names that are not valid UTF-8."""
         command = packet.get_string()
         packet.check_end()
         return bool(self._start_session(command=command.decode("utf-8", "surrogateescape")))
 
     def _process_env_request(self, packet: Any) -> bool:
-        """Refused: asyncssh would keep whatever variables are sent, as many as are sent."""
+        """Refuses environment variables, because asyncssh would store any number of them."""
         return False

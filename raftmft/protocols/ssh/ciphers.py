@@ -1,7 +1,7 @@
-"""One key of one direction of an SSH connection, for encryption.py: made once, and fed views.
+"""Packet ciphers for encryption.py. Each is created once per key and direction, and works on memory views.
 
-Each kind goes on from where asyncssh's own stands, which must not be used any more, and takes its place. Whatever
-options.py offers must have its kind here.
+A cipher takes over the state of asyncssh's cipher object, which must not be used afterwards. Every algorithm that
+options.py offers needs a class here.
 """
 
 from __future__ import annotations
@@ -22,38 +22,38 @@ _CHANGED = "MAC verification failed"
 
 
 class PacketCipher(ABC):
-    """On the line a packet is a header with its length, the packet, and a tag."""
+    """Encrypts or decrypts packets. On the wire, a packet consists of a length header, the body and a tag."""
 
     tag_bytes = 16
     padded_header_bytes = 0
-    """How much of the header counts when a packet is filled up to whole blocks."""
+    """The number of header bytes that count when a packet is padded to whole blocks."""
     opened: bytes | None = None
-    """The packet that asyncssh is about to ask for."""
+    """The decrypted packet that asyncssh is about to request."""
 
     def length(self, header: memoryview) -> int:
-        """What the next packet's header says; may be asked again and again until it is opened."""
+        """Returns the length of the next packet. It may be called repeatedly until that packet is decrypted."""
         return int.from_bytes(header, "big")
 
     @abstractmethod
     def encrypt(self, seq: int, header: bytes, packet: bytes) -> tuple[bytes, ...]:
-        """What goes on the line, in pieces."""
+        """Returns the wire form of a packet, in pieces."""
 
     @abstractmethod
     def open(self, seq: int, line: memoryview) -> bytes:
-        """The packet in what `encrypt` gave. MACError if that was changed."""
+        """Decrypts the wire form of a packet. Raises MACError if it was modified."""
 
     def encrypt_packet(self, seq: int, header: bytes, packet: bytes) -> tuple[bytes, bytes]:
-        """For asyncssh."""
+        """Encrypts a packet for asyncssh."""
         return b"".join(self.encrypt(seq, header, packet)), b""
 
     def decrypt_packet(self, seq: int, first: bytes, rest: bytes, header_len: int, mac: bytes) -> bytes | None:
-        """For asyncssh: what was opened already."""
+        """Returns the packet in `opened` to asyncssh."""
         packet, self.opened = self.opened, None
         return packet
 
 
 class _Gcm(PacketCipher):
-    """RFC 5647, with OpenSSH's framing (PROTOCOL, 1.6)."""
+    """AES-GCM (RFC 5647) with OpenSSH's framing (PROTOCOL, section 1.6)."""
 
     def __init__(self, stock: Any) -> None:
         self._aead, nonce = AESGCM(stock._cipher._key), stock._cipher._iv
@@ -103,7 +103,7 @@ class _Ctr(PacketCipher):
 
 
 class _EncryptThenMac(_Ctr):
-    """OpenSSH's PROTOCOL, 1.5."""
+    """AES-CTR with a tag over the ciphertext (OpenSSH's PROTOCOL, section 1.5)."""
 
     def encrypt(self, seq: int, header: bytes, packet: bytes) -> tuple[bytes, ...]:
         encrypted = self._stream.encrypt(packet)
@@ -115,7 +115,7 @@ class _EncryptThenMac(_Ctr):
 
 
 class _EncryptAndMac(_Ctr):
-    """RFC 4253, 6: the header is encrypted, too, and the tag is of the plain bytes."""
+    """AES-CTR with an encrypted header and a tag over the plaintext (RFC 4253, section 6)."""
 
     padded_header_bytes = HEADER_BYTES
     _header = b""
@@ -139,6 +139,9 @@ _KINDS: dict[type, Callable[[object], PacketCipher]] = {
 
 
 def in_place_of(present: object) -> PacketCipher | None:
-    """Ours for what a connection has now: asyncssh's, ours already, or None before the first keys."""
+    """Returns the PacketCipher that replaces asyncssh's cipher object.
+
+    `present` is returned unchanged if it is already a PacketCipher, or None because no keys are in use yet.
+    """
     kind = _KINDS.get(type(present))
     return cast("PacketCipher | None", present) if kind is None else kind(present)

@@ -1,10 +1,9 @@
-"""SSH's encrypted packets without asyncssh's detours: most of what a transfer costs a worker is spent between socket
-and channel.
+"""The fast path for encrypted SSH packets. Most of a transfer's CPU time is spent between the socket and the channel.
 
-For each packet asyncssh 2.24 makes a cipher or an HMAC anew, copies all that has arrived and still waits, and asks for
-random padding; before each one that it sends it sends an empty one, which only CBC needs. Here a key has one cipher
-(ciphers.py), what arrives is cut by views, and file content goes between channel and cipher directly. All else, and
-every packet that is odd in any way, goes asyncssh's own way: it says what is wrong.
+For each packet, asyncssh 2.24 creates a new cipher or HMAC object, copies all buffered input, and requests random
+padding. It also sends an empty packet before each real one, which only CBC needs. This module uses one cipher object
+per key (ciphers.py), splits the input with memory views, and passes file content directly between the channel and the
+cipher. All other packets, including malformed ones, go through asyncssh, which reports any errors.
 """
 
 from __future__ import annotations
@@ -25,14 +24,14 @@ from raftmft.protocols.ssh.ciphers import HEADER_BYTES, PacketCipher, in_place_o
 BLOCK_BYTES = 16
 _LEAST_PADDING = 4
 _DATA_HEAD = 10
-"""Length of the padding, type, channel, length of the data."""
-# Padding must be there (RFC 4253, 6); that it be random is for ciphers that leak equal blocks.
+"""The size of the padding length, packet type, channel number and data length."""
+# Padding is required (RFC 4253, section 6). It needs to be random only for ciphers that reveal equal blocks.
 _PADDINGS = [os.urandom(count) for count in range(BLOCK_BYTES + _LEAST_PADDING)]
 _BYTES = [bytes((value,)) for value in range(256)]
 
 
 def assert_patched_names() -> None:
-    """AssertionError unless asyncssh's packets still go the way that is shortened here."""
+    """Raises AssertionError if the asyncssh internals that this module relies on have changed."""
     connection = inspect.getsource(asyncssh.connection)
     for line in ("packet_data = self._recv_encryption.decrypt_packet(",
                  "self._packet = self._inpbuf[:self._recv_blocksize]",
@@ -40,17 +39,17 @@ def assert_patched_names() -> None:
                  "self._recv_seq = (seq + 1) & 0xffffffff", "self._send_seq = (seq + 1) & 0xffffffff",
                  "self._rekey_bytes_sent += pktlen", "self.send_packet(MSG_IGNORE, String(b''))",
                  "if pkttype > MSG_USERAUTH_LAST:"):
-        assert line in connection, f"asyncssh's packets have changed: {line}"
+        assert line in connection, f"asyncssh's packet handling has changed: {line}"
     cipher = inspect.getsource(asyncssh.crypto.cipher)
     for line in ("self._key = key", "self._iv = iv", "self._iv = self._iv[:4] + invocation.to_bytes(8, 'big')"):
         assert line in cipher, f"asyncssh's cipher has changed: {line}"
 
 
 class EncryptedConnection(asyncssh.SSHServerConnection):
-    """A server's connection whose encrypted packets take the short way."""
+    """A server connection that uses the fast path for encrypted packets."""
 
     _inpbuf: Any
-    """Bytes; a view of them while they are being cut."""
+    """The received bytes, or a view of them while they are being split into packets."""
     _recv_encryption: Any
     _send_encryption: Any
 
@@ -58,10 +57,10 @@ class EncryptedConnection(asyncssh.SSHServerConnection):
         if self._recv_encryption is not None:
             self._inpbuf = memoryview(self._inpbuf)
         super()._recv_data()
-        self._inpbuf = bytes(self._inpbuf)  # a view would keep all that had arrived
+        self._inpbuf = bytes(self._inpbuf)  # a view would keep the whole buffer alive
 
     def _recv_pkthdr(self) -> bool:
-        """The next packet, and not only its header, if it is encrypted and here as a whole."""
+        """Processes the whole next packet, not only its header, if it is encrypted and has arrived completely."""
         cipher = self._recv_encryption = in_place_of(self._recv_encryption)
         if cipher is None:
             return super()._recv_pkthdr()
@@ -85,7 +84,7 @@ class EncryptedConnection(asyncssh.SSHServerConnection):
         return self._recv_packet()
 
     def _take_data(self, packet: bytes) -> bool:
-        """Gives file content to its channel; False if it is anything else, or not as it should be."""
+        """Passes a data packet to its channel. Returns False for any other packet, and for an invalid one."""
         if len(packet) < _DATA_HEAD or packet[1] != MSG_CHANNEL_DATA or not self._auth_complete or self._decompressor:
             return False
         channel, size = self._channels.get(int.from_bytes(packet[2:6], "big")), int.from_bytes(packet[6:10], "big")
@@ -93,14 +92,17 @@ class EncryptedConnection(asyncssh.SSHServerConnection):
                 and channel.take(memoryview(packet)[_DATA_HEAD : _DATA_HEAD + size]))
 
     def send_packet(self, pkttype: int, *args: Any, handler: Any = None) -> None:
-        """As asyncssh."""
+        """Sends a packet, on the fast path if possible. IGNORE packets are dropped."""
         if pkttype > MSG_USERAUTH_LAST and (cipher := self._short_way()) is not None:
             self._write(self._encrypt(cipher, pkttype, args))
         elif pkttype != MSG_IGNORE:
             super().send_packet(pkttype, *args, handler=handler)
 
     def send_data(self, channel: int, data: memoryview, most_bytes: int) -> None:
-        """Sends what the channel's window has room for, in packets of `most_bytes`: by one system call where it can."""
+        """Sends data in packets of at most `most_bytes`, with one system call if possible.
+
+        The caller has checked that the data fits into the channel's window.
+        """
         number, buffers = UInt32(channel), list[bytes]()
         for start in range(0, len(data), most_bytes):
             piece = data[start : start + most_bytes]
@@ -113,7 +115,7 @@ class EncryptedConnection(asyncssh.SSHServerConnection):
         self._write(buffers)
 
     def _short_way(self) -> PacketCipher | None:
-        """The cipher for what comes after the login, if nothing else is to be thought of."""
+        """Returns the cipher if the fast path applies: after the login, with no compression and no key exchange due."""
         cipher = self._send_encryption = in_place_of(self._send_encryption)
         if self._auth_complete and self._kex_complete and not (self._compressor or self._is_rekey_due()):
             return cipher

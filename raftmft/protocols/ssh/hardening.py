@@ -1,16 +1,16 @@
-"""What a hostile client could do to asyncssh's server, and may not do here.
+"""Limits that protect asyncssh's server from hostile clients.
 
-asyncssh trusts that a client waits for its answers and that packets are worth their room. One connection could stop all
-others of its worker or fill the memory, some before any login: so every such place has a bound here.
+asyncssh assumes that a client waits for replies and sends packets of a reasonable size. A single connection could block
+all others on its worker or exhaust its memory, in some cases before logging in. This module limits each case:
 
-- *Turns*: asyncssh works through all that has arrived before anybody else is served, 8 MiB of tiny packets being ten
-  seconds. Here a connection has TURN_S, then the others.
-- *Waiting bytes*: what comes while a packet waits for its answer, and answers that wait for a key exchange to end,
-  would pile up. The first is not read any more, the second ends the connection.
-- *Login*: a request to log in abandons the one before it (RFC 4252, 5.1) without a failure that could be counted. So
-  the requests are counted. No client exchanges keys anew before its login; one that does only costs time.
-- *Channels*: a file in packets of one byte takes minutes of a processor. Proving a host key is a signature for each
-  time that it is named.
+- *Turns*: asyncssh processes all received data before it serves another connection, and 8 MiB of tiny packets take ten
+  seconds. Here, a connection yields to the others after TURN_S.
+- *Buffers*: input accumulates while a packet awaits its reply, and replies accumulate during a key exchange. Too much
+  input pauses reading, and too many replies end the connection.
+- *Login*: a login request abandons the previous one (RFC 4252, section 5.1) without a failure that could be counted, so
+  the requests are counted instead. A second key exchange before the login is refused: it only wastes CPU time.
+- *Channels*: sending a file in one-byte packets takes minutes of CPU time, so packets have a minimum size.
+- *Host key proofs*: each key in a request costs a signature, so the request has a maximum size.
 """
 
 from __future__ import annotations
@@ -33,19 +33,19 @@ from raftmft.protocols.ssh.options import ServerOptions
 TURN_S = 0.005
 MAX_UNPARSED_BYTES = 1 << 20
 MAX_DEFERRED = 1000
-"""Answers that wait for the end of a key exchange. Of a client that keeps to RFC 4253, 7.1, there are a few."""
+"""Limits the replies that wait for a key exchange. A client that follows RFC 4253, section 7.1, causes only a few."""
 MAX_LOGIN_REQUESTS = 64
-"""Of any kind on one connection, also such as were abandoned or say only which key would be used."""
+"""Limits the login requests of one connection, including abandoned ones and those that only offer a key."""
 LEAST_PACKET_BYTES = 1024
-"""What a client must take in a packet of a channel. All known ones take 16 KiB and more."""
+"""The smallest maximum packet size that a client may set for a channel. All known clients accept at least 16 KiB."""
 MAX_PROVEN_BYTES = 8 << 10
 MAX_ASKED_BYTES = 1024
-"""What the questions of two keepalives take on the line, and more."""
+"""An upper bound for the size of two keepalive requests on the wire."""
 _ACKED = struct.Struct("=120xQ")
 
 
 def assert_patched_names() -> None:
-    """AssertionError unless asyncssh's connection still works as this one relies on."""
+    """Raises AssertionError if the asyncssh internals that this module relies on have changed."""
     connection = asyncssh.SSHServerConnection
     for name in ("_recv_data", "_recv_pkthdr", "_finish_userauth", "_keepalive_timer_callback",
                  "_process_hostkeys_prove_00_at_openssh_dot_com_global_request"):
@@ -58,13 +58,13 @@ def assert_patched_names() -> None:
 
 
 def _taken_bytes(transport: Any) -> int:
-    """How much the peer has acknowledged so far: tcpi_bytes_acked of Linux's tcp_info; 0 if a kernel tells less."""
+    """Returns how many bytes the peer has acknowledged (tcpi_bytes_acked), or 0 if the kernel does not report it."""
     info = transport.get_extra_info("socket").getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _ACKED.size)
     return int(_ACKED.unpack(info)[0]) if len(info) == _ACKED.size else 0
 
 
 class HardenedConnection(EncryptedConnection):
-    """A server's connection whose client is not trusted. `budget` is the worker's, once the connection is made."""
+    """A server connection that does not trust its client. `budget` is set to the worker's when it is established."""
 
     budget: WorkerBudget
 
@@ -76,20 +76,20 @@ class HardenedConnection(EncryptedConnection):
 
     # --- reading ---------------------------------------------------------------------------------
     def hold(self, why: str) -> None:
-        """Nothing is read any more until every `hold` is undone by `release`."""
+        """Pauses reading for the given reason. Reading resumes when all reasons have been cleared."""
         self._held.add(why)
         if self._transport is not None:
             self._transport.pause_reading()
 
     def release(self, why: str) -> None:
-        """Undoes a `hold`, if there was one."""
+        """Clears a reason for pausing, if it is set, and resumes reading if no other reason is left."""
         if why in self._held:
             self._held.discard(why)
             if not self._held and self._transport is not None:
                 self._transport.resume_reading()
 
     def _recv_pkthdr(self) -> bool:
-        """The next packet, unless others are to be served first."""
+        """Processes the next packet, unless this connection's turn is over."""
         now = time.monotonic()
         if self._turn_ends is None:
             self._turn_ends = now + TURN_S
@@ -114,12 +114,14 @@ class HardenedConnection(EncryptedConnection):
             self.release("unparsed")
         if len(self._deferred_packets) > MAX_DEFERRED:
             self._deferred_packets.clear()
-            self.disconnect(asyncssh.DISC_PROTOCOL_ERROR, "Too much was asked during a key exchange")
+            self.disconnect(asyncssh.DISC_PROTOCOL_ERROR, "Too many requests during a key exchange")
 
     # --- keepalive -------------------------------------------------------------------------------
     def _keepalive_timer_callback(self) -> None:
-        """As asyncssh; but whatever arrives is a sign of life (_recv_data), and so is it to take more than questions:
-        megabytes may be on their way before the question is, and while its answers pile up a client is not read.
+        """Runs asyncssh's keepalive check, but also counts acknowledged data as a sign of life.
+
+        Megabytes of data may be queued ahead of the keepalive request, and a client is not read while its replies
+        accumulate. Acknowledgments for the keepalive requests alone do not count. `_recv_data` counts all input.
         """
         if self._transport is not None and not self._transport.is_closing():
             taken = _taken_bytes(self._transport)
@@ -128,7 +130,7 @@ class HardenedConnection(EncryptedConnection):
             self._taken_before = taken
         super()._keepalive_timer_callback()
 
-    # --- what is asked ---------------------------------------------------------------------------
+    # --- requests --------------------------------------------------------------------------------
     async def _finish_userauth(self, begin_auth: bool, method: bytes, packet: SSHPacket) -> None:
         self._login_requests += 1
         if self._login_requests > MAX_LOGIN_REQUESTS:
@@ -138,7 +140,7 @@ class HardenedConnection(EncryptedConnection):
 
     def _guard_kexinit(self, kind: int, number: int, packet: SSHPacket) -> Any:
         if self._session_id and not self._auth_complete:
-            raise asyncssh.ProtocolError("Keys are exchanged anew only after the login")
+            raise asyncssh.ProtocolError("Rekeying is not allowed before authentication")
         return asyncssh.SSHServerConnection._packet_handlers[MSG_KEXINIT](self, kind, number, packet)
 
     def _guard_channel_open(self, kind: int, number: int, packet: SSHPacket) -> Any:
@@ -147,7 +149,7 @@ class HardenedConnection(EncryptedConnection):
         channel, _, packet_bytes = ahead.get_uint32(), ahead.get_uint32(), ahead.get_uint32()
         if packet_bytes < LEAST_PACKET_BYTES:
             self.send_channel_open_failure(channel, OPEN_RESOURCE_SHORTAGE,
-                                           f"Packets of {LEAST_PACKET_BYTES} bytes must be taken", "en-US")
+                                           f"Maximum packet size must be at least {LEAST_PACKET_BYTES} bytes", "en-US")
             return None
         return asyncssh.SSHServerConnection._packet_handlers[MSG_CHANNEL_OPEN](self, kind, number, packet)
 

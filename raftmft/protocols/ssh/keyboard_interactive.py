@@ -1,12 +1,12 @@
-"""Keyboard-interactive (RFC 4256): what a client's user is asked for, and which answers make up a login.
+"""Keyboard-interactive authentication (RFC 4256): the prompts, and how the answers form a login.
 
-    by password       "Password: ", then "One-time code: " if the user needs codes
-    then, if it must  "New password: " and "New password again: "
-    after a key       "One-time code: " alone: the key was a partial success (RFC 4252, 5.1), and only this may follow
+    with a password   "Password: ", then "One-time code: " if the user needs one
+    after a key       only "One-time code: "; the key was a partial success (RFC 4252, section 5.1)
+    forced change     additionally "New password: " and "New password again: "
 
-The node says what a password was worth, and whether a code is to be asked for; after a wrong password it says so, too,
-where any user needs codes, so that nobody learns which passwords are right. Such a login goes to the node as well, with
-credential 0, and is refused there.
+The node checks the password and decides whether to ask for a code. If any user needs codes, it also asks after a wrong
+password, so that the prompt does not reveal which passwords are correct. Such a login is sent to the node with
+credential 0 and is refused there.
 """
 
 from __future__ import annotations
@@ -19,20 +19,20 @@ from asyncssh import PasswordChangeRequired
 from raftmft.wire.worker.logins import Proof, Verdict
 
 Challenge = tuple[str, str, str, list[tuple[str, bool]]]
-"""Name, instruction, language, and the prompts, each with whether what is typed may be seen."""
+"""The name, instruction, language and prompts. Each prompt has a flag for whether the input is echoed."""
 PASSWORD: Challenge = ("", "", "", [("Password: ", False)])
 CODE: Challenge = ("", "", "", [("One-time code: ", False)])
 NEW = [("New password: ", False), ("New password again: ", False)]
 MAX_NEW_PASSWORDS = 3
 
 CheckPassword = Callable[[str], Awaitable[Verdict | None]]
-"""The node's answer to auth.check; None if there is none."""
+"""Returns the node's verdict on a password, or None if the node gave none."""
 LogIn = Callable[[Proof], Awaitable[bool]]
-"""True once the login is committed that this proof is for. Raises PasswordChangeRequired."""
+"""Commits the login for a proof and returns whether that succeeded. Raises PasswordChangeRequired."""
 
 
 class KeyboardInteractive:
-    """What one user name's client has proven and is being asked."""
+    """The state of the exchange for one user name: what the client has proven, and what it was asked last."""
 
     def __init__(self, check_password: CheckPassword, log_in: LogIn) -> None:
         self._check_password, self._log_in = check_password, log_in
@@ -47,18 +47,19 @@ class KeyboardInteractive:
         return self._key is not None
 
     def key_proven(self, proof: Proof) -> None:
-        """The user needs a code beside the key that was proven; `proof` is what the node is told of that."""
+        """Records a verified key of a user who also needs a one-time code. `proof` is later sent to the node."""
         self._key = proof
 
     def begin(self) -> Challenge:
-        """Asks from the start; what was answered before is forgotten."""
+        """Returns the first challenge and forgets all earlier answers."""
         self._first = self._key
         self._asked = PASSWORD if self._key is None else CODE
         return self._asked
 
     async def answered(self, answers: list[str]) -> Challenge | bool:
-        """The next question; True once the login is committed, False if it is refused. An answer that nobody asked for
-        is a refusal. Cancelled: the question counts as answered.
+        """Returns the next challenge, True if the login is committed, or False if it is refused.
+
+        An unsolicited answer is refused. If the call is cancelled, the challenge counts as answered.
         """
         asked, self._asked = self._asked, None
         if asked is None or len(answers) != len(asked[3]):
@@ -77,7 +78,9 @@ class KeyboardInteractive:
         elif asked is not PASSWORD:
             self._first = replace(self._first, new_password=answers[0])
         try:
-            return await self._log_in(self._first) if answers[0] == answers[-1] else self._ask_new("The two differ.")
+            if answers[0] != answers[-1]:
+                return self._ask_new("The passwords do not match.")
+            return await self._log_in(self._first)
         except PasswordChangeRequired as why:
             return self._ask_new(why.prompt)
 

@@ -1,6 +1,4 @@
-"""What is logged of a client that has no algorithm in common with this server: what it offers, and what would let it
-in.
-"""
+"""Logs a client that has no algorithms in common with this server, with its offer and the commands that would help."""
 
 from __future__ import annotations
 
@@ -17,7 +15,7 @@ from raftmft.protocols.ssh.options import PROFILES, Algorithms
 from raftmft.text.display import clipped
 
 MAX_CHARS = 600
-"""Of what a client offers; all of an old one's names take less."""
+"""Limits the logged list of a client's algorithms. The complete list of an old client is shorter."""
 _KINDS = {"ed25519": ED25519, "ecdsa": ECDSA, "rsa": RSA}
 _RSA = ("rsa-sha2-256", "rsa-sha2-512", "ssh-rsa")
 
@@ -25,9 +23,12 @@ _says = LimitedLog(logging.getLogger(__name__))
 
 
 def tell(address: str, version: str, kexinit: bytes, kinds: Iterable[str], signatures: Iterable[str]) -> None:
-    """Logs it, at a bounded rate. `kinds`: the types of the host keys in use; `signatures`: of the profile in force."""
+    """Logs a mismatch at a limited rate.
+
+    `kinds` are the types of the host keys in use, and `signatures` are the signature algorithms of the current profile.
+    """
     packet = SSHPacket(kexinit)
-    packet.get_bytes(17)  # the message's number and a cookie
+    packet.get_bytes(17)  # the message number and the cookie
     kex, keys, ciphers, _, macs, _ = ([name.decode("ascii", "replace") for name in packet.get_namelist()]
                                       for _ in range(6))
     offered = f"key exchange {','.join(kex)}; host keys {','.join(keys)}; ciphers {','.join(ciphers)}; " \
@@ -35,14 +36,14 @@ def tell(address: str, version: str, kexinit: bytes, kinds: Iterable[str], signa
     allowed = set(signatures)
     present = next((name for name, profile in PROFILES.items() if allowed == {*profile.signatures}), MODERN)
     way = next(ways(kex, keys, ciphers, macs, tuple(kinds), present), "")
+    advice = f"to allow it, run: {way}" if way else "no setting would allow it"
     _says.say("a client at %s (%s) has no algorithms in common with this server; %s. It offers %s", address,
-              clipped(version, 64), f"{way} would let it in" if way else "no setting would let it in",
-              clipped(offered, MAX_CHARS), extra=fields(address=address))
+              clipped(version, 64), advice, clipped(offered, MAX_CHARS), extra=fields(address=address))
 
 
 def ways(kex: list[str], keys: list[str], ciphers: list[str], macs: list[str], kinds: tuple[str, ...],
          present: str) -> Iterator[str]:
-    """The commands that would let in a client that offers these, those that give up least before others."""
+    """Yields the commands that would allow a client with these algorithms to connect, the least drastic first."""
     adding = [(f"raftmft hostkey add {name}", (*kinds, kind)) for name, kind in _KINDS.items() if kind not in kinds]
     for profile in dict.fromkeys((present, MODERN, COMPAT)):
         setting = "" if profile == present else f"raftmft config set {ALGORITHMS_KEY} {profile}"

@@ -1,11 +1,13 @@
-"""How a connection agrees on keys and signatures, where asyncssh's way is not OpenSSH's.
+"""Makes the negotiation of host keys and signatures behave like OpenSSH's where asyncssh differs.
 
-- An RSA key signs with SHA-256 or SHA-512, as was agreed on with this client. asyncssh notes that in the key, which all
-  connections share: two that began at once could get each other's. Here each has its own.
-- A server that proves a host key to clients (hostkeys-prove-00@openssh.com; OpenSSH's PROTOCOL, 2.5) signs with an RSA
-  key as in the key exchange, else with SHA-512; asyncssh would take SHA-1.
-- A client that sends its first key exchange packet on a guess (dropbear) takes the guess for wrong unless both sides
-  prefer the same exchange *and* the same type of host key (RFC 4253, 7). asyncssh looks at neither list's begin.
+- An RSA key signs with SHA-256 or SHA-512, as negotiated with each client. asyncssh stores that choice in the key
+  object, which all connections share, so simultaneous connections could get each other's algorithm. Here, each
+  connection has its own copy of the key.
+- To prove an RSA host key (hostkeys-prove-00@openssh.com; OpenSSH's PROTOCOL, section 2.5), the server signs with the
+  RSA algorithm of the key exchange, or with SHA-512 if that used another key. asyncssh would use SHA-1.
+- A client may guess the algorithms and send its first key exchange packet early, as Dropbear does. The guess is wrong
+  unless both sides prefer the same key exchange *and* the same host key type (RFC 4253, section 7). asyncssh does not
+  compare the first entries of these lists.
 """
 
 from __future__ import annotations
@@ -24,11 +26,11 @@ from raftmft.protocols.ssh.quirks import TolerantConnection
 RSA = b"ssh-rsa"
 RSA_ALGORITHM = b"rsa-sha2-512"
 _FOLLOWS_AT = -5
-"""In a KEXINIT: first_kex_packet_follows, before four reserved bytes."""
+"""The offset of first_kex_packet_follows in a KEXINIT. Four reserved bytes follow it."""
 
 
 def assert_patched_names() -> None:
-    """AssertionError unless asyncssh still has every name that is overridden or read here."""
+    """Raises AssertionError if the asyncssh internals that this module relies on have changed."""
     connection = asyncssh.SSHServerConnection
     assert callable(getattr(connection, "choose_server_host_key", None)), "asyncssh has no choose_server_host_key"
     assert callable(getattr(connection, "_choose_alg", None)), "asyncssh has no _choose_alg"
@@ -40,12 +42,12 @@ def assert_patched_names() -> None:
 
 
 class NegotiatingConnection(TolerantConnection):
-    """The part of a connection that this module is about. `address` is the client's, for the log."""
+    """A connection that negotiates like OpenSSH. `address` is the client's address, for log messages."""
 
     address = ""
 
     def choose_server_host_key(self, peer_host_key_algs: Sequence[bytes]) -> bool:
-        """Takes the client's first host key algorithm that there is a key for. False if there is none."""
+        """Selects the client's first host key algorithm for which a key exists. Returns False if there is none."""
         chosen = next((name for name in peer_host_key_algs if name in self._server_host_keys), None)
         own = self._server_host_key_algs
         if chosen is None or not own:
@@ -75,7 +77,7 @@ class NegotiatingConnection(TolerantConnection):
 
     @property
     def signature_algorithms(self) -> frozenset[bytes]:
-        """By which users may sign here: those that were offered (asyncssh itself would take any that it knows)."""
+        """The algorithms with which users may sign: only the offered ones, whereas asyncssh accepts all it knows."""
         return frozenset(self._sig_algs)
 
 
@@ -87,5 +89,5 @@ def _signing_by(algorithm: bytes, pair: asyncssh.SSHKeyPair) -> asyncssh.SSHKeyP
 
 def _first_kex(kexinit: bytes) -> bytes:
     packet = SSHPacket(kexinit)
-    packet.get_bytes(17)  # the message's number and a cookie
+    packet.get_bytes(17)  # the message number and the cookie
     return packet.get_namelist()[0]

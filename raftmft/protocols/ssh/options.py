@@ -1,11 +1,12 @@
-"""What SSH connections are made of: the algorithms of each profile (`config set ssh.algorithms`), and the options.
+"""The options of SSH connections, and the algorithms of each profile (`config set ssh.algorithms`).
 
-modern   GCM first, AES-CTR for libssh2 and curl; no chacha20 (slow here, and OpenSSH's clients would prefer it), no
-         CBC, no SHA-1. curve25519-sha256 leads, as it does in dropbear's list; the client's order decides in any case,
-         so that the post-quantum exchange is used by all who prefer it.
-fips     Only what FIPS 140-3 allows, as validated modules have it: no X25519, and no Ed25519 either: FIPS 186-5 has it,
-         but clients that run in FIPS mode refuse it.
-compat   modern, and SHA-1 where clients from before 2018 know nothing else: weaker. CBC and DSA stay out.
+- modern: AES-GCM, then AES-CTR for libssh2 and curl. It omits CBC, SHA-1 and chacha20, which is slow here and which
+  OpenSSH's clients would prefer. curve25519-sha256 comes first, as in Dropbear's list. The client's order decides, so
+  every client that prefers the post-quantum key exchange gets it.
+- fips: only what FIPS 140-3 allows and validated modules implement. It omits X25519, and also Ed25519, which FIPS 186-5
+  includes but clients in FIPS mode refuse.
+- compat: modern plus SHA-1, for clients from before 2018 that support nothing else. It is weaker, but still omits CBC
+  and DSA.
 """
 
 from __future__ import annotations
@@ -22,14 +23,14 @@ from raftmft.wire.worker.control import Settings
 
 MAX_PKTSIZE = 261120
 KEEPALIVES_MISSED = 3
-"""As sshd's ClientAliveCountMax."""
+"""The same as sshd's ClientAliveCountMax."""
 
 ServerOptions = asyncssh.SSHServerConnectionOptions
 
 
 @dataclass(frozen=True, slots=True)
 class Algorithms:
-    """Names as in RFC 4253, the preferred ones first. `signatures`: of host keys and of users' keys."""
+    """Algorithm names as in RFC 4253, in order of preference. `signatures` applies to host keys and user keys."""
 
     encryption: tuple[str, ...]
     macs: tuple[str, ...]
@@ -40,7 +41,7 @@ class Algorithms:
 _AES = ("aes128-gcm@openssh.com", "aes256-gcm@openssh.com", "aes128-ctr", "aes192-ctr", "aes256-ctr")
 _SHA2 = ("hmac-sha2-256-etm@openssh.com", "hmac-sha2-512-etm@openssh.com", "hmac-sha2-256", "hmac-sha2-512")
 _X25519 = ("curve25519-sha256", "curve25519-sha256@libssh.org", "mlkem768x25519-sha256")
-# No group18: 54 ms of a processor for whoever connects (CVE-2002-20001).
+# group18 is omitted because any unauthenticated client could use 54 ms of CPU time with it (CVE-2002-20001).
 _NIST = ("ecdh-sha2-nistp256", "ecdh-sha2-nistp384", "ecdh-sha2-nistp521", "diffie-hellman-group16-sha512",
          "diffie-hellman-group14-sha256")
 _ED25519 = ("ssh-ed25519", "sk-ssh-ed25519@openssh.com")
@@ -57,12 +58,12 @@ PROFILES = {
 
 
 def server_options(settings: Settings, banner: str, make_server: Callable[[], asyncssh.SSHServer]) -> ServerOptions:
-    """The options of all connections that begin from now on; each has its own time to log in (server.py: Client).
+    """Returns the options for new connections. The login timeout is set per connection, from `Client.limit_s`.
 
-    Raises KeyError for an unknown profile of algorithms, and ValueError for a key that cannot be read.
+    Raises KeyError for an unknown algorithm profile, and ValueError for a key that cannot be read.
     """
     algorithms = PROFILES[settings.algorithms]
-    # They were checked when they came into the cluster; an RSA key takes a third of a second.
+    # The keys were validated when they were added to the cluster. Validating an RSA key takes a third of a second.
     used, announced = (sorted((asyncssh.import_private_key(key, unsafe_skip_rsa_key_validation=True)
                                for key in keys), key=lambda key: TYPES.index(key.get_algorithm()))
                        for keys in (settings.host_keys, settings.next_host_keys))
@@ -75,7 +76,7 @@ def server_options(settings: Settings, banner: str, make_server: Callable[[], as
         line_editor=False, encoding=None, window=WINDOW_BYTES,
         max_pktsize=MAX_PKTSIZE, allow_pty=False, agent_forwarding=False, x11_forwarding=False, allow_scp=False,
         gss_host=None, host_based_auth=False, kbdint_auth=True, public_key_auth=True, password_auth=True)
-    # asyncssh would use every key that it may tell of, and SHA-1 with RSA keys.
+    # asyncssh would also use the keys that are only announced, and would use SHA-1 with RSA keys.
     identity = {key.public_data for key in used}
     for name, pair in list(options.server_host_keys.items()):
         if pair.public_data not in identity or name.decode() not in algorithms.signatures:

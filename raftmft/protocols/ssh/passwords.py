@@ -1,7 +1,8 @@
-"""The `password` method (RFC 4252, 8), with passwords as the client sent them.
+"""The `password` method (RFC 4252, section 8), with passwords passed on exactly as the client sent them.
 
-asyncssh puts them through SASLprep, and ends the connection where that refuses a character, an emoji for one. It leaves
-answers to keyboard-interactive as they are. Here both are alike: the node knows in which forms a password may be right.
+asyncssh normalizes passwords with SASLprep, and ends the connection if that rejects a character such as an emoji. It
+does not normalize keyboard-interactive answers. Here, neither is normalized, because the node knows which forms of a
+password are valid.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from asyncssh.packet import SSHPacket, String
 
 
 class PasswordAuth(auth._ServerPasswordAuth):
-    """One attempt by a password, with a new one if the client was asked for that."""
+    """One password attempt, which includes a new password if the client was asked for one."""
 
     async def _start(self, packet: SSHPacket) -> None:
         changes = packet.get_boolean()
@@ -34,6 +35,6 @@ class PasswordAuth(auth._ServerPasswordAuth):
 
 
 def take_passwords_as_sent() -> None:
-    """Has all servers of this process do so. AssertionError if asyncssh keeps its methods elsewhere."""
+    """Installs PasswordAuth for all servers of this process. Raises AssertionError if asyncssh has changed."""
     assert b"password" in auth._server_auth_handlers, "asyncssh has no table of methods"
     auth._server_auth_handlers[b"password"] = PasswordAuth

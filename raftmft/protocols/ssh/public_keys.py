@@ -1,10 +1,10 @@
-"""What a client shows to log in by a public key or an OpenSSH certificate: who judges what.
+"""Verifies the public keys and OpenSSH certificates with which clients log in.
 
-The node says whether a key counts for this user from this address at this time
-(core/identity/credentials/key_authorization.py), before a signature is asked for and once more when the login is
-committed. Here is checked what takes cryptography: that the client holds the key, and that the authority signed the
-certificate. asyncssh's own checks are not used: they take SHA-1, certificates without principals, and the address of a
-relay for the client's.
+The node decides whether a key is authorized for this user, address and time
+(core/identity/credentials/key_authorization.py). It does so before a signature is requested, and again when the login
+is committed. This module does the cryptographic checks: that the client has the private key, and that the authority
+signed the certificate. asyncssh's own checks are not used, because they accept SHA-1 and certificates without
+principals, and mistake the address of a relay for that of the client.
 """
 
 from __future__ import annotations
@@ -23,8 +23,10 @@ UNKNOWN = "no key of this user"
 
 
 class Proven(NamedTuple):
-    """A key or certificate that the client holds, the user's credential number that it was judged under, and whether
-    the user needs a one-time code, too.
+    """A key or certificate that the client has proven to own.
+
+    `credential` is the user's credential number at the time of the check. `needs_code` is whether the user also needs a
+    one-time code.
     """
 
     user: str
@@ -34,7 +36,9 @@ class Proven(NamedTuple):
 
 
 class KeyVerifier:
-    """Of one connection. `refused` is the user and reason that tell most of what was refused, for the audit log."""
+    """Checks the keys of one connection. `refused` has the user and reason of the most informative refusal, for the
+    audit log.
+    """
 
     def __init__(self, authenticator: Authenticator, client: Client, signatures: frozenset[bytes]) -> None:
         self._authenticator, self._client, self._signatures = authenticator, client, signatures
@@ -43,8 +47,10 @@ class KeyVerifier:
         self.refused: tuple[str, str] | None = None
 
     async def check(self, user: str, key: bytes, signed: bytes, signature: bytes) -> bool:
-        """Whether this key lets the user in; and, if something is `signed`, that the client holds it: then it is there
-        to be taken. Whatever is wrong with it is the same refusal to the client. RaftmftError: the node cannot tell.
+        """Returns whether the key is authorized for the user and, if `signed` is not empty, the signature is valid.
+
+        After a valid signature, `take` returns the key. The client sees the same refusal for every cause. Raises
+        RaftmftError if the node cannot decide.
         """
         self._proven = None
         if self._offered is None or self._offered[0][:2] != (user, key):
@@ -63,12 +69,12 @@ class KeyVerifier:
         return True
 
     def take(self) -> Proven | None:
-        """The key that was proven last, once: another login has to begin anew, with the user's present credential."""
+        """Returns the last proven key and forgets it, so that another login is checked against current credentials."""
         proven, self._proven, self._offered = self._proven, None, None
         return proven
 
     async def _offer(self, user: str, key: bytes) -> str:
-        """Why it does not count; else "", and it is remembered: a client offers a key, then signs with it."""
+        """Returns why the key is not accepted, or "". An accepted key is remembered for the signature that follows."""
         if len(key) > MAX_KEY_BYTES:
             return "a key that is too long"
         try:
@@ -88,7 +94,7 @@ class KeyVerifier:
                     return "a forged certificate"
                 plain = certificate.key
             public = _public(plain)
-            public.set_touch_required(True)  # of security keys, for each login
+            public.set_touch_required(True)  # a security key must be touched for each login
         except (ValueError, asyncssh.KeyImportError):
             return "a damaged key"
         self._offered = Proven(user, key, answer.credential, answer.needs_code), public
@@ -104,5 +110,5 @@ def _public(blob: bytes) -> asyncssh.SSHKey:
 
 
 def _name(blob: bytes) -> bytes:
-    """The string that a key or signature begins with: its type or algorithm."""
+    """Returns the first string of a key or signature, which is its type or algorithm."""
     return blob[4 : 4 + int.from_bytes(blob[:4], "big")]

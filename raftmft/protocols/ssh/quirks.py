@@ -1,12 +1,13 @@
-"""What clients in the field do that no RFC has. OpenSSH's server takes it; asyncssh's would end the connection.
+"""Nonstandard client behavior that OpenSSH's server tolerates and asyncssh's would not.
 
-- phpseclib, Dropbear before 2022 and ssh2 1.0 and 1.1 of node.js answer when they are told of the host keys, although
-  no answer is wanted. What an answer says is never needed here, so that answers are only counted.
-- paramiko asks for the service "ssh-userauth" before each attempt to log in, not once. asyncssh takes it once since
-  CVE-2023-46446: who had logged in before the keys were in use got a client's session that way. So it is taken again
-  only while keys are in use and nobody has logged in, and changes nothing.
-- libssh, ssh2 of node.js, asyncssh, phpseclib and WinSCP look for OpenSSH in the server's version. Where they find it
-  they send SYMLINK's paths in OpenSSH's order, else in the draft's. All others send OpenSSH's to everybody.
+- phpseclib, Dropbear before 2022, and the Node.js client ssh2 1.0 and 1.1 reply to the announcement of host keys,
+  although no reply is requested. The server never needs the content of a global reply, so it only counts them.
+- paramiko requests the service "ssh-userauth" before each login attempt. asyncssh accepts only one such request since
+  CVE-2023-46446, in which an attacker who logged in before encryption began could take over a client's session. A
+  repeated request is therefore accepted only after encryption has begun and before a login, and it has no effect.
+- libssh, ssh2, asyncssh, phpseclib and WinSCP look for OpenSSH in the server's version string. If they find it, they
+  send the paths of SYMLINK in OpenSSH's order, and otherwise in the draft's. All other clients always use OpenSSH's
+  order.
 """
 
 from __future__ import annotations
@@ -24,15 +25,15 @@ from raftmft.protocols.ssh.hardening import HardenedConnection
 from raftmft.protocols.ssh.options import ServerOptions
 
 MAX_UNASKED_ANSWERS = 16
-"""To requests that want none, over the whole connection: there is one, which tells of the host keys."""
+"""Limits the unsolicited replies of one connection. Only the announcement of host keys should cause one."""
 MAX_SERVICE_REQUESTS = 64
-"""As many as attempts to log in (guard.py)."""
+"""The same as the limit on login requests in hardening.py."""
 USERAUTH = b"ssh-userauth"
 _LOOK_FOR_OPENSSH = re.compile(r"SSH-2\.0-(libssh[_-]|ssh2js|AsyncSSH|phpseclib_[1-9]|WinSCP)", re.IGNORECASE)
 
 
 def assert_patched_names() -> None:
-    """AssertionError unless asyncssh still works as this module relies on."""
+    """Raises AssertionError if the asyncssh internals that this module relies on have changed."""
     source = inspect.getsource(asyncssh.connection)
     for line in ("raise ProtocolError('Unexpected global response')", "if service != self._next_service:",
                  "self.create_task(self._make_keepalive_request())", "self._auth_in_progress = True"):
@@ -40,7 +41,7 @@ def assert_patched_names() -> None:
 
 
 class TolerantConnection(HardenedConnection):
-    """The part of a connection that this module is about."""
+    """A connection that tolerates the client behavior described above."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, options: ServerOptions) -> None:
         self._unasked_answers = self._service_requests = 0
@@ -52,14 +53,14 @@ class TolerantConnection(HardenedConnection):
         return _LOOK_FOR_OPENSSH.match(self.get_extra_info("client_version") or "") is not None
 
     async def _make_keepalive_request(self) -> None:
-        """Nobody waits for the answer: whatever arrives is a sign of life (guard.py)."""
+        """Sends a keepalive request without waiting for the reply. Any input counts as one (hardening.py)."""
         self._unasked_answers -= 1
         self._send_global_request(b"keepalive@openssh.com", want_reply=True)
 
     def _take_answer(self, kind: int, number: int, packet: SSHPacket) -> None:
         self._unasked_answers += 1
         if self._unasked_answers > MAX_UNASKED_ANSWERS:
-            raise asyncssh.ProtocolError("Too many answers that nobody asked for")
+            raise asyncssh.ProtocolError("Too many unsolicited replies")
 
     def _take_service_request(self, kind: int, number: int, packet: SSHPacket) -> Any:
         if not self._auth_in_progress or self._auth_complete or not self._recv_encryption:

@@ -1,9 +1,9 @@
-"""SSH in front of the SFTP engine: asyncssh, with our own authentication, sessions and limits.
+"""The SSH server: asyncssh with this project's authentication, sessions and limits.
 
-A login is committed by the node before USERAUTH_SUCCESS leaves: a password in `validate_password`, a public key (whose
-proof was checked by then, proofs.py) in `send_userauth_success`, which is overridden for that and asserted to exist. No
-success is sent without a committed login, whatever path led there. A login whose connection went away meanwhile is
-ended again. Nothing is offered but the "sftp" subsystem and the command `scp`.
+The node commits a login before USERAUTH_SUCCESS is sent. A password login is committed in `validate_password`. A public
+key login is committed in `send_userauth_success`, after public_keys.py has verified the signature. That method is
+overridden so that no code path can send a success without a committed login. If the connection is lost during the
+commit, the new session is ended again. Only the "sftp" subsystem and the `scp` command are offered.
 """
 
 from __future__ import annotations
@@ -42,20 +42,20 @@ from raftmft.wire.worker.logins import Proof, Verdict
 log = logging.getLogger(__name__)
 
 IDLE_S = 5.0
-"""A draining worker ends sessions without an open file that were silent this long: longer than an answer takes."""
+"""A draining worker ends sessions that have no open file and were silent this long. A reply takes less time."""
 MAX_CHANNELS = 10
-"""As sshd's MaxSessions."""
+"""The same as sshd's MaxSessions."""
 MAX_PASSWORDS = 6
 MAX_OFFERS = 24
-"""Attempts of any kind on one connection: agents offer many keys."""
+"""Limits the failed attempts of any kind on one connection. It is high because agents offer many keys."""
 UNSENT_HIGH_BYTES, UNSENT_LOW_BYTES = 4 << 20, 1 << 20
 
 
 def assert_patched_names() -> None:
-    """AssertionError unless asyncssh still has every name that is overridden or read here.
+    """Raises AssertionError if the asyncssh internals that this package relies on have changed.
 
-    Lines are looked for in whole modules: to give the source of a class, `inspect` parses its module, which takes as
-    long as all the rest of a worker's start.
+    The checks search the source of whole modules. To return the source of a class, `inspect` parses its module, which
+    takes as long as the rest of a worker's startup.
     """
     channel.assert_patched_names()
     hardening.assert_patched_names()
@@ -75,43 +75,43 @@ def assert_patched_names() -> None:
 
 
 class Connection(NegotiatingConnection):
-    """One SSH connection. `is_clear` is set while it can send: no key exchange runs and the peer takes what is sent."""
+    """One SSH connection. `is_clear` is set while no key exchange is in progress and the peer is reading."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, options: ServerOptions, client: Client) -> None:
         self.client, self.address = client, client.address
         self.is_clear = asyncio.Event()
         self._is_full = False
         super().__init__(loop, options)
-        # Each connection has what is left of its own time; asyncssh's timer covers all until the login is done.
+        # Each connection has its own remaining login time. asyncssh cancels this timer when the login is complete.
         self._cancel_login_timer()
         self._login_timer = loop.call_later(client.limit_s, self._login_timer_callback)
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """A peer that does not read is not read either: what waits for it is bounded."""
+        """Limits the send buffer. While it is full the peer is not read, so that replies cannot accumulate."""
         cast(asyncio.WriteTransport, transport).set_write_buffer_limits(UNSENT_HIGH_BYTES, UNSENT_LOW_BYTES)
         super().connection_made(transport)
 
     def create_server_channel(self, encoding: str | None = None, errors: str = "strict", window: int = WINDOW_BYTES,
                               max_pktsize: int = MAX_PKTSIZE) -> WindowedChannel:
-        """As asyncssh, for bytes and without a terminal, and the window is kept."""
+        """Creates a binary channel without a terminal that enforces its window."""
         self._update_recv_pktlen(max_pktsize)
         return WindowedChannel.of(self, self._loop, errors, window, max_pktsize, self.budget)
 
     def pause_writing(self) -> None:
-        """The peer does not take what is sent."""
+        """Called when the send buffer is full. Pauses reading as well."""
         self._is_full = True
         self.is_clear.clear()
         self.hold("full")
 
     def resume_writing(self) -> None:
-        """It takes it again."""
+        """Called when the send buffer has drained."""
         self._is_full = False
         if self._kex_complete:
             self.is_clear.set()
         self.release("full")
 
     def _send_kexinit(self) -> None:
-        self.is_clear.clear()  # what is sent during a key exchange is kept by asyncssh without a bound
+        self.is_clear.clear()  # asyncssh buffers without limit whatever is sent during a key exchange
         super()._send_kexinit()
 
     def _send_deferred_packets(self) -> None:
@@ -120,13 +120,13 @@ class Connection(NegotiatingConnection):
             self.is_clear.set()
 
     async def validate_public_key(self, username: str, key_data: bytes, msg: bytes, signature: bytes) -> bool:
-        """In place of asyncssh's: keys and certificates are judged by proofs.py."""
+        """Replaces asyncssh's checks of keys and certificates with those of public_keys.py."""
         owner = self.get_owner()
         signed = asyncssh.packet.String(self._session_id) + msg if msg else b""
         return isinstance(owner, Server) and await owner.check_key(username, key_data, signed, signature)
 
     def send_userauth_failure(self, partial_success: bool) -> None:
-        """As asyncssh, up to a number of attempts."""
+        """Sends a failure, or disconnects the client if it has used up its attempts."""
         owner = self.get_owner()
         if isinstance(owner, Server) and owner.is_out_of_attempts():
             self.disconnect(asyncssh.DISC_NO_MORE_AUTH_METHODS_AVAILABLE, "Too many authentication failures")
@@ -134,7 +134,7 @@ class Connection(NegotiatingConnection):
         super().send_userauth_failure(partial_success)
 
     async def send_userauth_success(self) -> None:
-        """Success is sent once the login is committed, and only to the attempt that is still the present one."""
+        """Commits the login and then sends the success, unless a newer attempt has replaced this one."""
         owner, attempt = self.get_owner(), self._auth
         if not isinstance(owner, Server) or not await owner.commit_login():
             if self._transport is not None and self._auth is attempt:
@@ -145,12 +145,12 @@ class Connection(NegotiatingConnection):
 
 
 class Server(asyncssh.SSHServer):
-    """Who is at the other end of one connection, and what they may."""
+    """Authenticates the client of one connection and opens its channels."""
 
     def __init__(self, host: Host, authenticator: Authenticator) -> None:
         self._host, self._authenticator = host, authenticator
         self._connection: Connection | None = None
-        self.proofs: KeyVerifier  # from connection_made on
+        self.proofs: KeyVerifier  # set in connection_made
         self._passwords = self._attempts = self._channels = 0
         self._engines: set[Serving] = set()
         self._came_s = time.monotonic()
@@ -159,7 +159,7 @@ class Server(asyncssh.SSHServer):
 
     # --- asyncssh.SSHServer ----------------------------------------------------------------------
     def connection_made(self, conn: asyncssh.SSHServerConnection) -> None:
-        """The connection begins."""
+        """Registers the new connection with the worker."""
         assert isinstance(conn, Connection)
         self._connection = conn
         self.proofs = KeyVerifier(self._authenticator, conn.client, conn.signature_algorithms)
@@ -167,7 +167,7 @@ class Server(asyncssh.SSHServer):
         self._host.connected(self)
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """The connection is over: refusals are told, the session ends."""
+        """Reports refused keys to the node, or ends the session if there is one."""
         if self._connection is not None:
             self._connection.is_clear.set()
             if self.session is None:
@@ -177,43 +177,43 @@ class Server(asyncssh.SSHServer):
         self._host.disconnected(self, [engine.task for engine in self._engines])
 
     def begin_auth(self, username: str) -> bool:
-        """Everyone must prove who they are, and begins anew under another name."""
+        """Requires authentication of every user. The exchange starts over when the user name changes."""
         self.dialogue = KeyboardInteractive(functools.partial(self._check_password, username),
                                             functools.partial(self._log_in, username))
         return True
 
     def password_auth_supported(self) -> bool:
-        """Passwords are taken, until a key was proven and only a one-time code is missing."""
+        """Offers passwords, unless a key was verified and only a one-time code is missing."""
         return not self.dialogue.has_key
 
     def public_key_auth_supported(self) -> bool:
-        """So are keys."""
+        """Offers public keys, unless a key was verified and only a one-time code is missing."""
         return not self.dialogue.has_key
 
     def kbdint_auth_supported(self) -> bool:
-        """Questions are asked."""
+        """Always offers keyboard-interactive authentication."""
         return True
 
     def get_kbdint_challenge(self, username: str, lang: str, submethods: str) -> Challenge | bool:
-        """The first question."""
+        """Returns the first challenge, or False if no further attempt is allowed."""
         return self._may_try() and self.dialogue.begin()
 
     async def validate_kbdint_response(self, username: str, responses: Sequence[str]) -> Challenge | bool:
-        """The next one, or whether the login is committed."""
+        """Returns the next challenge, or whether the login is committed."""
         return self.session is None and await self.dialogue.answered(list(responses))
 
     async def validate_password(self, username: str, password: str) -> bool:
-        """True once the login is committed. Any trouble is the same refusal to the client."""
+        """Returns True when the login is committed. The client sees the same refusal for every cause."""
         return self._may_try() and await self._begin_session(
             username, self._authenticator.log_in_by_password(self.client, username, password))
 
     async def change_password(self, username: str, old_password: str, new_password: str) -> bool:
-        """The same, with the new password that was asked for."""
+        """Like `validate_password`, and sets the new password that the client was asked for."""
         return self._may_try() and await self._begin_session(
             username, self._authenticator.log_in_by_password(self.client, username, old_password, new_password))
 
     def session_requested(self) -> SftpChannel | bool:
-        """A channel, up to MAX_CHANNELS at once."""
+        """Opens a channel, unless MAX_CHANNELS are already open."""
         if self.session is None or self._channels >= MAX_CHANNELS:
             return False
         self._channels += 1
@@ -221,18 +221,18 @@ class Server(asyncssh.SSHServer):
 
     @property
     def client(self) -> Client:
-        """Who is at the other end, as far as the door knows."""
+        """The client, as the listener handed it over."""
         assert self._connection is not None
         return self._connection.client
 
     # --- for the connection and its channels -----------------------------------------------------
     def is_out_of_attempts(self) -> bool:
-        """Counts a failed attempt."""
+        """Counts a failed attempt and returns whether the client has used up its attempts."""
         self._attempts += 1
         return self._passwords >= MAX_PASSWORDS or self._attempts > MAX_OFFERS
 
     async def check_key(self, user: str, key: bytes, signed: bytes, signature: bytes) -> bool:
-        """See Proofs.check."""
+        """Works like `KeyVerifier.check`, but disconnects the client if the node cannot decide."""
         try:
             return await self.proofs.check(user, key, signed, signature)
         except RaftmftError as trouble:
@@ -240,8 +240,9 @@ class Server(asyncssh.SSHServer):
             return False
 
     async def commit_login(self) -> bool:
-        """True if a login is committed: by the password check before, or now for a proven key. Not for one that needs a
-        one-time code beside it.
+        """Commits the login for a verified key if necessary, and returns whether a login is committed.
+
+        Returns False for a key whose user also needs a one-time code.
         """
         if self.session is None and (proven := self.proofs.take()) is not None:
             proof = Proof("publickey", proven.credential, proven.key)
@@ -252,7 +253,7 @@ class Server(asyncssh.SSHServer):
         return self.session is not None
 
     def channel_opened(self, channel: asyncssh.SSHServerChannel[bytes], command: Command | None) -> Serving:
-        """A channel begins: for SFTP, or for an scp command."""
+        """Starts serving a channel: SFTP if `command` is None, and otherwise scp."""
         assert self.session is not None and self._connection is not None
         files, is_clear = self._host.file_session(self.session), self._connection.is_clear
         engine: Serving
@@ -265,11 +266,14 @@ class Server(asyncssh.SSHServer):
         return engine
 
     def channel_closed(self) -> None:
-        """A channel is gone."""
+        """Records that a channel was closed."""
         self._channels -= 1
 
     def is_busy(self) -> bool:
-        """Whether it has a file open, or came, logged in or spoke within IDLE_S: a batch between two of its files."""
+        """Returns whether the client has a file open, or has connected, logged in or sent data within IDLE_S.
+
+        A recently active client is probably between two files of a batch.
+        """
         since = time.monotonic() - IDLE_S
         return self._came_s > since or (self.session is not None and (
             self.session.handle_count > 0 or any(engine.heard_s > since for engine in self._engines)))
@@ -280,15 +284,18 @@ class Server(asyncssh.SSHServer):
             self._connection.disconnect(asyncssh.DISC_BY_APPLICATION, reason)
 
     def _not_judged(self, user: str, trouble: RaftmftError) -> None:
-        """Unless the node refused the client, the fault is ours. At "permission denied" it would not try again."""
+        """Disconnects the client if the server failed to check its login.
+
+        The client would not try again after "permission denied". Does nothing if the node refused the credentials.
+        """
         if self._connection is not None and (not isinstance(trouble, Refused) or trouble.code == Code.STALE_EPOCH):
             log.info("a login could not be checked: %s", trouble, extra=fields(user=user, address=self.client.address))
             if self.proofs.refused is not None:
-                self.proofs.refused = user, "no answer"  # the keys that it offered on its way are no guess either
+                self.proofs.refused = user, "no answer"  # keys refused earlier must not count as a failed login
             self._connection.disconnect(asyncssh.DISC_SERVICE_NOT_AVAILABLE, "cannot serve now, try again later")
 
     def _may_try(self) -> bool:
-        """Counts a password or code before it is looked at: a client that hangs up on the question has tried, too."""
+        """Counts a password attempt before it is checked, so that a client cannot avoid the count by abandoning it."""
         self._passwords += 1
         return self.session is None and self._passwords <= MAX_PASSWORDS
 
@@ -303,7 +310,7 @@ class Server(asyncssh.SSHServer):
         return await self._begin_session(user, self._authenticator.log_in(self.client, user, proof))
 
     async def _begin_session(self, user: str, login: Awaitable[UserSession]) -> bool:
-        """Has the node commit a login. Cancelled (the connection is gone): the session ends as soon as it begins."""
+        """Waits for the node to commit a login. If the call is cancelled, the session is ended as soon as it exists."""
         try:
             self.session = await login
         except RaftmftError as trouble:

@@ -1,4 +1,4 @@
-"""A channel of a connection, between asyncssh and what serves it: the SFTP engine, or an scp command."""
+"""Connects an asyncssh channel to the code that serves it: the SFTP engine or an scp command."""
 
 from __future__ import annotations
 
@@ -12,81 +12,81 @@ from raftmft.protocols.ssh.scp.command_line import Command, parse_command
 
 
 class Serving(Protocol):
-    """What serves a channel, in a task of its own, and is told what happens to it."""
+    """Serves a channel in its own task, and receives the channel's events."""
 
     task: asyncio.Task[None]
 
     @property
     def heard_s(self) -> float:
-        """When bytes last came."""
+        """The monotonic time at which data last arrived."""
 
     def feed(self, data: bytes) -> None:
-        """Bytes arrived."""
+        """Called with data from the client."""
 
     def eof(self) -> None:
-        """The client sends no more."""
+        """Called when the client has finished sending."""
 
     def lost(self) -> None:
-        """The channel is gone."""
+        """Called when the channel is closed or lost."""
 
     def pause_writing(self) -> None:
-        """The client does not take what is sent."""
+        """Called when the client has stopped reading."""
 
     def resume_writing(self) -> None:
-        """It takes it again."""
+        """Called when the client is reading again."""
 
 
 class SftpChannel(asyncssh.SSHServerSession[bytes]):
-    """A channel of a connection; only the subsystem "sftp" and the command `scp` begin anything."""
+    """A session channel that accepts only the "sftp" subsystem and the `scp` command."""
 
     def __init__(self, opened: Callable[[asyncssh.SSHServerChannel[bytes], Command | None], Serving],
                  closed: Callable[[], None]) -> None:
         self._opened, self._closed = opened, closed
-        self._channel: asyncssh.SSHServerChannel[bytes]  # from connection_made on
+        self._channel: asyncssh.SSHServerChannel[bytes]  # set in connection_made
         self._command: Command | None = None
         self._engine: Serving | None = None
 
     def connection_made(self, chan: asyncssh.SSHServerChannel[bytes]) -> None:
-        """The channel is open."""
+        """Stores the newly opened channel."""
         self._channel = chan
 
     def subsystem_requested(self, subsystem: str) -> bool:
-        """Only SFTP."""
+        """Accepts only SFTP."""
         return subsystem == "sftp"
 
     def exec_requested(self, command: str) -> bool:
-        """Only scp, as clients run it that know its own protocol."""
+        """Accepts only the remote side of the original scp protocol."""
         self._command = parse_command(command)
         return self._command is not None
 
     def session_started(self) -> None:
-        """The subsystem or command begins."""
+        """Starts the subsystem or command."""
         self._channel.set_write_buffer_limits(1 << 20, 256 << 10)
         self._engine = self._opened(self._channel, self._command)
 
     def data_received(self, data: bytes, datatype: asyncssh.DataType) -> None:
-        """Bytes of the stream."""
+        """Passes on data from the client."""
         if self._engine is not None:
             self._engine.feed(data)
 
     def eof_received(self) -> bool:
-        """The client is done; the channel stays open until what it asked for is."""
+        """Passes on the end of input. The channel stays open until the client's requests are complete."""
         if self._engine is not None:
             self._engine.eof()
         return True
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """The channel is gone: closed by either side, or lost. Never a CLOSE of a file."""
+        """Called when either side closes the channel or it is lost. This never counts as the CLOSE of a file."""
         self._closed()
         if self._engine is not None:
             self._engine.lost()
 
     def pause_writing(self) -> None:
-        """The client's window is full."""
+        """Called when the client's window is full."""
         if self._engine is not None:
             self._engine.pause_writing()
 
     def resume_writing(self) -> None:
-        """It has room."""
+        """Called when the client's window has space again."""
         if self._engine is not None:
             self._engine.resume_writing()

@@ -1,1 +1,1 @@
-"""What sftp/ and scp/ share. It is below both, while the server is above both."""
+"""Code that sftp/ and scp/ share. They import it, whereas the server imports them."""

@@ -9,19 +9,19 @@ class Channel(Protocol):
     """The sending side and the flow control of a channel."""
 
     def write(self, data: bytes) -> None:
-        """Sends, or keeps until the window allows."""
+        """Sends data, or buffers it until the window has space."""
 
     def write_stderr(self, data: bytes) -> None:
-        """Sends beside the stream, for people to read."""
+        """Sends a message for the user on standard error."""
 
     def pause_reading(self) -> None:
-        """No more `feed`."""
+        """Stops calls of `feed`."""
 
     def resume_reading(self) -> None:
-        """Feeds again."""
+        """Resumes calls of `feed`."""
 
     def exit(self, exit_status: int) -> None:
         """Ends the channel."""
 
     def is_closing(self) -> bool:
-        """Whether it can be written to no more."""
+        """Returns whether the channel is closed for writing."""

@@ -1,7 +1,7 @@
-"""A channel as a plain stream of bytes, for protocols that are no row of packets.
+"""Presents a channel as a byte stream, for a protocol that is not divided into packets.
 
-Bytes that came wait here until they are asked for. Over MAX_UNREAD_BYTES the channel is not read, and SSH's window
-stops the client; while the client does not take what is sent, `write` waits.
+Received bytes are buffered until they are read. Above MAX_UNREAD_BYTES, reading from the channel is paused, and the SSH
+window stops the client. `write` waits while the client is not reading.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ MAX_UNREAD_BYTES = 1 << 20
 
 
 class Gone(Exception):
-    """The client sends no more although something is missing, or the channel is lost."""
+    """The channel was lost, or the client stopped sending although more data was expected."""
 
 
 class ByteStream:
-    """One channel. `is_clear` is set while the connection as a whole can send."""
+    """The byte stream of one channel. `is_clear` is set while the SSH connection can send."""
 
     def __init__(self, channel: Channel, is_clear: asyncio.Event) -> None:
         self._channel, self._clear = channel, is_clear
@@ -29,11 +29,11 @@ class ByteStream:
         self._may_send.set()
         self._is_paused = self._is_ending = self.is_lost = False
         self.heard_s = time.monotonic()
-        """When bytes last came."""
+        """The monotonic time at which data last arrived."""
 
     # --- from the channel ------------------------------------------------------------------------
     def feed(self, data: bytes) -> None:
-        """Bytes arrived."""
+        """Buffers data from the client."""
         self.heard_s = time.monotonic()
         self._unread += data
         self._came.set()
@@ -42,28 +42,31 @@ class ByteStream:
             self._channel.pause_reading()
 
     def eof(self) -> None:
-        """The client sends no more."""
+        """Called when the client has finished sending."""
         self._is_ending = True
         self._came.set()
 
     def lost(self) -> None:
-        """The channel is gone; what was not read yet is dropped."""
+        """Called when the channel is closed or lost. Discards unread data."""
         self.is_lost = self._is_ending = True
         self._unread = bytearray()
         self._came.set()
         self._may_send.set()
 
     def pause_writing(self) -> None:
-        """The client does not take what is sent."""
+        """Called when the client has stopped reading."""
         self._may_send.clear()
 
     def resume_writing(self) -> None:
-        """It takes it again."""
+        """Called when the client is reading again."""
         self._may_send.set()
 
     # --- for the protocol ------------------------------------------------------------------------
     async def line(self, most_bytes: int) -> bytes | None:
-        """The next line without its end, cut at `most_bytes`; None if the client has ended before it. Gone."""
+        """Returns the next line without its newline, cut at `most_bytes`, or None at the end of input.
+
+        Raises StreamClosed if the channel is lost or the input ends within a line.
+        """
         looked = 0
         while (end := self._unread.find(b"\n", looked, most_bytes)) < 0:
             looked = len(self._unread)
@@ -75,13 +78,13 @@ class ByteStream:
         return bytes(self._take(end + 1)[:-1])
 
     async def some(self, most_bytes: int) -> bytearray:
-        """The next bytes, at least one. Gone."""
+        """Returns between 1 and `most_bytes` bytes. Raises StreamClosed at the end of input."""
         while not self._unread:
             await self._more()
         return self._take(most_bytes)
 
     async def write(self, data: bytes) -> None:
-        """Sends, once the client takes it. Gone."""
+        """Waits until the client is reading, and sends the data. Raises StreamClosed if the channel is closed."""
         while not (self._may_send.is_set() and self._clear.is_set()) and not self.is_lost:
             await self._may_send.wait()
             await self._clear.wait()
@@ -95,7 +98,7 @@ class ByteStream:
             taken, self._unread = unread, bytearray()
         else:
             taken = unread[:most_bytes]
-            del unread[:most_bytes]  # at the front it moves nothing
+            del unread[:most_bytes]  # deleting from the front of a bytearray copies nothing
         if self._is_paused and len(self._unread) <= MAX_UNREAD_BYTES // 2:
             self._is_paused = False
             if not self.is_lost:

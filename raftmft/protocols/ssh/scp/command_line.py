@@ -1,10 +1,9 @@
-"""The command line of a remote `scp`, read as the user's shell would read it where one is.
+"""Parses the command line of a remote `scp` as a shell would.
 
-Quotes and backslashes are undone, "~" is the home, and unquoted * ? [] are patterns that the caller expands
-(`expand`). What a shell would do more than that for (a second command, a pipe, a substitution) is no scp command.
+Quotes and backslashes are removed, "~" is the home, and unquoted *, ? and [] are patterns that the caller expands with
+`expand`. A line that needs more from a shell, such as a second command, a pipe or a substitution, is rejected.
 
-A word is kept as the pattern that it is: characters that mean themselves although they are special stand in brackets,
-as `glob.escape` writes them.
+Each word is stored as a pattern. A special character that is meant literally is in brackets, as with `glob.escape`.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ from raftmft.files.paths import BadPath
 from raftmft.files.session import FileSession
 
 MAX_EXPANDED_BYTES = 2 << 20
-"""What the paths of a command may take after patterns were expanded: as much as Linux lets a command have."""
+"""Limits the total size of a command's paths after expansion. It equals Linux's limit for a command line."""
 
 _PART = re.compile(r"""
     (?P<space> [ \t]+ )
@@ -33,11 +32,11 @@ _OPTIONS = re.compile(r"-[dfpqrtv]+")
 
 
 class TooMany(Exception):
-    """Patterns stand for more paths than a command can have."""
+    """Patterns match more paths than a command may have."""
 
 
 class Command(NamedTuple):
-    """`scp -f` sends what `words` name, `scp -t` receives. `to_directory`: the target must be one."""
+    """`scp -f` sends the files that `words` name, and `scp -t` receives. `to_directory` requires a directory target."""
 
     sends: bool
     recursive: bool
@@ -47,7 +46,7 @@ class Command(NamedTuple):
 
 
 def parse_command(line: str) -> Command | None:
-    """The scp command in a line; None if it is anything else, or if a shell would do anything besides."""
+    """Returns the scp command in a line, or None if a shell would run anything else or anything in addition."""
     words = _words(line)
     if not words or words.pop(0).rpartition("/")[2] != "scp":
         return None
@@ -65,7 +64,10 @@ def parse_command(line: str) -> Command | None:
 
 
 async def expand(files: FileSession, word: str) -> list[bytes]:
-    """The paths that a word stands for, in order; the word itself if there are none, as in a shell. TooMany."""
+    """Returns the sorted paths that a word matches or, like a shell, the word itself if there are none.
+
+    Raises TooManyPaths if they exceed MAX_EXPANDED_BYTES.
+    """
     found = [b""]
     parts = _at_home(word).split("/")
     for number, part in enumerate(parts):
@@ -82,7 +84,7 @@ async def expand(files: FileSession, word: str) -> list[bytes]:
 
 
 def _words(line: str) -> list[str]:
-    """A line's words as patterns; none if a shell would not only run one command."""
+    """Returns the words of a line as patterns, or an empty list if the line is not one simple command."""
     words: list[str] = []
     word: str | None = None
     position = 0
@@ -98,7 +100,7 @@ def _words(line: str) -> list[str]:
         if kind == "double":
             text = _ESCAPED_IN_QUOTES.sub(lambda found: found[1].strip("\n"), text)
         elif text == "\n":
-            continue  # after a backslash: the line goes on
+            continue  # a backslash before a newline continues the line
         word = (word or "") + (text if kind == "plain" else _literal(text, is_first=not word))
     return words if word is None else [*words, word]
 
@@ -117,7 +119,7 @@ def _is_pattern(part: str) -> bool:
 
 
 def _at_home(word: str) -> str:
-    """Where a word leads that may begin by "~": relative paths begin at the home, which is "/"."""
+    """Replaces a leading "~" with the home, which is "/"."""
     return "/" + word[2:] if word == "~" or word.startswith("~/") else word
 
 
@@ -136,7 +138,7 @@ async def _matching(files: FileSession, folders: list[bytes], pattern: str, slas
                     if size > MAX_EXPANDED_BYTES:
                         raise TooMany
         except (Refused, FileError, BadPath):
-            continue  # no directory, and so nothing that matches
+            continue  # not a readable directory, so nothing in it matches
         found += [folder + name + slash for name in sorted(names)]
     return found
 

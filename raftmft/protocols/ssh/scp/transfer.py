@@ -1,14 +1,15 @@
-"""The protocol of scp before OpenSSH 9, and of `scp -O`: one command a channel, on a FileSession.
+"""The protocol of `scp -O` and of scp before OpenSSH 9. Each channel runs one command on a FileSession.
 
-Theory. Whoever sends writes a line for each thing, and the other side answers it: a zero byte, or \\x01 and a line of
-text for trouble that concerns this one thing, after which both go on. `C0644 5 name` is a file of five bytes, which
-follow, and a zero byte after them; `D0755 0 name` enters a directory and `E` leaves it; `T1 0 2 0` says when the next
-one was changed and read. There is no other specification than OpenSSH's scp.c, and its texts are used here, too.
+The sender writes one line for each item. The receiver replies with a zero byte, or with \\x01 and a line of text for an
+error that affects only this item, after which both continue. `C0644 5 name` announces a file of five bytes, which
+follow with a zero byte after them. `D0755 0 name` enters a directory and `E` leaves it. `T1 0 2 0` gives the
+modification and access times of the next item. OpenSSH's scp.c is the only specification, and this module uses its
+error texts.
 
-A file that comes is published by its last zero byte, and answered when it is. If the client goes before that it leaves
-a partial, as any upload does; if it says that the bytes are no good, nothing. Files are sent from one pinned version,
-so that no size lies. Where bytes cannot be read the channel ends short of them: padding, as scp.c sends, would look
-whole.
+The zero byte after an uploaded file publishes it, and the reply is sent once it is published. If the client disconnects
+earlier, it leaves a partial upload. If it reports an error instead, nothing is kept. A download reads one pinned
+version, so the announced size is always correct. If content cannot be read, the channel ends early. scp.c sends padding
+instead, which would make the file look complete.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ log = logging.getLogger(__name__)
 MAX_LINE_BYTES = 8192
 BLOCK_BYTES = 256 << 10
 TURNS = 32
-"""After so many blocks without waiting the loop serves others."""
+"""The command yields to the event loop after this many blocks."""
 LATEST_S = (1 << 32) - 1
 
 _ENTRY = re.compile(rb"([CD])([0-7]{3,6}) ([0-9]{1,19}) (.*)", re.DOTALL)
@@ -49,11 +50,11 @@ _BY_REASON = {Reason.NOT_FOUND: ENOENT, Reason.PERMISSION_DENIED: EACCES}
 
 
 class Ended(Exception):
-    """Nothing more can come of this command; the client was told why."""
+    """The command cannot continue. The client already knows the reason."""
 
 
 class Level(NamedTuple):
-    """A directory that is being received, or the target; `attrs` are set when all that is in it has come."""
+    """The target, or a directory that is being received. `attrs` are set after all its entries have arrived."""
 
     path: bytes
     is_directory: bool
@@ -61,7 +62,7 @@ class Level(NamedTuple):
 
 
 class Scp:
-    """Serves one command, in a task of its own. The channel tells `stream` what happens."""
+    """Serves one scp command in its own task. The channel's events are passed on to `stream`."""
 
     def __init__(self, channel: Channel, is_clear: asyncio.Event, command: Command, files: FileSession) -> None:
         self.stream = ByteStream(channel, is_clear)
@@ -71,28 +72,28 @@ class Scp:
 
     @property
     def heard_s(self) -> float:
-        """When bytes last came."""
+        """The monotonic time at which data last arrived."""
         return self.stream.heard_s
 
     def feed(self, data: bytes) -> None:
-        """Bytes arrived."""
+        """Called with data from the client."""
         self.stream.feed(data)
 
     def eof(self) -> None:
-        """The client sends no more."""
+        """Called when the client has finished sending."""
         self.stream.eof()
 
     def lost(self) -> None:
-        """The channel is gone."""
+        """Called when the channel is closed or lost."""
         self.stream.lost()
         self._files.connection_lost()
 
     def pause_writing(self) -> None:
-        """The client does not take what is sent."""
+        """Called when the client has stopped reading."""
         self.stream.pause_writing()
 
     def resume_writing(self) -> None:
-        """It takes it again."""
+        """Called when the client is reading again."""
         self.stream.resume_writing()
 
     async def _run(self) -> None:
@@ -131,7 +132,7 @@ class Scp:
                 await self._answer()
 
     async def _send_one(self, path: bytes, folders: list[tuple[bytes, AsyncIterator[bytes]]]) -> None:
-        """Sends a file, or the beginning of a directory, which is then the last of `folders`."""
+        """Sends a file, or announces a directory and appends it to `directories`."""
         path = path.rstrip(b"/") or path[:1]
         try:
             handle = await self._files.open_read(path)
@@ -164,7 +165,7 @@ class Scp:
             is_gone = True  # `_run` ends the read as a lost connection
             raise
         finally:
-            # Only the client's last answer says that it has the file, as a CLOSE does in SFTP.
+            # Only the client's final reply confirms that it has the file, like a CLOSE in SFTP.
             if is_received:
                 await self._files.commit(handle)
             elif not is_gone:
@@ -196,7 +197,7 @@ class Scp:
                 await asyncio.sleep(0)
 
     async def _name_of(self, path: bytes) -> bytes:
-        """What the client is to call it; of the home, which has no name here, the user's."""
+        """Returns the name to announce to the client. The home has no name, so it gets the user's."""
         name = path.rpartition(b"/")[2]
         if name in (b"", b".", b".."):
             name = ((await self._files.resolve(path)) or (self._files.user.user_bytes,))[-1]
@@ -216,7 +217,7 @@ class Scp:
         times: FileAttrs | None = None
         await self.stream.write(b"\0")
         while levels and (line := await self.stream.line(MAX_LINE_BYTES)) is not None:
-            await asyncio.sleep(0)  # a client that waits for no answer would keep the loop
+            await asyncio.sleep(0)  # a client that never waits for replies would otherwise block the event loop
             if line[:1] in (b"\x01", b"\x02"):
                 self._errors += 1
                 if line[0] == 2:
@@ -237,7 +238,7 @@ class Scp:
             raise Gone
 
     async def _receive_one(self, entry: re.Match[bytes], levels: list[Level], attrs: FileAttrs) -> None:
-        """Receives a file, or the beginning of a directory, which is then the last of `levels`."""
+        """Receives a file, or enters a directory and appends it to `levels`."""
         name, level, mode = entry[4], levels[-1], int(entry[2], 8) & MODE_BITS
         if name in (b"", b".", b"..") or b"/" in name:
             await self._complain(b"error: unexpected filename", name.decode("utf-8", "surrogateescape"))
@@ -292,7 +293,7 @@ class Scp:
             raise
         if not is_good:
             await self._files.abort(handle)
-            await self._complain(path, "not kept, since it was not sent whole")
+            await self._complain(path, "discarded because it was not sent completely")
             return
         try:
             if failure is None and attrs.settable():
@@ -339,7 +340,7 @@ class Scp:
         return paths
 
     async def _look_at(self, path: bytes) -> tuple[bool, str]:
-        """Whether a directory is there, and if not, why."""
+        """Returns whether the path is a directory, and the error text to use if it is not."""
         try:
             attrs = await self._files.stat(path)
         except FILE_ERRORS as trouble:
@@ -347,7 +348,10 @@ class Scp:
         return (attrs.mode or 0) & 0o170000 == 0o040000, os.strerror(ENOTDIR)
 
     async def _answer(self) -> bool:
-        """What the client says to what was sent, or of the file that it sent. Ended, Gone."""
+        """Reads the client's status byte and returns whether it reports success.
+
+        Raises FatalError if the client reports a fatal error, and StreamClosed at the end of input.
+        """
         (said,) = await self.stream.some(1)
         if said == 0:
             return True
@@ -358,20 +362,20 @@ class Scp:
         return False
 
     async def _complain(self, path: bytes, why: str | Exception) -> None:
-        """Tells the client of trouble, after which it goes on with the next thing."""
+        """Sends an error in the protocol, after which the client can continue with the next item."""
         self._errors += 1
         text = why if isinstance(why, str) else reason(why)
         line = (path + b": " if path else b"") + text.encode("utf-8", "surrogateescape")
         await self.stream.write(b"\x01scp: " + on_a_line(line) + b"\n")
 
     def _say_beside(self, text: str) -> None:
-        """Tells the user where the protocol has no room for it: on standard error."""
+        """Writes an error to standard error, for situations in which the protocol cannot carry one."""
         if not self.stream.is_lost and not self._channel.is_closing():
             self._channel.write_stderr(f"scp: {text}\n".encode())
 
 
 def reason(trouble: Exception) -> str:
-    """Why something failed, in the words of a file system where it has some."""
+    """Returns the text for an error: that of the matching errno if there is one."""
     if isinstance(trouble, Refused) and trouble.code in _REASONS:
         return os.strerror(_REASONS[Code(trouble.code)])
     if isinstance(trouble, BadPath):
@@ -381,5 +385,5 @@ def reason(trouble: Exception) -> str:
 
 
 def on_a_line(text: bytes) -> bytes:
-    """A name or message without an end of the line in it, as OpenSSH spells one."""
+    """Escapes the newlines in a name or message as OpenSSH does."""
     return text.replace(b"\\", b"\\\\").replace(b"\n", b"\\^J") if b"\n" in text else text

@@ -13,7 +13,7 @@ _ALL = SIZE | UIDGID | PERMISSIONS | ACMODTIME
 
 
 def decode_attrs(data: memoryview, offset: int) -> FileAttrs:
-    """The attributes that start at `offset`; struct.error if they are cut short. Extended pairs are passed over."""
+    """Decodes the attributes at `offset`, ignoring extended ones. Raises struct.error if they are truncated."""
     (flags,) = _U32.unpack_from(data, offset)
     offset += 4
     attrs = FileAttrs()
@@ -32,7 +32,7 @@ def decode_attrs(data: memoryview, offset: int) -> FileAttrs:
 
 
 def encode_attrs(attrs: FileAttrs) -> bytes:
-    """The attributes' bytes; values beyond 32 bits are cut to the largest that fits."""
+    """Encodes attributes. Values that do not fit into a 32-bit field are clamped."""
     if None not in (attrs.size, attrs.uid, attrs.gid, attrs.mode, attrs.atime, attrs.mtime):
         try:
             return _FULL.pack(_ALL, attrs.size, attrs.uid, attrs.gid, attrs.mode, attrs.atime, attrs.mtime)

@@ -1,17 +1,17 @@
-"""One SFTP channel: bytes in, requests in order, replies out, and nothing without a bound.
+"""Runs the requests of one SFTP channel in order, with a limit on every queue and buffer.
 
-Requests are done strictly in the order they came, but for those that may take minutes (check-file): they are begun in
-their turn, at most MAX_ASIDE at once, and answered when they are done. One that needs no waiting, with nothing queued
-before it, is done as it arrives; others are queued for the pump task. Over MAX_QUEUED requests or bytes the channel is
-not read, and SSH's window (4 MiB) stops the client. Replies are gathered and written once per turn of the loop; while
-the client does not take them nothing is done at all.
+A request that needs no waiting is served as it arrives if nothing is queued before it. Other requests are queued for
+the channel's task. The only exception to strict order is check-file, which may take minutes. It starts in its turn,
+runs in the background (at most MAX_BACKGROUND at a time), and is answered when it finishes. Above MAX_QUEUED requests
+or MAX_QUEUED_BYTES, reading is paused and the SSH window (4 MiB) stops the client. Replies are collected and written
+once per iteration of the event loop. No request is served while the client is not reading.
 
-Under a limit of bandwidth (pacing.py) a WRITE is done when all its bytes are paid for. The reply to a READ leaves piece
-by piece, so that a client hears something even where a packet takes minutes.
+Under a bandwidth limit (files/pacing.py), a WRITE completes when the limit allows all its bytes. The reply to a READ is
+sent in pieces, so that the client receives something even if one packet takes minutes.
 
-How it ends: `eof` (the client ends the channel in order: what was asked before is done first), or `lost` (what is
-queued is dropped; a CLOSE under way is brought to its end). Either way what is still open ends without being
-published. Only a client's CLOSE or fsync publishes.
+A channel ends with `eof` or `lost`. After `eof`, the queued requests are served first. After `lost`, they are dropped,
+but a CLOSE in progress is completed. In both cases, files that are still open are not published. Only a client's CLOSE
+or fsync publishes.
 """
 
 from __future__ import annotations
@@ -40,15 +40,15 @@ MAX_QUEUED_BYTES = 1 << 20
 MAX_UNSENT_BYTES = 512 << 10
 MAX_ASIDE = 4
 TURNS = 32
-"""After so many requests done without waiting the loop serves others."""
+"""The engine yields to the event loop after this many requests."""
 _NAMES = {getattr(p, name): name for name in (
     "CLOSE LSTAT FSTAT SETSTAT FSETSTAT LSETSTAT OPENDIR READDIR REMOVE MKDIR RMDIR REALPATH STAT READLINK").split()}
-"""Of requests that share a class."""
+"""The names of the request types that share a class."""
 _Reply = TypeVar("_Reply", bound=Buffers | DataReply)
 
 
 class Engine:
-    """Serves one channel, in a task of its own. `is_clear` is set while the connection as a whole can send."""
+    """Serves one SFTP channel in its own task. `is_clear` is set while the SSH connection can send."""
 
     def __init__(self, channel: Channel, operations: Operations, is_clear: asyncio.Event) -> None:
         self._channel, self._operations, self._clear = channel, operations, is_clear
@@ -65,12 +65,12 @@ class Engine:
         self._is_busy = self._is_paused = self._is_ending = self._is_lost = self._is_begun = False
         self._exit_status = 0
         self.heard_s = time.monotonic()
-        """When bytes last came."""
+        """The monotonic time at which data last arrived."""
         self.task = asyncio.get_running_loop().create_task(self._run())
 
     # --- from the channel ------------------------------------------------------------------------
     def feed(self, data: bytes) -> None:
-        """Bytes arrived."""
+        """Parses data from the client, and serves or queues its requests."""
         if self._is_ending or self._is_lost:
             return
         self.heard_s = time.monotonic()
@@ -80,7 +80,7 @@ class Engine:
             if self._packets.trouble is not None:
                 raise self._packets.trouble
         except p.PacketError as error:
-            log.info("an SFTP session is ended: %s", error, extra=fields(**self._operations.about))
+            log.info("ending an SFTP session after a protocol error: %s", error, extra=fields(**self._operations.about))
             self._exit_status = 1
             self.eof()
         if not self._is_paused and (len(self._queue) > MAX_QUEUED or self._queued_bytes > MAX_QUEUED_BYTES):
@@ -88,12 +88,12 @@ class Engine:
             self._channel.pause_reading()
 
     def eof(self) -> None:
-        """The client sends no more."""
+        """Called when the client has finished sending."""
         self._is_ending = True
         self._wake.set()
 
     def lost(self) -> None:
-        """The channel is gone."""
+        """Called when the channel is closed or lost."""
         self._is_lost = True
         self._queue.clear()
         self._drop_asides()
@@ -102,11 +102,11 @@ class Engine:
         self._wake.set()
 
     def pause_writing(self) -> None:
-        """The client does not take replies."""
+        """Called when the client has stopped reading replies."""
         self._may_send.clear()
 
     def resume_writing(self) -> None:
-        """It takes them again."""
+        """Called when the client is reading again."""
         self._may_send.set()
 
     # --- in order --------------------------------------------------------------------------------
@@ -126,7 +126,7 @@ class Engine:
         self._wake.set()
 
     def _try(self, request: p.Request) -> bool:
-        """Does a request that needs no waiting."""
+        """Serves a request if it needs no waiting, and returns whether it did."""
         began_ns = 0 if traces.tracer is None else time.time_ns()
         try:
             if isinstance(request, p.Init):
@@ -177,7 +177,7 @@ class Engine:
                 self._send([piece])
 
     async def _put_aside(self, request: p.Request) -> bool:
-        """Begins a request beside others, when few enough are; False if it is not of that kind."""
+        """Starts a slow request in the background, waiting for a free slot. Returns False for any other request."""
         aside = self._operations.aside(request)
         if aside is None:
             return False
@@ -193,7 +193,7 @@ class Engine:
         task = asyncio.get_running_loop().create_task(answer())
         self._asides.add(task)
         task.add_done_callback(self._asides.discard)
-        task.add_done_callback(lambda _: (work.close(), release()))  # also if it is cancelled before it began
+        task.add_done_callback(lambda _: (work.close(), release()))  # also if it is cancelled before it starts
         if self._is_lost:
             task.cancel()
         return True
@@ -208,7 +208,7 @@ class Engine:
         except FILE_ERRORS as trouble:
             return [p.status_reply(request.id, *status.status_of(trouble))]
         except Exception:
-            # Our bug: say so loudly, answer this request, and let the session's other files live.
+            # This is a bug. Log it and fail only this request, so that the session's other files are unaffected.
             log.exception("an SFTP request %s failed", type(request).__name__, extra=fields(
                 request=type(request).__name__, op=operation_ids.present(), **self._operations.about))
             return [p.status_reply(request.id, status.FAILURE, "internal error; see the server's log")]
@@ -217,7 +217,7 @@ class Engine:
         with traces.span(_span_name(request), **self._operations.about):
             try:
                 return await work
-            except FileError as error:  # the end of a listing is no error
+            except FileError as error:  # the end of a listing is not an error
                 return [p.status_reply(request.id, *status.status_of(error))]
 
     async def _end(self) -> None:

@@ -1,8 +1,8 @@
-"""The extensions of SFTP version 3 that are spoken here: their requests and replies on the wire.
+"""The wire format of the supported extensions to SFTP version 3.
 
-Source: OpenSSH's PROTOCOL, section 4; draft-ietf-secsh-filexfer-extensions-00, section 7 (copy-data), section 5
-(home-directory) and section 3 (check-file). posix-rename and lsetstat have the shape of plain requests and are read in
-packets.py.
+They are specified in OpenSSH's PROTOCOL, section 4, and in draft-ietf-secsh-filexfer-extensions-00, sections 3
+(check-file), 5 (home-directory) and 7 (copy-data). posix-rename and lsetstat have the form of standard requests and are
+parsed in packets.py.
 """
 
 from __future__ import annotations
@@ -29,8 +29,8 @@ OFFERED = (
     (b"home-directory", b"1"), (b"users-groups-by-id@openssh.com", b"1"),
     (b"check-file", b"md5,sha1,sha256,blake3"), (b"check-file-handle", b"md5,sha1,sha256,blake3"),
     (b"check-file-name", b"md5,sha1,sha256,blake3"))
-"""What VERSION tells of, with the versions that OpenSSH gives. The draft announces check-file, and paramiko asks under
-that name, too; WinSCP looks for it or check-file-name.
+"""The extensions that VERSION announces, with OpenSSH's version numbers. The draft announces check-file, and paramiko
+also uses that name for the request. WinSCP looks for check-file or check-file-name.
 """
 
 _OFFSETS = struct.Struct(">QQ")
@@ -71,7 +71,7 @@ class CopyData(NamedTuple):
 
 
 class StatVfs(NamedTuple):
-    """statvfs@openssh.com, or fstatvfs if it is about a handle."""
+    """statvfs@openssh.com, or fstatvfs@openssh.com if `is_handle`."""
 
     id: int
     where: bytes
@@ -79,7 +79,7 @@ class StatVfs(NamedTuple):
 
 
 class ExpandPath(NamedTuple):
-    """expand-path@openssh.com: as REALPATH, with "~"."""
+    """expand-path@openssh.com, which is REALPATH with expansion of "~"."""
 
     id: int
     path: bytes
@@ -101,9 +101,10 @@ class UsersGroups(NamedTuple):
 
 
 class CheckFile(NamedTuple):
-    """check-file-handle, check-file-name: digests of blocks of `block` bytes, or one of all if that is 0. `length` 0 is
-    to the end. `is_named`: as check-file-handle in an older draft, which paramiko speaks: its reply has the
-    extension's name before the algorithm's.
+    """check-file-handle or check-file-name: one digest for each `block` bytes, or a single digest if `block` is 0.
+
+    A `length` of 0 means until the end of the file. `is_named` marks the request of an older draft, which paramiko
+    uses. Its reply has the extension's name before the algorithm's.
     """
 
     id: int
@@ -144,7 +145,10 @@ Request = Fsync | Limits | HardLink | CopyData | StatVfs | ExpandPath | HomeDire
 
 
 def parse(name: bytes, number: int, body: memoryview, offset: int) -> Request | None:
-    """The request `name` whose fields begin at `offset`; None if there is no such extension. Short, struct.error."""
+    """Parses the request `name`, whose fields begin at `offset`. Returns None for an unknown extension.
+
+    Raises Truncated or struct.error if the packet is too short.
+    """
     match name:
         case b"fsync@openssh.com":
             return Fsync(number, string(body, offset)[0])
@@ -183,22 +187,23 @@ def _numbers(blob: bytes) -> tuple[int, ...]:
 
 # --- replies -----------------------------------------------------------------------------------------------------
 def limits_reply(number: int, max_handles: int) -> bytes:
-    """The answer to limits@openssh.com: packet, read and write sizes, handles."""
+    """Returns the reply to limits@openssh.com: the maximum packet, read and write sizes, and number of handles."""
     return _reply(number, struct.pack(">QQQQ", 256 << 10, MAX_DATA, MAX_DATA, max_handles))
 
 
 def vfs_reply(number: int, vfs: VfsStat) -> bytes:
-    """The answer to statvfs and fstatvfs."""
+    """Returns the reply to statvfs or fstatvfs."""
     return _reply(number, _VFS.pack(*vfs))
 
 
 def users_groups_reply(number: int, users: Sequence[bytes], groups: Sequence[bytes]) -> bytes:
-    """The answer to users-groups-by-id: a name for each number asked, empty where there is none to tell."""
+    """Returns the reply to users-groups-by-id: one name for each requested id, which is empty if it is not disclosed.
+    """
     return _reply(number, pack(b"".join(map(pack, users))) + pack(b"".join(map(pack, groups))))
 
 
 def check_reply(request: CheckFile, algorithm: str, digests: bytes) -> bytes:
-    """The answer to check-file: the algorithm used, and the digests one after the other to the packet's end."""
+    """Returns the reply to check-file: the algorithm, followed by the concatenated digests."""
     return _reply(request.id, (pack(b"check-file") if request.is_named else b"") + pack(algorithm.encode()) + digests)
 
 

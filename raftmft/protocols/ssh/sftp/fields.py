@@ -1,4 +1,4 @@
-"""The pieces that SFTP packets are made of: numbers, strings with a length before them, and the packet around them."""
+"""The basic fields of SFTP packets: integers, length-prefixed strings and the packet frame."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ HEAD = struct.Struct(">BI")
 
 
 class Short(Exception):
-    """A string is cut short by the end of its packet."""
+    """A string extends beyond the end of its packet."""
 
 
 def string(body: memoryview, offset: int) -> tuple[bytes, int]:
-    """The string that begins at `offset`, and where it ends. Short, struct.error if the packet ends before it."""
+    """Returns the string at `offset` and the offset after it. Raises Truncated or struct.error if it is incomplete."""
     (length,) = U32.unpack_from(body, offset)
     offset += 4
     end = offset + length
@@ -23,10 +23,10 @@ def string(body: memoryview, offset: int) -> tuple[bytes, int]:
 
 
 def pack(data: bytes) -> bytes:
-    """A string: u32 length, then the bytes."""
+    """Encodes a string as a 32-bit length followed by the bytes."""
     return U32.pack(len(data)) + data
 
 
 def packet(body: bytes) -> bytes:
-    """A packet with this body."""
+    """Returns a packet with this body."""
     return U32.pack(len(body)) + body

@@ -11,7 +11,7 @@ from raftmft.files.attrs import FileAttrs
 MAX_NAMES_PER_REPLY = 100
 """The same as OpenSSH's server."""
 MAX_LISTING_BYTES = 34_000
-"""The node.js client ssh2 1.2 and 1.3 accepts no longer packet from a server other than OpenSSH."""
+"""The Node.js client ssh2 1.2 and 1.3 rejects longer packets from a server other than OpenSSH."""
 HALF_YEAR_S = 182 * 24 * 3600
 _HEADER_BYTES = 9
 """The packet type, the request id and the number of names."""
@@ -38,8 +38,9 @@ class Listing:
 
 
 def longname(name: bytes, attrs: FileAttrs, user: bytes, now_s: float | None = None) -> bytes:
-    """A line as `ls -l` prints it, without a link's target: curl adds that itself. `user` owns all that it sees; times
-    are UTC.
+    """Returns a line in the format of `ls -l`, with `user` as the owner and group, and with times in UTC.
+
+    The target of a link is omitted, because curl adds it.
     """
     now, moment = time.time() if now_s is None else now_s, attrs.mtime or 0
     return b"%s %4d %-8s %-8s %8d %s %s" % (_mode_text(attrs.mode or 0), attrs.nlink, user, user, attrs.size or 0,

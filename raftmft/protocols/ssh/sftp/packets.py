@@ -1,10 +1,11 @@
-"""SFTP version 3 on the wire, sans-IO: bytes in, requests out; replies as bytes.
+"""Parses and encodes SFTP version 3 (draft-ietf-secsh-filexfer-02), without any I/O. Extensions are in extended.py.
 
-A packet is u32 length, u8 type, and a body whose fields have lengths of their own. The inner lengths are honoured and
-bytes after the last field ignored (rclone 1.60 sends them after the last WRITE). A packet whose outer length is
-impossible ends the session (PacketError); one whose fields do not fit becomes `Malformed`, which is answered in its
-turn. Source: draft-ietf-secsh-filexfer-02. Extensions stand in extended.py. SYMLINK's arguments are taken in OpenSSH's
-order from every client, which is not the draft's: libssh and curl send it too (OpenSSH's PROTOCOL, 4.1).
+A packet consists of a 32-bit length, a type byte and a body whose fields have their own lengths. Bytes after the last
+field are ignored, because rclone 1.60 sends some with its last WRITE. An invalid packet length ends the session
+(PacketError). A packet whose fields do not fit into it becomes `Malformed`, which is answered in its turn.
+
+The paths of SYMLINK are parsed in OpenSSH's order, which is the reverse of the draft's (OpenSSH's PROTOCOL, section
+4.1). operations.py swaps them for clients that use the draft's order.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from raftmft.protocols.ssh.sftp.fields import HEAD, U32, Short, pack, packet, st
 VERSION = 3
 MAX_PACKET = (256 << 10) + 1024
 JOINED_BYTES = 4096
-"""Smaller pieces of a packet are kept as one: of two bytes each they would take twenty times the packet."""
+"""Smaller pieces of a packet are merged, because two-byte pieces would use twenty times the packet's size."""
 
 INIT, VERSION_REPLY, OPEN, CLOSE, READ, WRITE = 1, 2, 3, 4, 5, 6
 LSTAT, FSTAT, SETSTAT, FSETSTAT, OPENDIR, READDIR = 7, 8, 9, 10, 11, 12
@@ -30,7 +31,7 @@ REMOVE, MKDIR, RMDIR, REALPATH, STAT, RENAME, READLINK, SYMLINK = 13, 14, 15, 16
 STATUS, HANDLE, DATA, NAME, ATTRS = 101, 102, 103, 104, 105
 EXTENDED = 200
 LSETSTAT = 256
-"""Not on the wire: lsetstat@openssh.com, as the type of a SetAttrs."""
+"""The type of a SetAttrs for lsetstat@openssh.com. This number does not appear on the wire."""
 
 FXF_READ, FXF_WRITE, FXF_APPEND, FXF_CREAT, FXF_TRUNC, FXF_EXCL = 0x1, 0x2, 0x4, 0x8, 0x10, 0x20
 
@@ -39,7 +40,7 @@ _STATUS_HEAD = _DATA_HEAD = struct.Struct(">IBII")
 
 
 class PacketError(Exception):
-    """The client's stream cannot be cut into packets any more: the session must end."""
+    """The client's stream cannot be split into packets, so the session must end."""
 
 
 class Init(NamedTuple):
@@ -68,7 +69,7 @@ class Read(NamedTuple):
 
 
 class Write(NamedTuple):
-    """WRITE; `data` is a view of the received bytes, to be copied out."""
+    """WRITE. `data` is a view of the receive buffer and must be copied if it is kept."""
 
     id: int
     handle: bytes
@@ -135,16 +136,16 @@ Request = (Init | Open | Read | Write | ByHandle | ByPath | SetAttrs | Rename | 
 
 
 class PacketReader:
-    """Cuts a byte stream into packet bodies. Holds at most one unfinished packet of MAX_PACKET bytes."""
+    """Splits a byte stream into packet bodies. Buffers at most one incomplete packet of up to MAX_PACKET bytes."""
 
     def __init__(self) -> None:
         self._pieces: list[bytes | bytearray] = []
         self._have = self._want = 0
         self.trouble: PacketError | None = None
-        """Why nothing can be cut any more: what was fed holds no packet behind the bodies that `feed` gave."""
+        """Set if the input is invalid after the bodies that `feed` has returned. No further packet is returned."""
 
     def feed(self, data: bytes) -> list[memoryview]:
-        """The bodies that are now whole, as views that stay valid; see `trouble` then."""
+        """Returns the complete packet bodies, as views that stay valid. The caller must check `error` afterwards."""
         if self.trouble is not None:
             return []
         if self._pieces:
@@ -166,7 +167,7 @@ class PacketReader:
         while end - offset >= 4:
             (length,) = U32.unpack_from(data, offset)
             if not 1 <= length <= MAX_PACKET:
-                self.trouble = PacketError(f"a packet of {length} bytes; 1 to {MAX_PACKET} are possible")
+                self.trouble = PacketError(f"invalid packet length {length}; it must be between 1 and {MAX_PACKET}")
                 return bodies
             if end - offset - 4 < length:
                 self._want = 4 + length
@@ -175,14 +176,14 @@ class PacketReader:
             offset += 4 + length
         self._have = end - offset
         if self._have:
-            self._pieces.append(bytes(data[offset:]))  # of a view, the rest need not be kept
+            self._pieces.append(bytes(data[offset:]))  # a copy, so that the rest of the buffer can be freed
         return bodies
 
 
 def parse(body: memoryview) -> Request:
-    """The request in a packet's body. PacketError if it is too short to hold a request id."""
+    """Parses a packet body. Raises PacketError if it is too short to contain a request id."""
     if len(body) < 5:
-        raise PacketError(f"a packet of {len(body)} bytes holds no request")
+        raise PacketError(f"a packet of {len(body)} bytes is too short for a request")
     kind, number = HEAD.unpack_from(body, 0)
     try:
         return _parse(kind, number, body)
@@ -208,7 +209,7 @@ def _parse(kind: int, number: int, body: memoryview) -> Request:
         return ByPath(number, kind, string(body, 5)[0])
     if kind in (SETSTAT, FSETSTAT, MKDIR):
         target, offset = string(body, 5)
-        # MKDIR without attributes is sent by some clients.
+        # Some clients send MKDIR without attributes.
         attrs = FileAttrs() if kind == MKDIR and offset == len(body) else decode_attrs(body, offset)
         return SetAttrs(number, kind, target, attrs)
     if kind == OPEN:
@@ -242,7 +243,7 @@ def _parse_extended(number: int, body: memoryview) -> Request:
 
 # --- replies -----------------------------------------------------------------------------------------------------
 def version_reply(extensions: Iterable[tuple[bytes, bytes]]) -> bytes:
-    """VERSION, with the names and data of the extensions offered."""
+    """Returns a VERSION packet with the names and data of the offered extensions."""
     return packet(b"\x02" + U32.pack(VERSION) + b"".join(pack(name) + pack(data) for name, data in extensions))
 
 
@@ -251,37 +252,37 @@ _OK_HEAD = U32.pack(5 + len(_OK_TAIL)) + b"\x65"
 
 
 def ok_reply(number: int) -> bytes:
-    """STATUS OK."""
+    """Returns a STATUS packet that reports success."""
     return _OK_HEAD + U32.pack(number) + _OK_TAIL
 
 
 def status_reply(number: int, code: int, text: str) -> bytes:
-    """STATUS with one line of text."""
+    """Returns a STATUS packet with one line of text."""
     line = text.encode("utf-8", "replace")[:1024]
     return _STATUS_HEAD.pack(17 + len(line), STATUS, number, code) + pack(line) + b"\x00\x00\x00\x00"
 
 
 def handle_reply(number: int, handle: bytes) -> bytes:
-    """HANDLE."""
+    """Returns a HANDLE packet."""
     return packet(HEAD.pack(HANDLE, number) + pack(handle))
 
 
 def data_reply(number: int, parts: Sequence[bytes | bytearray | memoryview]) -> list[bytes | bytearray | memoryview]:
-    """DATA as a list of buffers: the header, then `parts` as they are."""
+    """Returns a DATA packet as a list of buffers: the header, followed by `parts` without copying them."""
     return [data_header(number, sum(map(len, parts))), *parts]
 
 
 def data_header(number: int, size: int) -> bytes:
-    """The start of a DATA packet, which `size` bytes must follow."""
+    """Returns the header of a DATA packet, which `size` bytes must follow."""
     return _DATA_HEAD.pack(9 + size, DATA, number, size)
 
 
 def name_reply(number: int, names: Sequence[tuple[bytes, bytes, FileAttrs]]) -> bytes:
-    """NAME: (name, longname, attributes) each."""
+    """Returns a NAME packet for rows of (name, longname, attributes)."""
     body = b"".join(pack(name) + pack(line) + encode_attrs(attrs) for name, line, attrs in names)
     return packet(HEAD.pack(NAME, number) + U32.pack(len(names)) + body)
 
 
 def attrs_reply(number: int, attrs: FileAttrs) -> bytes:
-    """ATTRS."""
+    """Returns an ATTRS packet."""
     return packet(HEAD.pack(ATTRS, number) + encode_attrs(attrs))
