@@ -1,53 +1,55 @@
-"""The three kinds of trouble: a Rejection is a value that `apply` gives; a RaftmftError is operating trouble and says
-whether a retry is safe; an AssertionError is our own bug and stops the node.
+"""The exceptions for operational failures.
+
+There are three kinds of error. A Rejection is a value that `apply` returns for a wrong request. A RaftmftError is an
+operational failure, and its class says whether a retry is safe. An AssertionError is a bug and stops the node.
 """
 
 
 class RaftmftError(Exception):
-    """Operating trouble. The text is one line that says what was wrong and what to do."""
+    """An operational failure. The message is one line that names the cause and the next step."""
 
     retry_is_safe = False
 
 
 class NotApplied(RaftmftError):
-    """The command was certainly not applied and never will be: safe to propose again."""
+    """The command was certainly not applied and never will be, so it is safe to propose it again."""
 
     retry_is_safe = True
 
 
 class NoQuorum(NotApplied):
-    """Not applied because no majority answered in time. SFTP and API texts contain "no quorum"."""
+    """The command was not applied because no majority answered in time. SFTP and API errors contain "no quorum"."""
 
 
 class OutcomeUnknown(RaftmftError):
-    """The command may or may not have been applied: retry only with the same id, else report "outcome unknown"."""
+    """The command may or may not have been applied. Retry only with the same id, or report "outcome unknown"."""
 
 
 class ConfigError(RaftmftError):
-    """A setting, file or argument that a person must mend."""
+    """A setting, file or argument is wrong, and an administrator must correct it."""
 
 
 class CorruptFile(RaftmftError):
-    """A file on disk fails its checks. The text names the file; nothing was changed."""
+    """A file on disk fails its checks. The message names the file. Nothing was changed."""
 
 
 class PromisesLost(CorruptFile):
-    """What this member promised the others (votes, acknowledgements) is lost or damaged on its disk: it must never run
-    again as who it was. `what`: which file, and why, without what to do about it.
+    """This member's Raft state (votes and acknowledged entries) is lost or damaged, so it must rejoin with a new
+    identity. `what` names the file and the damage, without the next step.
     """
 
     def __init__(self, what: str) -> None:
-        super().__init__(f"{what}; nothing was changed; have this member made anew from the others: "
+        super().__init__(f"{what}; nothing was changed; rebuild this member from the other members with "
                          "raftmft join --replace")
         self.what = what
 
 
 class ProgramTooOld(RaftmftError):
-    """The state is at a feature level that this program does not know: it must stop. Another version must be run."""
+    """The state has a feature level that this program does not support. The node must stop and be upgraded."""
 
 
 class MemberRemoved(RaftmftError):
-    """This host's member was removed from its cluster, for good: to start it again is of no use."""
+    """This host's member was permanently removed from its cluster, so restarting it does not help."""
 
 
 class NodeUnreachable(RaftmftError):

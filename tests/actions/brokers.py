@@ -98,7 +98,7 @@ def try_amqp(plain: int, tls: int) -> None:
     assert asyncio.run(take_all(plain)) == 2 * list(map(text_of, NAMES))
     fails("amqp", secure, "not trusted")
     fails("amqp", options | {"routing_key": "none"}, "no queue")
-    fails("amqp", options | {"routing_key": "full"}, "did not take")
+    fails("amqp", options | {"routing_key": "full"}, "rejected the message")
     fails("amqp", options | {"exchange": "none"}, "no exchange")
     fails("amqp", options | {"password": PASSWORD + "x"}, "ACCESS_REFUSED.*check user and password")
     fails("amqp", options | {"vhost": "none"}, "vhost")

@@ -97,7 +97,7 @@ async def test_half_a_file_never_looks_whole(tmp_path: Path) -> None:
 
 
 async def test_it_runs_as_its_own_user_or_not_at_all() -> None:
-    with pytest.raises(Failed, match="nobody content" if os.geteuid() == 0 else "cannot become nobody"):
+    with pytest.raises(Failed, match="nobody content" if os.geteuid() == 0 else "cannot switch to nobody"):
         await script(allowed(user="nobody"), "echo $(id -un) $(cat /dev/stdin); false")
     with pytest.raises(Failed, match="there-is-none"):
         await script(allowed(user="there-is-none"), "true")

@@ -37,9 +37,9 @@ UNSCANNED = ("X-Infection-Found: Type=2; Resolution=2; Threat=Decomposer 17;\r\n
 ICAP_CASES = [
     *((icap(header, status="204 OK"), *CLEAN) for header in (*NO_THREAT, "X-Virus-ID:", "X-Response-Desc: No errors")),
     (icap(NO_THREAT[0], http="200 OK", body="DATA"), *CLEAN),
-    *((blocked(header), Failed, "reports no threat") for header in NO_THREAT),
-    (icap("X-Response-Info: Allowed", http="200 OK", body="sanitized"), Failed, "reports no threat"),
-    (icap("X-Response-Info: Blocked", status="204 OK"), Failed, "both accepts and blocks"),
+    *((blocked(header), Failed, "reported no threat") for header in NO_THREAT),
+    (icap("X-Response-Info: Allowed", http="200 OK", body="sanitized"), Failed, "reported no threat"),
+    (icap("X-Response-Info: Blocked", status="204 OK"), Failed, "both accepted and blocked"),
     *((blocked(header), Failed, "could not scan") for header in UNSCANNED),
     (icap("X-Response-Desc: Core busy", status="204 OK"), Failed, "Core busy"),
     *((icap(http=f"{status} So", body="page"), Failed, f"HTTP {status}")
@@ -47,7 +47,7 @@ ICAP_CASES = [
     (icap(http="403 LicenseExpired"), Failed, "LicenseExpired"),
     (blocked(body="<p>The engine is unavailable</p>"), Failed, "unavailable"),
     (icap(http="200 OK", body="Internal error"), Failed, "error"),
-    *((icap(http="200 OK", body=body), Failed, "only a part") for body in ("DA", "", None)),
+    *((icap(http="200 OK", body=body), Failed, "only part") for body in ("DA", "", None)),
     (BACK.replace(b"HTTP/1.1", b"garbage!"), Failed, "not HTTP"),
     (BACK + b"-4\r\nDATA", Failed, "not ICAP"),
     (blocked("X-Infection-Found: Type=0; Resolution=0; Threat=Eicar;", "X-Virus-ID: Test file"), Objection, "^Eicar$"),
@@ -79,14 +79,14 @@ async def inspect(name, work, raised, why, **given):
     ("icap", BACK + b"4\r\nPAGE\r\n0\r\n\r\n", Objection, "blocks"),
     ("icap", BACK.replace(b"1.1 200", b"1.1 403"), Objection, "blocks"),
     ("icap", b"ICAP/1.0 200 OK\r\nX-Infection-Found: Type=0; Threat=Flu;\r\n\r\n", Objection, "^Flu$"),
-    ("icap", BACK + b"4\r\nDA", Failed, "hung up"),
+    ("icap", BACK + b"4\r\nDA", Failed, "closed the connection"),
     ("icap", b"ICAP/1.0 500 Error\r\n\r\n", Failed, "500"),
     ("icap", b"HTTP/1.1 204 OK\r\n\r\n", Failed, "not ICAP"),
     pytest.param("icap", b"x" * 200_000, Failed, "not ICAP", id="endless"),
     *(pytest.param("icap", *case, id=f"icap-{number}") for number, case in enumerate(ICAP_CASES)),
     ("http", b"HTTP/1.1 204 OK\r\n\r\n", None, None),
     ("http", b"HTTP/1.1 422 No\r\n\r\nno header\nmore", Objection, "^no header$"),
-    *(("http", b"HTTP/1.1 %d So\r\n\r\n" % status, Failed, "no verdict")
+    *(("http", b"HTTP/1.1 %d So\r\n\r\n" % status, Failed, "not a verdict")
       for status in (202, 302, 401, 403, 404, 407, 413, 429, 500))])
 def test_what_servers_answer(name, answer, raised, why):
     async def handle(stream):

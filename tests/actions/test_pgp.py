@@ -301,7 +301,7 @@ def test_encrypt_does_not_skip_a_damaged_key(gpg, damage):
 def test_encrypt_explains_an_unusable_signer(gpg):
     key = gpg.public["partner"]
     assert_fails("signing key .* expired on", convert, "encrypt", DATA, key=key, signer=gpg.private["expired"])
-    assert_fails("lacks the private part", convert, "encrypt", DATA, key=key,
+    assert_fails("has no private signing key", convert, "encrypt", DATA, key=key,
                  signer=gpg("-a --export-secret-subkeys ours").decode())
     assert_fails("passphrase .* is wrong", convert, "encrypt", DATA, key=key, signer=gpg.private["ours"],
                  passphrase="x")

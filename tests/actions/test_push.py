@@ -107,7 +107,7 @@ async def test_a_file_appears_whole_however_often_it_is_tried(partner: dict[str,
 @pytest.mark.slow
 async def test_another_file_is_replaced_only_if_asked(partner: dict[str, str], tmp_path: Path) -> None:
     (file := tmp_path / "a.csv").write_text("CONTENT")
-    with pytest.raises(Failed, match="other content.*overwrite=yes"):
+    with pytest.raises(Failed, match="different content.*overwrite=yes"):
         await do("push", job(), **partner)
     await do("push", job(data=b""), **partner, overwrite="yes")
     assert file.read_text() == ""
@@ -128,7 +128,7 @@ def test_no_fact_leads_out_of_the_directory() -> None:
 
     assert told("{{path}}") == "acme/a.csv" and told("/in/{{detail}}/", detail="../x") == "/in/.._x/a.csv"
     assert told("{{stem}}/", stem="~root") == "./~root/a.csv"
-    with pytest.raises(Failed, match="only dots"):
+    with pytest.raises(Failed, match="only of dots"):
         told("in/{{stem}}/", stem="..")
 
 
@@ -202,14 +202,14 @@ async def test_the_old_file_stays_in_place_if_a_drop_box_discards_the_new_one(re
 @pytest.mark.soak
 async def test_a_temporary_file_that_is_collected_at_close_is_a_final_failure(remote: Partner) -> None:
     remote.hooks["closed"] = remote.collect
-    await Event(remote).fail("vanished.*temporary=no", final=True)
+    await Event(remote).fail("disappeared.*temporary=no", final=True)
 
 
 async def test_another_member_does_not_send_a_vanished_file_again(remote: Partner) -> None:
     remote.cut("rename")
     await (event := Event(remote)).fail()
     remote.collect(*remote.files())
-    await event.fail("vanished", final=True, member="b")
+    await event.fail("disappeared", final=True, member="b")
     assert len(remote.closed) == 1 and event.commits[-1] == ""
 
 

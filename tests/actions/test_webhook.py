@@ -117,7 +117,7 @@ async def test_a_name_is_quoted_where_it_lands(nursery: trio.Nursery, name: byte
 
 
 async def test_dots_lead_to_no_other_path(nursery: trio.Nursery) -> None:
-    with pytest.raises(Failed, match="only dots"):
+    with pytest.raises(Failed, match="only of dots"):
         await do("webhook", job(b".."), url=(await receiver(nursery))[0] + "/in/{{name}}/x")
 
 
@@ -141,7 +141,7 @@ async def test_of_100_mb_only_the_beginning_is_read(nursery: trio.Nursery) -> No
 
 @pytest.mark.parametrize("endless", [b"x" * 9000, b"HTTP/1.1 100 %s\r\n\r\n" % (b"x" * 9000)], ids=["head", "heads"])
 async def test_an_answer_that_never_gets_to_its_status_fails(nursery: trio.Nursery, endless: bytes) -> None:
-    with pytest.raises(Failed, match="no whole answer"):
+    with pytest.raises(Failed, match="incomplete or invalid HTTP response"):
         await do("webhook", job(), url=(await receiver(nursery, "100 Continue", endless))[0])
 
 

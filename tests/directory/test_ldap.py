@@ -106,7 +106,7 @@ def test_the_standing_of_an_account_is_known_without_a_bind(slapd: Slapd) -> Non
         ({"accountExpires": "0", "shadowExpire": "-1"}, ""), ({"accountExpires": str(2**63 - 1)}, ""),
         ({"userAccountControl": "514"}, "disabled"), ({"nsAccountLock": "TRUE"}, "disabled"),
         ({"accountExpires": "132000000000000000"}, "expired"), ({"shadowExpire": "1"}, "expired"),
-        ({"msDS-User-Account-Control-Computed": "16"}, "locked"), ({"userAccountControl": "x"}, "no numbers"),
+        ({"msDS-User-Account-Control-Computed": "16"}, "locked"), ({"userAccountControl": "x"}, "not a number"),
         ({"userAccountControl": []}, "may not be read"),
     ]):
         slapd.set(slapd.person(f"p{number}", sAMAccountName=f"U{number}", userAccountControl="512"), **attributes)

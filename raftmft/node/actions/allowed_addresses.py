@@ -62,7 +62,7 @@ def objection(text: str, own: Collection[str] = ()) -> str:
     if address.is_link_local or address in _METADATA:
         return "a link-local or metadata address"
     if address.is_multicast or any(address in network for network in _NO_HOSTS):
-        return "no address of a host"
+        return "not a unicast host address"
     return "a member's own port" if address in map(_plain, own) else ""
 
 
@@ -70,13 +70,13 @@ async def resolve(machine: Machine, settings: Settings, host: str, port: int) ->
     """Returns at least one address to connect to. Raises Failed if the host has none, or if any is refused."""
     addresses = (await _addresses(host))[:MAX_ADDRESSES]
     if not addresses:
-        raise Failed(f"{clipped(host)} has no address; check the name")
+        raise Failed(f"{clipped(host)} cannot be resolved; check the host name and this member's DNS settings")
     name = str(ipaddress.ip_address(host)) if ":" in host else host.lower().rstrip(".")
     if {name, address_text(name, port)}.isdisjoint(machine.options.get(HOSTS_KEY)):
         own = await _own(machine, settings, port)
         for address in addresses:
             if why := objection(address, own):
-                raise Refused(f"{address_text(name, port)} is {why}; if that is meant, add it to {HOSTS_KEY} with "
+                raise Refused(f"{address_text(name, port)} is {why}; if that is intended, add it to {HOSTS_KEY} with "
                               "raftmft config set")
     return addresses
 

@@ -85,7 +85,7 @@ class _Loop(asyncio.SelectorEventLoop):
     def _socket(self, address: str) -> _Socket:
         if len(self.sockets) >= MAX_CONNECTIONS:
             self.refusal = (self.refusal or self.last_error
-                            or "the server ends one connection after another; see its log")
+                            or "the server keeps closing the connection; see its log")
             raise ConnectionError
         self.sockets.append(made := _Socket(socket.AF_INET6 if ":" in address else socket.AF_INET,
                                             proto=socket.IPPROTO_TCP))  # Makes asyncio set TCP_NODELAY.
@@ -122,8 +122,8 @@ async def run(job: Job, library: str, where: str, operation: Operation) -> None:
         except Failed:
             raise
         except ImportError:
-            raise Failed(f"{job.settings.name} lacks {library}; install raftmft there with the extra [queues]"
-                         ) from None
+            raise Failed(f"{library} is not installed on {job.settings.name}; install raftmft there with the extra "
+                         "[queues]") from None
         except (Exception, asyncio.CancelledError) as error:  # A server's response can make a library raise anything.
             raise Failed(loop.refusal or loop.last_error or f"{where}: {allowed_addresses.reason(error)}") from None
         finally:

@@ -50,8 +50,8 @@ async def run(options: Options, job: Job) -> running.Ran:
 async def _perform(options: Options, job: Job) -> None:
     ran, program = await run(options, job), words_of(options["run"])[0]
     if ran.status:
-        how = f"ended with status {ran.status}" if ran.status > 0 else f"was killed by signal {-ran.status}"
-        raise Failed(f"{program} {how}: {ran.last_line or 'it wrote nothing'}", final=ran.status == os.EX_DATAERR)
+        how = f"exited with status {ran.status}" if ran.status > 0 else f"was killed by signal {-ran.status}"
+        raise Failed(f"{program} {how}: {ran.last_line or 'no error message'}", final=ran.status == os.EX_DATAERR)
 
 
 KIND = Kind({"run": None}, lambda options: words_of(options["run"]), _describe, _perform, timeout_s=60)

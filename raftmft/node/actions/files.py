@@ -23,7 +23,7 @@ def target_of(template: str, facts: Facts) -> str:
     path = fill(template + "{{name}}" * template.endswith("/"), names, lambda text: text or "_")
     steps = [step for step in path.split("/") if step]
     if {".", ".."} & set(steps):
-        raise Failed(f"{path} has a name that is only dots", final=True)
+        raise Failed(f"{path} contains a name that consists only of dots; change to=", final=True)
     return posixpath.join("/" if template.startswith("/") else posixpath.dirname(facts["file"]), *steps)
 
 

@@ -83,7 +83,7 @@ class Gpg:
         report = await self.run("--with-colons", "--list-secret-keys" if private else "--list-keys")
         keys = [key for key in parse_keys(report.output) if key.fingerprint in fingerprints]
         if not keys or (not private and len(keys) < len(fingerprints)):
-            raise environment_error("the imported keys are gone")
+            raise environment_error("the imported keys have disappeared")
         return keys
 
     async def can_unlock(self, key: Key) -> bool:

@@ -90,7 +90,7 @@ class Key:
         candidates = [part for part in self.parts if capability in part.capabilities]
         if capability.upper() in self.usable_for and self.validity not in ("e", "r"):
             has_secret = any(part.has_secret and part.validity not in ("e", "r") for part in candidates)
-            return "" if capability == "e" or has_secret else "lacks the private part that signs"
+            return "" if capability == "e" or has_secret else "has no private signing key"
         for part in (self.parts[0], *reversed(candidates)):
             if part.validity == "r":
                 return "is revoked"

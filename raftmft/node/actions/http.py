@@ -98,7 +98,8 @@ async def request(machine: Machine, settings: Settings, method: str, url: str, h
     try:
         head = h11.Request(method=method, target=target, headers=list(sent.items()))
     except (h11.LocalProtocolError, UnicodeError):
-        raise Failed("a header holds what HTTP does not allow; set the rule anew", final=True) from None
+        raise Failed("a header contains characters that HTTP does not allow; correct it with raftmft rule set",
+                     final=True) from None
     context = await trio.to_thread.run_sync(allowed_addresses.tls_context, ca) if has_tls else None
     plain = await _connect(machine, settings, host, port, proxy)
     stream: trio.abc.Stream = plain
@@ -121,7 +122,8 @@ async def request(machine: Machine, settings: Settings, method: str, url: str, h
     except trio.BrokenResourceError as error:
         raise Failed(f"{peer}: {allowed_addresses.reason(error)}") from None
     except h11.RemoteProtocolError:
-        raise Failed(f"{peer} gave no whole answer in HTTP; check the url and the receiver's log") from None
+            raise Failed(f"{peer} sent an incomplete or invalid HTTP response; check the url and the receiver's log"
+                         ) from None
     finally:
         plain.socket.close()
     if proxy and not has_tls and answer.status == 407:
@@ -148,7 +150,7 @@ async def _open_tunnel(stream: trio.SocketStream, proxy: proxies.Proxy, target: 
         connection.send(h11.EndOfMessage())
         answer = await _answer(stream, connection, 0)
     except (trio.BrokenResourceError, h11.RemoteProtocolError):
-        raise Failed(f"{proxy} gave no HTTP answer to CONNECT {target}; check its port and its log") from None
+        raise Failed(f"{proxy} sent no valid HTTP response to CONNECT {target}; check its port and its log") from None
     if answer.status // 100 != 2:
         raise Failed(proxy.refusal(answer.status, target), retry_after_s=answer.retry_after_s)
 
@@ -168,5 +170,5 @@ async def _answer(stream: trio.abc.Stream, connection: h11.Connection, most_byte
         elif isinstance(event, h11.EndOfMessage):
             break
         elif not isinstance(event, h11.InformationalResponse):
-            raise h11.RemoteProtocolError("no end")
+            raise h11.RemoteProtocolError("the response is incomplete")
     return Answer(status, headers, body[:most_bytes])

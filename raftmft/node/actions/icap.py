@@ -120,7 +120,7 @@ class _Exchange:
         digest, size = blake3(), 0
         while remaining := int((await self._until(b"\r\n")).partition(";")[0], 16):
             if remaining < 0:
-                raise ValueError("its answer is not ICAP; check the url")
+                raise ValueError("the response is not ICAP; check the url")
             while remaining:
                 if not self._unread:
                     await self._receive()
@@ -138,12 +138,12 @@ class _Exchange:
     async def _until(self, end: bytes) -> str:
         while end not in self._unread:
             if len(self._unread) > MAX_HEAD_BYTES:
-                raise ValueError("its answer is not ICAP; check the url")
+                raise ValueError("the response is not ICAP; check the url")
             await self._receive()
         text, _, self._unread = self._unread.partition(end)
         return text.decode("latin-1")
 
     async def _receive(self) -> None:
         if not (data := await self._stream.receive_some()):
-            raise ValueError("it hung up before its verdict; see its log")
+            raise ValueError("the scanner closed the connection before it sent a verdict; see its log")
         self._unread += data

@@ -32,9 +32,9 @@ async def _command(options: Options, job: Job) -> None:
             raise Failed(f"the command could not scan the file: {_first_line(ran.output)}")
         raise Objection(_first_line(ran.output))
     if ran.status < 0:
-        raise Failed(f"the command was killed by signal {-ran.status}: {ran.last_line or 'it wrote nothing'}")
+        raise Failed(f"the command was killed by signal {-ran.status}: {ran.last_line or 'no error message'}")
     if ran.status:
-        raise Failed(f"the command ended with status {ran.status}: {ran.last_line or 'it wrote nothing'}")
+        raise Failed(f"the command exited with status {ran.status}: {ran.last_line or 'no error message'}")
 
 
 def _check_http(options: Options) -> None:
@@ -55,7 +55,7 @@ async def _http(options: Options, job: Job) -> None:
     if answer.status in REFUSING_STATUS:
         raise Objection(_first_line(answer.body) or _NO_REASON)
     if answer.status not in (200, 204):
-        raise Failed(f"{urlsplit(options['url']).netloc} answered {answer.status}, which is no verdict; see its log")
+        raise Failed(f"{urlsplit(options['url']).netloc} answered {answer.status}, which is not a verdict; see its log")
 
 
 def _check_icap(options: Options) -> None:

@@ -37,7 +37,7 @@ def _target(template: str, facts: Facts) -> bytes:
     path = bytes_of(fill(template + "{{name}}" * template.endswith("/"), names, lambda text: text or "_"))
     steps = [step for step in path.replace(b"\\", b"_").split(b"/") if step]  # On Windows, a backslash is a separator.
     if not steps or {b".", b".."} & set(steps):
-        raise Failed(f"{text_of(path)} has a name that is only dots; change to=", final=True)
+        raise Failed(f"{text_of(path)} contains a name that consists only of dots; change to=", final=True)
     return (b"/" if template.startswith("/") else b"./" * steps[0].startswith(b"~")) + b"/".join(steps)
 
 
@@ -157,7 +157,8 @@ async def _perform(options: Options, job: Job) -> None:
         await link.save("")  # so that `event retry` sends the file again
     else:
         await link.save_for_next_attempt()
-    raise Failed(f"{options['server']}: {ran.last_line or f'the push ended with status {ran.status}'}", final=is_final)
+    reason = ran.last_line or f"the push process exited with status {ran.status}"
+    raise Failed(f"{options['server']}: {reason}", final=is_final)
 
 
 KIND = Kind({"server": None, "user": None, "host_key": None, "key": "", "passphrase": "", "password": "",

@@ -42,7 +42,7 @@ def _routing_key(options: Options, facts: Facts) -> str:
     """Returns the routing key. Dots in a fact are escaped, so that the fact remains one word of a topic."""
     key = fill(options["routing_key"], facts, lambda text: quote(text).replace(".", "%2E"))
     if len(key.encode()) > MAX_ROUTING_KEY_BYTES:
-        raise Failed(f"routing_key comes to more than {MAX_ROUTING_KEY_BYTES} bytes; make it shorter", final=True)
+        raise Failed(f"routing_key expands to more than {MAX_ROUTING_KEY_BYTES} bytes; shorten it", final=True)
     return key
 
 
@@ -100,12 +100,12 @@ async def _amqp(options: Options, job: Job) -> None:
                 properties=aiormq.spec.Basic.Properties(content_type=options["type"], delivery_mode=2,
                                                         message_id=job.key))
         except aiormq.InvalidFrameError:
-            raise Failed(f"{server} does not open the vhost '{options['vhost']}'; check port, tls, vhost and the "
+            raise Failed(f"{server} did not open the vhost '{options['vhost']}'; check port, tls, vhost and the "
                          "user's permissions") from None
         except aiormq.PublishError:
             raise Failed(f"{server} has no queue for '{key}'; declare or bind one") from None
         except aiormq.DeliveryError:
-            raise Failed(f"{server} did not take the message; see whether the queue is full") from None
+            raise Failed(f"{server} rejected the message; check whether the queue is full") from None
         finally:
             await _leave(connection.close())
 

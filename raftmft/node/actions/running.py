@@ -59,7 +59,7 @@ async def run_allowed(settings: Settings, argv: Sequence[str], stdin: AsyncItera
     """Like `run`, but only for a program in the setting `commands`, and as `command_user`."""
     program, user = argv[0], settings.command_user
     if os.path.normpath(program) != program or {program, os.path.dirname(program) + "/"}.isdisjoint(settings.commands):
-        raise Failed(f'{settings.name} does not allow this program; put commands = ["{clipped(program)}"] into its '
+        raise Failed(f'{settings.name} does not allow this program; add commands = ["{clipped(program)}"] to its '
                      f"{FILE_NAME} and restart it")
     try:
         account = await trio.to_thread.run_sync(_account, user, abandon_on_cancel=True)
@@ -70,16 +70,17 @@ async def run_allowed(settings: Settings, argv: Sequence[str], stdin: AsyncItera
     request = {"args": argv, "env": {**_ENVIRONMENT, **(env or {})}}
     if os.geteuid() == 0:
         if not account:
-            raise Failed(f"{settings.name} has no user {user} to run commands as; run there: useradd --system {user}")
+            raise Failed(f"{settings.name} has no user {user} to run commands as; on that host, run useradd --system "
+                         f"{user}")
         async with _start_supervisor(program) as supervisor:
             return await _communicate(supervisor, request | account, stdin, None)
     if user != COMMAND_USER:
-        raise Failed(f"{settings.name} is not root and cannot become {user}; take command_user out of its {FILE_NAME}, "
-                     "and set User= by systemctl edit raftmft-command@.service")
+        raise Failed(f"{settings.name} does not run as root and cannot switch to {user}; remove command_user from its "
+                     f"{FILE_NAME}, and set User= with systemctl edit raftmft-command@.service")
     try:
         supervisor = await trio.open_unix_socket(SUPERVISOR_SOCKET)
     except OSError:
-        raise Failed(f"{settings.name} cannot run commands as {user}; run there: systemctl enable --now "
+        raise Failed(f"{settings.name} cannot run commands as {user}; on that host, run systemctl enable --now "
                      "raftmft-command.socket (without systemd, set command_user to the node's own user)") from None
     with supervisor.socket:
         return await _communicate(supervisor, request, stdin, None)
@@ -161,7 +162,8 @@ async def _communicate(supervisor: trio.SocketStream, request: dict[str, Any], s
             if sink:
                 await sink(bytes(piece))
             elif len(into) + len(piece) > MAX_OUTPUT_BYTES:
-                raise Failed(f"{program} wrote more than {MAX_OUTPUT_BYTES >> 20} MiB and was killed; make it quieter")
+                raise Failed(f"{program} wrote more than {MAX_OUTPUT_BYTES >> 20} MiB and was killed; reduce its "
+                             "output")
             else:
                 into += piece
 
@@ -187,5 +189,5 @@ async def _communicate(supervisor: trio.SocketStream, request: dict[str, Any], s
     try:
         return Ran(int(end), bytes(output), bytes(errors))
     except ValueError:
-        why = clipped(end.decode(errors="replace").strip('"')) or "its keeper ended; see the system's log"
+        why = clipped(end.decode(errors="replace").strip('"')) or "its supervisor process exited; see the system log"
         raise Failed(f"{program} cannot be run: {why}") from None

@@ -52,7 +52,7 @@ class Head:
         """Raises ValueError unless the text begins with a status line of `protocol`, which is ICAP or HTTP."""
         first, *lines = re.split(r"\r\n(?![ \t])", text)
         if not (status := re.match(rf"{protocol}/1\.[01] (\d{{3}})\b(.*)", first)):
-            raise ValueError(f"its answer is not {protocol}; check the url")
+            raise ValueError(f"the response is not {protocol}; check the url")
         fields = (line.partition(":") for line in lines)
         headers = tuple((name.strip().lower(), value.strip()) for name, _, value in fields)
         return cls(int(status[1]), status[2].strip(), headers)
@@ -106,8 +106,8 @@ def from_status(icap: Head) -> ScanResult:
     """Judges a response that has neither a finding nor an encapsulated HTTP response."""
     if icap.status == 204:
         return _accepted(icap)
-    return ScanResult(Outcome.INCONCLUSIVE, f"it answered {icap.status} and gave no verdict; check the service's name "
-                                            "and its log")
+    return ScanResult(Outcome.INCONCLUSIVE, f"the scanner answered {icap.status} without a verdict; check the service "
+                                            "name in the url and the scanner's log")
 
 
 def from_page(icap: Head, http: Head, body: Body, page: str) -> ScanResult:
@@ -117,14 +117,15 @@ def from_page(icap: Head, http: Head, body: Body, page: str) -> ScanResult:
     if http.status not in (200, *BLOCKING_STATUS) or _is_failure(http.phrase):
         return _unscanned(f"HTTP {http.status} {http.phrase}")
     if http.status == 200 and body is Body.TRUNCATED:
-        return _unscanned("it returned only a part of the file")
+        return _unscanned("it returned only part of the file")
     says_clean = [*icap.values(*_THREAT_HEADERS), *http.values(*_THREAT_HEADERS),
                   *filter(_is_nothing, icap.values(*_RESULT_HEADERS))]
     if any(says_clean):
-        return ScanResult(Outcome.INCONCLUSIVE, "it reports no threat, but blocks or changes the file; see its log")
+        return ScanResult(Outcome.INCONCLUSIVE, "the scanner reported no threat, but blocked or changed the file; see "
+                                                "its log")
     text = _words(_MARKUP.sub(" ", page))
     if (failure := _FAILURE.search(text)) and not _DETECTION.search(text):
-        return _unscanned(f"its page says '{failure[0]}'")
+        return _unscanned(f"its response page says '{failure[0]}'")
     return ScanResult(Outcome.REFUSED, BLOCKED)
 
 
@@ -136,7 +137,7 @@ def is_unscanned_by_clamav(output: str) -> bool:
 
 def _accepted(icap: Head) -> ScanResult:
     if "blocked" in map(_words, icap.values(*_RESULT_HEADERS)):
-        return ScanResult(Outcome.INCONCLUSIVE, "it both accepts and blocks the file; see its log")
+        return ScanResult(Outcome.INCONCLUSIVE, "the scanner both accepted and blocked the file; see its log")
     return ScanResult(Outcome.CLEAN)
 
 
@@ -183,4 +184,4 @@ def _one_line(text: str) -> str:
 
 
 def _unscanned(why: str) -> ScanResult:
-    return ScanResult(Outcome.INCONCLUSIVE, f"it could not scan the file ({_one_line(why)}); see its log")
+    return ScanResult(Outcome.INCONCLUSIVE, f"the scanner could not scan the file ({_one_line(why)}); see its log")

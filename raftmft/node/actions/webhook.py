@@ -50,7 +50,8 @@ def headers_of(text: str) -> dict[str, str]:
 def _url(options: Options, facts: Facts) -> str:
     url = fill(options["url"], facts, partial(quote, safe=""))
     if {".", ".."} & set(urlsplit(url).path.split("/")):  # receivers resolve these, however they are encoded
-        raise Failed("the url's path has a name that is only dots; put the placeholder into the query", final=True)
+        raise Failed("the url's path contains a name that consists only of dots; move the placeholder to the query",
+                     final=True)
     return url
 
 

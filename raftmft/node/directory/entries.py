@@ -107,7 +107,7 @@ def _number(attributes: Attributes, name: str) -> int:
     try:
         return int(first(attributes, name) or 0)
     except ValueError:
-        raise ValueError("the flags of this account are no numbers") from None
+        raise ValueError(f"the attribute {name} of this account is not a number") from None
 
 
 def _keys(lines: list[str], now_s: float) -> tuple[tuple[str, ...], tuple[str, ...]]:

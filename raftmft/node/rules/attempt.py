@@ -111,18 +111,19 @@ class Attempt:
             else:
                 await self._commit(self._action(self._name))
             return
-        raise Failed(f"{self._name} did not end within {self._options['timeout']}")
+        raise Failed(f"{self._name} did not finish within {self._options['timeout']}; find the cause, or increase "
+                     "timeout=")
 
     async def _input(self) -> Event:
         """The event with this step's file. It never falls back to the source, which may be the clear text."""
         if not self._input_step:
             return self._event
         if (level := self._machine.settings.level) < SIXTH:
-            raise Failed(f"{self._name} takes the result of step {self._input_step}; {not_yet(SIXTH, level)}")
+            raise Failed(f"{self._name} needs the result of step {self._input_step}; {not_yet(SIXTH, level)}")
         if self._machine.events.with_result(self._event, self._input_step) is None:  # that step ran below level 6
             await Attempt(self._services, self._event, self._input_step).run()
         if (result := self._machine.events.with_result(self._event, self._input_step)) is None:
-            raise Failed(f"step {self._input_step} has no result")
+            raise Failed(f"step {self._input_step} produced no result")
         return result
 
     async def _save_progress(self, text: str) -> None:

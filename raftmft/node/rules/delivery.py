@@ -89,8 +89,8 @@ class Delivery:
         spec, least_ms = self._machine.rules.spec_of(event.version), 0
         try:
             if earlier := self._machine.events.failed_before(event):
-                raise Failed(f"this empty file may be the marker of event {earlier}, which was given up; retry both, "
-                             f"or drop event {earlier} first", final=True)
+                raise Failed(f"this empty file may be the marker of event {earlier}, which has failed; retry both "
+                             f"events, or drop event {earlier} first", final=True)
             await Attempt(self._services, event).run()
             return EventStep(event.id, event.turn)
         except (Failed, RaftmftError, OSError) as error:
@@ -100,7 +100,7 @@ class Delivery:
         except Exception:  # A crash would stop each member that takes over the event, one after another.
             log.exception("event %d of rule %s failed with an internal error", event.id, event.rule,
                           extra=fields(index=event.facts["index"]))
-            text, is_final = "internal error; see the log of the event's member", False
+            text, is_final = "internal error; see the log of the member that ran the event", False
         if is_final or event.attempts + 1 >= spec["attempts"]:
             log.warning("giving up on event %d of rule %s: %s", event.id, event.rule, text,
                         extra=fields(index=event.facts["index"]))

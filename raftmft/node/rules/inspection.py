@@ -160,7 +160,7 @@ class InspectionRunner:
             async with self._slots_of(rule):
                 with trio.move_on_after(limit_s):
                     return await kind.perform(options, job)
-        raise Failed(f"{name} did not end within {options['timeout']}")
+        raise Failed(f"{name} did not finish within {options['timeout']}; find the cause, or increase timeout=")
 
     def _slots_of(self, rule: Rule) -> trio.CapacityLimiter:
         if rule.name not in self._slots:

@@ -36,7 +36,7 @@ class Measured(Failed):
     """The result was only counted. It fits, so the action must run again to store it."""
 
     def __init__(self, size: int) -> None:
-        super().__init__(f"the result has {size} bytes, and is stored by the next attempt")
+        super().__init__(f"the result has {size} bytes; the next attempt will store it")
         self.size = size
 
 
@@ -124,7 +124,7 @@ def quota_limits(machine: Machine, path: str, exists: str, *, is_published: bool
     if (freed_bytes := _freed_bytes(machine, path, exists)) is not None:
         files, used_bytes = files - 1, used_bytes - freed_bytes
     if 0 < max_files <= files:
-        raise Failed(f"the quota of {max_files} files of {kind} {name} is used up; remove something first")
+        raise Failed(f"the quota of {max_files} files of {kind} {name} is used up; remove files or raise the quota")
     free = max(0, quota - used_bytes)
     rest = Limit(free, f"the quota of {kind} {name} has {free} bytes left; remove files or raise the quota",
                  is_final=False)

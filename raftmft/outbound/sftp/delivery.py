@@ -212,14 +212,15 @@ class Delivery:
                 raise self._conflict(found)
             if leftover.absent and target.present:  # a drop box removes the file whose rename it refuses
                 raise PushError(f"the server refused to replace {shown(self._target)} ({_reason(error)}); retry the "
-                                "event when that file is gone, or try temporary=no", final=True)
+                                "event after that file is removed, or try temporary=no", final=True)
             if leftover.absent:
-                raise PushError(f"the rename failed ({_reason(error)}) and the temporary file is gone; if the partner "
-                                "collects files at once, check that it has this one and set temporary=no", final=True)
+                raise PushError(f"the rename failed ({_reason(error)}) and the temporary file is missing; if the "
+                                "partner collects files immediately, check that it has this one and set temporary=no",
+                                final=True)
             if not pauses or not isinstance(error, asyncssh.SFTPFailure):
                 await refusal_of(self._sftp.remove(temporary))
                 raise PushError(f"the server refused the rename to {shown(self._target)} ({_reason(error)}); set "
-                                "temporary=no to write under the real name", final=True)
+                                "temporary=no to upload directly to the final name", final=True)
             await asyncio.sleep(pauses.pop(0))
 
     async def _try_rename(self, temporary: bytes) -> asyncssh.SFTPError | None:
@@ -265,14 +266,14 @@ class Delivery:
         return posixpath.join(posixpath.dirname(self._target), name.encode())
 
     def _conflict(self, found: Comparison | None = None) -> PushError:
-        state = "and cannot be read" if found and found.read_error else "with other content"
+        state = "and cannot be read" if found and found.read_error else "with different content"
         return PushError(f"{shown(self._target)} exists {state}; remove it, or set overwrite=yes")
 
     def _vanished(self) -> PushError:
         backup = f" (the old file is {self._order.backup})" if self._has_backup else ""
-        return PushError(f"the temporary file has vanished{backup}; ask the partner whether it arrived before you "
-                         "retry the event, and set temporary=no if it collects files at once", final=True)
+        return PushError(f"the temporary file has disappeared{backup}; ask the partner whether it arrived before you "
+                         "retry the event, and set temporary=no if the partner collects files immediately", final=True)
 
     def _unconfirmed(self) -> PushError:
-        return PushError(f"{shown(self._target)} was sent in full but not confirmed, and is gone; ask the partner "
-                         "whether it arrived before you retry the event", final=True)
+        return PushError(f"{shown(self._target)} was sent completely but not confirmed, and has disappeared; ask the "
+                         "partner whether it arrived before you retry the event", final=True)

@@ -107,5 +107,5 @@ async def log_in(order: Order) -> asyncssh.SSHClientConnection:
             break
         wanted = others
     advice = ("if you pinned its RSA key, which signs only with SHA-1, set ssh_rsa=yes" if needs_sha1
-              else "ask its operator before you change host_key")
-    raise PushError(f"its host key is {shown[0].get_fingerprint()}, not the pinned one; {advice}")
+              else "ask the server's operator before you change host_key")
+    raise PushError(f"the server's host key is {shown[0].get_fingerprint()}, not the pinned one; {advice}")

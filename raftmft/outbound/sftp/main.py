@@ -32,7 +32,7 @@ async def _push(order: Order) -> None:
             try:
                 await work(Delivery(await connection.start_sftp_client(), order, source, journal))
             except (*DISCONNECTED, asyncssh.ConnectionLost, ConnectionError):
-                raise PushError("the connection was lost; the next attempt continues the push") from None
+                raise PushError("the connection was lost; the next attempt resumes the push") from None
             except asyncssh.SFTPError as error:
                 raise PushError(f"{shown(bytes.fromhex(order.target))}: {error.reason}") from None
             journal.finish()
