@@ -14,14 +14,14 @@ from collections.abc import Callable
 from raftmft.errors import NotApplied
 
 ROUND_S = 1.0
-"""A round that has not passed in this time is begun again."""
+"""A round that has not completed within this time is started again."""
 PAUSE_S = 0.02
-"""Between a round that failed and the next."""
+"""The pause between a failed round and the next one."""
 MAX_WAITERS = 16384
 
 
 class Waiter:
-    """One read. `index` is set when it may go on; a caller that waits no more sets `gone`."""
+    """One waiting read. `index` is set when it may proceed. A caller that stops waiting sets `gone`."""
 
     __slots__ = ("index", "gone", "_notify")
 
@@ -30,17 +30,18 @@ class Waiter:
 
 
 class Barriers:
-    """All reads of this member that wait."""
+    """The waiting reads of this member."""
 
     def __init__(self) -> None:
         self._waiting: list[Waiter] = []
 
     def __len__(self) -> int:
-        """The reads that wait for a round that has not begun."""
+        """Returns the number of reads whose round has not started yet."""
         return len(self._waiting)
 
     def add(self, notify: Callable[[], None]) -> Waiter:
-        """Waits for the next round; `notify` is called once it may go on. Raises NotApplied beyond MAX_WAITERS."""
+        """Adds a read to the next round. `notify` is called when it may proceed. Raises NotApplied above MAX_WAITERS.
+        """
         if len(self._waiting) >= MAX_WAITERS:
             raise NotApplied(f"{MAX_WAITERS} reads are already waiting: try again later")
         waiter = Waiter(notify)
@@ -48,16 +49,17 @@ class Barriers:
         return waiter
 
     def begin(self) -> list[Waiter]:
-        """Those whom a round that begins now will serve; empty if none is needed. One round at a time."""
+        """Starts a round and returns the reads that it serves, if any. Only one round may run at a time."""
         round_, self._waiting = [waiter for waiter in self._waiting if not waiter.gone], []
         return round_
 
     def passed(self, round_: list[Waiter], index: int) -> None:
-        """All that was acknowledged before the round began stands at or before `index`, and is applied here."""
+        """Releases the round's reads. `index` is applied locally and covers all that was acknowledged before the round.
+        """
         for waiter in round_:
             waiter.index = index
             waiter._notify()
 
     def failed(self, round_: list[Waiter]) -> None:
-        """The round came to nothing: they wait for the next one."""
+        """Moves the reads of a failed round to the next round."""
         self._waiting += round_

@@ -28,25 +28,26 @@ LEADER, CANDIDATE, FOLLOWER = _RAFT_STATE.LEADER, _RAFT_STATE.CANDIDATE, _RAFT_S
 
 
 class _NullPoller:
-    """pysyncobj polls its sockets at the end of a tick; there are none."""
+    """Replaces the poller that pysyncobj calls at the end of a tick, because the engine has no sockets."""
 
     def poll(self, timeout: float) -> None:
-        """Nothing."""
+        """Does nothing."""
 
 
 class BaseEngine(SyncObj):
     """One member's elections, commit rule and configuration.
 
-    `founders` are the voters before the log holds a configuration; none for a host that joined later.
-    `on_append` is called at the end of a tick to add commands (leader) or forward them; `on_uncertain(first)` when what
-    was proposed at index `first` and beyond, or (None) what was forwarded to a leader, has lost its way.
+    `founders` are the voters until the log contains a configuration. The list is empty for a host that joined later.
+    `on_append` is called at the end of a tick to append commands (on the leader) or to forward them.
+    `on_uncertain(first)` is called when the fate of the proposals at index `first` and above has become unknown, and
+    `on_uncertain(None)` when that is true of the proposals that were forwarded to a leader.
     """
 
     _SyncObj__raftLeader: Node | None
 
     def __init__(self, member: str, founders: list[str], journal: Journal, timing: Timing, rng: Random, *,
                  on_append: Callable[[], None], on_uncertain: Callable[[int | None], None]) -> None:
-        # All of this before SyncObj.__init__, which calls overridden methods and looks at every name of this class.
+        # These must be set before SyncObj.__init__, which calls overridden methods and reads every attribute.
         self.member, self.journal, self.timing = member, journal, timing
         self.progress: dict[str, Progress] = {}
         self.heard_leader_at = float("-inf")
@@ -55,9 +56,9 @@ class BaseEngine(SyncObj):
         self._voters: tuple[int, set[str]] = (0, set())
         self._win_waits = False
         self.offer: SnapshotOffer | None = None
-        """What this member as a leader offers to followers that are too far behind; of term 0, to be stamped."""
+        """The snapshot that this member, as leader, offers to lagging followers. Its term is set when it is sent."""
         self.offered: tuple[str, SnapshotOffer] | None = None
-        """What this member as a follower was offered last and does not have yet, and by whom."""
+        """The sender and the latest offer of a snapshot that this member needs and has not installed yet."""
         conf = SyncObjConf(
             autoTick=False, autoTickPeriod=timing.tick_s, appendEntriesUseBatch=True, commandsWaitLeader=False,
             appendEntriesPeriod=timing.heartbeat_s, raftMinTimeout=timing.election_min_s,
@@ -77,7 +78,7 @@ class BaseEngine(SyncObj):
     # --- members -----------------------------------------------------------------------------------------------------
     @property
     def configuration(self) -> Configuration:
-        """The latest one in the log, committed or not."""
+        """The latest configuration in the log, whether or not it is committed."""
         return self._configurations[-1][1]
 
     @property
@@ -86,13 +87,13 @@ class BaseEngine(SyncObj):
         return not self._SyncObj__otherNodes
 
     def is_settled(self) -> bool:
-        """Whether this leader may append another configuration: the last one and an entry of its term are committed."""
+        """Whether this leader may change the configuration: the last change and an entry of its term are committed."""
         commit = self.commit_index()
         return (self.state() == LEADER and self._configurations[-1][0] <= commit
                 and self.journal.term_at(commit) == self.term())
 
     def step_towards(self, listed: Collection[str], ready: Collection[str]) -> bool:
-        """Appends the next configuration towards `listed`, if this leader may and one is wanted."""
+        """Appends the next configuration toward `listed`, if one is needed and allowed. Returns whether it did."""
         if not self.is_settled():
             return False
         step = configuration.next_step(self.configuration, self.member, listed, ready)
@@ -102,7 +103,7 @@ class BaseEngine(SyncObj):
         return True
 
     def append(self, entries: list[LogEntry]) -> None:
-        """Adds entries that directly follow the log's end; a configuration among them counts from here on."""
+        """Appends entries that directly follow the end of the log. A configuration among them applies immediately."""
         known = len(self.journal.configurations)
         self.journal.extend(entries)
         if found := self.journal.configurations[known:]:
@@ -110,7 +111,7 @@ class BaseEngine(SyncObj):
             self._adopt()
 
     def configuration_at(self, index: int) -> Configuration:
-        """The one that was in force for a log that ended at `index`, which is at or behind the base."""
+        """Returns the configuration that applied when the log ended at `index`, which must not be below the base."""
         return next(value for at, value in reversed(self._configurations) if at <= index)
 
     def begin_behind(self, index: int, term: int, configured: bytes) -> None:
@@ -130,7 +131,7 @@ class BaseEngine(SyncObj):
             self._adopt()
 
     def _adopt(self) -> None:
-        """Takes the present configuration for what pysyncobj counts by."""
+        """Copies the current configuration into the attributes from which pysyncobj computes majorities."""
         others = {Node(voter) for voter in self.configuration.voters if voter != self.member}
         if self.member not in self.configuration.voters:
             self._SyncObj__raftElectionDeadline = math.inf
@@ -153,13 +154,13 @@ class BaseEngine(SyncObj):
             if node.id not in wanted:
                 del self._SyncObj__lastResponseTime[node]
 
-    # --- what it knows -----------------------------------------------------------------------------------------------
+    # --- state -------------------------------------------------------------------------------------------------------
     def state(self) -> int:
-        """LEADER, CANDIDATE or FOLLOWER."""
+        """Returns LEADER, CANDIDATE or FOLLOWER."""
         return self._SyncObj__raftState
 
     def leader(self) -> str | None:
-        """The leader's member id, if it was heard lately; may be this member."""
+        """Returns the id of the leader, which may be this member, or None if no leader was heard from recently."""
         node = self._SyncObj__raftLeader
         if node is None or (node.id != self.member and not self._heard_lately()):
             return None
@@ -169,49 +170,53 @@ class BaseEngine(SyncObj):
         return patches.monotonic() - self.heard_leader_at < self.timing.election_max_s
 
     def term(self) -> int:
-        """The current term."""
+        """Returns the current term."""
         return self._SyncObj__raftCurrentTerm
 
     def commit_index(self) -> int:
-        """Everything up to here is committed."""
+        """Returns the index of the last entry that is known to be committed."""
         return self._SyncObj__raftCommitIndex
 
     def applied(self) -> int:
-        """Everything up to here was handed to the state machine."""
+        """Returns the index of the last entry that was passed to the state machine."""
         return self._SyncObj__raftLastApplied
 
     def set_applied(self, index: int) -> None:
-        """Called after applying; at start it may raise the commit index too: only committed entries are applied."""
+        """Records the applied index. At startup this may raise the commit index, as applied entries are committed."""
         self._SyncObj__raftLastApplied = index
         if index > self._SyncObj__raftCommitIndex:
             self._set_commit(index)
 
     def connected_to(self, member: str) -> bool:
-        """Whether a link to `member` stands."""
+        """Whether there is a link to `member`."""
         return Node(member) in self._SyncObj__connectedNodes
 
     def contacts(self) -> dict[str, float]:
-        """Seconds since each other member last answered this leader in its term; empty if it does not lead."""
+        """Returns the seconds since each other member last answered this leader. Empty if this is not the leader."""
         if self.state() != LEADER:
             return {}
         now = patches.monotonic()
         return {node.id: now - at for node, at in self._SyncObj__lastResponseTime.items()}
 
     def has_quorum(self) -> bool:
-        """Leader: a majority answered within step_down_s. Follower: its leader was heard within election_max_s."""
+        """Whether a majority answered this leader within step_down_s, or this follower heard from its leader within
+        election_max_s.
+        """
         if self.state() == LEADER:
             return self._majority_within(self.timing.step_down_s)
         return self.leader() is not None
 
     def _majority_within(self, seconds: float, own: int = 1) -> bool:
-        """Whether a majority of the voters answered this leader lately; `own` is 0 if it shall not count itself."""
+        """Whether a majority of the voters answered this leader within `seconds`. `own=0` excludes the leader."""
         contacts = self.contacts()
         fresh = own + sum(contacts.get(node.id, math.inf) < seconds for node in self._SyncObj__otherNodes)
         return 2 * fresh > 1 + len(self._SyncObj__otherNodes)
 
     # --- the tick --------------------------------------------------------------------------------------------------
     def tick(self) -> None:
-        """Elections, commits, heartbeats, new commands. A leader with unsynced entries waits: see the module's head."""
+        """Runs elections, commits, heartbeats and new commands. Does nothing on a leader with unsynced entries, because
+        pysyncobj's commit rule would count them.
+        """
         now = patches.monotonic()
         if now - self._last_tick > self.timing.election_min_s / 2:
             self._put_off_election()
@@ -226,16 +231,16 @@ class BaseEngine(SyncObj):
         if not self._isLeader():
             return
         if before != (self.commit_index(), journal.last_index):
-            # News of a commit leave at once: what a command acknowledged shall be true on every node at once, and a
-            # member that a commit removes from the configuration would hear of it never.
+            # Announce the commit immediately. An acknowledged command should take effect on every node without delay,
+            # and a member that the commit removes from the configuration would otherwise never learn of it.
             self._replicate(heartbeat=False)
 
     def taken(self) -> None:
-        """What was done so far is on its way to the disk; `synced` tells of its arrival."""
+        """Records that all changes so far are being written to disk. `synced` reports when they are durable."""
         self._taken_term = self.term()
 
     def synced(self) -> None:
-        """Everything done before `taken` is on disk. A lone member's own vote now counts."""
+        """Records that all changes before `taken` are durable. The vote of a sole voter counts from here on."""
         self.durable_term = self._taken_term
         if self._win_waits and self.state() == CANDIDATE:
             self._win()
@@ -265,7 +270,7 @@ class BaseEngine(SyncObj):
         if self._SyncObj__otherNodes:
             self._win()
         else:
-            # A lone member wins within the tick of its candidacy, when its vote is not on disk yet: see `synced`.
+            # A sole voter wins in the tick in which it becomes a candidate, before its vote is on disk. See `synced`.
             self._win_waits = True
 
     def _win(self) -> None:
@@ -288,5 +293,5 @@ class BaseEngine(SyncObj):
 
 
 def _configurations_in(journal: Journal) -> list[tuple[int, Configuration]]:
-    """(index, configuration) of every one in the log, and of the one in force at its base."""
+    """Returns (index, configuration) for the configuration at the log's base and for each one in the log."""
     return [(index, configuration.decode(command)) for index, command in journal.configurations]

@@ -11,22 +11,22 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 
 HEARD_WITHIN_S = 5.0
-"""A clock that was not heard for so long no longer counts: it may have been set."""
+"""A clock that was last reported longer ago than this is ignored, because it may have been changed since."""
 
 
 class Clocks:
-    """The voters' clocks as this member, if it leads, knows them. `wall_ms` is its own: ms since the epoch."""
+    """The voters' clocks as the leader knows them. `wall_ms` returns this member's clock, in ms since 1970."""
 
     def __init__(self, wall_ms: Callable[[], int]) -> None:
         self._wall_ms = wall_ms
         self._heard: dict[str, tuple[float, float]] = {}
 
     def heard(self, member: str, clock_ms: int, now_s: float) -> None:
-        """`member` says that it is `clock_ms` now; `now_s` is the monotonic clock here."""
+        """Records that `member` reported the time `clock_ms`. `now_s` is the local monotonic clock."""
         self._heard[member] = (now_s, clock_ms - 1000 * now_s)
 
     def stamp_ms(self, voters: Collection[str], me: str, now_s: float) -> int | None:
-        """The median; None while fewer than a majority of the voters' clocks are known."""
+        """Returns the median of the voters' clocks, or None unless a majority of them is known."""
         fresh = [1000 * now_s + ahead for member, (at, ahead) in self._heard.items()
                  if member in voters and now_s - at <= HEARD_WITHIN_S]
         if me in voters:
@@ -37,5 +37,5 @@ class Clocks:
         return max(0, round(fresh[(len(fresh) - 1) // 2]))
 
     def own_ms(self) -> int:
-        """This member's clock; never before 1970."""
+        """Returns this member's clock, or 0 if it is before 1970."""
         return max(0, self._wall_ms())

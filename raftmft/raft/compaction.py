@@ -17,47 +17,48 @@ from raftmft.raft.messages import SnapshotOffer
 
 SNAPSHOT_ENTRIES = 100_000
 SNAPSHOT_BYTES = 64 << 20
-"""So much of log since the last snapshot makes another one due: it bounds what a start has to apply again."""
+"""A snapshot is due after this much new log, which limits how much has to be replayed at startup."""
 KEEP_BYTES = 128 << 20
-"""Log that is kept for followers that lag, although a snapshot holds what it says."""
+"""How much log is kept for lagging followers even though a snapshot covers it."""
 DISK_SHARE = 32
-"""Neither of the two takes more than this part of the disk."""
+"""SNAPSHOT_BYTES and KEEP_BYTES are each limited to the size of the disk divided by this number."""
 
 
 class SnapshotPoint(Protocol):
-    """What must be known of a snapshot here: see snapshots.py."""
+    """The properties of a snapshot (snapshots.py) that compaction needs."""
 
     @property
     def index(self) -> int:
-        """The last entry that it holds."""
+        """The index of the last entry that the snapshot includes."""
 
     @property
     def term(self) -> int:
-        """That entry's term."""
+        """The term of that entry."""
 
     @property
     def configuration(self) -> bytes:
-        """The configuration command in force there."""
+        """The encoded configuration that applies at that entry."""
 
     @property
     def root(self) -> bytes:
-        """What it is asked for by."""
+        """The root hash, by which followers request the snapshot."""
 
 
 class StateMachine(Protocol):
-    """What entries are applied to. See core/machine/state_machine.py."""
+    """The state machine to which entries are applied. See core/machine/state_machine.py."""
 
     @property
     def applied(self) -> int:
         """The index of the last applied entry."""
 
     def apply_batch(self, entries: Sequence[Entry]) -> list[Outcome]:
-        """One outcome an entry, in order, committed together with `applied`."""
+        """Applies the entries and returns their outcomes in order. `applied` is updated in the same transaction."""
 
 
 class Compaction:
-    """`snapshots`: those on disk, oldest first. Raises PromisesLost if the machine holds less than the journal begins
-    with.
+    """Tracks this member's snapshots and compacts its log. `snapshots` lists those on disk, oldest first.
+
+    Raises PromisesLost if the journal begins after the last entry that the machine has applied.
     """
 
     def __init__(self, engine: Engine, journal: Journal, machine: StateMachine,
@@ -75,33 +76,34 @@ class Compaction:
             self._offer(snapshots[-1])
 
     def fit(self, disk_bytes: int) -> None:
-        """The log is to take no more than a small disk of this size can bear."""
+        """Limits the size of the log to a share of a disk of this size."""
         self._share_bytes = disk_bytes // DISK_SHARE
 
     @property
     def latest_index(self) -> int:
-        """The last entry that the newest snapshot holds; 0 if there is none."""
+        """The last index that the newest snapshot includes, or 0 if there is no snapshot."""
         return self._indexes[-1] if self._indexes else 0
 
     @property
     def offered(self) -> tuple[str, SnapshotOffer] | None:
-        """A snapshot that the leader offers because it has no log any more for this member; and the leader."""
+        """The leader and the snapshot that it offers, if it has compacted entries that this member needs."""
         return self._engine.offered
 
     def is_due(self) -> bool:
-        """Whether enough was applied since the last snapshot, or the start, to make one."""
+        """Whether a snapshot is due, given how much was applied since the last one or since startup."""
         new = self._machine.applied - max(self.latest_index, self._journal.base_index)
         return new >= SNAPSHOT_ENTRIES or (
             new > 0 and self._journal.bytes_written - self._log_bytes >= min(SNAPSHOT_BYTES, self._share_bytes))
 
     def point(self, index: int) -> tuple[int, bytes] | None:
-        """The term of entry `index` and the configuration command in force there; None if the log begins behind it."""
+        """Returns the term and the encoded configuration at `index`, or None if the log does not contain it."""
         term = self._journal.term_at(index)
         return None if term is None else (term, self._engine.configuration_at(index).encode())
 
     def made(self, snapshot: SnapshotPoint) -> None:
-        """This member's disk surely holds a sound snapshot. Drops the log that is of no more use: of two snapshots the
-        older one keeps what follows it, should the newer one be damaged.
+        """Records a new snapshot, which must be durable and verified, and compacts the log.
+
+        The log after the previous snapshot is kept, in case the new snapshot is damaged later.
         """
         if snapshot.index <= self.latest_index:
             return
@@ -112,8 +114,10 @@ class Compaction:
             self._journal.compact(self._indexes[0], min(KEEP_BYTES, self._share_bytes))
 
     def install(self, snapshot: SnapshotPoint, load: Callable[[], None]) -> bool:
-        """Takes an offered snapshot that is on this disk: `load` makes the machine hold it. False, and nothing was
-        changed, if it is of no use any more. An exception of `load` passes through, and the node must stop.
+        """Installs an offered snapshot that was fetched to this disk. `load` loads it into the state machine.
+
+        Returns False, without changing anything, if the snapshot is not needed anymore. An exception from `load` is
+        propagated, and the node must then stop.
         """
         if not self._engine.install(snapshot.index, snapshot.term, snapshot.configuration):
             return False

@@ -27,31 +27,31 @@ MAX_ID_CHARS = 64
 
 @dataclass(frozen=True, slots=True)
 class Configuration:
-    """Member ids, sorted."""
+    """The sorted member ids of the voters and the learners."""
 
     voters: tuple[str, ...] = ()
     learners: tuple[str, ...] = ()
 
     def encode(self) -> bytes:
-        """The command that carries it."""
+        """Returns the log command for this configuration."""
         return KIND + bytes(msgpack.packb([FORMAT, self.voters, self.learners]))
 
     def with_voter(self, member: str) -> Configuration:
-        """The same, and `member` votes."""
+        """Returns a copy in which `member` is a voter."""
         return Configuration(tuple(sorted({*self.voters, member})), tuple(m for m in self.learners if m != member))
 
     def with_learner(self, member: str) -> Configuration:
-        """The same, and `member` learns."""
+        """Returns a copy in which `member` is a learner."""
         return Configuration(self.voters, tuple(sorted({*self.learners, member})))
 
     def without(self, member: str) -> Configuration:
-        """The same without `member`."""
+        """Returns a copy without `member`."""
         return Configuration(tuple(m for m in self.voters if m != member),
                              tuple(m for m in self.learners if m != member))
 
 
 def decode(command: bytes) -> Configuration:
-    """The configuration in a command of this KIND. FrameError on anything that `encode` would not have made."""
+    """Decodes a command that begins with KIND. Raises FrameError for anything that `encode` does not produce."""
     value = unpack(command[1:])
     if type(value) is not list or len(value) != 3 or value[0] != FORMAT:
         raise FrameError("a configuration of an unknown format")
@@ -67,10 +67,11 @@ def decode(command: bytes) -> Configuration:
 
 def next_step(present: Configuration, leader: str, listed: Collection[str], ready: Collection[str]) -> (
         Configuration | None):
-    """One change towards: those `listed` are members, and vote once they are `ready`. None when there is none to make.
+    """Returns the next configuration, or None if no change is needed. The goal is that exactly those in `listed` are
+    members, and that each becomes a voter once it is in `ready`.
 
-    A member that is not listed goes first, since it may be what stands in the way of a majority. The leader itself
-    never goes: it must hand over before.
+    Unlisted members are removed first, because they may prevent a majority. The leader is never removed: it must
+    transfer its leadership first.
     """
     for member in present.learners + present.voters:
         if member not in listed and member != leader:

@@ -20,13 +20,14 @@ from typing import IO
 
 LEVEL = 1
 NICE = 10
-"""Not 19: on a host without a moment's rest a snapshot must come to its end, too, for the log grows until then."""
+"""Not 19, because a snapshot must also finish on a fully loaded host. The log grows until it does."""
 _LENGTH = struct.Struct("<I")
 
 
 class Deflater:
-    """A context; call it with a block to have that compressed by zlib. For one thread: it blocks. OSError if the
-    process cannot be started, or ended too early.
+    """A context manager that runs the process. Call it with a block to compress the block with zlib.
+
+    Calls block and are not thread-safe. Raises OSError if the process cannot be started or exits early.
     """
 
     def __enter__(self) -> Deflater:
@@ -39,11 +40,11 @@ class Deflater:
         self.process.wait()
         for pipe in (self.process.stdin, self.process.stdout):
             assert pipe is not None
-            with suppress(OSError):  # what was not taken any more
+            with suppress(OSError):  # closing flushes data that the process did not read
                 pipe.close()
 
     def __call__(self, block: bytes) -> bytes:
-        """The block, compressed."""
+        """Returns the compressed block."""
         there, back = self.process.stdin, self.process.stdout
         assert there is not None and back is not None
         _put(there, block)
@@ -69,7 +70,7 @@ def _take(stream: IO[bytes]) -> bytes | None:
 
 
 def _serve() -> None:
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C is for the node, which ends this
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # the node handles Ctrl-C and then stops this process
     os.nice(NICE)
     while (block := _take(sys.stdin.buffer)) is not None:
         _put(sys.stdout.buffer, zlib.compress(block, LEVEL))

@@ -12,45 +12,45 @@ from typing import Protocol
 from raftmft.errors import ConfigError
 
 NEW = ".new"
-"""Ends the name of a file that is still being made."""
+"""The suffix of a file that is still being created."""
 
 
 class File(Protocol):
-    """One open, locked file that grows at its end."""
+    """An open, locked, append-only file."""
 
     def read(self) -> bytes:
-        """All of it."""
+        """Returns the whole content."""
 
     def read_at(self, offset: int, size: int) -> bytes:
-        """`size` bytes from `offset` on; fewer at the file's end."""
+        """Returns `size` bytes starting at `offset`, or fewer at the end of the file."""
 
     def append(self, data: bytes) -> None:
-        """Writes all of `data` at the end; not durable."""
+        """Writes all of `data` at the end, without syncing."""
 
     def truncate(self, size: int) -> None:
-        """Cuts the file off at `size` bytes; not durable."""
+        """Truncates the file to `size` bytes, without syncing."""
 
     def sync(self) -> None:
-        """Returns when all that was appended and cut is durable."""
+        """Returns when all appends and truncations are durable."""
 
     def close(self) -> None:
-        """Lets go of the file and its lock. Harmless twice."""
+        """Closes the file and releases its lock. Idempotent."""
 
 
 class Disk(Protocol):
     """Opens and creates files by path."""
 
     def open(self, path: str) -> File | None:
-        """The existing file, locked against other processes; None if there is none. ConfigError if it is in use."""
+        """Opens and locks a file. Returns None if it does not exist. Raises ConfigError if another process uses it."""
 
     def create(self, path: str, content: bytes) -> File:
-        """A new file (0600) that after any crash either is not there or holds at least `content`."""
+        """Creates a file with mode 0600. After a crash, it either does not exist or contains at least `content`."""
 
     def names(self, prefix: str) -> list[str]:
-        """The paths that begin with `prefix`, sorted, of files that `create` made whole."""
+        """Returns the sorted paths that begin with `prefix`, omitting files whose creation did not finish."""
 
     def remove(self, path: str) -> None:
-        """Takes the file away; after a crash it may be there again. No error if there is none."""
+        """Removes the file if it exists. It may reappear after a crash."""
 
 
 class OsFile:
@@ -66,7 +66,7 @@ class OsFile:
         self._end = os.fstat(fd).st_size
 
     def read(self) -> bytes:
-        """All of it."""
+        """Returns the whole content."""
         parts, offset = [], 0
         while offset < self._end:
             part = os.pread(self._fd, min(self._end - offset, 64 << 20), offset)
@@ -77,7 +77,7 @@ class OsFile:
         return b"".join(parts)
 
     def read_at(self, offset: int, size: int) -> bytes:
-        """`size` bytes from `offset` on; fewer at the file's end."""
+        """Returns `size` bytes starting at `offset`, or fewer at the end of the file."""
         return os.pread(self._fd, size, offset)
 
     def append(self, data: bytes) -> None:
@@ -89,16 +89,16 @@ class OsFile:
             view = view[written:]
 
     def truncate(self, size: int) -> None:
-        """Cuts the file off at `size`."""
+        """Truncates the file to `size` bytes."""
         os.ftruncate(self._fd, size)
         self._end = size
 
     def sync(self) -> None:
-        """fdatasync: the data and the file's size."""
+        """Syncs the data and the file's size with fdatasync."""
         os.fdatasync(self._fd)
 
     def close(self) -> None:
-        """Closes; the lock goes with the descriptor."""
+        """Closes the descriptor, which releases the lock."""
         if self._fd >= 0:
             fd, self._fd = self._fd, -1
             os.close(fd)
@@ -108,7 +108,7 @@ class OsDisk:
     """The real disk."""
 
     def open(self, path: str) -> OsFile | None:
-        """The existing file, or None."""
+        """Opens and locks the file. Returns None if it does not exist."""
         try:
             fd = os.open(path, os.O_RDWR | os.O_CLOEXEC)
         except FileNotFoundError:
@@ -116,7 +116,7 @@ class OsDisk:
         return OsFile(path, fd)
 
     def create(self, path: str, content: bytes) -> OsFile:
-        """Written under another name, fsynced, renamed, and the directory fsynced."""
+        """Writes and syncs the file under a temporary name, renames it, and syncs the directory."""
         temporary = path + NEW
         fd = os.open(temporary, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
         file = OsFile(temporary, fd)
@@ -135,7 +135,7 @@ class OsDisk:
         return file
 
     def names(self, prefix: str) -> list[str]:
-        """The finished files whose paths begin with `prefix`."""
+        """Returns the paths of the completely created files that begin with `prefix`."""
         folder, start = os.path.split(prefix)
         return sorted(os.path.join(folder, name) for name in os.listdir(folder or ".")
                       if name.startswith(start) and not name.endswith(NEW))

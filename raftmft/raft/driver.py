@@ -42,12 +42,14 @@ logger = logging.getLogger(__name__)
 T = TypeVar("T")
 
 HAND_OVER_AGAIN_S = 0.1
-"""A request to lead that had no effect in this time is made again, perhaps to another follower."""
+"""A leadership transfer that has had no effect after this time is repeated, possibly to another follower."""
 
 
 class RaftDriver:
-    """One member's Raft, to be run as one task. `send(member, body)` puts a message on the control link without
-    blocking; False means that it certainly never leaves. What is sent within `together()` may share a write.
+    """Runs one member's Raft as a trio task.
+
+    `send(member, body)` queues a message on the control link without blocking, and returns False if the message will
+    certainly not be sent. Messages that are sent inside `together()` may share one write.
     """
 
     def __init__(self, replica: Replica, send: Callable[[str, bytes], bool],
@@ -56,7 +58,7 @@ class RaftDriver:
         self._wake, self._timed_wake = trio.Event(), trio.Event()
         self._fatal: BaseException | None = None
         self._stopped = False
-        self._thread: SyncThread | None = None  # while `run` serves
+        self._thread: SyncThread | None = None  # set while `run` is running
         self._syncing: Work | None = None
         self._is_round_due = False
         self._barriers, self._timed_barriers = Barriers(), Barriers()
@@ -65,11 +67,13 @@ class RaftDriver:
         self._ask_again_at = 0.0
         self._last_leader: str | None = None
         self.leader_changes = 0
-        """How often `status` named another leader than before."""
+        """How many times `status` has seen the leader change."""
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Serves until cancelled, or raises what stopped it. A sync under way is finished first. Then the journal is
-        closed, and every open proposal has ended: as NotApplied if it never left this member's queue, else unknown.
+        """Runs until it is cancelled, or raises the error that stopped it.
+
+        In both cases it finishes a sync that is in progress, closes the journal, and fails every open proposal: with
+        NotApplied if the proposal never left this member's queue, otherwise with OutcomeUnknown.
         """
         thread = self._thread = SyncThread()
         try:
@@ -91,14 +95,14 @@ class RaftDriver:
             thread.close()
             try:
                 self._replica.close()
-            except Exception as error:  # the journal's last write failed: nothing was promised with it
+            except Exception as error:  # the journal's last write failed, but no message depended on it
                 self._fatal = self._fatal or error
         if self._fatal is not None:
             raise self._fatal
 
-    # --- what others call ------------------------------------------------------------------------------------------
+    # --- public interface ------------------------------------------------------------------------------------------
     def receive(self, member_id: str, body: bytes) -> None:
-        """One Raft message from a peer. Never raises; what comes after a fatal error is ignored."""
+        """Handles one Raft message from a peer. Never raises. Messages after a fatal error are ignored."""
         if self._fatal is None and not self._stopped:
             self._guard(partial(self._receive, member_id, body))
 
@@ -108,34 +112,36 @@ class RaftDriver:
             self._go_on(is_round_due=is_round_due)
 
     def peer_connected(self, member_id: str) -> None:
-        """A control link to the member stands."""
+        """Records that a control link to the member was established."""
         self._guard(partial(self._replica.connected, member_id))
         self._wake.set()
 
     def peer_disconnected(self, member_id: str) -> None:
-        """The control link is gone: commands forwarded over it end as unknown, unless their place is known."""
+        """Records that the control link was lost. Commands that were forwarded over it fail with OutcomeUnknown, unless
+        their log position is known.
+        """
         self._guard(partial(self._replica.disconnected, member_id))
         self._wake.set()
 
     @property
     def compaction(self) -> Compaction:
-        """The replica's; to look at. What changes it goes through `alter`."""
+        """The replica's compaction state, for reading only. Use `alter` to change it."""
         return self._replica.compaction
 
     @property
     def has_failed(self) -> bool:
-        """Whether it stops: what is still being written promises nothing any more."""
+        """Whether the driver is stopping after a fatal error. Writes still in progress are never acknowledged."""
         return self._fatal is not None
 
     def alter(self, step: Callable[[Replica], T]) -> T | None:
-        """Runs `step` on the replica, between rounds or beside a sync. An exception of it stops the node: None then."""
+        """Returns `step(replica)`, which may run during a sync. If it raises, returns None and stops the node."""
         result: list[T] = []
         self._guard(lambda: result.append(step(self._replica)))
         self._wake.set()
         return result[0] if result else None
 
     def status(self) -> RaftStatus:
-        """Role, leader, term, indexes, contact."""
+        """Returns the role, leader, term, indexes and contact times."""
         status = self._replica.status()
         if status.leader is not None and status.leader != self._last_leader:
             self.leader_changes += self._last_leader is not None
@@ -144,7 +150,7 @@ class RaftDriver:
 
     @property
     def waiting_reads(self) -> int:
-        """How many callers wait in `barrier`."""
+        """The number of callers that are waiting in `barrier`."""
         return len(self._deadlines)
 
     def want_members(self, listed: Collection[str], ready: Collection[str]) -> None:
@@ -153,10 +159,11 @@ class RaftDriver:
         self._wake.set()
 
     async def propose(self, envelope: Envelope, *, timeout_s: float) -> Outcome:
-        """The outcome of the command, once it is durable on a majority and applied here.
+        """Proposes the command and returns its outcome once it is durable on a majority and applied locally.
 
-        Raises NotApplied (NoQuorum when `timeout_s` passed) if it certainly never happens, OutcomeUnknown if it may.
-        A command that is too large gives a rejection with index 0. Cancelled: as OutcomeUnknown.
+        Raises NotApplied (NoQuorum after `timeout_s`) if the command will certainly never be applied, and
+        OutcomeUnknown if it may be. A command that is too large yields a rejection with index 0. After cancellation,
+        the outcome is unknown.
         """
         try:
             payload = encode_envelope(envelope)
@@ -182,9 +189,10 @@ class RaftDriver:
         return proposal.outcome
 
     async def hand_over(self, to: str | None = None) -> None:
-        """Returns when this member does not lead: at once, or when a follower that it asked (`to`, if given) has taken
-        over. Waits for a follower with the whole log as long as it takes: give it a time limit. Cancelled: nothing is
-        promised.
+        """Transfers leadership to a follower (`to`, if given), and returns when this member is not the leader.
+
+        It waits indefinitely for a follower that has the whole log, so the caller must set a time limit. After
+        cancellation, the transfer may or may not happen.
         """
         while self._replica.engine.state() == LEADER:
             self._replica.engine.hand_over(to)
@@ -192,11 +200,11 @@ class RaftDriver:
             await trio.sleep(HAND_OVER_AGAIN_S)
 
     async def barrier(self, *, timeout_s: float, timed: bool = False) -> int:
-        """Returns an index once the local state holds everything that was acknowledged anywhere before the call; if
-        `timed`, also the cluster's present time.
+        """Waits until the local state includes everything that was acknowledged anywhere before the call, and returns
+        that index. With `timed`, the state also has the cluster's current time.
 
-        One round serves everyone who called before it began: a question to the leader (readindex.py), or, if `timed`,
-        a no-op in the log. Raises NoQuorum after `timeout_s`.
+        One round serves all callers that arrived before it began. A round is a request to the leader (readindex.py) or,
+        with `timed`, a no-op entry. Raises NoQuorum after `timeout_s`.
         """
         if self._stopped or self._fatal is not None:
             raise NotApplied("this node is stopping")
@@ -220,7 +228,7 @@ class RaftDriver:
 
     # --- the loop ----------------------------------------------------------------------------------------------------
     def _go_on(self, *, is_round_due: bool) -> None:
-        """Does what can be done now; leaves the rest to the end of the sync, or to the next turn of the loop."""
+        """Does all work that is possible now. The rest waits for the end of the sync or the next loop iteration."""
         self._is_round_due |= is_round_due
         if self._thread is None or self._fatal is not None:
             return
@@ -253,7 +261,7 @@ class RaftDriver:
             self._go_on(is_round_due=self._replica.engine.state() == LEADER or self._replica.wants_tick())
 
     async def _end_sync(self, thread: SyncThread) -> None:
-        """Waits for the next batch to be on disk, and lets go what waited for that."""
+        """Waits until the next batch is durable, and sends the messages that depended on it."""
         try:
             thread.check()
             await thread.wait()
@@ -265,7 +273,7 @@ class RaftDriver:
             self._guard(partial(self._release, work.late))
 
     async def _finish_sync(self, thread: SyncThread) -> None:
-        # Shielded: a batch that was taken must reach the disk, or the journal is of no more use.
+        # Shielded, because the journal is unusable unless a batch that was taken reaches the disk.
         while self._syncing is not None:
             with trio.CancelScope(shield=True, deadline=trio.current_time() + self._replica.engine.timing.tick_s):
                 await self._end_sync(thread)
@@ -276,7 +284,7 @@ class RaftDriver:
         while True:
             await beat(tick_s)
             self._expire()
-            if replica.persisting_s >= tick_s:  # what needs no disk goes on
+            if replica.persisting_s >= tick_s:  # during a slow sync, continue the work that needs no disk
                 self._guard(thread.check)
                 self._guard(lambda: self._release(replica.beat()))
             self._go_on(is_round_due=True)
@@ -315,7 +323,7 @@ class RaftDriver:
 
     # --- read barriers -----------------------------------------------------------------------------------------------
     def _serve_reads(self) -> None:
-        """Asks the leader for the reads that wait, unless a question is under way; sends what needs no disk."""
+        """Starts a round for the waiting reads, unless one is in progress, and sends the messages that need no sync."""
         if not self._asked_for and self._barriers and (now := patches.monotonic()) >= self._ask_again_at:
             self._asked_for = self._barriers.begin()
             if self._asked_for:
@@ -324,7 +332,7 @@ class RaftDriver:
         self._release(self._replica.hurry())
 
     def _told(self, index: int) -> None:
-        """See ReadIndex.ask."""
+        """Receives the result of ReadIndex.ask."""
         round_, self._asked_for = self._asked_for, []
         if index:
             self._barriers.passed(round_, index)
@@ -346,7 +354,7 @@ class RaftDriver:
                     await trio.sleep(PAUSE_S)
 
     async def _pass_log(self) -> int:
-        """The index of a no-op that is applied here; 0 if that cannot be known within ROUND_S."""
+        """Proposes a no-op and returns its index once it is applied locally, or 0 if that fails within ROUND_S."""
         try:
             return (await self.propose(Envelope(NoOp()), timeout_s=ROUND_S)).index
         except (NotApplied, OutcomeUnknown):

@@ -27,7 +27,7 @@ from raftmft.raft.messages import PreVote, PreVoteReply, RequestVote, TimeoutNow
 
 @dataclass(slots=True)
 class _Round:
-    """One question to all voters. Only answers that name its number count, one for each voter."""
+    """One pre-vote round. Only replies with its number count, and each voter counts once."""
 
     number: int
     term: int
@@ -40,15 +40,17 @@ class Elections(BaseEngine):
 
     _round: _Round | None = None
     stands_for_its_leader = False
-    """Whether the latest candidacy of this member was asked for by the leader."""
+    """Whether this member's latest candidacy was requested by the leader."""
 
-    # --- standing ----------------------------------------------------------------------------------------------------
+    # --- becoming a candidate ----------------------------------------------------------------------------------------
     def _onTick(self, timeToWait: float = 0.0) -> None:
         self._stand_or_ask()
         super()._onTick(timeToWait)
 
     def _stand_or_ask(self) -> None:
-        """Before pysyncobj's tick, which stands when the deadline is over: asks first, and lets it stand if it may."""
+        """Runs before pysyncobj's tick, which starts an election once the deadline has passed. Postpones that deadline
+        and starts a pre-vote, unless a pre-vote was won or is not needed.
+        """
         if (self.state() == LEADER or self._SyncObj__raftElectionDeadline >= patches.monotonic()
                 or not (self.is_alone or self._SyncObj__connectedNodes)):
             return
@@ -72,9 +74,11 @@ class Elections(BaseEngine):
         assert term is not None
         return journal.last_index, term
 
-    # --- asking ------------------------------------------------------------------------------------------------------
+    # --- pre-votes ---------------------------------------------------------------------------------------------------
     def _on_pre_vote(self, node: Node, message: PreVote) -> None:
-        """Answers, and changes nothing. Late, as a vote would be: a member that cannot write could not vote either."""
+        """Replies without changing any state. Like a vote, the reply waits for the sync, because a member that cannot
+        write could not vote either.
+        """
         granted = message.term >= self.term() and not self._hears_leader() and self._is_behind(message)
         self.outbox.late(node.id, PreVoteReply(self.term(), message.round, granted))
 
@@ -89,7 +93,7 @@ class Elections(BaseEngine):
             self._SyncObj__raftElectionDeadline = float("-inf")
 
     def _hears_leader(self) -> bool:
-        """Whether this member follows a living leader, or is one, so that an election could only disturb."""
+        """Whether this member is a working leader or is in contact with one, so that an election is unnecessary."""
         if self.state() == LEADER:
             return self._majority_within(self.timing.election_min_s)
         return patches.monotonic() - self.heard_leader_at < self.timing.election_min_s
@@ -100,7 +104,7 @@ class Elections(BaseEngine):
 
     # --- votes -------------------------------------------------------------------------------------------------------
     def _disturbs(self, message: RequestVote) -> bool:
-        """Whether a candidacy is not even to be heard."""
+        """Whether the vote request must be ignored, including its term, because of leader stickiness."""
         return not message.handed_over and message.term > self.term() and self._hears_leader()
 
     def _on_request_vote(self, node: Node, message: RequestVote) -> None:
@@ -137,17 +141,17 @@ class Elections(BaseEngine):
             self._SyncObj__raftLeader = node
             self._SyncObj__onLeaderChanged()
 
-    # --- handing over ------------------------------------------------------------------------------------------------
+    # --- leadership transfer -----------------------------------------------------------------------------------------
     def _on_timeout_now(self, node: Node, message: TimeoutNow) -> None:
         if (message.term == self.term() and self._SyncObj__raftLeader == node
                 and self.member in self.configuration.voters):
-            # A heartbeat that was sent before may still come: it must not put this election off.
+            # A delayed heartbeat may still arrive, and it must not postpone this election.
             self._SyncObj__transferInProgress = True
             self._SyncObj__raftElectionDeadline = float("-inf")
 
     def hand_over(self, to: str | None = None) -> str | None:
-        """Asks a follower (`to`, if given) that has the whole log to lead. Its id; None if there is none, or this is no
-        leader.
+        """Asks a follower that has the whole log (`to`, if given) to take over, and returns its id. Returns None if
+        there is no such follower or this member is not the leader.
         """
         if self.state() != LEADER:
             return None
@@ -156,6 +160,6 @@ class Elections(BaseEngine):
                  if p.match == last and m in self.configuration.voters and self.connected_to(m) and to in (None, m)]
         if not ready:
             return None
-        # Early: it promises nothing about this disk, and a disk that does not answer is one reason to hand over.
+        # Sent before the sync: it does not depend on this disk, and a stalled disk is one reason for a transfer.
         self.outbox.early(min(ready), TimeoutNow(self.term()))
         return min(ready)

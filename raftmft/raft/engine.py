@@ -41,20 +41,20 @@ from raftmft.raft.progress import Progress
 
 
 class Engine(Elections):
-    """One member's consensus. Synchronous: messages and ticks in, journal records and outbox messages out."""
+    """One member's consensus logic. It synchronously turns messages and ticks into journal records and messages."""
 
     _verified = (0, 0)
-    """(term, index): how far its leader's messages have shown this log to be the leader's."""
+    """(term, index): the messages of that term's leader have shown that the logs match up to that index."""
     _alive_at = float("-inf")
     _answered = (0, 0, float("-inf"))
-    """(term, index, when) of the last acknowledgement that an append message got."""
+    """(term, index, time) of the last acknowledgment of an AppendEntries."""
 
     # --- messages --------------------------------------------------------------------------------------------------
     def receive(self, member: str, message: Message) -> bool:
-        """Takes a decoded consensus message of another member. False if it makes no sense and was dropped.
+        """Handles a decoded message from another member. Returns False if it is invalid and was dropped.
 
-        That the sender is in this log's configuration is not asked: a leader that this log does not know yet is one
-        all the same (thesis, 4.2.2). The links let in only those whom the state lists.
+        The sender need not be in this log's configuration, because a leader is legitimate even if this log does not
+        list it yet (Ongaro's dissertation, 4.2.2). The links admit only the members that the state lists.
         """
         node = Node(member)
         if member == self.member:
@@ -84,7 +84,7 @@ class Engine(Elections):
     def _on_append_entries(self, node: Node, message: AppendEntries) -> bool:
         journal, term = self.journal, self.term()
         if message.term < term:
-            # Tells a leader that was deposed without noticing.
+            # The reply informs a deposed leader of the newer term.
             self.outbox.late(node.id, AppendReply(term, False, message.prev_index, message.prev_index))
             return True
         if self.state() == LEADER:
@@ -93,7 +93,7 @@ class Engine(Elections):
         self._SyncObj__leaderCommitIndex = message.commit_index
         prev, known = message.prev_index, journal.term_at(message.prev_index)
         if prev < journal.base_index:
-            # Older than this log's base, and so the same in both: goes on from what is surely the same.
+            # Entries below the base are committed, so they match. The leader continues after the commit index.
             self.outbox.late(node.id, AppendReply(term, True, prev, self.commit_index() + 1))
             return True
         if known != message.prev_term:
@@ -111,12 +111,12 @@ class Engine(Elections):
         return True
 
     def _owes_answer(self, term: int, verified: int) -> bool:
-        """Whether a message without entries is to be answered: not if all it could say was said a moment ago."""
+        """Whether a message without entries needs a reply. It does not if the same was just acknowledged."""
         said_term, said, at = self._answered
         return (said_term, said) < (term, verified) or patches.monotonic() - at > self.timing.heartbeat_s / 2
 
     def _heard(self, node: Node) -> None:
-        """The leader of this term spoke."""
+        """Records a message from the leader of the current term."""
         self.heard_leader_at = patches.monotonic()
         if not self._SyncObj__transferInProgress:
             self._put_off_election()
@@ -124,7 +124,7 @@ class Engine(Elections):
         self._SyncObj__setState(FOLLOWER)
 
     def _on_snapshot_offer(self, node: Node, message: SnapshotOffer) -> bool:
-        """Counts as a heartbeat. The snapshot itself is fetched and installed by others: see `offered`."""
+        """Treats the offer as a heartbeat and stores it in `offered`. snapshotter.py fetches the snapshot."""
         journal, term, index = self.journal, self.term(), message.index
         if message.term < term:
             self.outbox.late(node.id, AppendReply(term, False, index, index))
@@ -137,13 +137,14 @@ class Engine(Elections):
             self.outbox.late(node.id, AppendReply(term, True, index, max(index, self.commit_index()) + 1))
         else:
             self.offered = (node.id, message)
-            # Its own end may lie beyond all that the leader has: a tail of an older term, still to be cut off.
+            # This log may be longer than the leader's, if it has a tail from an older term that is not truncated yet.
             self.outbox.late(node.id, AppendReply(term, False, index, min(index, journal.last_index + 1)))
         return True
 
     def install(self, index: int, term: int, configured: bytes) -> bool:
-        """The state machine is about to hold all up to (index, term): the log shall begin there. False, and nothing is
-        changed, if this member leads, stands for election, or has that entry by now.
+        """Restarts the log after (index, term), for a snapshot that the state machine is about to load.
+
+        Returns False and keeps the log if this member is not a follower or already has that entry.
         """
         self.offered = None
         if self.state() != FOLLOWER or index <= self.commit_index() or self.journal.term_at(index) == term:
@@ -173,7 +174,8 @@ class Engine(Elections):
         self.append(entries)
 
     def _hint(self, prev: int, known: int | None) -> int:
-        """Where the leader should try next: the log's end, or the first entry of the term that does not fit."""
+        """Returns the index that the leader should try next: the end of the log, or the start of the conflicting term.
+        """
         journal, commit = self.journal, self.commit_index()
         if known is None:
             return journal.last_index + 1
@@ -187,9 +189,9 @@ class Engine(Elections):
             return True
         progress, last = self.progress.get(node.id), self.journal.last_index
         if progress is None:
-            return True  # it was taken out of the configuration meanwhile
+            return True  # the sender has been removed from the configuration
         if not message.ok and message.prev_index > last:
-            return True  # it answers what this member said when it led an earlier term
+            return True  # a reply to a message that this member sent as the leader of an earlier term
         if message.next_index > last + 1 or message.prev_index > last or (not message.ok and message.prev_index == 1):
             return False  # every log begins with the same entry 1
         self._SyncObj__lastResponseTime[node] = patches.monotonic()
@@ -204,7 +206,7 @@ class Engine(Elections):
         return True
 
     def may_commit(self, member: str) -> bool:
-        """Whether what `member` acknowledged may let this leader commit more."""
+        """Whether the acknowledgments of `member` may advance this leader's commit index."""
         progress = self.progress.get(member)
         return progress is not None and progress.match > self.commit_index()
 
@@ -212,13 +214,14 @@ class Engine(Elections):
         self._SyncObj__raftCommitIndex = index
         self.journal.setRaftCommitIndex(index)
 
-    # --- while the disk takes its time ---------------------------------------------------------------------------
+    # --- during a slow sync ------------------------------------------------------------------------------------------
     def beat(self, syncing_s: float) -> None:
-        """To be called about every tick_s while a sync is under way, for `syncing_s` by now: then no tick may run.
+        """Does the work that needs no disk. Call it about every tick_s during a sync, when no tick may run. `syncing_s`
+        is how long the sync has taken so far.
 
-        What needs no disk goes on: a leader's heartbeats, its sending of entries, its step-down; a follower's sign of
-        life, which says again what is on its disk. From `stall_s` on a leader makes room for another, if the others
-        can do without its vote, and a follower is silent: a disk that is dead must not hold anybody up for ever.
+        A leader sends heartbeats and entries, and steps down if necessary. A follower repeats the acknowledgment of its
+        durable entries. After `stall_s`, a leader transfers its leadership if the others form a majority without it,
+        and a follower stops responding, so that a dead disk cannot block the cluster indefinitely.
         """
         stalled, now = syncing_s >= self.timing.stall_s, patches.monotonic()
         if self.state() == LEADER:
@@ -244,7 +247,7 @@ class Engine(Elections):
         self._replicate(heartbeat=True)
 
     def _replicate(self, heartbeat: bool) -> None:
-        """Sends every reachable follower what it lacks; a heartbeat also when it lacks nothing."""
+        """Sends the missing entries to every connected follower. With `heartbeat`, sends even if none are missing."""
         if heartbeat:
             self._SyncObj__newAppendEntriesTime = patches.monotonic() + self.timing.heartbeat_s
         shared: dict[int, AppendEntries] = {}
@@ -302,7 +305,7 @@ class Engine(Elections):
             self._on_uncertain(None)
 
     def _link_changed(self, node: Node) -> None:
-        self._answered = (0, 0, float("-inf"))  # what was said may not have arrived
+        self._answered = (0, 0, float("-inf"))  # the last acknowledgment may have been lost
         if progress := self.progress.get(node.id):
             progress.lost()
             progress.heartbeat()

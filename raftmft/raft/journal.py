@@ -33,18 +33,18 @@ logger = logging.getLogger(__name__)
 SEGMENT_BYTES = 8 << 20
 MEMORY_BYTES = 32 << 20
 ENTRY_COST_BYTES = 150
-"""What an entry takes in memory beside its command, about."""
+"""The approximate memory that an entry needs in addition to its command."""
 STRETCH_BYTES = 64 << 10
 NO_ROOM = (errno.ENOSPC, errno.EDQUOT)
 
 
 class JournalFailed(RaftmftError):
-    """A write or fsync of the journal failed: what is on disk is unknown, so the node must stop."""
+    """A write or fsync of the journal failed. The content of the disk is unknown, so the node must stop."""
 
 
 @dataclass(frozen=True, slots=True)
 class Batch:
-    """Bytes to be put on disk as one. `last_index` is the log's end when they were taken; `fresh`: a new segment."""
+    """One write. `last_index` is the end of the log when it was taken. If `fresh`, it creates a new segment."""
 
     data: bytes
     last_index: int
@@ -53,28 +53,25 @@ class Batch:
 
 
 class Journal(PysyncobjJournal):
-    """What this member must not forget. Opening one reads it all, cuts a torn tail, and raises PromisesLost on damage,
-    CorruptFile if another version wrote it.
+    """This member's durable Raft state. Opening a journal reads all of it and truncates a torn tail. It raises
+    PromisesLost if the journal is damaged, and CorruptFile if it has another version's format.
 
-    `path` is what the names of its files begin with. `was_closed`: the last life ended by `close`, so that no write can
-    be torn: whatever is wrong with the last batch is damage, too. `durable_index` is the highest index up to which
-    memory and disk surely agree.
+    `path` is the prefix of its file names. `was_closed` means that the last run ended with `close`, so a bad last batch
+    is damage, not a torn write. Memory and disk are known to agree up to `durable_index`.
     """
 
     def __init__(self, path: str, *, disk: Disk | None = None, was_closed: bool = False) -> None:
         self.path = path
         self.await_room: Callable[[bool], bool] = lambda refused: not refused
-        """Called by `put` before it writes, and with True after the disk said that it is full. It may block; False: the
-        journal has failed.
-        """
+        """Called by `put` before it writes, and with True if the disk was full. May block. False fails the journal."""
         self.durable_index = 0
         self.base_index = 0
         self.bytes_written = 0
-        """Since it was opened."""
+        """The number of bytes written since the journal was opened."""
         self.closed_whole = False
-        """Whether `close` came to its end, so that no write is torn: `was_closed` at the next start."""
+        """Whether `close` completed, so that no write is torn. This is `was_closed` at the next start."""
         self.configurations: list[tuple[int, bytes]] = []
-        """(index, command) of those in the log, and before them the one in force at its base, if any was."""
+        """(index, command) of the configuration at the base, if there is one, and of each one in the log."""
         self._entries: list[LogEntry] = []
         self._memory = 0
         self._terms: list[tuple[int, int]] = []
@@ -104,7 +101,7 @@ class Journal(PysyncobjJournal):
 
     @staticmethod
     def exists(path: str) -> bool:
-        """Whether a journal with this path was ever written and not lost."""
+        """Whether any file of a journal with this path exists."""
         return bool(OsDisk().names(path + "."))
 
     # --- the log -----------------------------------------------------------------------------------------------------
@@ -115,16 +112,16 @@ class Journal(PysyncobjJournal):
 
     @property
     def size_bytes(self) -> int:
-        """What the log takes on disk."""
+        """The size of the log on disk."""
         return sum(part.size for part in self._segments)
 
     @property
     def is_writing(self) -> bool:
-        """Whether a batch is on its way to the disk."""
+        """Whether a batch was taken and is not settled yet."""
         return self._under_way is not None
 
     def term_at(self, index: int) -> int | None:
-        """The term of the entry at `index`, None if there is none, or it is below the base."""
+        """Returns the term of the entry at `index`, or None if there is no such entry or it is below the base."""
         if not self._terms or not max(1, self.base_index) <= index <= self.last_index:
             return None
         first, term = self._terms[-1]
@@ -133,8 +130,8 @@ class Journal(PysyncobjJournal):
         return self._terms[bisect_right(self._terms, (index, 1 << 62)) - 1][1]
 
     def slice(self, first: int, last: int) -> list[LogEntry]:
-        """The entries first..last, both included; if `first` must be read from the disk, perhaps not all of them, but
-        one at least. CorruptFile if they cannot be read.
+        """Returns the entries from `first` to `last`, inclusive. If `first` must be read from disk, it may return
+        fewer, but at least one. Raises CorruptFile if they cannot be read.
         """
         assert max(self.base_index, 0) < first <= last <= self.last_index
         start = self._entries[0][1]
@@ -144,18 +141,18 @@ class Journal(PysyncobjJournal):
         stretch = self._stretches[at]
         readable = stretch.end
         if self._under_way is not None and self._under_way.segment is stretch.segment:
-            # Its bytes may not stand in the file yet. Its entries are in memory, as none that is not durable is let go.
+            # The batch may not be in the file yet. Its entries are in memory, because only durable ones are evicted.
             readable = min(readable, stretch.segment.size - len(self._under_way.data))
         if self._read is None or self._read[:2] != (stretch, readable):
             self._read = (stretch, readable, read_stretch(stretch, readable))
         entries = self._read[2]
-        # What memory has is only there: the disk may still say what was cut off since.
+        # Entries that are in memory must come from there, because the disk may still have truncated ones.
         end = self._stretches[at + 1].first - 1 if at + 1 < len(self._stretches) else last
         offset = first - entries[0][1]
         return entries[offset : offset + min(last, end, max(start - 1, first)) + 1 - first]
 
     def extend(self, entries: list[LogEntry]) -> None:
-        """Adds entries that directly follow the log's end."""
+        """Appends entries that directly follow the end of the log."""
         if not entries:
             return
         first = entries[0][1]
@@ -168,7 +165,7 @@ class Journal(PysyncobjJournal):
         self._dirty(first)
 
     def truncate_from(self, index: int) -> None:
-        """Makes every entry from `index` on void. The first entry always stays."""
+        """Discards the entries from `index` on. The first entry is never discarded."""
         self._forget_from(index)
         self._pending.append(segment.INDEX_RECORD.pack(segment.TRUNCATE, 8, index))
         self._cut_to = index if self._cut_to is None else min(index, self._cut_to)
@@ -201,7 +198,7 @@ class Journal(PysyncobjJournal):
             self._dirty_from = index
 
     def _trim(self, limit: int) -> None:
-        """Lets go of entries in memory below `limit`, which are on disk, if there are too many."""
+        """Evicts entries below `limit`, which must be on disk, if the entries in memory exceed MEMORY_BYTES."""
         if self._memory <= MEMORY_BYTES:
             return
         start, count = self._entries[0][1], 0
@@ -213,8 +210,8 @@ class Journal(PysyncobjJournal):
 
     # --- snapshots ---------------------------------------------------------------------------------------------------
     def compact(self, upto: int, keep_bytes: int) -> None:
-        """Drops segments of which nothing beyond `upto` is needed, while at least `keep_bytes` of log stay. A batch
-        under way is waited for: the segment that it begins may be the one to stay.
+        """Deletes the oldest segments that are not needed for entries after `upto`, but keeps `keep_bytes` of log. It
+        is deferred while a batch is being written, because that batch may create the segment that remains.
         """
         if self._under_way is not None:
             self._compact_to = (upto, keep_bytes)
@@ -234,8 +231,8 @@ class Journal(PysyncobjJournal):
             self._remove_void()
 
     def reset_to(self, index: int, term: int, configured: bytes) -> None:
-        """Forgets the log: it begins behind entry `index` of `term`, where this configuration command is in force.
-        What was there is removed once the next batch is settled.
+        """Discards the log and restarts it after entry (index, term), with the encoded configuration `configured`. The
+        old segments are deleted when the next batch is settled.
         """
         self._void += self._segments
         self._segments, self._pending, self._cut_to, self._reset = [], [], None, True
@@ -244,7 +241,7 @@ class Journal(PysyncobjJournal):
         self.adopt_base(index, term, configured)
 
     def adopt_base(self, index: int, term: int, configured: bytes) -> None:
-        """The log in memory is empty and begins behind entry `index`."""
+        """Empties the log in memory and makes it begin after entry `index`."""
         self.base_index = index
         self._entries, self._memory = ([(configured or b"\x01", index, term)] if index else []), 0
         self._terms, self._stretches, self._read = ([(index, term)] if index else []), [], None
@@ -271,7 +268,7 @@ class Journal(PysyncobjJournal):
 
     # --- to disk ---------------------------------------------------------------------------------------------------
     def take(self) -> Batch | None:
-        """What has collected, to be put next; None if nothing has. The batch before must have been settled."""
+        """Returns the pending records as a batch, or None if there are none. The previous batch must be settled."""
         assert self._under_way is None, "the batch taken before was not settled"
         if not self._pending and not (self._reset and self._entries):
             return None
@@ -302,7 +299,7 @@ class Journal(PysyncobjJournal):
 
     def note_batch(self, part: Segment, offset: int, end: int, dirty_from: int | None, cut_to: int | None,
                    last_index: int) -> None:
-        """Keeps where in the segment the entries of a batch stand."""
+        """Records where the entries of a batch are in the segment."""
         part.size = end
         if cut_to is not None:
             for each in self._segments:
@@ -315,7 +312,7 @@ class Journal(PysyncobjJournal):
                 stretches.pop()
             stretch = stretches[-1] if stretches else None
             if dirty_from > last_index:
-                pass  # it only cuts off
+                pass  # the batch only truncates
             elif goes_on and stretch and stretch.end == offset and stretch.segment is part and (
                     end - stretch.offset <= STRETCH_BYTES):
                 stretch.end = end
@@ -325,8 +322,8 @@ class Journal(PysyncobjJournal):
                          self.configurations[-1][1] if self.configurations else b"")
 
     def put(self, batch: Batch) -> None:
-        """Returns when `batch` is durable. Blocks, also while `await_room` waits for a full disk. Raises JournalFailed,
-        and from then on always.
+        """Blocks until `batch` is durable, which includes waiting in `await_room` while the disk is full. Raises
+        JournalFailed, and does so for every later call as well.
         """
         part, refused = batch.segment, False
         while self._failure is None:
@@ -341,8 +338,8 @@ class Journal(PysyncobjJournal):
         raise JournalFailed(self._failure)
 
     def _append(self, batch: Batch) -> bool:
-        """The batch is durable. False: there is no room for it, and nothing of it is there. OSError for all else, and
-        whenever a sync of what stands already fails: then nobody knows what is on the disk.
+        """Writes and syncs the batch. Returns False, with nothing written, if the disk is full. Raises OSError for
+        other errors and for any failed sync of an existing segment, after which the content of the disk is unknown.
         """
         part = batch.segment
         try:
@@ -361,7 +358,7 @@ class Journal(PysyncobjJournal):
         return True
 
     def settle(self, batch: Batch) -> None:
-        """Tells that `put(batch)` returned: its entries are durable, unless they were replaced meanwhile."""
+        """Records that `put(batch)` has returned. Its entries are durable, unless they were replaced since."""
         assert batch is self._under_way and self._failure is None
         self._under_way = None
         last = batch.last_index if self._dirty_from is None else min(batch.last_index, self._dirty_from - 1)
@@ -373,7 +370,7 @@ class Journal(PysyncobjJournal):
         self._trim(min(self._commit, self.durable_index))
 
     def close(self) -> None:
-        """Writes what is pending, if nothing ever failed and no batch is left under way, and lets go of the files."""
+        """Closes the files. First writes the pending records, unless a write has failed or a batch is unsettled."""
         try:
             if self._failure is None and self._under_way is None:
                 self.onOneSecondTimer()
@@ -395,38 +392,38 @@ class Journal(PysyncobjJournal):
         self.extend([(command, idx, term)])
 
     def __getitem__(self, item: Any) -> Any:
-        """Entry or entries by position among those in memory, as a list gives them."""
+        """Returns an entry or a slice, by position among the entries in memory."""
         return self._entries[item]
 
     def __len__(self) -> int:
-        """How many entries there are in memory; 0 only if the log is empty."""
+        """Returns the number of entries in memory, which is 0 only if the log is empty."""
         return len(self._entries)
 
     def setCurrentTerm(self, term: int, votedForNodeId: str | None) -> None:
-        """Term and vote; durable with the next batch, and no message that tells of them leaves before it."""
+        """Sets the term and vote. The next batch makes them durable, and messages that depend on them wait for it."""
         vote = votedForNodeId or ""
         if (term, vote) != (self._term, self._vote):
             self._term, self._vote = term, vote
             self._pending.append(segment.hard_state(term, vote))
 
     def getCurrentTerm(self) -> int:
-        """The term."""
+        """Returns the current term."""
         return self._term
 
     def getVotedForNodeId(self) -> str | None:
-        """Whom this member voted for in the term, or None."""
+        """Returns the member that this member voted for in the current term, or None."""
         return self._vote or None
 
     def setRaftCommitIndex(self, raftCommitIndex: int) -> None:
-        """Remembers the commit index; written once a second, since losing it costs only work."""
+        """Sets the commit index. It is written only once a second, because it can be learned again if it is lost."""
         self._commit = raftCommitIndex
 
     def getRaftCommitIndex(self) -> int:
-        """The remembered commit index, never beyond the log."""
+        """Returns the stored commit index, limited to the range of the log."""
         return max(1, self.base_index, min(self._commit, self.last_index))
 
     def onOneSecondTimer(self) -> None:
-        """Writes the commit index if it moved."""
+        """Adds the commit index to the next batch if it has changed."""
         if self._commit != self._commit_written:
             self._commit_written = self._commit
             self._pending.append(segment.INDEX_RECORD.pack(segment.COMMIT, 8, self._commit))
@@ -439,11 +436,11 @@ __all__ = ["Batch", "Journal", "JournalFailed"]
 
 
 class _NoBeginningError(Exception):
-    """The log does not begin with the first segment there is: what follows makes void entries from before it."""
+    """The first segment cannot begin the log, because a later record truncates entries before its base."""
 
 
 def _recover(journal: Journal, disk: Disk, was_closed: bool) -> bool:
-    """Fills a new Journal from its files; False if there are none. Raises CorruptFile: then nothing was changed."""
+    """Loads a new Journal from its files. Returns False if there are none. CorruptFile leaves them unchanged."""
     names = [name for name in disk.names(journal.path + ".") if name.rpartition(".")[2].isdigit()]
     if not names:
         if disk.names(journal.path):
@@ -456,7 +453,7 @@ def _recover(journal: Journal, disk: Disk, was_closed: bool) -> bool:
         return False
     run = _last_run(names)
     while not _replay(journal, disk, run, was_closed):
-        # This one was being removed with those before it, and came back when the power failed.
+        # Compaction deleted this segment and those before it, but it reappeared after a power failure.
         journal._close_files()
         journal._segments, journal._void, run = [], [], run[1:]
         if not run:
@@ -468,7 +465,7 @@ def _recover(journal: Journal, disk: Disk, was_closed: bool) -> bool:
 
 
 def _replay(journal: Journal, disk: Disk, run: list[str], was_closed: bool) -> bool:
-    """Reads all segments of the run; False if the log cannot begin with the first one."""
+    """Reads the segments in `run`. Returns False if the first one cannot begin the log."""
     torn: tuple[Segment, int] | None = None
     for name in run:
         file = disk.open(name)
@@ -496,14 +493,14 @@ def _replay(journal: Journal, disk: Disk, run: list[str], was_closed: bool) -> b
         text = "%s: truncated %d bytes of an unfinished write at byte %d"
         logger.warning(text, last.path, torn[1], last.size)
         last.file.truncate(last.size)
-    # Bytes that a killed process had written but not yet synced are promises from here on.
+    # A killed process may have left unsynced bytes. They count as durable from here on, so sync them.
     last.file.sync()
     journal.durable_index = journal.last_index
     return True
 
 
 def _last_run(names: list[str]) -> list[str]:
-    """The last of the names whose numbers follow each other: what a removal from the front leaves."""
+    """Returns the last run of consecutively numbered names. Segments before a gap were deleted by compaction."""
     numbers = [int(name.rpartition(".")[2]) for name in names]
     start = len(names) - 1
     while start and numbers[start - 1] == numbers[start] - 1:
@@ -512,7 +509,7 @@ def _last_run(names: list[str]) -> list[str]:
 
 
 def _replay_segment(journal: Journal, part: Segment, data: bytes) -> int:
-    """Takes over what a segment says; the offset behind its last sound batch."""
+    """Replays a segment into the journal, and returns the offset after its last valid batch."""
     view, offset = memoryview(data), segment.HEAD_SIZE
     while (records := segment.batch_at(view, part.salt, offset, offset)) is not None:
         end = offset + segment.BATCH_SIZE + len(records)
@@ -557,7 +554,7 @@ def _replay_base(journal: Journal, part: Segment, records: memoryview) -> None:
 
 
 def _replay_batch(journal: Journal, part: Segment, records: memoryview, offset: int, end: int) -> None:
-    """What a writer of this format cannot have written is refused as damage."""
+    """Replays one batch. Raises ValueError for records that no correct writer produces."""
     dirty_from: int | None = None
     cut_to: int | None = None
     run: list[LogEntry] = []

@@ -20,23 +20,23 @@ from raftmft.wire.frames import FrameError, unpack
 
 FORMAT = 1
 MAX_PAYLOAD_BYTES = MAX_COMMAND
-"""Of one encoded envelope. Twice this stays below MAX_BATCH_BYTES, so an entry always fits one append_entries."""
+"""The limit for one encoded envelope. It is below half of MAX_BATCH_BYTES, so an entry always fits in one message."""
 MAX_COMMAND_BYTES = MAX_PAYLOAD_BYTES + 9
 MAX_BATCH_BYTES = 1 << 20
-"""Of the commands in one append_entries or one forward."""
+"""The limit for the total size of the commands in one AppendEntries or Forward."""
 MAX_BATCH_COUNT = 8192
 MAX_BODY_BYTES = 2 << 20
 CONFIGURATION = configuration.KIND[0]
 MAX_NUMBER = 1 << 53
-"""Terms, indexes and request ids: 2 ** 53 is out of reach of an honest cluster."""
+"""The limit for terms, indexes and request ids. A correct cluster never reaches it."""
 
 LogEntry = tuple[bytes, int, int]
-"""(command, index, term), as pysyncobj keeps them."""
+"""(command, index, term), as pysyncobj stores an entry."""
 
 
 @dataclass(frozen=True, slots=True)
 class AppendEntries:
-    """The leader of `term` says what follows (prev_index, prev_term), and how far the log is committed."""
+    """The leader of `term` sends the entries that follow (prev_index, prev_term), and its commit index."""
 
     term: int
     commit_index: int
@@ -47,8 +47,9 @@ class AppendEntries:
 
 @dataclass(frozen=True, slots=True)
 class AppendReply:
-    """Answers the append whose prev_index was `prev_index`. ok: all below `next_index` equals the leader's and is on
-    this disk. Not ok: `next_index` is the best place to try next. `clock_ms`: the sender's wall clock (clocks.py).
+    """The reply to the AppendEntries with this `prev_index`. If `ok`, all entries below `next_index` match the leader's
+    and are on the sender's disk. Otherwise, `next_index` is the index to try next. `clock_ms` is the sender's wall
+    clock (clocks.py).
     """
 
     term: int
@@ -60,7 +61,7 @@ class AppendReply:
 
 @dataclass(frozen=True, slots=True)
 class RequestVote:
-    """A candidate of `term` asks for a vote and says how far its log reaches. `handed_over`: its leader asked it to."""
+    """A candidate requests a vote and reports the end of its log. `handed_over` marks a leadership transfer."""
 
     term: int
     last_index: int
@@ -70,14 +71,14 @@ class RequestVote:
 
 @dataclass(frozen=True, slots=True)
 class Vote:
-    """The sender's vote in `term`: on its disk."""
+    """Grants the sender's vote in `term`. It is sent only after the vote is on disk."""
 
     term: int
 
 
 @dataclass(frozen=True, slots=True)
 class Forward:
-    """A follower's commands for the leader of `term`: (request id, envelope bytes). Ids rise within one `boot`."""
+    """A follower's commands for the leader, as (request id, encoded envelope). Ids increase within one `boot`."""
 
     term: int
     boot: int
@@ -86,7 +87,7 @@ class Forward:
 
 @dataclass(frozen=True, slots=True)
 class ForwardReply:
-    """What the leader did with forwarded commands: (request id, index in the log of `term`, or 0 if refused)."""
+    """Where the leader appended forwarded commands, as (request id, index). Index 0 means that it refused one."""
 
     term: int
     placed: list[tuple[int, int]]
@@ -94,14 +95,14 @@ class ForwardReply:
 
 @dataclass(frozen=True, slots=True)
 class TimeoutNow:
-    """The leader asks this member, whose log is as long as its own, to stand for election now (Ongaro, 3.10)."""
+    """The leader asks a follower that has its whole log to start an election immediately (Ongaro, 3.10)."""
 
     term: int
 
 
 @dataclass(frozen=True, slots=True)
 class PreVote:
-    """A member of `term` asks whether it would get a vote in a later term. Nothing changes by it, no term either."""
+    """A member asks whether it would get a vote in a later term. This changes no state, not even the term."""
 
     term: int
     round: int
@@ -111,7 +112,7 @@ class PreVote:
 
 @dataclass(frozen=True, slots=True)
 class PreVoteReply:
-    """The answer to the PreVote of that `round`."""
+    """The reply to the PreVote of that `round`."""
 
     term: int
     round: int
@@ -120,8 +121,9 @@ class PreVoteReply:
 
 @dataclass(frozen=True, slots=True)
 class SnapshotOffer:
-    """The leader of `term` has no entries for this member any more, but a snapshot as of entry (index, index_term);
-    `root`: see snapshots.py. Answered as an append whose prev_index was `index`.
+    """The leader has compacted entries that the receiver needs, and offers its snapshot at (index, index_term).
+
+    `root` is the snapshot's root hash (snapshots.py). The reply is an AppendReply whose prev_index is `index`.
     """
 
     term: int
@@ -132,8 +134,8 @@ class SnapshotOffer:
 
 @dataclass(frozen=True, slots=True)
 class ReadIndexRequest:
-    """Asks the leader of `term` how far the sender must have applied to read. For this and the three below see
-    readindex.py.
+    """Asks the leader which index the sender must apply before it reads. readindex.py explains this message and the
+    next three.
     """
 
     term: int
@@ -142,7 +144,7 @@ class ReadIndexRequest:
 
 @dataclass(frozen=True, slots=True)
 class ReadIndexReply:
-    """Through `index`; 0 if the receiver of that question does not lead, or not any more."""
+    """The index that must be applied before the read, or 0 if the sender of this reply is not the leader."""
 
     term: int
     question: int
@@ -151,7 +153,7 @@ class ReadIndexReply:
 
 @dataclass(frozen=True, slots=True)
 class Confirm:
-    """The leader of `term` asks whether the term is still the receiver's."""
+    """The leader asks whether `term` is still the receiver's current term."""
 
     term: int
     round: int
@@ -159,7 +161,7 @@ class Confirm:
 
 @dataclass(frozen=True, slots=True)
 class Confirmed:
-    """The sender's term when the Confirm of that `round` came."""
+    """Reports the term that the sender had when the Confirm of that `round` arrived."""
 
     term: int
     round: int
@@ -170,7 +172,7 @@ Message = (AppendEntries | AppendReply | RequestVote | Vote | Forward | ForwardR
 
 
 def encode(message: Message) -> bytes:
-    """The body of one message."""
+    """Returns the encoded body of a message."""
     fields: list[Any]
     if type(message) is AppendEntries:
         runs: list[list[int]] = []
@@ -212,7 +214,7 @@ def encode(message: Message) -> bytes:
 
 
 def decode(body: bytes) -> Message:
-    """The message of an untrusted body. Raises FrameError, never anything else."""
+    """Decodes an untrusted body. Raises only FrameError."""
     if len(body) > MAX_BODY_BYTES:
         raise FrameError(f"a raft message of {len(body)} bytes is over the limit of {MAX_BODY_BYTES}")
     value = unpack(body)
@@ -247,7 +249,7 @@ def _append_entries(term: int, commit: Any, prev_index: Any, prev_term: Any, run
         if type(command) is not bytes or not 0 < len(command) <= MAX_COMMAND_BYTES:
             raise FrameError("a raft message has a command of the wrong type or size")
         if command[0] == CONFIGURATION:
-            configuration.decode(command)  # what could not be taken into force must not get into the log
+            configuration.decode(command)  # an invalid configuration must not enter the log
     entries: list[LogEntry] = []
     newest = prev_term
     for run in runs:
@@ -319,7 +321,7 @@ def _snapshot_offer(term: int, index: Any, index_term: Any, root: Any) -> Messag
 
 
 def _numbers(kind: Callable[..., Message]) -> Callable[..., Message]:
-    """A decoder of a message that has only numbers."""
+    """Returns a decoder for a message whose fields are all numbers."""
     return lambda term, *values: kind(term, *map(_number, values))
 
 
@@ -339,4 +341,4 @@ _DECODERS: dict[int, tuple[int, Any]] = {
     13: (1, _numbers(Confirm)),
     14: (1, _numbers(Confirmed)),
 }
-"""kind -> (fields after the term, decoder). Numbers on the wire are never reused."""
+"""Maps each kind to the number of fields after the term and to its decoder. Kind numbers are never reused."""

@@ -22,7 +22,7 @@ REPLAYED_AT_ONCE = 512
 
 @dataclass(frozen=True, slots=True)
 class Standing:
-    """How far a log goes. Of two survivors the one with the greater (last_term, last_index) knows more."""
+    """The position of a member's log. The survivor with the greatest (last_term, last_index) is the most up to date."""
 
     term: int
     last_index: int
@@ -32,7 +32,7 @@ class Standing:
 
 
 def standing(journal: Journal, founders: Sequence[str]) -> Standing:
-    """What the journal says; `founders` as in Replica."""
+    """Returns the position of the journal. `founders` has the same meaning as in Replica."""
     found = journal.configurations[-1] if journal.configurations else None
     present = configuration.decode(found[1]) if found else Configuration(tuple(sorted(founders)))
     last = journal.last_index
@@ -40,9 +40,9 @@ def standing(journal: Journal, founders: Sequence[str]) -> Standing:
 
 
 def replay(journal: Journal, machine: Machine) -> None:
-    """Brings the machine to the log's end, be it known as committed or not: so only for a copy of the state.
+    """Applies the whole log, including entries that are not known to be committed. Use it only on a copy of the state.
 
-    CorruptFile if the machine holds less than the log begins with, or more than it.
+    Raises CorruptFile if the machine's applied index is outside the log.
     """
     if not journal.base_index <= machine.applied <= journal.last_index:
         raise CorruptFile(f"{journal.path} contains entries {journal.base_index + 1} to {journal.last_index}, but the "
@@ -56,8 +56,8 @@ def replay(journal: Journal, machine: Machine) -> None:
 
 
 def go_alone(journal: Journal, member: str, command: bytes) -> int:
-    """`member` is the only voter of this log, which ends with `command`, durably; its index. JournalFailed: nothing is
-    changed, as far as the disk tells.
+    """Durably appends a configuration with `member` as the only voter, followed by `command`. Returns the command's
+    index. Raises JournalFailed if the write fails.
     """
     term, last = journal.getCurrentTerm() + 1, journal.last_index
     alone = Configuration((member,)).encode()
@@ -65,8 +65,8 @@ def go_alone(journal: Journal, member: str, command: bytes) -> int:
 
 
 def begin_behind(journal: Journal, index: int, term: int, member: str, command: bytes) -> int:
-    """A new journal begins behind entry (index, term), which a snapshot holds, with `member` as the only voter, and
-    `command`, durably; the command's index.
+    """Starts a new journal after the snapshot at (index, term), with `member` as the only voter. Durably appends
+    `command` and returns its index.
     """
     journal.reset_to(index, term, Configuration((member,)).encode())
     return _append(journal, member, term + 1, [(command, index + 1, term + 1)])

@@ -66,7 +66,7 @@ ATTRIBUTES = (
 
 
 class _NoPickle:
-    """Stands where pysyncobj had the pickle module. raftmft's messages, commands and files never come this way."""
+    """Replaces the pickle module inside pysyncobj. raftmft's messages, commands and files never use it."""
 
     @staticmethod
     def _refuse(*_args: Any, **_kwargs: Any) -> NoReturn:
@@ -77,14 +77,14 @@ class _NoPickle:
 
     @staticmethod
     def to_bytes(data: Any) -> bytes:
-        """What pysyncobj's own helper does."""
+        """Does the same as pysyncobj's own helper."""
         return data if isinstance(data, bytes) else data.encode("utf-8")
 
 
 def install() -> None:
-    """After this nothing inside pysyncobj can unpickle, and SyncObjConf(journalFile=<Journal object>) is taken.
+    """Disables pickle in pysyncobj, and makes it accept SyncObjConf(journalFile=<Journal object>).
 
-    AssertionError names what is missing when the installed pysyncobj is not the one that engine.py was written for.
+    Raises AssertionError, naming what is missing, if the installed version is not the one that engine.py needs.
     """
     assert VERSION == PINNED, f"pysyncobj {VERSION} is installed, raftmft needs exactly {PINNED}"
     for name in METHODS:
@@ -105,19 +105,20 @@ def _given_journal(journal: Any) -> PysyncobjJournal:
 
 
 def check_attributes(engine: SyncObj) -> None:
-    """AssertionError if a constructed SyncObj lacks an attribute that engine.py uses."""
+    """Raises AssertionError if a constructed SyncObj lacks an attribute that engine.py uses."""
     for name in ATTRIBUTES:
         assert name in engine.__dict__, f"pysyncobj {VERSION} has no attribute {name}"
 
 
 def monotonic() -> float:
-    """The clock pysyncobj goes by, in seconds: time.monotonic, or the simulation's."""
+    """Returns pysyncobj's clock in seconds, which is time.monotonic unless a simulation has replaced it."""
     return pysyncobj.syncobj.monotonicTime()
 
 
 @contextmanager
 def use_clock(clock: Callable[[], float]) -> Iterator[None]:
-    """Within the block every engine of this process goes by `clock`. For simulations only: the name is global."""
+    """Makes every engine in this process use `clock` within the block. The change is global, so it is for simulations.
+    """
     before = pysyncobj.syncobj.monotonicTime
     pysyncobj.syncobj.monotonicTime = clock
     try:

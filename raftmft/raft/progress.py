@@ -14,7 +14,7 @@ WINDOW_MESSAGES = 256
 
 
 class Progress:
-    """One follower. `match` is the last index known to be on its disk, `next` the first one to send."""
+    """One follower's progress. `match` is the last index known to be on its disk, and `next` is the next to send."""
 
     __slots__ = ("match", "next", "probing", "paused", "commit_told", "_flight", "_flight_bytes")
 
@@ -28,13 +28,13 @@ class Progress:
         self._flight_bytes = 0
 
     def may_send(self) -> bool:
-        """Whether entries may leave now."""
+        """Whether more entries may be sent now."""
         if self.probing:
             return not self.paused
         return self._flight_bytes < WINDOW_BYTES and len(self._flight) < WINDOW_MESSAGES
 
     def sent(self, last_index: int, size_bytes: int) -> None:
-        """Entries up to `last_index` left."""
+        """Records that the entries up to `last_index` were sent."""
         if self.probing:
             self.paused = True
             return
@@ -43,7 +43,7 @@ class Progress:
         self._flight_bytes += size_bytes
 
     def acknowledged(self, index: int) -> None:
-        """The follower has all up to `index` on disk. Late and repeated acknowledgements change nothing."""
+        """Records that the follower has the entries up to `index` on disk. Late and repeated replies are harmless."""
         if index > self.match:
             self.match = index
         elif self.probing and index < self.next - 1:
@@ -54,19 +54,19 @@ class Progress:
         self.probing = self.paused = False
 
     def refused(self, prev_index: int, hint: int) -> bool:
-        """The follower lacks `prev_index`. True if that is news: then sending goes on from about `hint`."""
+        """Records that the follower lacks `prev_index`, and probes from `hint`. Returns False for a stale reply."""
         if prev_index <= self.match or (self.probing and prev_index != self.next - 1):
             return False
         self._probe_from(min(hint, prev_index))
         return True
 
     def lost(self) -> None:
-        """What was under way may never arrive (link gone, or its queue full): on from what was acknowledged."""
+        """Probes from the last acknowledged entry, because the link was lost or its queue was full."""
         self._probe_from(self.match + 1 if self.match else self.next)
         self.paused = True
 
     def heartbeat(self) -> None:
-        """A heartbeat is due: a probe that was not answered may go again."""
+        """Allows an unanswered probe to be sent again, because a heartbeat is due."""
         self.paused = False
 
     def _probe_from(self, index: int) -> None:

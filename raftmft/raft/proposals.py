@@ -19,11 +19,11 @@ from raftmft.errors import NoQuorum, NotApplied, OutcomeUnknown, RaftmftError
 MAX_PENDING = 16384
 MAX_PENDING_BYTES = 64 << 20
 MAX_FORWARDED_QUEUE = 16384
-"""Commands of other members that wait in this member's queue while it leads."""
+"""The limit for commands from other members in the leader's queue."""
 
 
 class Stage(IntEnum):
-    """Where a proposal is."""
+    """How far a proposal has progressed."""
 
     QUEUED = 0
     FORWARDED = 1
@@ -32,7 +32,7 @@ class Stage(IntEnum):
 
 
 class Proposal:
-    """An encoded envelope, a deadline on the engine's clock in seconds, and in the end an outcome or an error."""
+    """An encoded envelope, its deadline in seconds on the engine's clock, and eventually its outcome or error."""
 
     __slots__ = ("payload", "deadline", "stage", "outcome", "error", "request", "index", "envelope", "_notify")
 
@@ -55,7 +55,7 @@ Remote = tuple[str, int, bytes]
 
 
 class ProposalTable:
-    """All proposals of this member, and the queue that the leader's tick empties."""
+    """This member's proposals, and the queue from which each tick appends or forwards commands."""
 
     def __init__(self) -> None:
         self._queue: deque[Proposal | Remote] = deque()
@@ -67,16 +67,16 @@ class ProposalTable:
         self._last_request = 0
 
     def __len__(self) -> int:
-        """Proposals without an end."""
+        """Returns the number of unfinished proposals."""
         return len(self._live)
 
     def has_queued(self) -> bool:
-        """Whether a tick would find something to add or forward."""
+        """Whether a tick would find something to append or forward."""
         return bool(self._queue)
 
-    # --- into the queue and out of it --------------------------------------------------------------------------------
+    # --- the queue ---------------------------------------------------------------------------------------------------
     def add(self, proposal: Proposal) -> None:
-        """Queues. Raises NotApplied when MAX_PENDING or MAX_PENDING_BYTES would be exceeded."""
+        """Queues a proposal. Raises NotApplied if MAX_PENDING or MAX_PENDING_BYTES would be exceeded."""
         size = len(proposal.payload)
         if len(self._live) >= MAX_PENDING or self._live_bytes + size > MAX_PENDING_BYTES:
             raise NotApplied(f"{len(self._live)} commands are already waiting: try again later")
@@ -85,7 +85,7 @@ class ProposalTable:
         self._queue.append(proposal)
 
     def add_remote(self, member: str, request: int, payload: bytes) -> bool:
-        """Queues a forwarded command; False when there is no room."""
+        """Queues a forwarded command. Returns False if the queue is full."""
         if self._remote >= MAX_FORWARDED_QUEUE:
             return False
         self._remote += 1
@@ -93,7 +93,7 @@ class ProposalTable:
         return True
 
     def drain(self, max_count: int, max_bytes: int) -> Iterator[Proposal | Remote]:
-        """Takes from the queue within the bounds; at least one if there is one. Ended proposals are skipped."""
+        """Removes and yields queued items until a limit is reached. Skips proposals that have finished."""
         while self._queue and max_count > 0 and max_bytes > 0:
             item = self._queue.popleft()
             if type(item) is tuple:
@@ -108,7 +108,7 @@ class ProposalTable:
             yield item
 
     def drain_remote(self) -> list[Remote]:
-        """Takes out every forwarded command: this member does not lead (any more)."""
+        """Removes and returns all forwarded commands, for when this member is not the leader."""
         if not self._remote:
             return []
         remote = [item for item in self._queue if type(item) is tuple]
@@ -116,21 +116,21 @@ class ProposalTable:
         self._remote = 0
         return remote
 
-    # --- on its way --------------------------------------------------------------------------------------------------
+    # --- in progress -------------------------------------------------------------------------------------------------
     def forward(self, proposal: Proposal) -> int:
-        """It leaves for the leader; returns its request id."""
+        """Marks the proposal as forwarded to the leader, and returns its request id."""
         self._last_request += 1
         proposal.stage, proposal.request = Stage.FORWARDED, self._last_request
         self._forwarded[self._last_request] = proposal
         return self._last_request
 
     def place(self, proposal: Proposal, index: int, term: int) -> None:
-        """It stands in the log of the leader of `term` at `index`."""
+        """Records that the leader of `term` appended the proposal at `index`."""
         proposal.stage, proposal.index = Stage.PLACED, index
         self._placed.setdefault(index, []).append((term, proposal))
 
     def answered(self, request: int, index: int, term: int, applied: int) -> None:
-        """The leader says where it put a forwarded command, or (index 0) that it refused it for good."""
+        """Records where the leader appended a forwarded command. Index 0 means that it will never append it."""
         proposal = self._forwarded.pop(request, None)
         if proposal is None:
             return
@@ -141,9 +141,9 @@ class ProposalTable:
         else:
             self.place(proposal, index, term)
 
-    # --- ends --------------------------------------------------------------------------------------------------------
+    # --- completion --------------------------------------------------------------------------------------------------
     def applied(self, index: int, term: int, outcome: Outcome | None) -> None:
-        """The entry at `index` is committed, of `term`, and gave `outcome`: what waited at this index ends."""
+        """Finishes the proposals that were placed at `index`, given the term and outcome of the entry applied there."""
         for placed_term, proposal in self._placed.pop(index, ()):
             if placed_term == term and outcome is not None:
                 self._finish(proposal, outcome, None)
@@ -151,17 +151,19 @@ class ProposalTable:
                 self._finish(proposal, None, NotApplied("another leader's entry replaced the command: try again"))
 
     def any_placed(self) -> bool:
-        """Whether any proposal stands in a log."""
+        """Whether any proposal has a known log position."""
         return bool(self._placed)
 
     def not_sent(self, requests: list[int]) -> None:
-        """The link did not take these forwards: the leader never sees them."""
+        """Fails these forwarded proposals with NotApplied, because the link did not accept the message."""
         for request in requests:
             if proposal := self._forwarded.pop(request, None):
                 self._finish(proposal, None, NotApplied("the link to the leader is congested or down: try again"))
 
     def uncertain(self, first_index: int | None) -> None:
-        """What stood at `first_index` and beyond was cut off here; or (None) the leader that had forwards is gone."""
+        """Fails proposals with OutcomeUnknown: those at `first_index` and above, after a truncation, or, with None,
+        those that were forwarded to a leader that is lost.
+        """
         error = "outcome unknown: the leader changed"
         if first_index is None:
             for proposal in list(self._forwarded.values()):
@@ -172,7 +174,7 @@ class ProposalTable:
                     self._finish(proposal, None, OutcomeUnknown(error))
 
     def expire(self, now: float) -> None:
-        """Ends every proposal whose deadline is over."""
+        """Fails every proposal whose deadline has passed."""
         for proposal in [p for p in self._live if p.deadline <= now]:
             if proposal.stage == Stage.QUEUED:
                 self._finish(proposal, None, NoQuorum("no quorum: no leader accepted the command in time"))
@@ -182,12 +184,12 @@ class ProposalTable:
             self._queue = deque(i for i in self._queue if not isinstance(i, Proposal) or i.stage != Stage.DONE)
 
     def withdraw(self, proposal: Proposal) -> None:
-        """Its proposer does not want to know any more (cancelled). If it was queued still, it never happens."""
+        """Drops a proposal whose caller was cancelled. If it was still queued, it is never applied."""
         self._forget(proposal)
         proposal.stage = Stage.DONE
 
     def stop(self, text: str) -> None:
-        """The node stops: everything ends now."""
+        """Fails all proposals, because the node is stopping."""
         for proposal in list(self._live):
             error = NotApplied if proposal.stage == Stage.QUEUED else OutcomeUnknown
             self._finish(proposal, None, error(text if error is NotApplied else f"outcome unknown: {text}"))

@@ -13,27 +13,27 @@ from raftmft.core.outcome import Code, Outcome
 from raftmft.errors import NoQuorum, NotApplied, OutcomeUnknown, RaftmftError
 
 MAX_IN_FLIGHT = 4096
-"""Commands of this member between their id and their end; further callers wait, within their own deadline."""
+"""The limit for this member's unfinished commands. Further callers wait, up to their own deadline."""
 ATTEMPT_S = 1.5
-"""An attempt without an answer (a forward lost on the way) is repeated under the same id after this."""
+"""An unanswered attempt, such as a lost Forward, is repeated with the same id after this time."""
 PAUSE_S = 0.02
-"""Between attempts; doubles up to MAX_PAUSE_S."""
+"""The first pause between attempts. It doubles up to MAX_PAUSE_S."""
 MAX_PAUSE_S = 0.2
 
 
 class Driver(Protocol):
-    """What a Proposer needs of a RaftDriver."""
+    """The part of RaftDriver that a Proposer needs."""
 
     async def propose(self, envelope: Envelope, *, timeout_s: float) -> Outcome:
         """See RaftDriver.propose."""
 
 
 class EpochOver(OutcomeUnknown):
-    """An earlier attempt may have been applied; then the member's epoch ended, and no further attempt can tell."""
+    """An earlier attempt may have been applied, but the member's epoch has ended, so no retry can find out."""
 
 
 class Numbers:
-    """The ids of this member's commands under one epoch, and from which on it still wants their outcomes."""
+    """Assigns the ids of this member's commands in one epoch, and tracks which outcomes are still needed."""
 
     def __init__(self, member: str, epoch: int) -> None:
         self._member, self._epoch = member, epoch
@@ -43,17 +43,17 @@ class Numbers:
 
     @property
     def acked_below(self) -> int:
-        """Every command of this epoch with a lower sequence has ended: its outcome may be forgotten."""
+        """All commands of this epoch with a lower sequence number have finished, so their outcomes may be dropped."""
         return self._open[0] if self._open else self._last_seq + 1
 
     def begin(self, command: Command) -> Envelope:
-        """The command under the next id. `end` is owed for it."""
+        """Returns an envelope with the command and the next id. The caller must pass it to `end` later."""
         self._last_seq += 1
         self._open.append(self._last_seq)
         return Envelope(command, CommandId(self._member, self._epoch, self._last_seq), self.acked_below)
 
     def end(self, envelope: Envelope) -> None:
-        """Nobody will ask for this command's outcome any more."""
+        """Records that this command's outcome will not be requested again."""
         assert envelope.id is not None
         self._ended.add(envelope.id.seq)
         while self._open and self._open[0] in self._ended:
@@ -61,7 +61,7 @@ class Numbers:
 
 
 class Attempts:
-    """What the attempts at one command have shown so far. Pure, so that the simulation's clients judge by it too."""
+    """Tracks the attempts to propose one command. It does no I/O, so the simulation's clients use it too."""
 
     __slots__ = ("pause_s", "_maybe_applied")
 
@@ -70,11 +70,11 @@ class Attempts:
         self._maybe_applied = False
 
     def judge(self, result: Outcome | RaftmftError) -> Outcome | RaftmftError | None:
-        """The command's end; None if it is to be tried again after `pause_s`."""
+        """Returns the command's final result, or None if it should be retried after `pause_s`."""
         if isinstance(result, Outcome):
             code = result.rejection and result.rejection.code
             if code == Code.STALE_COMMAND:
-                self._maybe_applied = True  # an earlier attempt was applied, and its outcome is forgotten already
+                self._maybe_applied = True  # an earlier attempt was applied, and its outcome has been dropped
                 return self.given_up()
             if code == Code.STALE_EPOCH and self._maybe_applied:
                 return EpochOver("outcome unknown: this node was declared dead in the meantime; the change may have "
@@ -95,7 +95,7 @@ class Attempts:
 
 
 class Proposer:
-    """Gives commands ids of (member, epoch), where `epoch` is what this boot's MemberBoot returned."""
+    """Proposes commands with ids for (member, epoch). `epoch` is the result of this run's MemberBoot."""
 
     def __init__(self, driver: Driver, member: str, epoch: int) -> None:
         self._driver = driver
@@ -108,16 +108,16 @@ class Proposer:
         return self._numbers.acked_below
 
     async def execute(self, command: Command, *, timeout_s: float = 5.0) -> Outcome:
-        """The command's outcome, applied once however often it had to be proposed.
+        """Returns the command's outcome. The command is applied only once, however often it has to be proposed.
 
-        Raises NoQuorum if `timeout_s` passed and it certainly never happens, OutcomeUnknown if it may have happened. It
-        is never proposed again afterwards. Cancelled: as OutcomeUnknown.
+        After `timeout_s`, raises NoQuorum if the command will certainly never be applied, and OutcomeUnknown if it may
+        be. It is not proposed again after that. After cancellation, the outcome is unknown.
         """
         deadline = trio.current_time() + timeout_s
         try:
             self._slots.acquire_nowait()
         except trio.WouldBlock:
-            # The deadline cancels the wait for a slot only: an attempt keeps to it by itself and says what it left.
+            # Cancel only the wait for a slot. An attempt observes the deadline itself, so it can report its result.
             with trio.move_on_at(deadline) as wait:
                 await self._slots.acquire()
             if wait.cancelled_caught:

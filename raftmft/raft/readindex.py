@@ -31,18 +31,19 @@ ReadMessage = ReadIndexRequest | ReadIndexReply | Confirm | Confirmed
 
 
 class ReadIndex:
-    """One member's questions, and, while it leads, everybody's. `first`: any number that earlier processes of this
-    member hardly used for a question.
+    """Handles this member's read requests (*questions*) and, on the leader, those of all members.
+
+    `first` starts the numbering of questions. It should be unlikely to repeat a number from an earlier run.
     """
 
     def __init__(self, engine: Engine, first: int) -> None:
         self._engine = engine
-        # its own question
+        # This member's own question.
         self._question = first
         self._notify: Callable[[int], None] = _nobody
         self._open = self._sent = False
         self._index = 0
-        # as a leader; of each member only its latest question matters
+        # The leader's state. Only the latest question of each member matters.
         self._waiting: dict[str, int] = {}
         self._under_way: dict[str, int] = {}
         self._term = self._round = self._commit = 0
@@ -51,24 +52,25 @@ class ReadIndex:
 
     # --- asking ------------------------------------------------------------------------------------------------------
     def ask(self, notify: Callable[[int], None]) -> None:
-        """A question, in place of any earlier one; it leaves with the next tick. `notify(index)` is called once all
-        that was acknowledged anywhere before this call is applied here, or `notify(0)` if the question came to nothing.
-        Perhaps neither is: then `forget` it and ask again.
+        """Queues a question for the next tick, replacing any earlier one.
+
+        `notify(index)` is called once everything that was acknowledged anywhere before this call is applied locally.
+        `notify(0)` is called if the question fails. If neither happens, call `forget` and ask again.
         """
         self._question += 1
         self._notify, self._open, self._sent, self._index = notify, True, False, 0
 
     def forget(self) -> None:
-        """Nobody waits for an answer any more."""
+        """Abandons the current question."""
         self._notify, self._open = _nobody, False
 
     def lost(self) -> None:
-        """The leader changed, or the link to it is gone: a question that was sent may never be answered."""
+        """Fails a question that is awaiting its reply, because the leader changed or the link to it was lost."""
         if self._open and self._sent and not self._index:
             self._end(0)
 
     def applied(self) -> None:
-        """To be called after entries were applied."""
+        """Completes the question if its index has been applied. Call it after applying entries."""
         if self._open and self._index and self._engine.applied() >= self._index:
             self._end(self._index)
 
@@ -79,7 +81,7 @@ class ReadIndex:
 
     # --- the rounds --------------------------------------------------------------------------------------------------
     def tick(self) -> None:
-        """Own questions leave, a leader's rounds begin or are repeated."""
+        """Sends this member's question. On the leader, starts or repeats a round of confirmations."""
         if not (self._open or self._waiting or self._under_way):
             return
         self.applied()
@@ -134,7 +136,7 @@ class ReadIndex:
                 engine.outbox.early(voter, message)
 
     def _judge(self) -> None:
-        """Ends the round if a majority of the present voters has confirmed it."""
+        """Completes the round if a majority of the current voters has confirmed it."""
         if not self._is_majority_with(self._confirmed):
             return
         under_way, self._under_way = self._under_way, {}
@@ -159,7 +161,7 @@ class ReadIndex:
 
     # --- messages ----------------------------------------------------------------------------------------------------
     def receive(self, member: str, message: ReadMessage) -> bool:
-        """A message whose term the engine has seen. False if it makes no sense and was dropped."""
+        """Handles a message whose term the engine has already seen. Returns False if it is invalid and was dropped."""
         engine = self._engine
         term, leads = engine.term(), engine.state() == LEADER
         if type(message) is Confirm:
@@ -186,6 +188,6 @@ class ReadIndex:
 
 
 def _nobody(_: int) -> None:
-    """Waits for no answer."""
+    """Ignores the answer."""
 
 

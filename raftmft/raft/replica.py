@@ -52,17 +52,19 @@ logger = logging.getLogger(__name__)
 
 MAX_TICK_COUNT = 4096
 MAX_TICK_BYTES = 4 << 20
-"""Commands that one tick adds to the log or forwards."""
+"""The limits for the commands that one tick appends or forwards."""
 MAX_UNCOMMITTED_BYTES = 32 << 20
-"""Beyond this a leader leaves commands in the queue until a majority has caught up."""
+"""Above this limit, a leader leaves commands in the queue until a majority has caught up."""
 APPLY_SLICE_S = 0.005
 MIN_APPLY, MAX_APPLY = 16, 1024
-"""Entries in one batch for the state machine; fitted to APPLY_SLICE_S between these bounds."""
+"""The bounds for the number of entries in one apply batch, which is adjusted to take about APPLY_SLICE_S."""
 
 
 @dataclass(frozen=True, slots=True)
 class RaftStatus:
-    """A snapshot. On a leader, `contacts`: seconds since each other member answered; `matched`: how far each is."""
+    """The replica's status at one moment. On a leader, `contacts` has the seconds since each other member answered, and
+    `matched` has the last index that each has acknowledged.
+    """
 
     member: str
     role: str
@@ -81,7 +83,7 @@ class RaftStatus:
 
 @dataclass(slots=True)
 class Work:
-    """What `collect` found: messages for now, bytes for the disk, messages for after them."""
+    """The result of `collect`: messages to send now, a batch to persist, and messages to send after that."""
 
     early: list[Outgoing]
     batch: Batch | None
@@ -89,8 +91,10 @@ class Work:
 
 
 class Replica:
-    """One member; `founders` as in Engine; `snapshots`: those on disk, oldest first. Raises PromisesLost if the machine
-    holds more than the journal (the journal was lost or replaced), or less than it needs to go on.
+    """One member's replica. See Engine for `founders`. `snapshots` lists those on disk, oldest first.
+
+    Raises PromisesLost if the machine is ahead of the journal, which means that the journal was lost or replaced, or if
+    the machine is behind the journal's base.
     """
 
     def __init__(self, member: str, founders: Sequence[str], journal: Journal, machine: StateMachine, *,
@@ -124,12 +128,12 @@ class Replica:
 
     # --- driven from outside -----------------------------------------------------------------------------------------
     def tick(self) -> None:
-        """One step of the engine. Never while a batch is being persisted."""
+        """Runs one step of the engine. It must not be called while a batch is being persisted."""
         self._more_commands = False
         self.engine.tick()
 
     def collect(self) -> Work:
-        """Takes what this and the calls before have produced."""
+        """Takes the messages and journal records that were produced since the last call."""
         outbox, engine = self.engine.outbox, self.engine
         batch = self.journal.take()
         engine.taken()
@@ -140,31 +144,31 @@ class Replica:
         return Work(outbox.take_early(), batch, outbox.take_late())
 
     def beat(self) -> list[Outgoing]:
-        """While a batch is being persisted: what may leave meanwhile. See Engine.beat."""
+        """Returns the messages that may be sent while a batch is being persisted. See Engine.beat."""
         self.engine.beat(patches.monotonic() - self._persisting_since)
         return self.engine.outbox.take_early()
 
     def hurry(self) -> list[Outgoing]:
-        """At any time: reads get on without waiting for a tick or a sync. Gives what may leave now."""
+        """Advances reads without waiting for a tick or a sync, and returns the messages that may be sent now."""
         self.reads.tick()
         return self.engine.outbox.take_early()
 
     def persist(self, batch: Batch) -> None:
-        """Blocks until the batch is on disk. For a thread. Raises JournalFailed: then the node must stop."""
+        """Blocks until the batch is on disk, so call it in a thread. After JournalFailed, the node must stop."""
         self.journal.put(batch)
 
     def persisted(self, batch: Batch) -> None:
-        """To be called after `persist` returned, before the late messages leave."""
+        """Marks the batch as durable. Call it after `persist` has returned and before sending the late messages."""
         self.journal.settle(batch)
         self.engine.synced()
 
     @property
     def persisting_s(self) -> float:
-        """For how long a batch has been on its way to the disk; 0.0 if none is."""
+        """How long the current batch has been in progress, or 0.0 if there is none."""
         return patches.monotonic() - self._persisting_since if self.journal.is_writing else 0.0
 
     def wants_tick(self) -> bool:
-        """Whether a tick would find work at once, without any message or proposal coming in."""
+        """Whether a tick would find work even if no message or proposal arrives."""
         engine = self.engine
         if engine.state() == LEADER:
             alone = engine.is_alone and engine.commit_index() < self.journal.last_index
@@ -172,16 +176,17 @@ class Replica:
         return self._more_commands
 
     def can_apply(self) -> bool:
-        """Whether there are entries that are committed, on this disk, and not applied."""
+        """Whether any entries are committed and on the local disk, but not applied yet."""
         return min(self.engine.commit_index(), self.journal.durable_index) > self.engine.applied()
 
     def propose(self, proposal: Proposal) -> None:
-        """Queues for the next tick. Raises NotApplied when too much waits already."""
+        """Queues a proposal for the next tick. Raises NotApplied if the queue is full."""
         self.table.add(proposal)
 
     def want_members(self, listed: Collection[str], ready: Collection[str]) -> None:
-        """If this member leads, its next tick takes one step, if one may be taken, towards a configuration in which
-        those `listed` are members and those `ready` among them vote. To be said again and again: nothing is kept.
+        """Requests one step toward a configuration whose members are `listed` and whose voters are also `ready`.
+
+        The leader takes the step in its next tick, if it may. The request is then dropped, so it must be repeated.
         """
         self._wanted = (listed, ready)
 
@@ -193,19 +198,20 @@ class Replica:
         return True
 
     def connected(self, member: str) -> None:
-        """A link to `member` stands."""
+        """Records that a link to `member` was established."""
         self.engine.outbox.connected(member)
 
     def disconnected(self, member: str) -> None:
-        """The link to `member` is gone; what was under way on it may be lost."""
+        """Records that the link to `member` was lost, possibly with messages in transit."""
         self.engine.outbox.disconnected(member)
 
     def receive(self, member: str, body: bytes) -> bool:
-        """Takes a message that `member` (by its certificate) sent. What makes no sense is dropped and counted. False if
-        `hurry` and `apply` do all that cannot wait for the next tick: so it is with reads, with news of a commit, and
-        with all acknowledgements of an entry but the one that makes the majority.
+        """Handles a message from `member`, as identified by its certificate. Invalid messages are dropped and counted.
 
-        AssertionError if an honest member contradicts what is committed: then the node must stop.
+        Returns whether a tick is needed now. If not, `hurry` and `apply` do all the urgent work. That is the case for
+        reads, for commit announcements, and for acknowledgments that cannot complete a majority.
+
+        Raises AssertionError if a member contradicts a committed entry. The node must then stop.
         """
         try:
             message = decode(body)
@@ -241,7 +247,7 @@ class Replica:
                            extra=fields(member=member, count=self._dropped))
 
     def status(self) -> RaftStatus:
-        """How this member sees the cluster now."""
+        """Returns this member's current view of the cluster."""
         engine = self.engine
         state = engine.state()
         role = "leader" if state == LEADER else "candidate" if state == CANDIDATE else "follower"
@@ -253,7 +259,7 @@ class Replica:
         )
 
     def close(self) -> None:
-        """Ends every proposal and closes the journal."""
+        """Fails every open proposal and closes the journal."""
         self.table.stop("this node is stopping")
         self.journal.close()
 
@@ -264,7 +270,7 @@ class Replica:
             self.reads.lost()
 
     def _take_commands(self) -> None:
-        """The end of a tick: the leader adds queued commands to the log, a follower forwards them; questions go out."""
+        """Ends a tick: sends read requests, and appends (as leader) or forwards the queued commands."""
         self.reads.tick()
         engine, leader = self.engine, self.engine.leader()
         if engine.state() == LEADER:
@@ -292,7 +298,7 @@ class Replica:
         stamp_ms = self.clocks.stamp_ms(self.engine.configuration.voters, self.member, patches.monotonic())
         if stamp_ms is None:
             if self.journal.term_at(commit) != term:
-                return  # a majority is yet to acknowledge this leader's first entry, and tells its clocks with it
+                return  # wait until a majority acknowledges this leader's first entry and so reports its clocks
             stamp_ms = self.clocks.own_ms()
         index, size = self.journal.last_index, 0
         head = stamped.head(stamp_ms)
@@ -335,10 +341,10 @@ class Replica:
         self.engine.outbox.early(leader, Forward(self.engine.term(), self._boot, pairs), lost)
 
     def _on_forward(self, member: str, message: Forward) -> None:
-        """Every request id is answered at most once in a term, whatever the network repeats or reorders.
+        """Answers each request id at most once per term, even if the network repeats or reorders messages.
 
-        A message of another term is not answered at all: in its own term it may have been placed already. Its sender
-        learns of the new leader and reports the outcome as unknown.
+        A message from another term is not answered, because its commands may have been appended in that term. Its
+        sender will learn of the new leader and report the outcome as unknown.
         """
         term = self.engine.term()
         if message.term != term:
@@ -366,12 +372,12 @@ class Replica:
 
     # --- applying ----------------------------------------------------------------------------------------------------
     def apply(self) -> bool:
-        """Applies for about APPLY_SLICE_S and releases the outcomes; True if more waits.
+        """Applies entries for about APPLY_SLICE_S and delivers their outcomes. Returns whether more are waiting.
 
-        An exception of the machine passes through: nothing of the batch was released, and the node must stop.
+        If the machine raises, no outcome of that batch is delivered, the exception propagates, and the node must stop.
         """
         engine, journal = self.engine, self.journal
-        started = patches.monotonic()  # the simulation's, too: a slow machine must not change what a seed does
+        started = patches.monotonic()  # the simulation's clock, so that a seed does not depend on the host's speed
         while (first := engine.applied() + 1) <= (limit := min(engine.commit_index(), journal.durable_index)):
             begun = patches.monotonic()
             last = min(limit, first + self._apply_count - 1)
@@ -395,7 +401,7 @@ class Replica:
                 continue
             try:
                 stamp_ms = stamped.stamp_of(command)
-                # What this member encoded itself need not be decoded again, if that is what was committed here.
+                # An envelope that this member encoded need not be decoded, provided that it is the committed one.
                 own = self._own.pop(index, None)
                 envelope = own[1] if own is not None and own[0] is command else stamped.envelope_of(command)
                 entries.append(Entry(index, stamp_ms, envelope))

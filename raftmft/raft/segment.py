@@ -37,28 +37,28 @@ HEAD_SIZE, BATCH_SIZE = _HEAD.size, _BATCH.size
 
 
 def new_salt() -> int:
-    """A salt that no other segment has."""
+    """Returns a random salt for a new segment."""
     return SystemRandom().getrandbits(64)
 
 
 def head(salt: int) -> bytes:
-    """A segment's first bytes."""
+    """Returns a segment's header."""
     start = _HEAD.pack(MAGIC, VERSION, salt, 0)[:-4]
     return start + struct.pack("<I", zlib.crc32(start))
 
 
 def batch(salt: int, offset: int, records: bytes) -> bytes:
-    """`records` as one batch that is to stand at `offset`."""
+    """Returns `records` as a batch that is valid at `offset`."""
     return _BATCH.pack(MARK, len(records), offset, _crc(salt, len(records), offset, records)) + records
 
 
 def base(index: int, term: int, configuration: bytes, *, reset: bool) -> bytes:
-    """The record that a segment begins with."""
+    """Returns the first record of a segment."""
     return ENTRY_HEAD.pack(RESET if reset else BASE, 16 + len(configuration), index, term) + configuration
 
 
 def hard_state(term: int, vote: str) -> bytes:
-    """The record of a term and a vote in it."""
+    """Returns the record for a term and the vote in it."""
     body = _U64.pack(term) + vote.encode()
     return _RECORD.pack(HARD_STATE, len(body)) + body
 
@@ -68,8 +68,8 @@ def _crc(salt: int, length: int, offset: int, records: bytes | memoryview) -> in
 
 
 def read_head(path: str, data: bytes | memoryview) -> int:
-    """The salt in a segment's head. Raises PromisesLost; CorruptFile if another version wrote it, whose head is made as
-    this one is.
+    """Returns the salt from a segment's header. Raises PromisesLost if the header is damaged, and CorruptFile if it is
+    intact but has another format version.
     """
     if len(data) < _HEAD.size or bytes(data[:16]) != MAGIC:
         what = "is empty" if not data else "is not a raftmft journal"
@@ -84,7 +84,7 @@ def read_head(path: str, data: bytes | memoryview) -> int:
 
 
 def batch_at(view: memoryview, salt: int, at: int, offset: int) -> memoryview | None:
-    """The records of the sound batch at position `at` of `view`, which is byte `offset` of its segment; else None."""
+    """Returns the records of the batch at `view[at]`, which is byte `offset` of its segment, or None if invalid."""
     start = at + _BATCH.size
     if start > len(view):
         return None
@@ -96,7 +96,7 @@ def batch_at(view: memoryview, salt: int, at: int, offset: int) -> memoryview | 
 
 
 def later_batch(data: bytes, salt: int, offset: int) -> int | None:
-    """Where behind `offset` a sound batch stands; None if none does."""
+    """Returns the offset of the first valid batch after `offset`, or None."""
     view, later = memoryview(data), data.find(MARK, offset + 1)
     while later >= 0:
         if batch_at(view, salt, later, later) is not None:
@@ -106,7 +106,7 @@ def later_batch(data: bytes, salt: int, offset: int) -> int | None:
 
 
 def split(records: memoryview) -> Iterator[tuple[int, memoryview]]:
-    """(kind, body) of each record. ValueError if one is cut short."""
+    """Yields (kind, body) for each record. Raises ValueError if one is truncated."""
     at = 0
     while at < len(records):
         if at + _RECORD.size > len(records):
@@ -121,14 +121,14 @@ def split(records: memoryview) -> Iterator[tuple[int, memoryview]]:
 
 
 def number(body: memoryview) -> int:
-    """The number at the head of a record's body. ValueError if there is none."""
+    """Returns the number at the start of a record's body. Raises ValueError if the body is too short."""
     if len(body) < 8:
         raise ValueError("a record is too short for its kind")
     return int(_U64.unpack_from(body)[0])
 
 
 def pair(body: memoryview) -> tuple[int, int]:
-    """(index, term) at the head of a record's body. ValueError if there are none."""
+    """Returns (index, term) from the start of a record's body. Raises ValueError if the body is too short."""
     if len(body) < 16:
         raise ValueError("a record is too short for its kind")
     index, term = PAIR.unpack_from(body)

@@ -34,38 +34,38 @@ logger = logging.getLogger(__name__)
 MAGIC = b"raftmft-snapshot"
 VERSION = 1
 LIKELY_VERSIONS = range(1, 100)
-"""Another number is damage, and no later version."""
+"""A version number outside this range is treated as damage rather than as a later format."""
 BLOCK_BYTES = 960 << 10
-"""Before compression: also what cannot be compressed stays below the limit of one bulk message."""
+"""The size before compression. Even an incompressible block stays below the limit of one bulk message."""
 MAX_BLOCKS = 28_000
-"""So that the header fits one bulk message. 26 GB of state."""
+"""Keeps the header within one bulk message. It allows 26 GB of state."""
 MAX_BACKUP_BLOCKS = 100_000_000
 """A backup is never sent as a message, so its header only has to fit the footer's 32-bit length: 100 TB of blocks."""
 KEPT = 2
 SYNC_BYTES = 8 << 20
-"""So much is synced at once: the journal's syncs, for which commits wait, queue behind it in the file system."""
+"""The file is synced in steps of this size, because the journal's syncs, and thus commits, queue behind each step."""
 _HEAD = struct.Struct("<16sI")
 _FOOTER = struct.Struct("<QIII")
 HEAD_BYTES = _HEAD.size
-"""Where the first block begins."""
+"""The offset of the first block."""
 _ID_BYTES = 32
 _MAX_HEADER_BASE_BYTES = 1 << 20
-"""What a header may take besides its list of blocks."""
+"""The maximum size of a header without its list of blocks."""
 _PERSON = b"raftmft snapshot"
 
 
 class SnapshotTooLarge(RaftmftError):
-    """The state has outgrown what a snapshot can hold."""
+    """The state is too large for a snapshot."""
 
 
 def digest(data: bytes | bytearray) -> bytes:
-    """The id of a block, or the root of a header. Never the id of a chunk, whatever the bytes."""
+    """Returns the id of a block or the root of a header. It differs from the chunk id of the same bytes."""
     return hashlib.blake2b(data, digest_size=_ID_BYTES, person=_PERSON).digest()
 
 
 @dataclass(frozen=True, slots=True)
 class Snapshot:
-    """What a header says. `blocks`: (size, id) of each, in order."""
+    """The content of a snapshot's header. `blocks` has (size, id) for each block, in order."""
 
     index: int
     term: int
@@ -74,7 +74,7 @@ class Snapshot:
     blocks: tuple[tuple[int, bytes], ...]
 
     def header(self) -> bytes:
-        """The header's bytes: the same for the same snapshot, on every member."""
+        """Returns the encoded header, which is identical on every member that has this snapshot."""
         sizes = b"".join(size.to_bytes(4, "little") for size, _ in self.blocks)
         ids = b"".join(block for _, block in self.blocks)
         return bytes(msgpack.packb([self.index, self.term, self.configuration, self.raw_bytes, sizes, ids]))
@@ -86,12 +86,12 @@ class Snapshot:
 
     @property
     def size_bytes(self) -> int:
-        """What the blocks take."""
+        """The total size of the compressed blocks."""
         return sum(size for size, _ in self.blocks)
 
 
 def read_header(data: bytes | bytearray, max_blocks: int = MAX_BLOCKS) -> Snapshot:
-    """The snapshot that a header describes. FrameError on anything that `Snapshot.header` would not have made."""
+    """Decodes a header. Raises FrameError for anything that `Snapshot.header` does not produce."""
     value = unpack(bytes(data), len(data))
     if type(value) is not list or [type(item) for item in value] != [int, int, bytes, int, bytes, bytes]:
         raise FrameError("a malformed snapshot header")
@@ -108,14 +108,15 @@ def read_header(data: bytes | bytearray, max_blocks: int = MAX_BLOCKS) -> Snapsh
 
 
 class SnapshotFolder:
-    """The snapshots whose names begin with `path`. One writes at a time, in a thread; `latest` belongs to the loop."""
+    """The snapshot files with the prefix `path`. Only one thread may write at a time. Use `latest` on the event loop.
+    """
 
     def __init__(self, path: str) -> None:
         self.path = path
         self.held: list[Snapshot] = []
-        """Sound as far as their headers tell, oldest first."""
+        """The snapshots with an intact header, oldest first."""
         self.unread: list[str] = []
-        """Damaged files of that name."""
+        """The paths of the files that are damaged or unreadable."""
         folder, start = os.path.split(path)
         for name in sorted(os.listdir(folder or ".")):
             if not name.startswith(start + "."):
@@ -132,18 +133,19 @@ class SnapshotFolder:
 
     @property
     def latest(self) -> Snapshot | None:
-        """The newest one."""
+        """The newest snapshot, or None."""
         return self.held[-1] if self.held else None
 
     def name(self, snapshot: Snapshot) -> str:
-        """Where it stands."""
+        """Returns the path of the snapshot's file."""
         return f"{self.path}.{snapshot.index:016d}"
 
     def make(self, state: str, index: int, term: int, configuration: bytes,
              between: Callable[[], object] = lambda: None) -> Snapshot:
-        """Makes one of the file `state`, which is as of `index`. Blocks for long: for a thread. OSError,
-        SnapshotTooLarge, or whatever `between`, called between blocks, raises: nothing changed. When it returns, the
-        snapshot survives a power cut.
+        """Creates a durable snapshot of the file `state`, whose last applied entry is `index`. Call it in a thread.
+
+        Raises OSError, SnapshotTooLarge, or any exception from `between`, which is called before each block. An
+        unfinished snapshot leaves no file.
         """
         with open(state, "rb") as source:
             size = os.fstat(source.fileno()).st_size
@@ -158,14 +160,15 @@ class SnapshotFolder:
                 return writer.finish(term, configuration, size)
 
     def restore(self, snapshot: Snapshot, target: str) -> None:
-        """Writes the state that it holds to the new file `target`; not synced. For a thread. CorruptFile, OSError: then
-        there is no such file.
+        """Unpacks the snapshot's state into the new file `target`, without syncing it. Call it in a thread.
+
+        Raises CorruptFile or OSError, in which case `target` is removed.
         """
         with open(self.name(snapshot), "rb") as source:
             unpack_to(source, source.name, snapshot, target)
 
     def find(self, wanted: bytes) -> bytes | None:
-        """The header with this root or the block with this id, unverified; None if it is not here. Blocks shortly."""
+        """Returns the header or block with this hash, unverified, or None if there is none. Blocks briefly."""
         for snapshot in reversed(self.held):
             offset = _HEAD.size
             for size, block in snapshot.blocks:
@@ -179,25 +182,23 @@ class SnapshotFolder:
         return None
 
     def adopt(self, snapshot: Snapshot) -> list[Snapshot]:
-        """From now on `snapshot`, which `make` or a writer gave, is the latest. Gives those that are too many now,
-        to be discarded.
-        """
+        """Registers a snapshot from `make` or a writer as the latest. Returns the surplus ones, for `discard`."""
         held = [other for other in self.held if other.index < snapshot.index] + [snapshot]
         self.held = held[-KEPT:]
         return held[:-KEPT]
 
     def discard(self, snapshot: Snapshot) -> None:
-        """Removes one that is not held. For a thread: to free a large file takes long."""
+        """Deletes a snapshot unless it is in `held`. Call it in a thread, because deleting a large file is slow."""
         if snapshot not in self.held:
             self._remove(snapshot)
 
     def drop(self, snapshot: Snapshot) -> None:
-        """Removes one that was found damaged."""
+        """Deletes a snapshot that was found to be damaged."""
         self.held.remove(snapshot)
         self._remove(snapshot)
 
     def drop_beyond(self, index: int) -> None:
-        """Removes what is newer than the log's end: a transfer that was not installed before the process ended."""
+        """Deletes snapshots beyond the end of the log, which were fetched but not installed before the node stopped."""
         while self.held and self.held[-1].index > index:
             self._remove(self.held.pop())
 
@@ -209,7 +210,7 @@ class SnapshotFolder:
 
 
 class SnapshotWriter:
-    """One snapshot in the making, as a context: what `finish` did not complete leaves no file."""
+    """A context manager that writes one snapshot. It leaves no file unless `finish` completes."""
 
     def __init__(self, folder: SnapshotFolder, index: int, max_blocks: int = MAX_BLOCKS) -> None:
         self._folder, self._index = folder, index
@@ -232,7 +233,7 @@ class SnapshotWriter:
             os.unlink(self._path)
 
     def add(self, block: bytes | bytearray, block_id: bytes) -> None:
-        """The next block."""
+        """Appends the next block."""
         assert self._file is not None
         self._file.write(block)
         self._blocks.append((len(block), block_id))
@@ -243,14 +244,14 @@ class SnapshotWriter:
             self._unsynced = 0
 
     def finish(self, term: int, configuration: bytes, raw_bytes: int) -> Snapshot:
-        """Ends the file, syncs it, reads it again, and gives it its name. CorruptFile if it reads otherwise."""
+        """Completes, syncs and verifies the file, and gives it its final name. Raises CorruptFile on a mismatch."""
         file = self._file
         assert file is not None
         snapshot = Snapshot(self._index, term, configuration, raw_bytes, tuple(self._blocks))
         file.write(_tail(snapshot.header(), file.tell()))
         file.flush()
         os.fsync(file.fileno())
-        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)  # so that it is the disk that is read
+        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)  # verify the disk, not the page cache
         file.seek(_HEAD.size)
         for size, block in self._blocks:
             if digest(file.read(size)) != block:
@@ -275,7 +276,7 @@ def frame_of(header: bytes) -> tuple[bytes, bytes]:
 
 
 def file_bytes(snapshot: Snapshot, header: bytes) -> int:
-    """Returns the size of the file that holds this snapshot, whose header is given."""
+    """Returns the size of the file for this snapshot and its encoded header."""
     return _HEAD.size + snapshot.size_bytes + len(header) + _FOOTER.size
 
 
@@ -285,7 +286,7 @@ def _tail(header: bytes, offset: int) -> bytes:
 
 
 def unpack_to(source: BinaryIO, name: str, snapshot: Snapshot, target: str) -> None:
-    """As SnapshotFolder.restore, of an open snapshot file that is called `name`."""
+    """Like SnapshotFolder.restore, but reads an open file. `name` is used in errors."""
     try:
         with open(target, "wb") as out:
             for block in blocks_of(source, name, snapshot):
@@ -299,7 +300,7 @@ def unpack_to(source: BinaryIO, name: str, snapshot: Snapshot, target: str) -> N
 
 
 def blocks_of(source: BinaryIO, name: str, snapshot: Snapshot) -> Iterator[bytes]:
-    """The blocks of a snapshot file, in order, each checked. CorruptFile, OSError."""
+    """Yields the verified blocks of a snapshot file in order. Raises CorruptFile or OSError."""
     source.seek(_HEAD.size)
     for size, block in snapshot.blocks:
         data = source.read(size)
@@ -309,13 +310,13 @@ def blocks_of(source: BinaryIO, name: str, snapshot: Snapshot) -> Iterator[bytes
 
 
 def read_file(path: str, max_blocks: int = MAX_BLOCKS) -> Snapshot:
-    """The header of a snapshot file. CorruptFile: another version's; FrameError: damaged."""
+    """Reads a snapshot file's header. Raises FrameError if it is damaged, or CorruptFile for another format version."""
     with open(path, "rb") as file:
         return read_open(file, path, max_blocks)
 
 
 def read_open(file: BinaryIO, path: str, max_blocks: int = MAX_BLOCKS) -> Snapshot:
-    """As `read_file`, of an open file."""
+    """Like `read_file`, but reads an open file."""
     file.seek(0)
     head = file.read(_HEAD.size)
     if len(head) < _HEAD.size or head[:16] != MAGIC:

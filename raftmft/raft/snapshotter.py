@@ -30,37 +30,38 @@ T = TypeVar("T")
 
 LOOK_EVERY_S = 0.25
 AGAIN_S = 30.0
-"""After a snapshot that could not be made (a full disk, a damaged state)."""
+"""The pause after a failed attempt to create a snapshot, for example on a full disk or with a damaged state."""
 FETCH_AGAIN_S = 1.0
 BLOCKS_AHEAD = 4
-"""Blocks that are fetched at once: what a transfer holds in memory."""
+"""How many blocks are fetched concurrently. This limits the memory that a transfer needs."""
 
 
 class CopyableMachine(Protocol):
-    """The state machine, as core/machine/state_machine.py has it."""
+    """The part of the state machine (core/machine/state_machine.py) that snapshots need."""
 
     def copy_to(self, path: str) -> int:
-        """A copy as of one moment, in a thread; the index it is of."""
+        """Writes a consistent copy of the state to `path` and returns its applied index. It runs in a thread."""
 
     def check(self, path: str) -> None:
-        """Raises ProgramTooOld, and nothing is changed, if this program does not know the feature level of a copy."""
+        """Raises ProgramTooOld if this program does not support the copy's feature level. Changes nothing."""
 
     def load(self, path: str) -> None:
-        """Takes such a copy in place of the present state; the file is moved."""
+        """Replaces the current state with the copy at `path`, by moving the file."""
 
 
 Fetch = Callable[[str, bytes], Awaitable[bytes | bytearray | None]]
-"""(member, root or block id) -> what that member says it is, unverified; None if it has it no more."""
+"""Fetches a header or block by its hash from a member. Returns the unverified data, or None if the member lacks it."""
 
 
 class _NotToBeHad(RaftmftError):
-    """The member that offered a snapshot does not give it."""
+    """The member that offered a snapshot did not deliver it correctly."""
 
 
 class Snapshotter:
-    """`scratch` names files beside the state for what is in the making. `run` must be running, and the driver too.
+    """Creates and installs snapshots. Both `run` and the driver must be running.
 
-    What cannot be made is logged and tried again; an error of the installed state itself stops the node, by the driver.
+    `scratch` is the path of the state file, and the prefix of temporary files. A failure to create or fetch a snapshot
+    is logged and retried. An error while the state is being replaced stops the driver, and with it the node.
     """
 
     def __init__(self, driver: RaftDriver, folder: SnapshotFolder, machine: CopyableMachine, scratch: str,
@@ -71,8 +72,9 @@ class Snapshotter:
         self._making = trio.Lock()
 
     async def run(self) -> None:
-        """Until cancelled; a thread under way is waited for, which ends soon and leaves nothing half done.
-        ProgramTooOld if the state that a leader offers is at a feature level that this program does not know.
+        """Runs until it is cancelled. Cancellation waits briefly for a running thread and leaves no partial snapshot.
+
+        Raises ProgramTooOld if a leader offers a state whose feature level this program does not support.
         """
         for name in ("copy", "incoming", "old"):
             self._clear(name)
@@ -84,9 +86,9 @@ class Snapshotter:
                 await trio.sleep(AGAIN_S)
             await beat(LOOK_EVERY_S)
 
-    # --- making ----------------------------------------------------------------------------------------------------
+    # --- creating --------------------------------------------------------------------------------------------------
     async def make(self) -> Snapshot | None:
-        """Makes a snapshot of the present state, whether it is due or not; None (and a line in the log) if it fails."""
+        """Creates a snapshot now, even if none is due. Returns None if that fails, and logs the error."""
         async with self._making:
             return await self._make(f"{self._scratch}.copy")
 
@@ -95,7 +97,7 @@ class Snapshotter:
             index = await self._in_thread(partial(self._machine.copy_to, path))
             point = self._driver.compaction.point(index)
             if point is None:
-                return None  # a snapshot of another member was installed meanwhile
+                return None  # another member's snapshot was installed in the meantime
             snapshot = await self._in_thread(partial(self._folder.make, path, index, *point,
                                                      trio.from_thread.check_cancelled))
         except (OSError, RaftmftError) as error:
@@ -114,7 +116,7 @@ class Snapshotter:
 
     # --- installing ------------------------------------------------------------------------------------------------
     async def _install(self, member: str, offer: SnapshotOffer) -> None:
-        async with self._making:  # a backup may be in the making: one at a time
+        async with self._making:  # a backup may be creating a snapshot
             await self._install_now(member, offer)
 
     async def _install_now(self, member: str, offer: SnapshotOffer) -> None:
@@ -132,7 +134,7 @@ class Snapshotter:
                 self._clear("incoming")
                 raise
         except ProgramTooOld:
-            raise  # to try again does not help: the node stops
+            raise  # a retry cannot help, so the node stops
         except (OSError, RaftmftError, FrameError) as error:
             logger.warning("cannot fetch the snapshot of entry %d from %s: %s", offer.index, member, error,
                            extra=fields(member=member, index=offer.index))
@@ -147,12 +149,12 @@ class Snapshotter:
             await self._in_thread(partial(self._clear, "incoming"))
 
     def _load(self, path: str) -> None:
-        with suppress(OSError):  # one name more for what `load` removes: the loop need not free a large file
+        with suppress(OSError):  # a hard link defers the slow deletion of the old state to a thread
             os.link(self._scratch, f"{self._scratch}.old")
         self._machine.load(path)
 
     async def _fetched(self, member: str, offer: SnapshotOffer) -> Snapshot:
-        """The offered snapshot, on this disk for good."""
+        """Fetches the offered snapshot and stores it durably."""
         header = await self._get(member, offer.root)
         wanted = read_header(header)
         if (wanted.index, wanted.term) != (offer.index, offer.index_term):

@@ -22,22 +22,22 @@ _HEAD = struct.Struct(">BQ")
 
 
 def head(stamp_ms: int) -> bytes:
-    """What stands before an envelope that was stamped then."""
+    """Returns the bytes that precede an envelope with this timestamp."""
     return _HEAD.pack(0, max(0, stamp_ms))
 
 
 def command_of(envelope: Envelope, stamp_ms: int) -> bytes:
-    """A whole entry. FrameError if it cannot be encoded."""
+    """Returns the complete log command. Raises FrameError if the envelope cannot be encoded."""
     return head(stamp_ms) + encode_envelope(envelope)
 
 
 def is_for_machine(command: bytes) -> bool:
-    """Whether the state machine is given it: no-ops and configurations are Raft's own."""
+    """Whether the entry is passed to the state machine. Raft's own no-ops and configurations are not."""
     return command != NO_OP and command[:1] != configuration.KIND
 
 
 def stamp_of(command: bytes) -> int:
-    """The stamp of an entry for the machine. FrameError if it is none."""
+    """Returns the timestamp of an entry for the state machine. Raises FrameError for any other entry."""
     if len(command) < _HEAD.size:
         raise FrameError("an entry is truncated")
     kind, stamp_ms = _HEAD.unpack_from(command)
@@ -47,12 +47,12 @@ def stamp_of(command: bytes) -> int:
 
 
 def envelope_of(command: bytes) -> Envelope:
-    """The envelope of an entry. FrameError."""
+    """Returns the envelope of an entry. Raises FrameError if it is invalid."""
     return decode_envelope(command[_HEAD.size :])
 
 
 def decoded(log: Sequence[LogEntry]) -> list[Entry]:
-    """What the machine is given of these entries. What is no command is left out, as every member does."""
+    """Returns the entries for the state machine, decoded. Invalid ones are skipped, as they are on every member."""
     entries = []
     for command, index, _ in log:
         if is_for_machine(command):

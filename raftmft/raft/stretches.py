@@ -11,7 +11,7 @@ from raftmft.raft.messages import LogEntry
 
 
 class Segment:
-    """One file. `can_begin`: the log may begin here, since where it ended then was never made void."""
+    """One file of the journal. `can_begin` means that its base was never truncated, so it may become the first one."""
 
     __slots__ = ("base", "can_begin", "file", "path", "salt", "size")
 
@@ -24,8 +24,8 @@ class Segment:
 
 @dataclass(slots=True, eq=False)
 class Stretch:
-    """Batches that stand one behind the other in a segment, from `offset` to `end`. The log's entries from `first` on,
-    up to the next stretch's, are found by replaying them.
+    """Consecutive batches in a segment, from `offset` to `end`. Replaying them yields the log's entries from `first` up
+    to the first entry of the next stretch.
     """
 
     first: int
@@ -35,8 +35,9 @@ class Stretch:
 
 
 def read_stretch(stretch: Stretch, end: int) -> list[LogEntry]:
-    """The entries that the stretch leaves behind through the batch that ends at `end`, in order and without a gap.
-    PromisesLost if it is damaged.
+    """Replays the stretch up to the offset `end`, and returns the resulting consecutive entries.
+
+    Raises PromisesLost if the stretch is damaged.
     """
     part = stretch.segment
     assert part.file is not None

@@ -20,36 +20,37 @@ import trio
 from raftmft.errors import RaftmftError
 
 ONE = (1).to_bytes(8, sys.byteorder)
-"""What an eventfd takes to wake its reader."""
+"""The value that is written to an eventfd to wake its reader."""
 
 
 class SyncThread:
-    """Runs blocking steps, one at a time. `close` it at the end."""
+    """Runs blocking steps, one at a time. Call `close` when done."""
 
     def __init__(self) -> None:
         self._begin, self._done = os.eventfd(0, os.EFD_CLOEXEC), os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
         self._step: Callable[[], object] | None = None
         self._error: BaseException | None = None
         self._running = False
-        # A daemon: a disk that never answers must not hold up the end of the process.
+        # A daemon thread, so that a hung disk does not prevent the process from exiting.
         self._thread = threading.Thread(target=self._serve, name="raft sync", daemon=True)
         self._thread.start()
 
     def begin(self, step: Callable[[], object]) -> None:
-        """The thread runs `step`, which cannot be called back. The one before must have been waited for."""
+        """Starts `step` in the thread. It cannot be cancelled. `wait` must have finished for the previous step."""
         assert not self._running, "one step at a time"
         self._step, self._running = step, True
         os.write(self._begin, ONE)
 
     def check(self) -> None:
-        """RaftmftError if the thread has died: whether its step was done is unknown, and `wait` never returns."""
+        """Raises RaftmftError if the thread has died. Its step may not have finished, and `wait` would never return."""
         if not self._thread.is_alive():
             self._running = False
             raise RaftmftError("the journal's sync thread has died")
 
     async def wait(self) -> None:
-        """Returns once the present step has, or else the next one; raises what it raised. Cancelled: the step is still
-        to be waited for.
+        """Waits for the current step, or for the next one if none is running, and raises the step's exception, if any.
+
+        After cancellation, `wait` must be called again for that step.
         """
         await trio.lowlevel.wait_readable(self._done)
         os.read(self._done, len(ONE))
@@ -59,8 +60,8 @@ class SyncThread:
             raise error
 
     def close(self) -> None:
-        """Ends the thread and frees what it held. Harmless twice. If a step was not waited for, all is left to
-        the end of the process: the step may be stuck in the disk.
+        """Stops the thread and closes its descriptors. Idempotent. Does nothing if a step has not been waited for,
+        because that step may be blocked on the disk. The exit of the process then cleans up.
         """
         if self._begin < 0 or self._running:
             return

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class Timing:
-    """Seconds. A leader that hears no majority for `step_down_s` steps down; one whose disk does not answer for
-    `stall_s` makes room for a member whose disk does.
+    """Intervals in seconds. A leader steps down if no majority has answered it for `step_down_s`. It transfers its
+    leadership if its disk has been stalled for `stall_s`.
     """
 
     tick_s: float = 0.05

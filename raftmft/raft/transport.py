@@ -19,7 +19,7 @@ from raftmft.raft.messages import AppendReply, Message, RequestVote, encode
 
 @dataclass(slots=True)
 class Outgoing:
-    """A body for a member. `lost` is called if the link did not even take it."""
+    """An encoded message for a member. `lost` is called if the link does not accept it."""
 
     member: str
     body: bytes
@@ -27,62 +27,62 @@ class Outgoing:
 
 
 class Outbox(Transport):
-    """Collects. `take_early` and `take_late` hand over what may leave before and after the sync."""
+    """Collects messages. `take_early` returns those to send before the sync, and `take_late` those to send after it."""
 
     def __init__(self, sync_obj: SyncObj, self_node: Node, other_nodes: set[Node]) -> None:
         super().__init__(sync_obj, self_node, other_nodes)
         self._engine: Any = sync_obj
         self.clock_ms: Callable[[], int] = lambda: 0
-        """This member's wall clock, which every acknowledgement tells."""
+        """Returns this member's wall clock, which is included in every acknowledgment."""
         self._early: list[tuple[str, Message, Callable[[], None] | None]] = []
         self._late: list[tuple[str, Message, Callable[[], None] | None]] = []
 
     @property
     def ready(self) -> bool:
-        """Always: the links are none of its business."""
+        """Always True, because the outbox does not manage links."""
         return True
 
     @property
     def is_pending(self) -> bool:
-        """Whether anything waits to be taken."""
+        """Whether any message is waiting to be taken."""
         return bool(self._early or self._late)
 
     def send(self, node: Node, message: dict[str, Any]) -> bool:
-        """pysyncobj's own sends. Of them only a candidacy is left; all else is overridden in engine.py."""
+        """Queues pysyncobj's vote requests. engine.py overrides the code that sends the library's other messages."""
         assert message["type"] == "request_vote", f"pysyncobj sent {message['type']!r} by itself"
         self.late(node.id, RequestVote(message["term"], message["last_log_index"], message["last_log_term"],
                                        self._engine.stands_for_its_leader))
         return True
 
     def early(self, member: str, message: Message, lost: Callable[[], None] | None = None) -> None:
-        """For a message that promises nothing about this disk."""
+        """Queues a message that does not depend on the local disk."""
         self._early.append((member, message, lost))
 
     def late(self, member: str, message: Message) -> None:
-        """For a message that must not leave before everything done so far is on disk."""
+        """Queues a message that may be sent only after all changes so far are on disk."""
         self._late.append((member, message, None))
 
     def take_early(self) -> list[Outgoing]:
-        """What may leave now."""
+        """Takes the messages that may be sent now."""
         box, self._early = self._early, []
         return self._encoded(box) if box else []
 
     def take_late(self) -> list[Outgoing]:
-        """What may leave once the journal bytes taken together with it are durable."""
+        """Takes the messages that may be sent once the journal batch that is taken with them is durable."""
         box, self._late = self._late, []
         return self._encoded(box)
 
     def connected(self, member: str) -> None:
-        """Tells the engine that a link to `member` stands."""
+        """Notifies the engine that a link to `member` was established."""
         self._onNodeConnected(Node(member))
 
     def disconnected(self, member: str) -> None:
-        """Tells the engine that the link to `member` is gone."""
+        """Notifies the engine that the link to `member` was lost."""
         self._onNodeDisconnected(Node(member))
 
     def _encoded(self, box: list[tuple[str, Message, Callable[[], None] | None]]) -> list[Outgoing]:
         bodies: dict[int, bytes] = {}
-        # The box keeps every message alive, so an id names one message; the same one may go to several members.
+        # A message for several members is encoded once. `box` keeps the messages alive, so their ids are unique.
         out = []
         for member, message, lost in box:
             body = bodies.get(id(message))
