@@ -41,7 +41,7 @@ class KeyUnknown(RaftmftError):
 
 
 class _Key:
-    """One key of the cluster, as it is used."""
+    """The name, nonce key and encryption key that are derived from one of the cluster's secrets."""
 
     def __init__(self, secret: bytes) -> None:
         self.name = blake3(secret, derive_key_context=_CONTEXT.format("key name")).digest(NAME_SIZE)
@@ -67,28 +67,32 @@ class _Key:
 
 
 class ContentKeys:
-    """A worker's keys. `go_by` is called on the loop, the others by any thread."""
+    """A worker's keys. `go_by` is called on the event loop. The other methods may be called from any thread."""
 
     def __init__(self) -> None:
         self._keys: dict[bytes, _Key] = {}
         self._newest: _Key | None = None
 
     def go_by(self, secrets: Sequence[bytes], *, encrypts: bool) -> None:
-        """The cluster's keys are these now, the newest last; new content is encrypted if `encrypts`."""
+        """Replaces the keys. The newest is last in `secrets`. New content is encrypted only if `encrypts` is set."""
         keys = [_Key(secret) for secret in secrets]
         self._keys = {key.name: key for key in keys}
         self._newest = keys[-1] if keys and encrypts else None
 
     def encrypt(self, content: Buffer, room: memoryview) -> Buffer | memoryview:
-        """What is to be stored of a file's chunk: the content itself, or what stands in `room` (of MAX_STORED bytes)
-        then. A megabyte of fresh memory for each chunk would cost three times as much as encrypting it.
+        """Returns the stored form of a chunk: the ciphertext, or `content` itself if encryption is off.
+
+        The ciphertext is written to `room`, a reusable buffer of MAX_STORED bytes. Allocating a megabyte for each chunk
+        would cost three times as much as encrypting it.
         """
         newest = self._newest
         return content if newest is None else newest.encrypt(content, room)
 
     def decrypt(self, stored: Bytes, length: int, room: memoryview | None = None) -> Bytes:
-        """The content of `length` bytes that a verified chunk holds: what is stored itself, or what stands in `room`
-        (of MAX_STORED bytes) then. KeyUnknown; RaftmftError if it holds no such.
+        """Returns the `length` bytes of content in a verified chunk. An unencrypted chunk is returned as it is.
+
+        The plaintext is written to `room`, a buffer of MAX_STORED bytes, if it is given. Raises KeyUnknown, or
+        RaftmftError if the chunk has the wrong length or fails authentication.
         """
         if len(stored) == length:
             return stored

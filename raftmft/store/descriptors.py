@@ -9,18 +9,19 @@ from __future__ import annotations
 import resource
 
 KEPT = 64
-"""Of these, up to an eighth of what is allowed are segments that stay open to be read."""
+"""The number of reserved descriptors. Segments that stay open for reading are limited separately, by `share`."""
 
 
 def are_few(newest: int) -> bool:
-    """Whether the descriptor that was opened last is among the last KEPT that this process may have. The system gives
-    the lowest number that is free, so that all below it are in use.
+    """Whether `newest`, the most recently opened descriptor, is among the last KEPT that this process may have.
+
+    The kernel assigns the lowest free number, so all lower ones are in use.
     """
     soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     return soft != resource.RLIM_INFINITY and newest >= soft - KEPT
 
 
 def share(most: int) -> int:
-    """How many files may stay open for speed alone: `most`, or an eighth of what is allowed."""
+    """Returns how many files a cache may keep open: `most`, but not more than an eighth of the descriptor limit."""
     soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     return most if soft == resource.RLIM_INFINITY else max(1, min(most, soft // 8))

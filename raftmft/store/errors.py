@@ -6,22 +6,20 @@ from raftmft.errors import RaftmftError
 
 
 class StoreFull(RaftmftError):
-    """There is no room for the chunk. Nothing of it is visible; the same append works once there is space again."""
+    """There is no space for the chunk. No part of it is visible, and the append may be retried once there is space."""
 
     retry_is_safe = True
 
 
 class StoreBroken(RaftmftError):
-    """A write or fdatasync failed, so the page cache can no longer be trusted: this writer never works again
-    (fsyncgate).
-    """
+    """A write or fdatasync failed. The page cache cannot be trusted after that, so the writer refuses all work."""
 
 
 class ChunkCorrupt(RaftmftError):
-    """The copy at a location is not the chunk it should be: damaged, gone or unreadable. It is never served."""
+    """The copy at a location is damaged, missing or unreadable. It is never served."""
 
 
 class SegmentBusy(RaftmftError):
-    """The segment is still being written by a living process."""
+    """A running process is still writing the segment."""
 
     retry_is_safe = True

@@ -12,15 +12,15 @@ from raftmft.store.format import Hint
 FILE_MODE = 0o600
 DIRECTORY_MODE = 0o700
 UNREADABLE = {errno.EIO, errno.EBADMSG, errno.EUCLEAN}
-"""Errors that say that the disk has lost what stood there."""
+"""The errors that mean that the disk has lost the data."""
 PAGE = 4096
 FILLED = 64 << 10
-"""Bytes of a file whose pages are made at a time."""
+"""How many bytes `fill_cache` reads at a time."""
 _READ_AWAY = memoryview(bytearray(FILLED))
 
 
 def fsync_directory(directory: str) -> None:
-    """The directory's present entries are durable. OSError."""
+    """Makes the directory's current entries durable. Raises OSError."""
     fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
         os.fsync(fd)
@@ -29,7 +29,7 @@ def fsync_directory(directory: str) -> None:
 
 
 def try_lock(fd: int) -> bool:
-    """Takes the exclusive lock of a segment; False if a living process has it."""
+    """Takes a segment's exclusive lock. Returns False if a running process has it."""
     try:
         fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
@@ -38,12 +38,12 @@ def try_lock(fd: int) -> bool:
 
 
 def list_segments(directory: str) -> list[str]:
-    """The names of all segments, sorted."""
+    """Returns the sorted names of all segments."""
     return sorted(name for name in os.listdir(directory) if format.parse_segment_name(name))
 
 
 def pread_all(fd: int, length: int, offset: int) -> bytes:
-    """`length` bytes, or fewer at the end of the file. One call but for short reads. OSError."""
+    """Returns `length` bytes, or fewer at the end of the file. Continues after short reads. Raises OSError."""
     data = os.pread(fd, length, offset)
     if len(data) == length or not data:
         return data
@@ -56,7 +56,7 @@ def pread_all(fd: int, length: int, offset: int) -> bytes:
 
 
 def pread_into(fd: int, room: memoryview, offset: int) -> memoryview:
-    """As `pread_all`, but what fits into `room` is read into it."""
+    """Like `pread_all`, but reads into the buffer `room` and returns the filled part."""
     done = os.preadv(fd, [room], offset)
     while done < len(room) and (more := os.preadv(fd, [room[done:]], offset + done)):
         done += more
@@ -84,25 +84,25 @@ def pread_readable(fd: int, length: int, offset: int) -> bytes:
 
 
 def fill_cache(fd: int, start: int, least: int, most: int) -> int:
-    """The page cache has pages from `start` to at least `least` of what is preallocated up to `most`; returns the end
-    of them.
+    """Loads preallocated pages into the page cache, from `start` to at least `least` and at most `most`. Returns the
+    offset that was reached.
 
-    Reading makes them, many and large ones at a time, and without waiting for the disk, on which nothing was written
-    there. A small write that finds its pages takes a tenth to a fifth less, its share of the fdatasync counted.
+    A read creates many large pages at a time, and does not wait for the disk because nothing was written there yet. A
+    small write to existing pages is 10 to 20% faster, including its share of the fdatasync.
     """
     while start < least:
         done = os.preadv(fd, [_READ_AWAY[:min(most - start, FILLED - start % FILLED)]], start)
         if not done:
-            return least  # not as long as was said: the write makes its own pages
+            return least  # the file is shorter than expected, so the write creates its own pages
         start += done
     return start
 
 
 def finish(directory: str, segment: str, fd: int, hint: Hint) -> None:
-    """The segment is cut to its content, durable, and has its hint file. OSError: it may lack the hint, and no more.
+    """Truncates the segment to its content, syncs it, and writes its hint file. The caller must have its lock.
 
-    The caller holds the segment's lock. The order matters: a hint that stands on disk describes a segment that does
-    too.
+    The order guarantees that a durable hint file describes a durable segment. After an OSError, the hint file may be
+    missing, but nothing else is lost.
     """
     os.ftruncate(fd, hint.end)
     os.fsync(fd)
@@ -110,7 +110,7 @@ def finish(directory: str, segment: str, fd: int, hint: Hint) -> None:
 
 
 def write_hint(directory: str, segment: str, hint: Hint) -> None:
-    """The segment has this hint file, durably. OSError: it has the one from before, or this one."""
+    """Atomically and durably replaces the segment's hint file. After an OSError, it is the old or the new one."""
     path = os.path.join(directory, format.hint_name(segment))
     temporary = path + ".tmp"
     out = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, FILE_MODE)
@@ -129,7 +129,7 @@ def write_hint(directory: str, segment: str, hint: Hint) -> None:
 
 
 def clear_orphans(directory: str) -> None:
-    """Hint files whose segments are gone are gone, too. OSError."""
+    """Deletes hint files whose segments do not exist. Raises OSError."""
     names = set(os.listdir(directory))
     for name in names:
         segment = name.removesuffix(".tmp").removesuffix(format.HINT_SUFFIX) + format.SEGMENT_SUFFIX

@@ -35,7 +35,7 @@ ALIGNMENT = 8
 SALT_SIZE = 16
 MAX_CHUNK = MAX_STORED
 GAP = bytes(ID_SIZE)
-"""Stands for a chunk id where there is no chunk any more. Earlier programs take it for a chunk that nobody asks for."""
+"""The chunk id of a gap. Earlier versions treat a gap as a chunk that is never requested."""
 MAX_SEGMENT = (1 << 32) - 1
 """Offsets are 32 bits wide."""
 SEGMENT_MAGIC, RECORD_MAGIC, HINT_MAGIC = b"RMFTSEGM", b"RCHK", b"RMFTHINT"
@@ -54,8 +54,7 @@ _SEGMENT_NAME = re.compile(r"([A-Za-z0-9_][A-Za-z0-9_.-]{0,63})-([0-9]{6,12})\.s
 
 
 class Location(NamedTuple):
-    """Where a chunk's data lie: the segment's file name, the offset of the data (not of the header), the length in
-    bytes.
+    """The location of a chunk's data: the segment's file name, and the offset (after the header) and length in bytes.
     """
 
     segment: str
@@ -64,11 +63,11 @@ class Location(NamedTuple):
 
 
 make_location: Callable[[tuple[str, int, int]], Location] = partial(tuple.__new__, Location)
-"""Location of a tuple, in half the time that its constructor takes: for what is done once a chunk."""
+"""Creates a Location from a tuple in half the time of its constructor, for code that runs once per chunk."""
 
 
 class Place(Protocol):
-    """What can be read as a location."""
+    """Any object with the attributes of a Location."""
 
     @property
     def segment(self) -> str: ...
@@ -88,57 +87,57 @@ class Record(NamedTuple):
 
     @property
     def end(self) -> int:
-        """Where the next record begins."""
+        """The offset of the next record."""
         return aligned(self.offset + self.length)
 
 
 def aligned(offset: int) -> int:
-    """The next place at which a record may begin."""
+    """Rounds `offset` up to the next position at which a record may begin."""
     return offset + ALIGNMENT - 1 & -ALIGNMENT
 
 
 def record_size(length: int) -> int:
-    """What a record takes whose data have this length."""
+    """Returns the size of a record with `length` bytes of data, including its header and padding."""
     return RECORD_HEADER + length + ALIGNMENT - 1 & -ALIGNMENT
 
 
 def record_sizes(entries: bytes | bytearray | memoryview) -> int:
-    """What all records take that these packed entries name: no step of Python for each."""
+    """Returns the total size of the records in these packed hint entries, without a Python loop over them."""
     high, middle, low = (bytes(entries[HINT_ENTRY - 3 + byte::HINT_ENTRY]) for byte in range(3))
     return (sum(high) << 16) + (sum(middle) << 8) + sum(low) + sum(low.translate(_PADDING)) + RECORD_HEADER * len(low)
 
 
 def check_writer(writer: str) -> str:
-    """`writer` itself if it may name segments, else ValueError."""
+    """Returns `writer` if it is a valid writer name. Raises ValueError otherwise."""
     if not _WRITER.fullmatch(writer):
         raise ValueError(f"a writer's name is 1 to 64 letters, digits, '_', '.' or '-', not {writer!r}")
     return writer
 
 
 def segment_name(writer: str, number: int) -> str:
-    """The file name of a writer's n-th segment."""
+    """Returns the file name of a writer's segment with this number."""
     return f"{writer}-{number:06d}{SEGMENT_SUFFIX}"
 
 
 def parse_segment_name(name: str) -> tuple[str, int] | None:
-    """(writer, n), or None if that is no segment's name; such a name never holds a '/'."""
+    """Returns (writer, number), or None if `name` is not a segment name. A segment name never contains '/'."""
     match = _SEGMENT_NAME.fullmatch(name)
     return (match[1], int(match[2])) if match else None
 
 
 def hint_name(segment: str) -> str:
-    """The hint file of a segment."""
+    """Returns the name of the segment's hint file."""
     return segment.removesuffix(SEGMENT_SUFFIX) + HINT_SUFFIX
 
 
 def pack_segment_header(salt: bytes) -> bytes:
-    """The first bytes of a segment."""
+    """Returns a segment's header."""
     head = _SEGMENT.pack(SEGMENT_MAGIC, VERSION, salt, 0)[:-_CRC.size]
     return head + _CRC.pack(zlib.crc32(head))
 
 
 def parse_segment_header(head: bytes, name: str) -> bytes | None:
-    """The salt; None if the header is damaged or was never written. CorruptFile if another version wrote it."""
+    """Returns the salt, or None if the header is damaged or missing. Raises CorruptFile for another format version."""
     if len(head) < SEGMENT_HEADER:
         return None
     magic, version, salt, crc = _SEGMENT.unpack_from(head)
@@ -159,43 +158,43 @@ class RecordCodec:
         self._seed = zlib.crc32(salt)
 
     def pack(self, chunk_id: bytes, length: int, offset: int, synced: int) -> bytes:
-        """The header of a record whose header begins at `offset`."""
+        """Returns the header for a record that begins at `offset`."""
         crc = zlib.crc32(_RECORD.pack(RECORD_MAGIC, length, chunk_id, synced, offset), self._seed)
         return _RECORD.pack(RECORD_MAGIC, length, chunk_id, synced, crc)
 
     def parse(self, head: bytes | memoryview, offset: int) -> Record | None:
-        """The record whose header begins at `offset`, or None if these 48 bytes are none written there."""
+        """Parses the record header at `offset`. Returns None if it is invalid or was written for another offset."""
         if len(head) < RECORD_HEADER or offset % ALIGNMENT:
             return None
         magic, length, chunk_id, synced, crc = _RECORD.unpack_from(head)
         if magic != RECORD_MAGIC or not 0 < length <= MAX_CHUNK or synced > offset:
             return None
-        # The place stands where the CRC will: it is part of what is checked, and costs no byte on disk.
+        # The offset takes the place of the CRC field, so it is covered by the CRC without being stored.
         if crc != zlib.crc32(_RECORD.pack(magic, length, chunk_id, synced, offset), self._seed):
             return None
         return Record(chunk_id, offset + RECORD_HEADER, length, synced)
 
 
 def header_matches(record: bytes, chunk_id: bytes, length: int) -> bool:
-    """Whether a record's header names this chunk; its data may follow. No CRC: the caller knows what must stand there,
-    and hashes the data.
+    """Whether `record` begins with a header for this chunk. The CRC is not checked, because the caller knows the
+    expected values and hashes the data.
     """
     return len(record) >= RECORD_HEADER and record.startswith(_RECORD_START.pack(RECORD_MAGIC, length, chunk_id))
 
 
 def pack_entry(chunk_id: bytes, offset: int, length: int) -> bytes:
-    """One entry of a hint file."""
+    """Returns one packed entry of a hint file."""
     return _ENTRY.pack(chunk_id, offset, length >> 16, length & 0xFFFF)
 
 
 def unpack_entries(entries: bytes | bytearray | memoryview) -> Iterator[tuple[bytes, int, int]]:
-    """(chunk id, offset, length) of each entry."""
+    """Yields (chunk id, offset, length) for each entry."""
     for chunk_id, offset, high, low in _ENTRY.iter_unpack(entries):
         yield chunk_id, offset, high << 16 | low
 
 
 class Hint(NamedTuple):
-    """A hint file's content. `entries`: packed entries; `end`: the segment's size; `salt`: as in the segment."""
+    """The content of a hint file: the packed `entries`, the segment's size (`end`), and the segment's `salt`."""
 
     entries: bytes | bytearray | memoryview
     end: int
@@ -203,14 +202,14 @@ class Hint(NamedTuple):
 
 
 def pack_hint(hint: Hint) -> bytes:
-    """The whole hint file."""
+    """Returns the encoded hint file."""
     count = len(hint.entries) // HINT_ENTRY
     body = _HINT.pack(HINT_MAGIC, VERSION, count, hint.end, hint.salt) + bytes(hint.entries)
     return body + _CRC.pack(zlib.crc32(body))
 
 
 def parse_hint(content: bytes) -> Hint | None:
-    """The hint, or None if it is damaged or of another version: then the segment itself is scanned."""
+    """Returns the hint, or None if it is damaged or has another version. The segment must then be scanned."""
     if len(content) < _HINT.size + _CRC.size:
         return None
     view = memoryview(content)
@@ -220,7 +219,7 @@ def parse_hint(content: bytes) -> Hint | None:
     if _CRC.unpack_from(content, len(content) - _CRC.size)[0] != zlib.crc32(view[:-_CRC.size]):
         return None
     entries = view[_HINT.size:-_CRC.size]
-    if content.find(GAP, _HINT.size) >= 0:  # made by a program that does not know gaps, from a scan
+    if content.find(GAP, _HINT.size) >= 0:  # written after a scan by a version that does not know gaps
         entries = memoryview(b"".join(one for (one,) in struct.iter_unpack(f"{HINT_ENTRY}s", entries)
                                       if not one.startswith(GAP)))
     return Hint(entries, end, salt)

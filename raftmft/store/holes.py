@@ -13,8 +13,9 @@ _FALLOCATE.argtypes = (ctypes.c_int, ctypes.c_int, ctypes.c_int64, ctypes.c_int6
 
 
 def punch(fd: int, start: int, end: int) -> None:
-    """The bytes from `start` to `end` read as zeros, and their whole pages take no space. OSError: EOPNOTSUPP where the
-    file system has no holes.
+    """Zeroes the bytes from `start` to `end` and frees the whole pages among them.
+
+    Raises OSError, with EOPNOTSUPP if the file system does not support holes.
     """
     if _FALLOCATE(fd, PUNCH_HOLE | KEEP_SIZE, start, end - start):
         number = ctypes.get_errno()

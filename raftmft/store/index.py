@@ -21,27 +21,26 @@ from raftmft.store.table import ChunkTable
 log = logging.getLogger(__name__)
 
 LOCK_WAIT_S = 2.0
-"""How long opening waits for processes that are just dying (a node's workers end within 1 s of it)."""
+"""How long opening waits for processes that are exiting. Workers exit within 1 s of their node."""
 LOCK_POLL_S = 0.02
 
 
 class ChunkIndex(ChunkTable):
-    """The table of what the directory holds. Opening and adopting block, everything else takes microseconds; all may
-    be called from any thread.
+    """The table of the chunks in a directory. All methods may be called from any thread. Opening and adopting block,
+    whereas lookups and updates take microseconds.
 
-    `problems`: one line for each damage found in what had been durable; each is logged, too. `busy`: segments that a
-    living process was still writing when the index was opened; `adopt` them once it is gone.
+    `problems` has one line for each case of damage to durable data, which is also logged. `busy` lists the segments
+    that a running process was still writing when the index was opened. Call `adopt` for them after it has exited.
 
-    `on_lost` is called, by whatever thread found it, when damage may have cost chunks, and before the rest of the
-    segment is finished: the next opening finds no damage, so it must be on disk by then that copies are missing.
+    `on_lost` is called, in the thread that finds the damage, if chunks may have been lost. It must durably record that
+    copies are missing, because the segment is finished afterward and the next start will find no damage.
 
-    Whoever changes what a finished segment and its hint file hold has the lock `changing`.
+    The lock `changing` must be held to modify a finished segment or its hint file.
     """
 
     def __init__(self, directory: str | os.PathLike[str], *, lock_wait_s: float = LOCK_WAIT_S,
                  on_lost: Callable[[], None] = lambda: None) -> None:
-        """Opens the directory, made if need be. Blocks. CorruptFile if another version of the program wrote it;
-        OSError.
+        """Opens the directory, and creates it if necessary. Raises OSError, or CorruptFile for another format version.
         """
         super().__init__()
         self._directory = os.fspath(directory)
@@ -64,10 +63,10 @@ class ChunkIndex(ChunkTable):
                 break
 
     def adopt(self, segment: str) -> None:
-        """The segment that a dead writer left is durable and finished, and the index names exactly what is whole in it.
+        """Syncs and finishes a segment whose writer has died, and indexes exactly its intact chunks.
 
-        Adopting a finished one only adds what was not known, and nothing that was given up. Blocks: call it in a
-        thread. SegmentBusy if the writer lives; CorruptFile if another version wrote it; OSError.
+        For a finished segment, it only adds the chunks that are neither indexed nor given up. It blocks, so call it in
+        a thread. Raises SegmentBusy if the writer is running, CorruptFile for another format version, or OSError.
         """
         path = os.path.join(self._directory, segment)
         with self.changing:
@@ -77,25 +76,25 @@ class ChunkIndex(ChunkTable):
                 if not self._load_finished(segment, os.fstat(fd).st_size, salt):
                     if not files.try_lock(fd):
                         raise SegmentBusy(f"{path} is still being written by another process")
-                    # Its writer may have finished it between our look and our lock.
+                    # The writer may have finished the segment between the first check and the lock.
                     if not self._load_finished(segment, os.fstat(fd).st_size, salt):
                         self._scan_and_finish(segment, fd, salt)
             finally:
                 os.close(fd)
 
     def adopt_all(self, writer: str) -> list[str]:
-        """Adopts every segment of a writer that has died; returns their names. Errors as of `adopt`."""
+        """Adopts every segment of a writer that has died, and returns their names. Raises the errors of `adopt`."""
         segments = [name for name in files.list_segments(self._directory)
                     if (format.parse_segment_name(name) or ("",))[0] == writer]
         for segment in segments:
             try:
                 self.adopt(segment)
             except FileNotFoundError:
-                pass  # nothing lived in it any more
+                pass  # it had no live chunks and was deleted
         return segments
 
     def _load_finished(self, segment: str, size: int, salt: bytes | None) -> bool:
-        """Takes the hint file's word; False if there is none that fits the segment."""
+        """Loads the segment's chunks from its hint file. Returns False if there is no matching hint file."""
         hint = files.read_hint(self._directory, segment)
         if hint is None or hint.end > size or salt not in (None, hint.salt):
             return False
@@ -105,7 +104,7 @@ class ChunkIndex(ChunkTable):
         return True
 
     def _scan_and_finish(self, segment: str, fd: int, salt: bytes | None) -> None:
-        """The segment's lock is held."""
+        """Scans, finishes and indexes the segment. The caller must have the segment's lock."""
         os.fdatasync(fd)
         hinted = os.path.exists(os.path.join(self._directory, format.hint_name(segment)))
         if salt is None:

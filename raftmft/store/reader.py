@@ -17,15 +17,15 @@ from raftmft.store.errors import ChunkCorrupt, StoreBroken
 from raftmft.store.format import Place
 
 MAX_OPEN_SEGMENTS = 256
-"""How many segments a reader keeps open; beyond it the least recently used one is closed."""
+"""How many segments a reader keeps open. Above this limit, the least recently used one is closed."""
 MAX_ONE_READ = 128 << 10
-"""Up to here a record is read whole, header and data, and copying the data out costs less than a second system call."""
+"""Up to this size, header and data are read together, because copying the data is cheaper than a second system call."""
 LARGEST_RECORD = format.RECORD_HEADER + format.MAX_CHUNK
 FIRST_OFFSET = format.SEGMENT_HEADER + format.RECORD_HEADER
 
 
 class _File:
-    """An open segment; `users` threads are reading it now. Closed when it is neither cached nor used."""
+    """An open segment that `users` threads are reading. It is closed when it is neither cached nor in use."""
 
     __slots__ = ("fd", "users", "cached")
 
@@ -69,7 +69,7 @@ class SegmentReader:
         return data
 
     def read_into(self, location: Place, chunk_id: bytes, room: memoryview) -> memoryview:
-        """As `read`, but the data stand in `room`, which has LARGEST_RECORD bytes, until it is used again."""
+        """Like `read`, but reads into `room`, a buffer of LARGEST_RECORD bytes. Reusing it invalidates the result."""
         length, start = location.length, location.offset - format.RECORD_HEADER
         record = self._pread(location, format.RECORD_HEADER + length, start, room)
         data = record[format.RECORD_HEADER:]
@@ -80,15 +80,15 @@ class SegmentReader:
         return data
 
     def check(self, location: Place, chunk_id: bytes) -> None:
-        """The record at `location` names this chunk; its data are not read. ChunkCorrupt."""
+        """Raises ChunkCorrupt unless the record header at `location` matches this chunk. The data is not read."""
         header = self._pread(location, format.RECORD_HEADER, location.offset - format.RECORD_HEADER)
         if not format.header_matches(header, chunk_id, location.length):
             raise ChunkCorrupt(f"{_at(location)} is not the chunk {chunk_id.hex()[:16]}")
 
     def read_range(self, location: Place, start: int, length: int) -> bytes:
-        """`length` bytes from `start` of the chunk, unverified: for a chunk that was verified since it was opened.
+        """Returns `length` bytes at offset `start` of the chunk, unverified. The caller must have verified the chunk.
 
-        ValueError if the range leaves the chunk; errors else as of `read`.
+        Raises ValueError if the range is not within the chunk, and otherwise the errors of `read`.
         """
         if start < 0 or length < 0 or start + length > location.length:
             raise ValueError(f"bytes {start} to {start + length} are not within a chunk of {location.length}")
@@ -98,16 +98,15 @@ class SegmentReader:
         return data
 
     def sync(self, segments: Iterable[str]) -> None:
-        """What was appended to these segments before the call is durable, whoever wrote it. StoreBroken if not.
+        """Syncs all earlier appends to these segments, by any process. Raises StoreBroken if that fails.
 
-        The descriptor of a segment that is still written is kept from its first sync on: a failed write-back is
-        reported once to every descriptor that was open, and might be missed by one opened later. Forget it with
-        `release`.
+        The descriptor of an unfinished segment stays open from its first sync until `release`. A failed write-back is
+        reported once to every descriptor that was open at the time, so one that is opened later might miss it.
         """
         with self._syncing:
             for segment in segments:
                 if segment in self._gone:
-                    continue  # what was needed of it was durable elsewhere before it went
+                    continue  # its live chunks were synced elsewhere before it was deleted
                 try:
                     fd = self._synced.get(segment)
                     if fd is None:
@@ -118,10 +117,10 @@ class SegmentReader:
                     raise StoreBroken(
                         f"{segment}: fdatasync failed ({error}); check the disk, then restart the node") from error
                 if os.path.exists(os.path.join(self._directory, format.hint_name(segment))):
-                    os.close(self._synced.pop(segment))  # finished: whoever finished it has synced all of it
+                    os.close(self._synced.pop(segment))  # the process that finished the segment synced all of it
 
     def release(self, segment: str) -> None:
-        """The segment is let go of (it was finished, or it is to be deleted)."""
+        """Closes the descriptors of a segment that was finished or is about to be deleted."""
         with self._lock:
             self._drop(self._files.pop(segment, None))
         with self._syncing:
@@ -130,13 +129,13 @@ class SegmentReader:
                 os.close(fd)
 
     def retire(self, segment: str) -> None:
-        """The segment is about to be deleted, and all that is needed of it is durable elsewhere."""
+        """Releases a segment that is about to be deleted. Its live chunks must be durable elsewhere."""
         with self._syncing:
             self._gone.add(segment)
         self.release(segment)
 
     def close(self) -> None:
-        """All segments are let go of, those being read as soon as they are not. The reader can still be used."""
+        """Closes all segments, each as soon as no thread is reading it. The reader remains usable."""
         for segment in [*self._files, *self._synced]:
             self.release(segment)
 
@@ -150,8 +149,8 @@ class SegmentReader:
     @overload
     def _pread(self, location: Place, length: int, offset: int, room: memoryview) -> memoryview: ...
     def _pread(self, location: Place, length: int, offset: int, room: memoryview | None = None) -> bytes | memoryview:
-        """`length` bytes at `offset` of the segment, in `room` if given; fewer where it ends. ChunkCorrupt for what
-        says that the copy is lost.
+        """Reads `length` bytes at `offset` of the segment, or fewer at its end, into `room` if that is given. Raises
+        ChunkCorrupt for errors that mean that the copy is lost.
         """
         segment = location.segment
         if location.offset < FIRST_OFFSET or not 0 < location.length <= format.MAX_CHUNK:
@@ -185,7 +184,7 @@ class SegmentReader:
 
     @staticmethod
     def _drop(file: _File | None) -> None:
-        """The file is no longer cached; the lock is held."""
+        """Removes the file from the cache, and closes it unless it is in use. The caller must have the lock."""
         if file is not None:
             file.cached = False
             if not file.users:

@@ -47,21 +47,21 @@ from raftmft.store.writer import NO_ROOM, SegmentWriter
 log = logging.getLogger(__name__)
 
 MOVED_AT_ONCE = 8 << 20
-"""Bytes that are appended before they are synced and the index names their new places."""
+"""How many bytes are moved before they are synced and the index is updated."""
 LOOKED_AT_ONCE = 256
-"""Entries of a hint file that are looked at before other threads get their turn."""
+"""How many entries of a hint file are processed before other threads get a chance to run."""
 LEAST_GAP, MOST_GAP = format.record_size(1), format.record_size(CHUNK_SIZE)
-"""Version 0.1.0 follows no longer one, and a host may go back to it until all run this version."""
+"""The size limits of a gap. Version 0.1.0 cannot skip a longer one, and a host may be downgraded until all upgrade."""
 _NO_HOLES = {errno.EOPNOTSUPP, errno.ENOSYS, errno.EINVAL}
 
 T = TypeVar("T")
 Pace = Callable[[int], None]
-"""Called before so many bytes are copied or punched: it may wait, or raise to end the work between two steps."""
+"""Called with the number of bytes about to be copied or punched. It may wait, or raise to stop between two steps."""
 
 
 class Layout(NamedTuple):
-    """What is in a finished segment now. `live`: (chunk id, offset, length) in order; `unnamed`: how many of them the
-    index does not name; `garbage`: how many given-up places were considered.
+    """The current content of a finished segment. `live` has (chunk id, offset, length), sorted by offset. `unnamed` is
+    how many of those are not in the index, and `garbage` is how many given-up locations were considered.
     """
 
     live: list[tuple[bytes, int, int]]
@@ -70,11 +70,11 @@ class Layout(NamedTuple):
 
     @property
     def end(self) -> int:
-        """Where the last live record ends."""
+        """The offset at which the last live record ends."""
         return format.aligned(sum(self.live[-1][1:])) if self.live else format.SEGMENT_HEADER
 
     def gaps(self, pace: Pace) -> Iterator[tuple[int, int]]:
-        """(start, end) of what lies between the live records, in pieces that one header can stand for."""
+        """Yields (start, end) for the ranges between live records, split so that one gap header covers each."""
         position = format.SEGMENT_HEADER
         for _, offset, length in _in_turns(self.live, pace):
             start = offset - format.RECORD_HEADER
@@ -86,7 +86,7 @@ class Layout(NamedTuple):
             position = format.aligned(offset + length)
 
     def after_punching(self, pace: Pace) -> tuple[int, int]:
-        """Bytes that live, and those that the segment takes once the gaps are holes."""
+        """Returns the size of the live records, and the segment's disk usage after its gaps are punched."""
         live = sum(format.record_size(length) for _, _, length in _in_turns(self.live, pace))
         return live, self.end - sum(map(_whole_pages, self.gaps(pace)))
 
@@ -132,7 +132,7 @@ class Reclaimer:
                 try:
                     self._index.adopt(segment)
                 except (SegmentBusy, OSError):
-                    pass  # it is being written; else its writer had no room to finish it, and there is still none
+                    pass  # it is still being written, or there is still no space to finish it
         due = self._space.due()
         if not due:
             self.close()
@@ -145,14 +145,14 @@ class Reclaimer:
         return True
 
     def close(self) -> None:
-        """The segment to which chunks were moved is finished. StoreBroken."""
+        """Finishes the segment to which chunks were moved. Raises StoreBroken."""
         writer, self._writer = self._writer, None
         if writer is not None:
             writer.close()
 
     def _reclaim(self, segment: str, pace: Pace) -> None:
         if files.read_hint(self._directory, segment) is None:
-            self._index.adopt(segment)  # damaged, or it could not be written: the segment is scanned
+            self._index.adopt(segment)  # the hint file is damaged or could not be written, so scan the segment
         if not self._settle(segment, pace, may_move=True):
             has_room = True
             try:
@@ -181,7 +181,7 @@ class Reclaimer:
         return Layout(live, unnamed, len(garbage))
 
     def _settle(self, segment: str, pace: Pace, *, may_move: bool) -> bool:
-        """Removes the segment or punches holes; False if its chunks should be moved out instead."""
+        """Deletes the segment or punches holes in it. Returns False if its chunks should be moved out instead."""
         with self._index.changing:
             hint = files.read_hint(self._directory, segment)
             if hint is None:
@@ -201,8 +201,8 @@ class Reclaimer:
             return self._punches or not may_move
 
     def _remove(self, segment: str) -> None:
-        """Others may have it open, so it is cut to nothing; but only once its name is gone for good, since an empty
-        segment beside its hint file would look like a loss.
+        """Deletes the segment, and truncates it because other processes may have it open. The deletion is synced first,
+        because an empty segment next to its hint file would look like data loss.
         """
         path = os.path.join(self._directory, segment)
         self._reader.retire(segment)
@@ -219,7 +219,7 @@ class Reclaimer:
         self._space.gone(segment)
 
     def _punch(self, segment: str, hint: Hint, layout: Layout, pace: Pace) -> None:
-        """The three steps of the module's docstring."""
+        """Performs the three steps that the module's docstring describes."""
         left = Hint(b"".join(format.pack_entry(*one) for one in _in_turns(layout.live, pace)), layout.end, hint.salt)
         codec, gaps = RecordCodec(hint.salt), list(layout.gaps(pace))
         fd = os.open(os.path.join(self._directory, segment), os.O_RDWR)
@@ -245,7 +245,7 @@ class Reclaimer:
             os.close(fd)
 
     def _replace_hint(self, segment: str, hint: Hint) -> bool:
-        """False if there is no room for the new one: then there is none, and whoever opens the segment scans it."""
+        """Replaces the hint file. If the disk is full, deletes it and returns False, so that opening scans instead."""
         try:
             files.write_hint(self._directory, segment, hint)
         except OSError as error:
@@ -257,7 +257,8 @@ class Reclaimer:
         return True
 
     def _move(self, segment: str, pace: Pace) -> None:
-        """All that lives here lies elsewhere, too, and is garbage here; or a part of it, and an error is raised."""
+        """Copies the live chunks to another segment and gives up the old copies. After an error, only some are moved.
+        """
         hint = files.read_hint(self._directory, segment)
         if self._writer is None:
             self._writer = self._make_writer()
@@ -284,7 +285,7 @@ class Reclaimer:
             self._commit(moved)
 
     def _commit(self, moved: list[tuple[bytes, Location, Location]]) -> None:
-        """What was appended is durable, and then the index names it. StoreBroken: it names the old places."""
+        """Syncs the new copies and then updates the index. After StoreBroken, the index keeps the old locations."""
         if moved:
             assert self._writer is not None
             self._writer.sync()
@@ -293,7 +294,7 @@ class Reclaimer:
 
 
 def _in_turns(items: Iterable[T], pace: Pace) -> Iterator[T]:
-    """The items; other threads get their turn between some of them."""
+    """Yields the items, and calls `pace` periodically so that other threads can run."""
     for number, item in enumerate(items):
         if not number % LOOKED_AT_ONCE:
             pace(0)
@@ -301,6 +302,6 @@ def _in_turns(items: Iterable[T], pace: Pace) -> Iterator[T]:
 
 
 def _whole_pages(gap: tuple[int, int]) -> int:
-    """How many bytes a hole in the gap gives back."""
+    """Returns how many bytes are freed by punching the gap."""
     first = -(-(gap[0] + format.RECORD_HEADER) // files.PAGE) * files.PAGE
     return max(0, gap[1] // files.PAGE * files.PAGE - first)

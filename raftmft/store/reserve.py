@@ -10,21 +10,21 @@ Other programs may share the disk, so each component checks the current free spa
 from __future__ import annotations
 
 DISK_SHARE = 16
-"""No segment is larger than this part of the disk: compaction must have room for one."""
+"""A segment is at most the disk's size divided by this number, because compaction needs free space for one segment."""
 STATE_ROOM_BYTES = 1 << 30
-"""For the log (some 200 MiB at most), two snapshots, and the copy of the state that the next one is made of."""
+"""Space for the log (at most about 200 MiB), two snapshots, and the copy of the state for the next snapshot."""
 FLOOR_BYTES = 64 << 20
-"""For what cannot wait: entries that are on the disk are applied to the state, marks and keys are written."""
+"""Space for writes that cannot wait: applying journal entries to the state, and writing marker files and keys."""
 FLOOR_SHARE = 64
 
 
 def reserve_bytes(disk_bytes: int, segment_bytes: int) -> int:
-    """What content leaves free: one segment, and room for the journal, the state and its snapshots; an eighth of a
-    small disk.
+    """Returns the space that content must leave free: one segment, plus space for the journal, the state and its
+    snapshots. It is at most an eighth of the disk.
     """
     return min(segment_bytes, disk_bytes // DISK_SHARE) + min(STATE_ROOM_BYTES, disk_bytes // DISK_SHARE)
 
 
 def floor_bytes(disk_bytes: int) -> int:
-    """What the journal leaves free."""
+    """Returns the space that the journal must leave free."""
     return min(FLOOR_BYTES, disk_bytes // FLOOR_SHARE)

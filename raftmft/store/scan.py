@@ -24,8 +24,8 @@ SEARCH_WINDOW = 1 << 20
 
 
 class Scan(NamedTuple):
-    """What a scan found. `problems`: one line for each place where durable bytes are damaged. `torn`: something
-    was dropped that may or may not have been durable.
+    """The result of a scan. `problems` has one line for each place where durable data is damaged. `torn` means that
+    data was dropped that may or may not have been durable.
     """
 
     hint: Hint
@@ -34,10 +34,10 @@ class Scan(NamedTuple):
 
 
 def scan(fd: int, salt: bytes) -> Scan:
-    """The chunks of a segment. OSError. Reads the headers, and the data that are not known to have been durable.
+    """Finds the chunks in a segment. Reads all headers, and the data that is not known to be durable. Raises OSError.
 
-    The caller has fdatasynced the file, so that what is dropped from the page cache here is read again as the disk has
-    it: after a failed write-back the cache may hold what the disk does not.
+    The caller must have fdatasynced the file, so that its pages can be dropped from the cache and read from the disk.
+    After a failed write-back, the cache may contain data that the disk does not.
     """
     codec = RecordCodec(salt)
     size = os.fstat(fd).st_size
@@ -46,7 +46,7 @@ def scan(fd: int, salt: bytes) -> Scan:
     os.posix_fadvise(fd, synced // files.PAGE * files.PAGE, 0, os.POSIX_FADV_DONTNEED)
     problems = [f"damaged from {start} to {end}" for start, end in lost if start < synced]
     kept = [record for record in followed if record.end <= synced and record.chunk_id != format.GAP]
-    # Zeros up to the end are room that was allocated ahead.
+    # Trailing zeros are preallocated space.
     torn = any(end < size or any(files.pread_readable(fd, files.PAGE, start)) for start, end in lost)
     for record in (*(r for r in followed if r.end > synced), *searched):
         if record.chunk_id == format.GAP:
@@ -64,8 +64,8 @@ def scan(fd: int, salt: bytes) -> Scan:
 
 
 def _walk(fd: int, size: int, codec: RecordCodec) -> tuple[list[Record], list[Record], list[tuple[int, int]]]:
-    """Records reached from one to the next, those that had to be searched for and all behind them, and what was passed
-    over in the search.
+    """Returns the records in the unbroken chain from the start, the records after the first break, and the byte ranges
+    that were skipped while searching.
     """
     followed: list[Record] = []
     searched: list[Record] = []
@@ -86,7 +86,7 @@ def _walk(fd: int, size: int, codec: RecordCodec) -> tuple[list[Record], list[Re
 
 
 def _search(fd: int, size: int, codec: RecordCodec, position: int) -> Record | None:
-    """The next record whose header is valid, from `position` on."""
+    """Returns the first record with a valid header at or after `position`, or None."""
     while position + format.RECORD_HEADER < size:
         window = files.pread_readable(fd, SEARCH_WINDOW + format.RECORD_HEADER, position)
         at = window.find(format.RECORD_MAGIC)
@@ -100,7 +100,7 @@ def _search(fd: int, size: int, codec: RecordCodec, position: int) -> Record | N
 
 
 def _whole(fd: int, record: Record, codec: RecordCodec) -> bool:
-    """Whether header and data stand on the disk."""
+    """Whether the record's header and data are intact on the disk."""
     start = record.offset - format.RECORD_HEADER
     if codec.parse(files.pread_readable(fd, format.RECORD_HEADER, start), start) != record:
         return False

@@ -15,18 +15,18 @@ from raftmft.store import files, format
 from raftmft.store.table import ChunkTable
 
 SLACK = 2 * files.PAGE
-"""Waste that no segment is reclaimed for."""
+"""A segment with at most this much waste is not reclaimed."""
 WORTH, MOST = 1 / 8, 1 / 5
-"""A segment is reclaimed once its waste has grown by the first part of what is live in it. It keeps at most the second:
-it is rewritten if holes would leave more.
+"""Fractions of a segment's live bytes. A segment is reclaimed when its waste has grown by WORTH. It is rewritten if
+punching holes would leave more waste than MOST.
 """
 SMALL = 1 / 16
-"""A finished segment below this part of a full one is small; of more than MAX_SMALL, all are joined to larger ones."""
+"""A finished segment below this fraction of the full size is small. If more than MAX_SMALL are, they are merged."""
 MAX_SMALL = 32
 
 
 class Usage(NamedTuple):
-    """In bytes. `on_disk`: all segments; `reclaimable`: what of it is not live."""
+    """Disk usage in bytes. `on_disk` is the size of all segments, and `reclaimable` is the part that is not live."""
 
     live: int
     on_disk: int
@@ -37,7 +37,7 @@ class Usage(NamedTuple):
 
 
 class Space:
-    """Knows how large the finished segments are on disk, and looks at the few others when asked. For any thread."""
+    """Caches the disk usage of finished segments, and measures the few open ones on demand. Thread-safe."""
 
     def __init__(self, directory: str, index: ChunkTable, segment_size: int) -> None:
         self._directory, self._index = directory, index
@@ -45,40 +45,41 @@ class Space:
         self._finished: dict[str, int] = {}
         self._open: set[str] = set()
         self._left: dict[str, tuple[int, int]] = {}
-        """Of segments that were reclaimed or could not be: waste and live bytes after it."""
+        """The waste and the live bytes of each segment after the last attempt to reclaim it."""
         self._postponed: set[str] = set()
         self._joined: set[str] = set()
         self._seen = self._on_disk = 0
         self._lock = threading.Lock()
         self.look()
-        self.usage()  # measures all that are there, while nobody waits
+        self.usage()  # measure all segments now, while no request is waiting
 
     def look(self) -> None:
-        """Finds all segments, those too that the index has never heard of. Blocks for a moment."""
+        """Finds all segments, including those that the index does not know. Blocks briefly."""
         names = files.list_segments(self._directory)
         with self._lock:
             self._open.update(name for name in names if name not in self._finished)
 
     @property
     def last(self) -> Usage:
-        """What the last look found on disk, and what lives now. Never waits for the disk."""
+        """The current live bytes, and the disk usage as last measured. It never waits for the disk."""
         return Usage(self._index.live_bytes(), self._on_disk)
 
     def usage(self) -> Usage:
-        """What is on disk now. Some system calls for each segment that is not finished; those are few."""
+        """Measures the current usage. It needs a few system calls for each unfinished segment."""
         with self._lock:
             self._on_disk = self._measure_open() + sum(self._finished.values())
         return self.last
 
     def open_segments(self) -> dict[str, tuple[int, int]]:
-        """Of each segment that is still open to be written: bytes that were given up, and all that is waste."""
+        """Returns the bytes that were given up, and the total waste, for each unfinished segment."""
         with self._lock:
             self._measure_open()
             return {name: (self._index.garbage_bytes(name), self._taken(name) - self._index.live_bytes(name))
                     for name in self._open}
 
     def due(self) -> list[str]:
-        """The finished segments worth reclaiming: those in which nothing lives, then the one with most waste first."""
+        """Returns the finished segments worth reclaiming: those without live chunks, then the rest, most waste first.
+        """
         with self._lock:
             self._on_disk = self._measure_open() + sum(self._finished.values())
             finished, left = dict(self._finished), dict(self._left)
@@ -98,7 +99,7 @@ class Space:
         return [name for _, _, name in sorted(found)]
 
     def treated(self, segment: str, live: int) -> None:
-        """The segment was reclaimed, or cannot be: it is not due until less than `live` bytes of it live.
+        """Records an attempt to reclaim the segment. It is not due again until it has fewer than `live` live bytes.
 
         `live` must be from before the work began. Chunks that were dropped during the work may still be on disk.
         """
@@ -108,7 +109,7 @@ class Space:
             self._joined.discard(segment)
 
     def postpone(self, segment: str) -> None:
-        """There was no room to rewrite the segment: it is due again once another one is gone."""
+        """Makes the segment due again once another is deleted, because there was no space to rewrite it."""
         with self._lock:
             self._postponed.add(segment)
 
@@ -118,12 +119,12 @@ class Space:
             self._left.pop(segment, None)
 
     def is_small(self, segment: str) -> bool:
-        """Whether the finished segment is to be joined with others."""
+        """Whether the finished segment should be merged with others."""
         with self._lock:
             return segment in self._joined
 
     def gone(self, segment: str) -> None:
-        """The segment is removed."""
+        """Records that the segment was deleted."""
         with self._lock:
             self._open.discard(segment)
             self._joined.discard(segment)
@@ -133,7 +134,7 @@ class Space:
             self._postponed.clear()
 
     def _measure_open(self) -> int:
-        """What the open ones take; those that are finished by now are counted among the finished ones."""
+        """Returns the disk usage of the open segments, after moving newly finished ones to `_finished`."""
         names = self._index.segments(self._seen)
         self._seen += len(names)
         self._open.update(names)

@@ -34,23 +34,21 @@ from raftmft.store import format
 from raftmft.store.format import Location, Place
 
 _HEAPS, _SHARED = 256, 4
-"""Second bytes that are equal but for their last two bits share a bucket."""
+"""Ids whose second bytes differ only in the last two bits share a bucket."""
 _KEY, _PLACE = ID_SIZE - 1, 10
 _ENTRY = _KEY + _PLACE
 _AT_ONCE = 100
-"""Entries unpacked into one tuple: a tuple for each would cost as much as the entry."""
+"""How many entries are unpacked into one tuple. A tuple per entry would cost as much as the entry itself."""
 _HINT_ENTRY, _HINT_ENTRIES = struct.Struct(f"x{_KEY + 7}s"), struct.Struct(f"x{_KEY + 7}s" * _AT_ONCE)
 _TABLE_ENTRY, _TABLE_ENTRIES = struct.Struct(f"{_ENTRY}s"), struct.Struct(f"{_ENTRY}s" * _AT_ONCE)
 _PACK_PLACE = struct.Struct(">IIH").pack
 MAX_SEGMENTS = 1 << 24
 MAX_HEAPED = 1 << 20
-"""Entries that loading leaves on heaps: 4096 on each, so that no look-up has to wait for more than a millisecond or
-two.
-"""
+"""How many entries loading may leave on the heaps. With 4096 per heap, a lookup takes at most about 2 ms."""
 
 
 class ChunkTable:
-    """Maps chunk ids to every location known for them. May be used from any thread; no call takes long but `load`."""
+    """Maps chunk ids to all their known locations. Thread-safe. `load` and walks over the whole table are slow."""
 
     def __init__(self) -> None:
         self._buckets = [[bucket for _ in range(256 // _SHARED) for bucket in [bytearray()] * _SHARED]
@@ -66,21 +64,21 @@ class ChunkTable:
         self._lock = threading.Lock()
 
     def __len__(self) -> int:
-        """How many locations are known: a chunk that was stored twice counts twice."""
+        """Returns the number of locations. A chunk that was stored twice counts twice."""
         return self._count
 
     def __contains__(self, chunk_id: bytes) -> bool:
         return self.get(chunk_id) is not None
 
     def get(self, chunk_id: bytes) -> Location | None:
-        """The location that was added first, or None."""
+        """Returns the chunk's location that was added first, or None."""
         with self._lock:
             bucket, key = self._bucket(chunk_id), chunk_id[1:]
             at = _find(bucket, key)
             return None if at < 0 else self._location(bucket, at)
 
     def all(self, chunk_id: bytes) -> list[Location]:
-        """Every location of the chunk, the one that `get` gives first."""
+        """Returns all locations of the chunk, starting with the one that `get` returns."""
         with self._lock:
             bucket, key = self._bucket(chunk_id), chunk_id[1:]
             found, at = [], _find(bucket, key)
@@ -96,13 +94,13 @@ class ChunkTable:
                 self._bucket(chunk_id), chunk_id[1:] + self._place(location)) >= 0
 
     def add(self, chunk_id: bytes, location: Place) -> bool:
-        """The location is known; True if the chunk had none before."""
+        """Adds a location. Returns True if the chunk had none before."""
         key = chunk_id[1:]
         with self._lock:
             entry = key + self._place(location)
             bucket = self._bucket(chunk_id)
             at = bucket.find(key)
-            if at >= 0:  # seldom, so that the call of _find is saved
+            if at >= 0:  # rare, so the call of _find is usually avoided
                 at = _find(bucket, key, at)
                 if at >= 0 and _find(bucket, entry, at) >= 0:
                     return False
@@ -112,12 +110,12 @@ class ChunkTable:
             return at < 0
 
     def discard(self, chunk_id: bytes, location: Place) -> bool:
-        """The location is not known; True if it was."""
+        """Removes a location. Returns whether it was in the table."""
         with self._lock:
             return self._discard(chunk_id, location)
 
     def give_up(self, chunk_id: bytes, location: Place) -> bool:
-        """As `discard`; if the location was known, what lies there is garbage from now on."""
+        """Like `discard`, but also marks the location as garbage if it was in the table."""
         with self._lock:
             was_known = self._discard(chunk_id, location)
             if was_known:
@@ -125,12 +123,13 @@ class ChunkTable:
             return was_known
 
     def bury(self, location: Place) -> None:
-        """What lies there is garbage, though it is not known any more."""
+        """Marks a location that was already removed from the table as garbage."""
         with self._lock:
             self._note_garbage(location)
 
     def move(self, chunk_id: bytes, old: Place, new: Place) -> bool:
-        """Where `old` was known, `new` is, and `old` is garbage. False if it was not known any more: `new` is garbage.
+        """Replaces `old` with `new` and marks `old` as garbage. If `old` is not in the table, marks `new` as garbage
+        and returns False.
         """
         with self._lock:
             bucket, key, place = self._bucket(chunk_id), chunk_id[1:], self._place(new)
@@ -144,12 +143,12 @@ class ChunkTable:
             return True
 
     def garbage(self, segment: str) -> array[int]:
-        """The offsets of what was given up in the segment and not reclaimed yet."""
+        """Returns the offsets of the segment's copies that were given up and are not reclaimed yet."""
         with self._lock:
             return self._given_up.get(segment, array("I"))[:]
 
     def reclaimed(self, segment: str, count: int) -> None:
-        """The first `count` of `garbage` are gone from disk and hint file."""
+        """Records that the first `count` entries of `garbage` were removed from the segment and its hint file."""
         with self._lock:
             left = self._given_up.get(segment, array("I"))[count:]
             if left:
@@ -159,23 +158,23 @@ class ChunkTable:
                 self._garbage_bytes.pop(segment, None)
 
     def garbage_bytes(self, segment: str) -> int:
-        """What the records of `garbage` take, header and all."""
+        """Returns the size of the records in `garbage`, including their headers."""
         return self._garbage_bytes.get(segment, 0)
 
     def live_bytes(self, segment: str | None = None) -> int:
-        """What the records take that are known, header and all: in one segment, or in all."""
+        """Returns the size of the indexed records, including their headers, in one segment or in all."""
         if segment is None:
             return sum(self._live)
         number = self._numbers.get(segment)
         return 0 if number is None else self._live[number]
 
     def segments(self, start: int = 0) -> list[str]:
-        """The names of all segments that were ever known, in that order, from the `start`-th."""
+        """Returns the names of all segments that were ever added, in that order, from position `start`."""
         return self._names[start:]
 
     def load(self, segment: str, entries: bytes | bytearray | memoryview) -> None:
-        """Adds the packed entries of a hint file (format.py) but for what was given up: about half a microsecond each.
-        No two are the same.
+        """Adds the packed entries of a hint file (format.py), except those that were given up. The entries must be
+        distinct. Each takes about half a microsecond.
         """
         with self._lock:
             known = segment in self._numbers
@@ -200,11 +199,11 @@ class ChunkTable:
                 self._heaped = 0
         if is_over:
             for first in range(_HEAPS):
-                with self._lock:  # a heap at a time: whoever looks something up meanwhile waits for one at most
+                with self._lock:  # lock each heap separately, so that a concurrent lookup waits for at most one
                     self._spread(first)
 
     def drop(self, segment: str) -> int:
-        """Forgets every location in the segment; returns how many. Looks at every chunk, a bucket at a time."""
+        """Removes all locations in the segment and returns their number. Scans the whole table, bucket by bucket."""
         number = self._numbers.get(segment)
         if number is None:
             return 0
@@ -223,12 +222,12 @@ class ChunkTable:
         return dropped
 
     def segment_names(self) -> list[str]:
-        """Every segment that a location is known in."""
+        """Returns the segments that contain at least one indexed copy."""
         with self._lock:
             return [name for name, live in zip(self._names, self._live, strict=True) if live]
 
     def copies_in(self, segment: str) -> Iterator[tuple[bytes, Location]]:
-        """Every location in the segment with its chunk id, by offset. Looks at every chunk, a bucket at a time."""
+        """Yields (chunk id, location) for the segment, sorted by offset. Scans the whole table, bucket by bucket."""
         number = self._numbers.get(segment)
         if number is None:
             return
@@ -246,8 +245,8 @@ class ChunkTable:
             yield entry[_PLACE:], Location(segment, place >> 48, place >> 24 & 0xFFFFFF)
 
     def ids(self, start: int = 0) -> Iterator[bytes]:
-        """Every chunk id once, in order of their first byte, from `start` on and then from 0. What changes meanwhile
-        may be seen or not.
+        """Yields each chunk id once, ordered by its first byte, beginning with `start` and wrapping around. Concurrent
+        changes may or may not be seen.
         """
         for head, bucket in self._all_buckets(start % _HEAPS):
             with self._lock:
@@ -255,7 +254,7 @@ class ChunkTable:
             yield from {head + content[at:at + _KEY] for at in range(0, len(content), _ENTRY)}
 
     def _discard(self, chunk_id: bytes, location: Place) -> bool:
-        """The lock is held."""
+        """Like `discard`. The caller must have the lock."""
         number = self._numbers.get(location.segment)
         if number is None:
             return False
@@ -269,13 +268,13 @@ class ChunkTable:
         return True
 
     def _note_garbage(self, location: Place) -> None:
-        """The lock is held."""
+        """Marks the location as garbage. The caller must have the lock."""
         segment = location.segment
         self._given_up.setdefault(segment, array("I")).append(location.offset)
         self._garbage_bytes[segment] = self._garbage_bytes.get(segment, 0) + format.record_size(location.length)
 
     def repeated(self) -> Iterator[bytes]:
-        """Every chunk id that has several locations, in order of their first byte. As `ids` for what changes."""
+        """Yields the ids that have several locations, ordered by first byte. Concurrent changes may be missed."""
         for head, bucket in self._all_buckets():
             if len(bucket) < 2 * _ENTRY:
                 continue
@@ -286,14 +285,14 @@ class ChunkTable:
                 yield from (head + key for key, count in Counter(keys).items() if count > 1)
 
     def _bucket(self, chunk_id: bytes | tuple[int, int]) -> bytearray:
-        """Where the chunk's entries are, if there are any. The lock is held."""
+        """Returns the bucket for the chunk's entries. The caller must have the lock."""
         first = chunk_id[0]
         if self._heaps[first]:
             self._spread(first)
         return self._buckets[first][chunk_id[1]]
 
     def _all_buckets(self, start: int = 0) -> Iterator[tuple[bytes, bytearray]]:
-        """Each bucket that is not empty, and the first byte of the ids in it."""
+        """Yields the first byte of the ids, and the bucket, for each bucket that is not empty."""
         for first in chain(range(start, _HEAPS), range(start)):
             with self._lock:
                 if self._heaps[first]:
@@ -301,7 +300,7 @@ class ChunkTable:
             yield from zip(repeat(bytes((first,))), filter(None, self._buckets[first][::_SHARED]))
 
     def _spread(self, first: int) -> None:
-        """The heap's entries are in their buckets. The lock is held."""
+        """Distributes a heap's entries to their buckets. The caller must have the lock."""
         heap, self._heaps[first] = self._heaps[first], bytearray()
         _scatter(_unpack(heap, _TABLE_ENTRY, _TABLE_ENTRIES), heap[::_ENTRY], self._buckets[first])
 
@@ -331,7 +330,7 @@ class ChunkTable:
 
 
 def _find(bucket: bytearray, key: bytes, start: int = 0) -> int:
-    """Where an entry that begins with `key` stands, or -1. A match across two entries is none."""
+    """Returns the offset of an entry that begins with `key`, or -1. Matches that span two entries are ignored."""
     at = bucket.find(key, start)
     while at >= 0 and at % _ENTRY:
         at = bucket.find(key, at + 1)
@@ -339,15 +338,15 @@ def _find(bucket: bytearray, key: bytes, start: int = 0) -> int:
 
 
 def _unpack(packed: bytes | bytearray | memoryview, one: struct.Struct, many: struct.Struct) -> Iterator[bytes]:
-    """The entries one by one; `many` is as `one`, several times."""
+    """Returns an iterator over the entries. `many` is the format `one`, repeated."""
     view = memoryview(packed)
     cut = len(view) - len(view) % many.size
     return chain(chain.from_iterable(many.iter_unpack(view[:cut])), chain.from_iterable(one.iter_unpack(view[cut:])))
 
 
 def _scatter(entries: Iterable[bytes], numbers: bytes | bytearray, into: list[bytearray]) -> None:
-    """Each entry is appended to the one of `into` that has its number, without a step of Python for each."""
+    """Appends each entry to the element of `into` that its number selects, without a Python loop."""
     if len(numbers) > 1:
         deque(map(iadd, itemgetter(*numbers)(into), entries), maxlen=0)
-    elif numbers:  # itemgetter gives one item bare
+    elif numbers:  # for a single index, itemgetter does not return a tuple
         into[numbers[0]] += next(iter(entries))

@@ -24,22 +24,22 @@ from raftmft.store.format import Location
 from raftmft.store.index import ChunkIndex
 
 SPAN = 4 << 20
-"""Bytes read at once, at most; copies that lie beside each other share a read."""
+"""The maximum size of one read. Adjacent copies share a read."""
 MAX_COPIES = 256
-"""As many small ones are read at once: hashing them holds up the process's other threads for milliseconds."""
+"""The maximum number of copies in one read. Hashing that many small ones delays other threads by milliseconds."""
 MAX_GAP = 128 << 10
-"""A longer stretch without copies is not read."""
+"""A longer range without copies is skipped."""
 BLOCK = 4096
-"""What places and lengths of direct reads are multiples of."""
+"""The offsets and lengths of direct reads must be multiples of this."""
 _BUFFER = SPAN + 2 * BLOCK
 
 Copy = tuple[bytes, Location]
-"""(chunk id, where this copy of it lies)"""
+"""(chunk id, location of this copy)"""
 
 
 class Step(NamedTuple):
-    """What `SegmentWalk.step` did: how many copies and bytes were read, and which were bad. `end`: all before it is
-    done; None: the whole segment is.
+    """The result of `SegmentWalk.step`: the number of copies and bytes that were read, and the damaged copies. All
+    copies before the offset `end` have been checked. It is None when the whole segment is done.
     """
 
     copies: int
@@ -49,13 +49,15 @@ class Step(NamedTuple):
 
 
 def segments(index: ChunkIndex) -> dict[str, int]:
-    """Every segment that the index names copies in -> how many bytes they take; in order of their names."""
+    """Returns the live bytes of each segment that has indexed copies, sorted by name."""
     return {name: index.live_bytes(name) for name in sorted(index.segment_names())}
 
 
 def copies(index: ChunkIndex, directory: str, segment: str, start: int = 0) -> Iterator[Copy]:
-    """The copies that the index names in a segment, from offset `start` on, in their order. A finished segment's are
-    found by its hint file, those of another one by a look at the whole index (half a second for ten million chunks).
+    """Yields the segment's indexed copies from offset `start`, in their order on disk.
+
+    A finished segment's copies are found through its hint file. For any other segment, the whole index is scanned,
+    which takes half a second for ten million chunks.
     """
     hint = files.read_hint(directory, segment)
     if hint is None:
@@ -71,16 +73,16 @@ def copies(index: ChunkIndex, directory: str, segment: str, start: int = 0) -> I
 
 
 class SegmentWalk:
-    """One segment's copies, from `start` on. All methods block; `close` it at the end."""
+    """Checks one segment's copies from offset `start`. All methods block. Call `close` when done."""
 
     def __init__(self, index: ChunkIndex, directory: str, segment: str, start: int = 0) -> None:
         self._copies = copies(index, directory, segment, start)
         self._next = next(self._copies, None)
         self._path, self._fd, self._is_direct = os.path.join(directory, segment), -1, True
-        self._buffer = mmap.mmap(-1, _BUFFER)  # memory that begins with a page, as direct reads want it
+        self._buffer = mmap.mmap(-1, _BUFFER)  # page-aligned memory, as direct reads require
 
     def close(self) -> None:
-        """The file is let go of."""
+        """Closes the file."""
         if self._fd >= 0:
             os.close(self._fd)
             self._fd = -1
@@ -96,14 +98,14 @@ class SegmentWalk:
         return Step(len(run), sum(place.length for _, place in run), bad, end)
 
     def _check(self, run: list[Copy]) -> list[Copy]:
-        """Which of these copies, which lie beside each other, are bad."""
+        """Reads these adjacent copies and returns the damaged ones."""
         begin = run[0][1].offset - format.RECORD_HEADER
         try:
             data = self._read(begin, run[-1][1].offset + run[-1][1].length - begin)
         except OSError as error:
             if error.errno not in {*files.UNREADABLE, errno.ENOENT}:
                 raise
-            # Which of them the disk cannot read, each tells for itself.
+            # Read the copies one by one to find the unreadable ones.
             return run if len(run) == 1 or error.errno == errno.ENOENT else [
                 copy for one in run for copy in self._check([one])]
         with data:
@@ -111,7 +113,7 @@ class SegmentWalk:
         return suspects if len(run) == 1 else [copy for one in suspects for copy in self._check([one])]
 
     def _read(self, start: int, length: int) -> memoryview:
-        """`length` bytes of the file, fewer where it ends; they stand until the next read."""
+        """Returns `length` bytes of the file, or fewer at its end. The next read invalidates the result."""
         if self._fd < 0:
             self._open()
         skip = start % BLOCK
@@ -148,14 +150,14 @@ class SegmentWalk:
 
 
 def _are_near(run: list[Copy], copy: Copy) -> bool:
-    """Whether a copy is to be read together with those before it."""
+    """Whether `copy` should share a read with the copies in `run`."""
     last, place = run[-1][1], copy[1]
     return (len(run) < MAX_COPIES and place.offset - last.offset - last.length <= MAX_GAP
             and place.offset + place.length - run[0][1].offset + format.RECORD_HEADER <= SPAN)
 
 
 def _is_whole(data: memoryview, copy: Copy, at: int) -> bool:
-    """Whether the copy's record stands in `data`, its data from `at` on."""
+    """Whether `data` contains the copy's intact record, with the chunk's data at offset `at`."""
     chunk_id, place = copy
     content = data[at : at + place.length]
     return (len(content) == place.length and blake3(content).digest() == chunk_id

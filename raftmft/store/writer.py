@@ -25,9 +25,9 @@ from raftmft.store.reserve import reserve_bytes as usual_reserve
 
 SEGMENT_SIZE = 256 << 20
 PREALLOCATE_STEP = 16 << 20
-"""Space is taken from the disk in steps of this size, so that fdatasync seldom has a new file size to write."""
+"""Space is preallocated in steps of this size, so that fdatasync rarely has to write a new file size."""
 SMALL = 128 << 10
-"""Up to this size of a record it pays to fill the page cache before writing (files.fill_cache)."""
+"""For records up to this size, it is faster to fill the page cache before writing (files.fill_cache)."""
 NAME_TRIES = 1000
 NO_ROOM = {errno.ENOSPC, errno.EDQUOT}
 _NO_FALLOCATE = {errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS}
@@ -36,9 +36,7 @@ Buffer = bytes | bytearray | memoryview
 
 
 class _Segment:
-    """A segment that this writer holds open and locked. Up to `ready` small chunks are written without a look at
-    anything else.
-    """
+    """A segment that this writer has open and locked. Up to the offset `ready`, space and cache pages are prepared."""
 
     __slots__ = ("name", "fd", "salt", "codec", "end", "allocated", "ready", "synced", "entries")
 
@@ -50,19 +48,19 @@ class _Segment:
 
 
 class SegmentWriter:
-    """Appends chunks to segments of its own, one process and one `writer` name at a time; never to a segment that it
-    found.
+    """Appends chunks to segments that it creates itself, never to existing ones. Only one process at a time may use a
+    `writer` name.
 
-    All methods may be called from any thread. `sync` and `close` block on the disk; `append` may block for as long as
-    the kernel takes to copy the data.
+    All methods may be called from any thread. `sync` and `close` block on the disk. `append` blocks only while the
+    kernel copies the data.
     """
 
     def __init__(self, directory: str | os.PathLike[str], writer: str, segment_size: int = SEGMENT_SIZE,
                  *, reserve_bytes: int | None = None) -> None:
-        """Makes the directory if need be; no segment before the first append.
+        """Creates the directory if necessary. The first segment is created by the first append.
 
-        `segment_size` is in bytes, at most a sixteenth of the disk is taken. `reserve_bytes` of the disk are never
-        taken (None: see reserve.py), so that compaction and the Raft journal still work when the store is full.
+        `segment_size` is in bytes and is limited to a sixteenth of the disk. The writer leaves `reserve_bytes` free (by
+        default, see reserve.py), so that compaction and the Raft journal still work when the store is full.
         """
         self._directory = os.fspath(directory)
         self.name = format.check_writer(writer)
@@ -84,15 +82,15 @@ class SegmentWriter:
 
     @property
     def unsynced_bytes(self) -> int:
-        """How many bytes were appended that no sync has covered yet."""
+        """The number of appended bytes that have not been synced yet."""
         return self._appended - self._durable
 
     def append(self, chunk_id: bytes, data: Buffer) -> Location:
-        """The chunk is in the page cache and can be read at the location by every process; it is not durable.
+        """Writes the chunk to the page cache and returns its location. Any process can read it, but it is not durable.
 
-        `data` are 1 byte to 1 MiB; that they hash to `chunk_id` is the caller's word. StoreFull: not written, try again
-        when there is space. StoreBroken: a write failed, now or earlier; the writer is of no more use.
-        OSError: no segment could be made for another reason (descriptors); nothing was written.
+        `data` must be 1 to MAX_CHUNK bytes long, and is not checked against `chunk_id`. Raises StoreFull if there is no
+        space, in which case the append may be retried. Raises StoreBroken if this or an earlier write failed. Raises
+        OSError, with nothing written, if a segment cannot be created for another reason, such as a lack of descriptors.
         """
         length = len(data)
         if len(chunk_id) != ID_SIZE or not 0 < length <= format.MAX_CHUNK:
@@ -113,9 +111,9 @@ class SegmentWriter:
         return format.make_location((segment.name, offset, length))
 
     def sync(self) -> None:
-        """Everything appended before the call is durable. Blocks; call it in a thread.
+        """Makes all earlier appends durable. It blocks, so call it in a thread.
 
-        StoreBroken if the disk failed, now or earlier: then nothing that was not yet covered by a sync may be
+        Raises StoreBroken if the disk has failed, now or earlier. Appends that were not synced before must then not be
         acknowledged.
         """
         with self._state:
@@ -150,14 +148,14 @@ class SegmentWriter:
                 self._finish(segment)
 
     def roll(self) -> None:
-        """The present segment takes no more chunks: the next sync finishes it, the next append begins another."""
+        """Ends the current segment. The next sync finishes it, and the next append creates a new one."""
         with self._state:
             if self._current is not None:
                 self._full.append(self._current)
                 self._current = None
 
     def trim(self) -> None:
-        """What was allocated ahead is given back; the next append takes it again."""
+        """Frees the preallocated space. The next append allocates it again."""
         with self._state:
             segment = self._current
             if segment is not None and segment.allocated > segment.end and not self._broken:
@@ -165,9 +163,9 @@ class SegmentWriter:
                 segment.allocated = segment.ready = segment.end
 
     def close(self) -> None:
-        """Everything is durable and the last segment finished; a broken writer only lets go of its files. Idempotent.
+        """Syncs everything and finishes the last segment. A broken writer only closes its files. Idempotent.
 
-        StoreBroken if the disk fails now; the files are let go of all the same.
+        Raises StoreBroken if the disk fails during the call. The files are closed even then.
         """
         try:
             if not self._closed and not self._broken:
@@ -191,7 +189,7 @@ class SegmentWriter:
             raise StoreBroken(f"{self._directory}: the segment writer {self.name} is closed")
 
     def _make_room(self, need: int) -> _Segment:
-        """The segment whose next `need` bytes can be written. Errors change nothing but that one may be new."""
+        """Returns a segment with space for `need` more bytes. An error changes nothing, but may leave a new segment."""
         segment = self._current
         if segment is None or (segment.end + need > self.segment_size and segment.entries):
             segment = self._next_segment()
@@ -203,13 +201,13 @@ class SegmentWriter:
         return segment
 
     def _next_segment(self) -> _Segment:
-        """The next segment is the current one, the full one waits for the next sync. Errors change nothing."""
+        """Creates the next segment and leaves the full one for the next sync to finish. An error changes nothing."""
         fd, name = self._create()
         try:
             salt = os.urandom(format.SALT_SIZE)
             self._write(fd, (format.pack_segment_header(salt),), 0, format.SEGMENT_HEADER)
         except BaseException:
-            # Still empty, and no location in it was given out.
+            # The segment is still empty, so no location refers to it.
             os.unlink(os.path.join(self._directory, name))
             os.close(fd)
             raise
@@ -220,7 +218,7 @@ class SegmentWriter:
         return self._current
 
     def _create(self) -> tuple[int, str]:
-        """A new, empty, locked file under the writer's next number."""
+        """Creates and locks an empty file with the writer's next number. Returns its descriptor and name."""
         if not self._number:
             parsed = (format.parse_segment_name(name) for name in files.list_segments(self._directory))
             self._number = max((found[1] for found in parsed if found and found[0] == self.name), default=0)
@@ -236,16 +234,14 @@ class SegmentWriter:
                 if error.errno in NO_ROOM:
                     raise self._no_room() from None
                 raise
-            # Between our open and our lock somebody who clears up after dead writers may have found the file empty.
+            # Between the open and the lock, the cleanup after dead writers may have deleted the empty file.
             if files.try_lock(fd) and os.fstat(fd).st_nlink:
                 return fd, name
             os.close(fd)
         raise StoreBroken(f"{self._directory}: no free segment name for {self.name}; is another process writing them?")
 
     def _preallocate(self, segment: _Segment, least: int) -> None:
-        """Space for `least` bytes is taken, and a step more if there is enough. StoreFull if there is not even
-        `least`.
-        """
+        """Allocates the segment up to the offset `least`, or by a whole step if there is space. Raises StoreFull."""
         disk = os.statvfs(self._directory)
         free = disk.f_bavail * disk.f_frsize - self.reserve_bytes
         step = min(max(least, segment.allocated + PREALLOCATE_STEP), max(least, self.segment_size))
@@ -266,7 +262,7 @@ class SegmentWriter:
         raise self._no_room()
 
     def _write(self, fd: int, buffers: tuple[Buffer, ...], offset: int, total: int) -> None:
-        """All of the buffers, `total` bytes, stand at `offset`. StoreFull, or StoreBroken for ever."""
+        """Writes the buffers (`total` bytes) at `offset`. Raises StoreFull, or StoreBroken, which is permanent."""
         try:
             done = os.pwritev(fd, buffers, offset)
             while done < total:
@@ -279,7 +275,7 @@ class SegmentWriter:
             raise StoreBroken(self._broken) from error
 
     def _finish(self, segment: _Segment) -> None:
-        """Finishes a durable segment and lets go of it. Without its hint file it is only slower to open."""
+        """Finishes and closes a durable segment. If the hint file cannot be written, opening it is merely slower."""
         try:
             if segment.entries:
                 hint = Hint(segment.entries, segment.end, segment.salt)
