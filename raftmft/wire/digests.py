@@ -17,12 +17,12 @@ _MAX_POINT = 1 << 53
 
 
 def encode_claims(claims: Sequence[Claim]) -> bytes:
-    """The body of one message."""
+    """Returns the body of a message with these claims."""
     return bytes(msgpack.packb([FORMAT, [[claim.point, claim.chain, claim.rows] for claim in claims]]))
 
 
 def decode_claims(body: bytes) -> list[Claim]:
-    """The claims of an untrusted body; none of one of a later format. Raises FrameError, never anything else."""
+    """Decodes an untrusted body. Returns no claims if it has a later format. Raises only FrameError."""
     if len(body) > MAX_BODY_BYTES:
         raise FrameError(f"{len(body)} bytes of digests are over the limit of {MAX_BODY_BYTES}")
     value = unpack(body)

@@ -14,26 +14,26 @@ import msgpack
 _LENGTH = struct.Struct(">I")
 MAX_FRAME = 8 << 20
 NONSENSE = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError)
-"""What the handler of a request may raise for arguments that no sound sender has, as int(infinity) does: the request is
-refused, and the link goes on.
+"""The exceptions that a request handler may raise for malformed arguments, as int(infinity) does. The request is
+refused, and the link stays open.
 """
 
 
 class FrameError(ValueError):
-    """The peer sent something that is no frame. The text is one line and quotes none of the bytes."""
+    """The peer sent invalid data. The message is one line and never quotes that data."""
 
 
 def encode(value: Any) -> bytes:
-    """One frame. Tuples become lists; only msgpack types are taken (TypeError otherwise)."""
+    """Returns the frame for `value`. Tuples become lists. Raises TypeError for a type that msgpack does not support."""
     body = msgpack.packb(value, use_bin_type=True)
     return _LENGTH.pack(len(body)) + body
 
 
 def unpack(body: bytes | memoryview, max_bytes: int = MAX_FRAME) -> Any:
-    """One msgpack value from an untrusted body. Raises FrameError; extension types, deep nesting and maps with keys
-    that are neither text nor bytes are refused, and so is a string of more than `max_bytes`.
+    """Decodes one msgpack value from an untrusted body. Raises FrameError for invalid data, extension types, deep
+    nesting, map keys that are neither text nor bytes, and strings of more than `max_bytes`.
 
-    A number's hash is known to everybody: a map of chosen ones takes time that grows with the square of its size.
+    Integer keys are refused because their hashes are predictable, so an attacker could make building a dict quadratic.
     """
     try:
         return msgpack.unpackb(
@@ -44,14 +44,14 @@ def unpack(body: bytes | memoryview, max_bytes: int = MAX_FRAME) -> Any:
 
 
 class FrameReader:
-    """Cuts a byte stream into values. Holds at most one unfinished frame of `max_frame` bytes."""
+    """Splits a byte stream into values. It buffers at most one incomplete frame of up to `max_frame` bytes."""
 
     def __init__(self, max_frame: int = MAX_FRAME) -> None:
         self._buffer = bytearray()
         self._max_frame = max_frame
 
     def feed(self, data: bytes | bytearray | memoryview) -> list[Any]:
-        """Adds bytes; returns the values that are now whole. Raises FrameError."""
+        """Adds bytes and returns the values that are now complete. Raises FrameError."""
         buffer = self._buffer
         buffer += data
         values, offset = [], 0

@@ -40,9 +40,9 @@ MAX_DATAGRAM = 1400
 MAX_ID, MAX_VERSION_TEXT, MAX_MODE = 64, 32, 16
 TOKEN_SIZE, BOOT_SIZE, MAC_SIZE = 16, 8, 16
 WINDOW = 64
-"""A message may arrive this many behind the newest."""
+"""The size of the replay window: how far a message's sequence number may be behind the newest."""
 MAX_PENDING = 4
-"""Boots of one peer with a token that was not echoed yet; the oldest goes first."""
+"""How many boots of one peer may have a token that was not echoed yet. The oldest is evicted first."""
 HELLO_BURST, HELLO_RATE_PER_S = 8.0, 20.0
 _PREFIX = b"RMG" + bytes([VERSION])
 _HEAD = len(_PREFIX) + MAC_SIZE
@@ -51,12 +51,12 @@ _HELLO, _WELCOME = 16, 17
 _BIG = 1 << 63
 _SPACE_FIELDS = 6
 _SMALL = (1 << 32) - 1
-"""So that five loads fit a datagram: in MiB that is 4 PiB."""
+"""Limits the disk figures so that five load reports fit in a datagram. As a number of MiB, it is 4 PiB."""
 
 
 @dataclass(slots=True)
 class _Session:
-    """A token issued to one boot of a peer, and what was received under it."""
+    """A token that was issued to one boot of a peer, and the sequence numbers that were received with it."""
 
     boot: bytes
     token: bytes
@@ -64,7 +64,7 @@ class _Session:
     seen: int = 0
 
     def fresh(self, seq: int) -> bool:
-        """Whether `seq` comes for the first time; it counts as seen from then on."""
+        """Returns whether `seq` is new and not older than the window, and marks it as seen."""
         ahead = seq - self.highest
         if ahead > 0:
             self.seen = (self.seen << min(ahead, WINDOW) | 1) & ((1 << WINDOW) - 1)
@@ -78,7 +78,7 @@ class _Session:
 
 @dataclass(slots=True)
 class _Peer:
-    """What is known of a member. `theirs`: the token to echo to it."""
+    """The handshake state for one member. `theirs` is the token that must be echoed to it."""
 
     current: _Session | None = None
     pending: OrderedDict[bytes, _Session] = field(default_factory=OrderedDict)
@@ -89,7 +89,7 @@ class _Peer:
 
 @dataclass(frozen=True, slots=True)
 class Received:
-    """What became of a datagram. `message`: believed, from `sender`. `replies`: datagrams to send, by member id."""
+    """The result of `decode`: an authenticated `message` from `sender`, and `replies` as (member id, datagram)."""
 
     sender: str = ""
     message: Message | None = None
@@ -100,10 +100,10 @@ NOTHING = Received()
 
 
 class GossipCodec:
-    """One member's datagrams out and in. Neither direction ever raises for what came from the network."""
+    """Encodes and decodes one member's datagrams. It never raises because of data from the network."""
 
     def __init__(self, me: str, key: bytes, *, random_bytes: Callable[[int], bytes] = os.urandom) -> None:
-        """`key`: the cluster's secret, of any length; the MAC's key is derived from it."""
+        """`key` is the cluster's secret, of any length. The MAC key is derived from it."""
         self._me = me
         self._key = blake3(key, derive_key_context=_MAC_CONTEXT).digest()
         self._random = random_bytes
@@ -111,16 +111,16 @@ class GossipCodec:
         self._seq = 0
         self._peers: dict[str, _Peer] = {}
         self.dropped: Counter[str] = Counter()
-        """Why datagrams were dropped: version, mac, malformed, stranger, misaddressed, unproven, replayed."""
+        """The number of dropped datagrams by reason: version, mac, malformed, stranger, misaddressed, unproven,
+        replayed.
+        """
 
     def rekey(self, key: bytes) -> None:
-        """From now on datagrams are made with this cluster key, and those of any other key are dropped."""
+        """Switches to this cluster key. Datagrams that use any other key are dropped from then on."""
         self._key = blake3(key, derive_key_context=_MAC_CONTEXT).digest()
 
     def encode(self, to: str, message: Message) -> bytes:
-        """The datagram that carries `message` to a member. Rumours that do not fit are left out, the last ones
-        first.
-        """
+        """Returns the datagram that carries `message` to a member. If it is too large, the last rumors are omitted."""
         rumours = [_rumour_out(rumour) for rumour in message.rumours[:MAX_RUMOURS]]
         while True:
             datagram = self._seal(to, self._peer(to).theirs, message.kind, message.number, message.subject, rumours)
@@ -129,7 +129,7 @@ class GossipCodec:
             rumours.pop()
 
     def decode(self, datagram: bytes, members: Container[str], now: float) -> Received:
-        """Checks one datagram; `members` are those it may come from, `now` any steady clock in s."""
+        """Verifies and decodes a datagram. `members` are the allowed senders. `now` is a monotonic time in seconds."""
         if len(datagram) < _HEAD or len(datagram) > MAX_DATAGRAM or datagram[:len(_PREFIX)] != _PREFIX:
             return self._drop("version")
         body = datagram[_HEAD:]
@@ -146,11 +146,11 @@ class GossipCodec:
         return self._judge(parsed, now)
 
     def forget(self, member: str) -> None:
-        """The member was removed."""
+        """Drops the state of a member that was removed."""
         self._peers.pop(member, None)
 
     def _judge(self, m: _Parsed, now: float) -> Received:
-        """The freshness rule of the module's docstring."""
+        """Applies the replay protection that the module's docstring describes."""
         peer = self._peer(m.sender)
         awaited = peer.pending.get(m.boot)
         if awaited is not None and awaited.token == m.echo:
@@ -171,7 +171,7 @@ class GossipCodec:
         return Received(m.sender, Message(Kind(m.kind), m.number, m.subject, m.rumours))
 
     def _hello(self, m: _Parsed, peer: _Peer, now: float) -> Received:
-        """Issues a token to a boot that has shown none, unless such answers come too fast."""
+        """Issues a token to a boot that did not echo a valid one, subject to the rate limit."""
         peer.credit = min(HELLO_BURST, peer.credit + max(0.0, now - peer.credited_at) * HELLO_RATE_PER_S)
         peer.credited_at = now
         if peer.credit < 1:
@@ -226,7 +226,7 @@ class _Parsed:
 
 
 def _parse(body: bytes) -> _Parsed:
-    """The fields of a body, all checked; FrameError or ValueError."""
+    """Returns the validated fields of a body. Raises FrameError or ValueError."""
     match unpack(body):
         case [sender, to, boot, to_boot, seq, issued, echo, kind, number, subject, rumours] if (
             _text(sender, MAX_ID) and sender and _text(to, MAX_ID) and _text(subject, MAX_ID)
@@ -253,7 +253,7 @@ def _rumour_out(rumour: Rumour) -> list[Any]:
 
 
 def _rumour_in(value: Any) -> Rumour:
-    """A later version may append fields; they are ignored."""
+    """Decodes a rumor. Additional fields from a later version are ignored."""
     match value:
         case [member, state, incarnation, load_seq, load, *_] if (
             _text(member, MAX_ID) and member and _count(state) and _count(load_seq)
@@ -264,7 +264,7 @@ def _rumour_in(value: Any) -> Rumour:
 
 
 def _load_in(value: Any) -> Load:
-    """A later version may append fields; they are ignored. Version 0.1.0 ends with has_quorum."""
+    """Decodes a load report. Additional fields are ignored. In version 0.1.0, the last field is has_quorum."""
     match value:
         case [sessions, rate, cpu, disk_free, mode, applied, missing, version, has_quorum, *more] if (
             all(_count(n) for n in (sessions, rate, disk_free, applied, missing)) and _text(mode, MAX_MODE)
@@ -277,7 +277,7 @@ def _load_in(value: Any) -> Load:
 
 
 def _space_in(more: list[Any]) -> tuple[Disk, int, int, int, int, int]:
-    """What a load says of the disk; nothing that makes sense counts as nothing said."""
+    """Decodes the disk fields of a load report. Returns the defaults if they are missing or invalid."""
     match more:
         case [disk, size, room, live, reclaimable, copied] if all(map(_count, more)):
             return Disk(min(disk, max(Disk))), size, room, live, reclaimable, copied
@@ -293,7 +293,7 @@ def _text(value: Any, limit: int) -> TypeGuard[str]:
 
 
 def _bytes(value: Any, size: int) -> TypeGuard[bytes]:
-    """`size` bytes, or none."""
+    """Whether `value` is a bytes object that is empty or has exactly `size` bytes."""
     return isinstance(value, bytes) and len(value) in (0, size)
 
 

@@ -33,14 +33,14 @@ NONCE_BYTES, HASH_CHARS = 32, 64
 _PROOF_CONTEXT = "raftmft 2026-11 join proof v1"
 JOIN, RENEW, RETURN = "join", "renew", "return"
 UNKNOWN_KIND = "this member does not know such a request"
-"""The begin of what a member of an earlier version answers."""
+"""The start of an earlier version's reply to a request of an unknown kind."""
 OK, REFUSED, NO_QUORUM, UNKNOWN = "ok", "refused", "no-quorum", "unknown"
 _TYPES = {"str": str, "int": int, "bool": bool, "bytes": bytes, "list[dict[str, Any]]": list}
 
 
 @dataclass(frozen=True, slots=True)
 class Challenge:
-    """A host's first words; they tell nothing that is secret."""
+    """The host's first message. It contains no secret."""
 
     token: str
     nonce: bytes
@@ -48,7 +48,7 @@ class Challenge:
 
 @dataclass(frozen=True, slots=True)
 class Greeting:
-    """Whom the host talks to; to be checked against its token."""
+    """The member's identity, which the host must check against its token."""
 
     version: int
     cluster_id: str
@@ -59,8 +59,10 @@ class Greeting:
 
 @dataclass(frozen=True, slots=True)
 class JoinRequest:
-    """A host asks to be admitted: the token's secret, where it will be found, its public key (PEM), its clock, its
-    program's version and the feature level that this knows, and whether it takes a dead member's place and name.
+    """A host's request to be admitted.
+
+    It contains the token's secret, the host's name and address, its public key (PEM), its clock, its program version,
+    and the highest feature level that it `supports`. With `replace`, it takes over a dead member's place and name.
     """
 
     secret: bytes = field(repr=False)
@@ -75,13 +77,14 @@ class JoinRequest:
     supports: int
     replace: bool = False
     echo: bytes = b""
-    """What it says at its peer port, if the member is to look (cluster/echo.py). Version 0.1.0 sends none."""
+    """What the host sends on its peer port, if the member should test that port (cluster/echo.py). 0.1.0 omits it."""
 
 
 @dataclass(frozen=True, slots=True)
 class RenewRequest:
-    """A member asks for a certificate (PEM) of a new public key (PEM) in place of one that has expired. `signature` is
-    of `statement` by the old one's key.
+    """A member's request to replace its expired `certificate` (PEM) with one for a new public key (PEM).
+
+    `signature` signs `statement` with the old key.
     """
 
     member: str
@@ -121,7 +124,7 @@ KINDS: dict[type, str] = {JoinRequest: JOIN, RenewRequest: RENEW, ReturnRequest:
 
 @dataclass(frozen=True, slots=True)
 class Admitted:
-    """All that a member's data directory is made of. `members` are MemberSpecs as dicts."""
+    """Everything that is needed to create the new member's data directory. `members` are MemberSpecs as dicts."""
 
     member: str
     mode: str
@@ -138,17 +141,17 @@ class Admitted:
 
 
 def proof_key(cluster_key: bytes, token_hash: str) -> bytes:
-    """The key by which members prove themselves to the bearer of one token."""
+    """Returns the MAC key with which members authenticate themselves to the bearer of one token."""
     return blake3(token_hash.encode(), key=blake3(cluster_key, derive_key_context=_PROOF_CONTEXT).digest()).digest()
 
 
 def proof(key: bytes, nonce: bytes, certificate_der: bytes) -> bytes:
-    """What proves that the owner of a certificate is a member now."""
+    """Returns the MAC that proves that the owner of the certificate is currently a member."""
     return blake3(nonce + certificate_der, key=key).digest()
 
 
 def encode_challenge(challenge: Challenge) -> bytes:
-    """One frame."""
+    """Returns the frame of a Challenge."""
     return frames.encode(asdict(challenge))
 
 
@@ -161,12 +164,12 @@ def decode_challenge(value: Any) -> Challenge:
 
 
 def encode_greeting(greeting: Greeting) -> bytes:
-    """One frame."""
+    """Returns the frame of a Greeting."""
     return frames.encode(asdict(greeting))
 
 
 def decode_greeting(value: Any) -> Greeting:
-    """The greeting in a frame's value."""
+    """Decodes a Greeting from a frame's value."""
     if type(value) is dict and type(value.get("version")) is int and value["version"] != VERSION:
         raise FrameError(f"the member speaks join protocol {value['version']}, but this program speaks {VERSION}: run "
                          "the same version on both")
@@ -174,51 +177,51 @@ def decode_greeting(value: Any) -> Greeting:
 
 
 def statement(cluster_id: str, member: str, public_key: bytes, clock_ms: int) -> bytes:
-    """What the old key signs. Said again by somebody else it only certifies the same new key."""
+    """Returns the data that the old key signs in a renewal. Replaying it only certifies the same new key again."""
     return b"raftmft renew v1\0" + frames.encode([cluster_id, member, public_key, clock_ms])
 
 
 def return_statement(cluster_id: str, request: ReturnRequest) -> bytes:
-    """What both keys sign."""
+    """Returns the data that both keys sign in a ReturnRequest."""
     return b"raftmft return v1\0" + frames.encode([
         cluster_id, request.member, request.public_key, request.asked, request.host, request.peer_port,
         request.gossip_port, request.sftp_port, request.clock_ms])
 
 
 def encode_request(kind: str, request: Request) -> bytes:
-    """One frame."""
+    """Returns the frame of a request."""
     return frames.encode([kind, asdict(request)])
 
 
 def decode_request(value: Any) -> tuple[str, dict[str, Any]]:
-    """(kind, fields); the kind's own decoder looks at the fields."""
+    """Returns (kind, fields). The decoder for that kind validates the fields."""
     if type(value) is not list or len(value) != 2 or type(value[0]) is not str or type(value[1]) is not dict:
         raise FrameError("a malformed request")
     return value[0], value[1]
 
 
 def decode_join(table: dict[str, Any]) -> JoinRequest:
-    """The fields of a JOIN request."""
+    """Decodes the fields of a JOIN request."""
     return _fill(JoinRequest, {"echo": b"", **table})
 
 
 def decode_renew(table: dict[str, Any]) -> RenewRequest:
-    """The fields of a RENEW request."""
+    """Decodes the fields of a RENEW request."""
     return _fill(RenewRequest, table)
 
 
 def decode_return(table: dict[str, Any]) -> ReturnRequest:
-    """The fields of a RETURN request."""
+    """Decodes the fields of a RETURN request."""
     return _fill(ReturnRequest, table)
 
 
 def encode_answer(status: str, value: Admitted | str) -> bytes:
-    """One frame."""
+    """Returns the frame of an answer. A text is truncated to MAX_TEXT."""
     return frames.encode([status, value[:MAX_TEXT] if isinstance(value, str) else asdict(value)])
 
 
 def decode_answer(value: Any) -> tuple[str, Admitted | str]:
-    """(status, value)."""
+    """Decodes an answer into (status, value)."""
     if type(value) is not list or len(value) != 2 or value[0] not in (OK, REFUSED, NO_QUORUM, UNKNOWN):
         raise FrameError("a malformed answer")
     if value[0] == OK:

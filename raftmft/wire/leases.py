@@ -1,9 +1,9 @@
-"""What workers and the leader tell each other of bandwidth (coordination/bandwidth.py). A worker's node passes it on.
+"""The bandwidth messages between workers and the leader (coordination/bandwidth.py). A worker's node relays them.
 
-WANT, of a worker: all that its channels want, in place of what it said before, and what they give back.
-LEASE, to a worker: what they get.
+- WANT, from a worker: what its channels request, which replaces its previous request, and what they return unused.
+- LEASE, to a worker: what its channels are granted.
 
-Nothing is answered, and any WANT or LEASE may be lost.
+Neither is acknowledged, and either may be lost.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ from raftmft.wire.frames import FrameError, unpack
 WANT, LEASE = "rate.want", "rate.lease"
 UP, DOWN = DIRECTIONS = 0, 1
 MAX_AMOUNTS = 4096
-"""In each list of a note: with the longest names both fit into a frame of a worker's link."""
+"""The limit for each list in a note. Even with the longest names, both lists fit in one frame of a worker's link."""
 
 
 class Amount(NamedTuple):
-    """Bytes of a channel, by its worker's number for it."""
+    """A number of bytes for one channel, which is identified by its number within the worker."""
 
     channel: int
     user: str
@@ -30,7 +30,7 @@ class Amount(NamedTuple):
 
 
 class Note(NamedTuple):
-    """A WANT or a LEASE. `asked_s` is when it was wanted, by the clock of the worker, which alone reads it."""
+    """A WANT or a LEASE. `asked_s` is the time of the request on the worker's clock. Only that worker interprets it."""
 
     worker: str
     asked_s: float

@@ -29,7 +29,7 @@ UNKNOWN = "unknown"  # may have happened; the value is one line
 FAILED = "failed"  # the value is one line
 REFUSED, INTERRUPTED = "refused", "interrupted"
 RESULTS = (OK, REFUSED, FAILED, INTERRUPTED)
-"""How a transfer ends."""
+"""The possible results of a transfer."""
 
 _Reply = TypeVar("_Reply")
 _PACKER = msgpack.Packer()

@@ -30,16 +30,16 @@ from raftmft.wire import frames
 from raftmft.wire.frames import MAX_FRAME, FrameError
 
 VERSION = OLDEST = 1
-"""The newest and the oldest protocol spoken here: two members speak the newest that both know."""
+"""The newest and oldest supported protocol versions. Two members use the newest that both support."""
 MAX_HELLO = 16 << 10
 MAX_ENDORSEMENTS, MAX_CERTIFICATE, MAX_SIGNATURE = 8, 1 << 10, 128
-"""Eight renewals within the life of a certificate may be missed; usual is one. A certificate of ours has 500 bytes."""
+"""A peer may miss eight renewals within a certificate's lifetime, where one is usual. A certificate has 500 bytes."""
 MAX_CONTROL = MAX_FRAME
 MAX_BULK_BODY = MAX_STORED
 MAX_BULK_HEADER = 64 << 10
 MAX_BULK_CODE = 127
 MAX_PASSED_ON = 6
-"""Members behind the first one that a Put may name: what is to have more copies is put to the others apart."""
+"""How many further members a Put may name. Any additional copies are sent separately."""
 MAX_NAME = 128
 MAX_KIND = 16
 MAX_TEXT = 400
@@ -53,13 +53,13 @@ BULK_PREFIX = struct.Struct(">II")
 
 
 Chain = tuple[tuple[bytes, bytes], ...]
-"""What vouches for a certificate, the oldest first: each one before it (DER), and its key's signature on the next."""
+"""A certificate's endorsements, oldest first: each earlier certificate (DER), and its key's signature on the next."""
 
 
 @dataclass(frozen=True, slots=True)
 class Hello:
-    """The dialler's first words: its protocol version, the cluster it means, the channel it wants, who it is, and what
-    vouches for its certificate.
+    """The dialing side's first message: its protocol version, its cluster, the requested channel, its member id, and
+    the endorsements of its certificate.
     """
 
     version: int
@@ -71,8 +71,10 @@ class Hello:
 
 @dataclass(frozen=True, slots=True)
 class Welcome:
-    """The answer to a Hello. `refusal` is "" when the link may begin, else one line that says why not; `is_removed`
-    says that it is because the dialler's member was removed from the cluster. On LINEAGE it has the answerer's chain.
+    """The response to a Hello. `refusal` is empty if the link is accepted, and otherwise gives the reason in one line.
+
+    `is_removed` means that the dialing member was removed from the cluster. On the LINEAGE channel, `chain` has the
+    responder's endorsements.
     """
 
     version: int
@@ -84,7 +86,7 @@ class Welcome:
 
 @dataclass(frozen=True, slots=True)
 class Put:
-    """Bulk: "keep this chunk", and pass it on to the first of `then`, and so on; the body is its content."""
+    """A bulk request to store the chunk in the body, and to forward it along the members in `then`."""
 
     seq: int
     chunk_id: bytes
@@ -93,7 +95,7 @@ class Put:
 
 @dataclass(frozen=True, slots=True)
 class Ack:
-    """Bulk: the answer to a Put. `refusal` is "" when the chunk is durable here, else one line that says why not."""
+    """The bulk response to a Put. `refusal` is empty if the chunk is durable, and otherwise gives the reason."""
 
     seq: int
     refusal: str = ""
@@ -101,9 +103,7 @@ class Ack:
 
 @dataclass(frozen=True, slots=True)
 class Passed:
-    """Bulk: what became of a Put at one of the members that it was to be passed on to. `refusal` as in Ack; it is also
-    what hindered its being passed on.
-    """
+    """The result of a forwarded Put at one further member. `refusal` is as in Ack, or says why forwarding failed."""
 
     seq: int
     member: str
@@ -112,7 +112,7 @@ class Passed:
 
 @dataclass(frozen=True, slots=True)
 class Get:
-    """Bulk: "give me this chunk"."""
+    """A bulk request for a chunk."""
 
     seq: int
     chunk_id: bytes
@@ -120,14 +120,14 @@ class Get:
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """Bulk: the answer to a Get; the body is the content, empty when it is not held (or its copy here is corrupt)."""
+    """The bulk response to a Get. The body is the chunk, or empty if the member has no intact copy."""
 
     seq: int
 
 
 @dataclass(frozen=True, slots=True)
 class Unknown:
-    """Bulk: a request of a later version. Its body, if it has one, is to be passed over, and the request refused."""
+    """A bulk request from a later version. The receiver must skip its body and refuse it."""
 
     seq: int
 
@@ -138,13 +138,13 @@ _BULK_CODES: dict[type, int] = {Put: 1, Ack: 2, Get: 3, Found: 4, Passed: 6}
 
 
 def encode_hello(hello: Hello) -> bytes:
-    """The frame of a Hello."""
+    """Returns the frame of a Hello."""
     return frames.encode({"raftmft": hello.version, "cluster": hello.cluster_id, "channel": hello.channel,
                           "member": hello.member, "chain": hello.chain})
 
 
 def decode_hello(value: Any) -> Hello:
-    """A Hello of any version."""
+    """Decodes a Hello of any version."""
     fields = _fields(value, "raftmft", "cluster", "channel", "member", "chain")
     hello = Hello(_number(fields["raftmft"]), _text(fields["cluster"], MAX_NAME),
                   _text(fields["channel"], MAX_NAME), _text(fields["member"], MAX_NAME), _chain(fields["chain"]))
@@ -154,13 +154,13 @@ def decode_hello(value: Any) -> Hello:
 
 
 def encode_welcome(welcome: Welcome) -> bytes:
-    """The frame of a Welcome; the refusal is cut to MAX_TEXT."""
+    """Returns the frame of a Welcome. The refusal is truncated to MAX_TEXT."""
     return frames.encode({"raftmft": welcome.version, "member": welcome.member, "refusal": _cut(welcome.refusal),
                           "chain": welcome.chain, "removed": welcome.is_removed})
 
 
 def decode_welcome(value: Any) -> Welcome:
-    """A Welcome."""
+    """Decodes a Welcome."""
     fields = _fields(value, "raftmft", "member", "refusal", "chain", "removed")
     if type(fields["removed"]) is not bool:
         raise FrameError("a welcome that does not say whether the dialing member was removed")
@@ -169,26 +169,26 @@ def decode_welcome(value: Any) -> Welcome:
 
 
 def encode_control(kind: str, body: bytes | bytearray | memoryview) -> bytes:
-    """The frame of one control message. ValueError if it would be over MAX_CONTROL: the peer would drop the link."""
+    """Returns the frame of a control message. Raises ValueError above MAX_CONTROL, as the peer would drop the link."""
     if len(body) > MAX_CONTROL - 64:
         raise ValueError(f"a control message of {len(body)} bytes is over the limit of {MAX_CONTROL - 64}")
     return frames.encode([kind, body])
 
 
 def decode_control(value: Any) -> tuple[str, bytes]:
-    """(kind, body) of one control message."""
+    """Decodes a control message into (kind, body)."""
     if type(value) is not list or len(value) != 2 or type(value[1]) is not bytes:
         raise FrameError("a control message must be [kind, body]")
     return _text(value[0], MAX_KIND), value[1]
 
 
 def encode_ask(seq: int, op: str, args: dict[str, Any]) -> bytes:
-    """The body of an ASK. TypeError if `args` holds what msgpack does not take."""
+    """Returns the body of an ASK. Raises TypeError if `args` contains a type that msgpack does not support."""
     return msgpack.packb([seq, op, args], use_bin_type=True)
 
 
 def decode_ask(body: bytes) -> tuple[int, str, dict[str, Any]]:
-    """(seq, op, args) of an ASK's body."""
+    """Decodes the body of an ASK into (seq, op, args)."""
     value = frames.unpack(body)
     if type(value) is not list or len(value) != 3 or type(value[2]) is not dict:
         raise FrameError("a request must be [seq, op, args]")
@@ -198,12 +198,12 @@ def decode_ask(body: bytes) -> tuple[int, str, dict[str, Any]]:
 
 
 def encode_answer(seq: int, status: str, value: Any) -> bytes:
-    """The body of an ANSWER: status OK with the value, FAILED or BUSY with one line of text."""
+    """Returns the body of an ANSWER. `value` is the result for OK, and one line of text for FAILED or BUSY."""
     return msgpack.packb([seq, status, value], use_bin_type=True)
 
 
 def decode_answer(body: bytes) -> tuple[int, str, Any]:
-    """(seq, status, value) of an ANSWER's body."""
+    """Decodes the body of an ANSWER into (seq, status, value)."""
     value = frames.unpack(body)
     if type(value) is not list or len(value) != 3 or type(value[1]) is not str:
         raise FrameError("an answer must be [seq, status, value]")
@@ -215,7 +215,7 @@ def decode_answer(body: bytes) -> tuple[int, str, Any]:
 
 
 def encode_bulk(message: Bulk, body_length: int = 0) -> bytes:
-    """Prefix and header of one bulk message; the caller sends the body of `body_length` bytes right after."""
+    """Returns the prefix and header of a bulk message. The caller then sends the body of `body_length` bytes."""
     detail: bytes | str | list[Any] = b""
     code = _BULK_CODES[type(message)]
     if isinstance(message, Put) and message.then:
@@ -231,7 +231,7 @@ def encode_bulk(message: Bulk, body_length: int = 0) -> bytes:
 
 
 def bulk_lengths(prefix: bytes | bytearray | memoryview) -> tuple[int, int]:
-    """(header length, body length) from the 8 bytes before a header; both within their limits, or FrameError."""
+    """Decodes the 8-byte prefix into (header length, body length). Raises FrameError if either is out of range."""
     header_length, body_length = BULK_PREFIX.unpack(prefix)
     if not 0 < header_length <= MAX_BULK_HEADER:
         raise FrameError(f"a bulk header of {header_length} bytes is outside 1..{MAX_BULK_HEADER}")
@@ -241,7 +241,7 @@ def bulk_lengths(prefix: bytes | bytearray | memoryview) -> tuple[int, int]:
 
 
 def decode_bulk(header: bytes | bytearray | memoryview, body_length: int) -> Bulk | Unknown:
-    """One bulk message from its header; `body_length` must suit it (a Put has a body, an Ack or Get none)."""
+    """Decodes a bulk header. `body_length` must match its kind: a Put has a body, and an Ack or Get does not."""
     value = frames.unpack(memoryview(header))
     if type(value) is not list or len(value) != 3 or type(value[0]) is not int:
         raise FrameError("a bulk header must be [code, seq, detail]")

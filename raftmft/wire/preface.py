@@ -28,7 +28,7 @@ MAC_SIZE = 32
 MAX_BODY = 512
 MAX_NAME = 128
 LIMIT_MOST_MS = 3_600_000
-"""The longest time to log in that a preface can grant; no cluster's `login.limit_s` is longer."""
+"""The longest login time that a preface can grant. The option `login.limit_s` cannot exceed it."""
 _HEAD = struct.Struct(">8sBH")
 HEAD_SIZE = _HEAD.size
 KEY_CONTEXT = "raftmft 2026-01 relay preface v1"
@@ -36,8 +36,8 @@ KEY_CONTEXT = "raftmft 2026-01 relay preface v1"
 
 @dataclass(frozen=True, slots=True)
 class Preface:
-    """The client's address and port, the relaying and the meant member's ids, ms since the epoch, 16 random bytes, and
-    the ms that are left to the client to log in (at most LIMIT_MOST_MS).
+    """The client's address and port, the ids of the relaying and receiving members, the time in ms since 1970, 16
+    random bytes, and the time that the client has left to log in (at most LIMIT_MOST_MS).
     """
 
     address: str
@@ -50,12 +50,12 @@ class Preface:
 
 
 def preface_key(cluster_key: bytes) -> bytes:
-    """The MAC key of prefaces, derived from the cluster key (32 bytes)."""
+    """Returns the 32-byte MAC key for prefaces, which is derived from the cluster key."""
     return blake3(cluster_key, derive_key_context=KEY_CONTEXT).digest()
 
 
 def encode_preface(key: bytes, preface: Preface) -> bytes:
-    """The preface's bytes, signed with `key` (of preface_key)."""
+    """Returns the encoded preface with its MAC. `key` comes from `preface_key`."""
     body = msgpack.packb([preface.address, preface.port, preface.source, preface.target, preface.stamp_ms,
                           preface.nonce, preface.limit_ms], use_bin_type=True)
     if len(body) > MAX_BODY:
@@ -65,7 +65,7 @@ def encode_preface(key: bytes, preface: Preface) -> bytes:
 
 
 def rest_length(head: bytes | bytearray) -> int:
-    """How many bytes follow the first HEAD_SIZE ones. FrameError if they open no preface of this version."""
+    """Returns how many bytes follow the head. Raises FrameError unless it begins a preface of this version."""
     magic, version, length = _HEAD.unpack(head)
     if magic != MAGIC:
         raise FrameError("not a relay preface")
@@ -77,7 +77,7 @@ def rest_length(head: bytes | bytearray) -> int:
 
 
 def decode_preface(key: bytes, data: bytes | bytearray) -> Preface:
-    """The preface in `data` (all of it, head included). FrameError when it is malformed or not signed with `key`."""
+    """Decodes a complete preface, including its head. Raises FrameError if it is malformed or its MAC is wrong."""
     if len(data) < HEAD_SIZE or len(data) != HEAD_SIZE + rest_length(data[:HEAD_SIZE]):
         raise FrameError("a relay preface with the wrong length")
     signed, mac = bytes(data[:-MAC_SIZE]), bytes(data[-MAC_SIZE:])

@@ -16,20 +16,20 @@ from raftmft.wire.frames import FrameError
 
 V1_PREFIX = b"PROXY "
 V1_MOST_BYTES = 107
-"""The longest line of version 1, CR LF included (the specification's own worst case)."""
+"""The longest line of version 1 according to the specification, including CR LF."""
 V2_SIGNATURE = b"\r\n\r\n\0\r\nQUIT\n"
 V2_MOST_BYTES = 2048
-"""The longest header of version 2 taken, with what follows the addresses (skipped here)."""
+"""The longest accepted header of version 2, including the fields after the addresses, which are skipped."""
 MAX_BYTES = V2_MOST_BYTES
 _V2_HEAD = struct.Struct(">12sBBH")
-_V2_STREAMS = {0x11: (4, 12), 0x21: (16, 36)}  # TCP over IPv4 and IPv6: bytes of an address, of the whole block
+_V2_STREAMS = {0x11: (4, 12), 0x21: (16, 36)}  # TCP over IPv4 and IPv6: sizes of an address and of the block
 _LOCAL, _PROXY = 0x20, 0x21
 
 
 @dataclass(frozen=True, slots=True)
 class ProxyHeader:
-    """The client's address and port. None: the connection is the balancer's own (a health check) or of unknown origin,
-    and the address of the TCP connection counts.
+    """The client's address and port. `client` is None for the load balancer's own connections (health checks) and those
+    of unknown origin. The address of the TCP connection is then used.
     """
 
     client: tuple[str, int] | None
@@ -43,9 +43,9 @@ class HeaderReader:
         self.header: ProxyHeader | None = None
 
     def feed(self, data: bytes) -> int:
-        """How many of the further bytes `data` belong to the header: all of them until it is complete.
+        """Consumes more input, and returns how many bytes of `data` belong to the header.
 
-        FrameError, as early as it can be known, if this is no header; then the connection must be closed.
+        Raises FrameError as soon as the input cannot be a header. The connection must then be closed.
         """
         assert self.header is None, "the header is complete"
         before, whole = len(self._data), self._data + data
@@ -81,7 +81,7 @@ def _v1(line: bytes) -> ProxyHeader:
         return ProxyHeader(None)
     fields = line.split(b" ")
     kinds = {b"TCP4": ipaddress.IPv4Address, b"TCP6": ipaddress.IPv6Address}
-    if len(fields) != 6 or fields[1] not in kinds or b"%" in line:  # a scope is of the balancer's host, and any text
+    if len(fields) != 6 or fields[1] not in kinds or b"%" in line:  # an IPv6 scope can be arbitrary text
         raise FrameError("a malformed PROXY line")
     try:
         source, _ = (kinds[fields[1]](field.decode("ascii")) for field in fields[2:4])
@@ -113,6 +113,6 @@ def _v2(data: bytes) -> ProxyHeader:
 
 
 def _text(address: object) -> str:
-    """The address as text; one that is IPv4 in IPv6's clothes as IPv4, as which it is banned and counted."""
+    """Formats the address. An IPv4-mapped address becomes IPv4, so that bans and limits for that address apply."""
     mapped = getattr(address, "ipv4_mapped", None)
     return str(mapped if mapped is not None else address)

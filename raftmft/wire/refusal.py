@@ -14,7 +14,7 @@ _MSG_DISCONNECT = 1
 
 
 def refusal(text: str = NO_QUORUM) -> bytes:
-    """Identification string and an unencrypted SSH_MSG_DISCONNECT, as one write."""
+    """Returns the identification string followed by an unencrypted SSH_MSG_DISCONNECT."""
     reason = text.encode()
     payload = struct.pack(">BII", _MSG_DISCONNECT, SERVICE_NOT_AVAILABLE, len(reason)) + reason + struct.pack(">I", 0)
     padding = 8 - (5 + len(payload)) % 8

@@ -28,7 +28,7 @@ CHECKSUM_BYTES = 4
 MAX_ADDRESSES = 8
 MAX_CHARS = 4096
 MAX_FOUND = 16
-"""How many of the tokens in a text are looked at."""
+"""How many candidates `find_token` tries in one text."""
 _CODED = re.compile(r"[A-Za-z0-9_-]*")
 _BROKEN = ("the join token is truncated or altered; copy the whole line that raftmft token create printed, starting "
            "with rmft1.")
@@ -36,8 +36,10 @@ _BROKEN = ("the join token is truncated or altered; copy the whole line that raf
 
 @dataclass(frozen=True, slots=True)
 class JoinToken:
-    """The cluster, the fingerprint (hex) of its CA's certificate, the secret, when it expires, members' addresses, and
-    the key by which a member proves that it is one now (wire/joining.py): one that was removed has a certificate still.
+    """The cluster's id, the fingerprint (hex) of its CA certificate, the secret, the expiry, and members' addresses.
+
+    With `proof_key`, the host verifies that its peer is currently a member (wire/joining.py). The certificate alone
+    does not prove that, because a removed member still has one.
     """
 
     cluster_id: str
@@ -49,25 +51,25 @@ class JoinToken:
 
     @property
     def hash(self) -> str:
-        """What the cluster keeps of the token."""
+        """The hash under which the cluster stores the token."""
         return hash_of(self.secret)
 
 
 def hash_of(secret: bytes) -> str:
-    """The name of a token in the replicated state: SHA-256 of its secret, in hex."""
+    """Returns a token's name in the replicated state, which is the SHA-256 of its secret in hex."""
     return hashlib.sha256(secret).hexdigest()
 
 
 def encode_token(token: JoinToken) -> str:
-    """The token's text."""
+    """Returns the token's text form."""
     body = msgpack.packb([token.cluster_id, bytes.fromhex(token.ca_fingerprint), token.secret, token.expires_ms,
                           list(token.addresses[:MAX_ADDRESSES]), token.proof_key], use_bin_type=True)
     return PREFIX + base64.urlsafe_b64encode(body + _checksum(body)).decode().rstrip("=")
 
 
 def find_token(text: str) -> JoinToken:
-    """The last token in a text, which a mail program may have folded and quoted, with any words around it. ConfigError
-    as of `decode_token` if there is none.
+    """Returns the last valid token in a text, even if a mail program has wrapped or quoted it. Raises ConfigError, like
+    `decode_token`, if there is none.
     """
     for start in [match.end() for match in re.finditer(re.escape(PREFIX), text)][:-MAX_FOUND - 1:-1]:
         coded = ""
@@ -77,13 +79,13 @@ def find_token(text: str) -> JoinToken:
             try:
                 return decode_token(PREFIX + coded)
             except ConfigError:
-                if part != word.removesuffix("="):  # it does not go on behind this
+                if part != word.removesuffix("="):  # the token cannot continue after this word
                     break
     return decode_token(text[max(0, text.rfind(PREFIX[:4])):])
 
 
 def decode_token(text: str) -> JoinToken:
-    """The token in a text. ConfigError of one line, which quotes nothing of it, if there is none."""
+    """Decodes a token. Raises ConfigError, with a message that does not quote the text, if it is invalid."""
     text = text.strip()
     if not text.startswith(PREFIX):
         if text.startswith("rmft"):
