@@ -93,7 +93,7 @@ def describe(facts: Facts) -> dict[str, Any]:
     disk_reasons = {m: _disk_reason(facts, m) for m in facts.members if m not in dead}
     is_well = not reasons and all(_disk(facts, m) <= Disk.FILLING for m in disk_reasons)
     reasons += filter(None, disk_reasons.values())
-    # The panel (web/pages/cluster.js) selects these reasons by the word "firewall?".
+    # The panel (web/pages/cluster.js) selects these reasons by the word "UDP".
     reasons += [f"member {m.name} answers by TCP but not by UDP: firewall? (raftmft doctor)"
                 for m in facts.members if m.id in facts.without_udp and m not in dead]
     serving = _serving(facts)
