@@ -128,7 +128,7 @@ def test_a_password_by_standard_input(run: Run, monkeypatch: pytest.MonkeyPatch,
 
 
 @pytest.mark.parametrize(("data", "said"), [
-    (b"\n", "is empty"), (b"", "is empty"), (b"geh\xfceim\n", "no UTF-8 text"), (b"one\ntwo\n", "2 lines"),
+    (b"\n", "is empty"), (b"", "is empty"), (b"geh\xfceim\n", "not UTF-8 text"), (b"one\ntwo\n", "2 lines"),
     (b"\x1b[32msecret\x1b[0m\n", "control characters"), (b"secret\0\n", "control characters")])
 def test_no_password(run: Run, monkeypatch: pytest.MonkeyPatch, data: bytes, said: str) -> None:
     monkeypatch.setattr(sys, "stdin", TextIOWrapper(BytesIO(data)))
