@@ -54,8 +54,7 @@ class Barriers:
         return round_
 
     def passed(self, round_: list[Waiter], index: int) -> None:
-        """Releases the round's reads. `index` is applied locally and covers all that was acknowledged before the round.
-        """
+        """Releases these reads. `index` is applied locally and covers all that was acknowledged before the round."""
         for waiter in round_:
             waiter.index = index
             waiter._notify()
