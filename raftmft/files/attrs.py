@@ -12,7 +12,10 @@ MODE_BITS = 0o7777
 
 @dataclass(slots=True)
 class FileAttrs:
-    """What a client sets, or is told; None is absent. Sizes are bytes, times seconds, `mode` may have its type bits."""
+    """Attributes that a client sets or receives. None means absent.
+
+    `size` is in bytes and times are in seconds. `mode` may include the file type bits.
+    """
 
     size: int | None = None
     uid: int | None = None
@@ -23,13 +26,13 @@ class FileAttrs:
     nlink: int = 1
 
     def settable(self) -> dict[str, int]:
-        """The attributes but the size, by name; the mode without its type bits."""
+        """Returns the attributes other than the size, by name. The mode has no type bits."""
         values = {"mode": None if self.mode is None else self.mode & MODE_BITS, "uid": self.uid, "gid": self.gid,
                   "atime": self.atime, "mtime": self.mtime}
         return {key: value for key, value in values.items() if value is not None}
 
     def changed(self, by: FileAttrs) -> FileAttrs:
-        """These attributes after others were set; the type and the size stay."""
+        """Returns a copy with the attributes of `by` applied. The type and size do not change."""
         values = by.settable()
         if "mode" in values:
             values["mode"] |= (self.mode or 0) & ~MODE_BITS
@@ -46,5 +49,5 @@ class DiskSpace(NamedTuple):
 
 
 def attrs_of(entry: Entry) -> FileAttrs:
-    """The attributes of a node's entry."""
+    """Returns the attributes of an entry that the node has sent."""
     return FileAttrs(entry.size, entry.uid, entry.gid, entry.mode, entry.atime, entry.mtime, entry.nlink)

@@ -1,9 +1,9 @@
-"""How open files end: a client's CLOSE publishes, everything else leaves a partial or nothing. An fsync publishes, too,
-and the file stays open.
+"""Ends uploads. A commit publishes, and any other ending leaves a partial upload or nothing. A sync publishes too, and
+leaves the upload open.
 
-A file that was opened with APPEND, and was published by somebody else meanwhile, gets what was appended at its new end:
-the bytes are written again behind the newer version and published on that (docs/contract.md, "What each session sees of
-a name"). The upload stays the same one to its node, so that it is published once.
+If another session publishes a file while it is open for appending, the upload is *rebased*: its appended bytes are
+written again after the end of the newer version (docs/contract.md, "What each session sees of a name"). The upload
+keeps its id, so that the node publishes it exactly once.
 """
 
 from __future__ import annotations
@@ -21,20 +21,20 @@ from raftmft.files.write.upload import Upload
 from raftmft.wire.worker.uploads import CurrentBase
 
 LAST_CHECKPOINT_S = 4.0
-"""What the last checkpoint of an interrupted upload may take; what earlier ones covered is kept anyway."""
+"""The time limit for the last checkpoint of an interrupted upload. Earlier checkpoints are kept in any case."""
 MAX_REBASES = 32
-"""Each one means that another session's version was published in between: some session always gets on."""
+"""Each rebase means that another session has published a version, so some session always makes progress."""
 
 
 async def publish(lookup: Lookup, session: UserSession, upload: Upload) -> None:
-    """A CLOSE: publishes what changed; on any trouble the upload ends as a partial and the trouble is raised."""
+    """Publishes the upload if it has changed, and ends it. On an error, keeps a partial upload and raises the error."""
     try:
         if not upload.is_changed and upload.saves.failure is None:
             if upload.is_told_at_close and not upload.is_removed:
                 await upload.commit_end(keep=False)
             elif session.uploads() == [upload]:
                 upload.release()
-            else:  # as long as it is listed, it would hide an older one of the same file
+            else:  # wait for the end, because until then it would hide an older upload of the same file
                 await upload.end(keep=False)
             return
         published = await _publish(lookup, upload)
@@ -49,9 +49,7 @@ async def publish(lookup: Lookup, session: UserSession, upload: Upload) -> None:
 
 
 async def sync(lookup: Lookup, upload: Upload) -> None:
-    """An fsync: publishes what changed, as a CLOSE does, and the upload goes on from there. Trouble poisons it, and is
-    raised.
-    """
+    """Publishes the upload if it has changed, and leaves it open. An error poisons the upload and is raised."""
     upload.saves.check()
     if not upload.is_changed:
         return
@@ -66,7 +64,8 @@ async def sync(lookup: Lookup, upload: Upload) -> None:
 
 
 async def _publish(lookup: Lookup, upload: Upload, *, goes_on: bool = False) -> Upload:
-    """What was published in the end: `upload`, or what it appended over a newer version, which is to be closed."""
+    """Publishes the upload, rebasing it if necessary. Returns `upload`, or a rebased copy that the caller must close.
+    """
     latest, attempt = upload, 0
     while True:
         try:
@@ -88,7 +87,7 @@ async def _publish(lookup: Lookup, upload: Upload, *, goes_on: bool = False) -> 
 
 
 async def _rebase(lookup: Lookup, upload: Upload) -> Upload:
-    """The same upload over the file's present version, with what was appended at its end."""
+    """Returns a copy of the upload that has its appended bytes after the end of the file's current version."""
     start = upload.appended_from
     assert start is not None
     fresh = upload.over_base(await lookup.ask(CurrentBase(upload.session, upload.id)))
@@ -104,7 +103,7 @@ async def _rebase(lookup: Lookup, upload: Upload) -> Upload:
 
 
 async def drop(session: UserSession, upload: Upload) -> None:
-    """Ends an upload whose bytes are known to be wrong: nothing of it stays, and nothing is raised."""
+    """Discards an upload whose bytes are known to be wrong. Raises nothing."""
     with suppress(RaftmftError):
         await upload.checkpoints.stop()
     await upload.end(keep=False)
@@ -113,9 +112,9 @@ async def drop(session: UserSession, upload: Upload) -> None:
 
 
 async def let_go(session: UserSession, upload: Upload) -> None:
-    """Any other end: the latest bytes become the partial's, if that is possible; nothing is raised."""
+    """Suspends an upload, and keeps its latest bytes in the partial upload if possible. Raises nothing."""
     if not upload.file and not upload.is_removed:
-        # What earlier checkpoints covered is kept anyway, and there is nobody left to tell of trouble.
+        # Earlier checkpoints are kept in any case, and no client is left to report an error to.
         with suppress(RaftmftError, TimeoutError):
             async with asyncio.timeout(LAST_CHECKPOINT_S):
                 await upload.checkpoints.now()

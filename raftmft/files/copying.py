@@ -1,14 +1,16 @@
-"""copy-data: from a file that is open to read into an upload, sharing chunks instead of moving bytes.
+"""Copies data from an open file into an upload on the server, sharing chunks instead of moving bytes.
 
-A slot of the upload can be a chunk of the source where a whole chunk of the one falls on a whole slot of the other; a
-whole file into an empty upload takes the manifest as it is, in one step whatever its size. Only what lies across a
-chunk's edge goes through this worker, and everything if the two offsets differ within a chunk.
+A chunk of the source is shared if it aligns with a whole slot of the upload. A whole file that is copied into an empty
+upload shares its manifest, which takes one step for any size. Only partial chunks pass through this worker, or all
+bytes if the two offsets are not aligned with each other.
 
-Shared chunks count as held for the upload's publish (docs/contract.md, promise 1) though no put of this upload was
-answered for them: they belong to a published version, so a write quorum of their owners had them on disk before that
-version was acknowledged, and no member lets go of a copy before all owners have theirs. They cannot be swept meanwhile:
-while the source is open it pins its version, and before that can end the commit of `fs.copy` has the state machine keep
-the source's manifest until the upload ends; afterwards the published file itself refers to them.
+Shared chunks count as durable when the upload is published (docs/contract.md, promise 1), although this upload never
+put them. They belong to a published version, so a write quorum of their owners had them on disk before that version was
+acknowledged, and no member deletes a copy before all owners have theirs.
+
+The sweep cannot remove them in the meantime. The open source pins its version. Before the source can be closed, the
+CopyData command makes the state machine keep its manifest until the upload ends. After that, the published file refers
+to the chunks.
 """
 
 from __future__ import annotations
@@ -26,7 +28,7 @@ from raftmft.wire.worker.uploads import CopyData
 
 MOVED_AT_ONCE = 256 << 10
 SLOTS_A_TURN = 256
-"""Slots shared before others get their turn of the loop."""
+"""A copy yields to the event loop after sharing this many slots."""
 
 
 class CopyRange(NamedTuple):
@@ -38,10 +40,9 @@ class CopyRange(NamedTuple):
 
 
 async def copy(lookup: Lookup, source: ReadFile | WriteHandle, target: Upload, request: CopyRange) -> None:
-    """Copies as OpenSSH's server does: a length of 0 is until the end; FileError(EOF) if the source ends before
-    `length`.
+    """Copies a range as OpenSSH's server does. Raises FileError(END_OF_FILE) if the source ends before the range does.
 
-    Trouble poisons the upload, as a failed WRITE does. Cancelled: some of it may be copied.
+    A RaftmftError poisons the upload, as after a failed write. If the call is cancelled, a part may have been copied.
     """
     if isinstance(source, WriteHandle) and source.upload is target:
         raise FileError(Reason.FAILED, "a file cannot be copied into itself")

@@ -1,12 +1,12 @@
-"""check-file: digests of a file's content, without moving it.
+"""Computes digests of a file's content on the server.
 
-The BLAKE3 that was published with a file (upload.py says when there is one), and digests of whole files that this node
-has computed before (node/services/digests.py), are told at once. Others are computed beside the session's other
-requests (engine.py): a chunk at a time, in one thread of the worker, so that several sessions take turns. That ends
-with the session.
+Two kinds of digests are returned immediately: the BLAKE3 that was published with the file, if there is one
+(write/upload.py), and digests of whole files that this node has computed before (node/services/digests.py). Others are
+computed one chunk at a time in one thread of the worker, so that sessions take turns. The computation runs beside the
+session's other requests and ends with the session.
 
-A user who may read may check, and a check by name is an OPEN to read: by the same command, and so in the audit log. A
-check by handle keeps the open alive until it is done, also if the handle is closed meanwhile.
+A digest needs the right to read. A digest by path opens the file with the same command as a download, and therefore
+appears in the audit log. A digest by handle keeps the file open until it is done, even if the handle is closed.
 """
 
 from __future__ import annotations
@@ -41,11 +41,11 @@ class _Hash(Protocol):
 ALGORITHMS: dict[str, Callable[[], _Hash]] = {
     "md5": lambda: hashlib.md5(usedforsecurity=False), "sha1": lambda: hashlib.sha1(usedforsecurity=False),
     "sha256": hashlib.sha256, "blake3": blake3}
-"""In the order in which VERSION tells of them; md5 and sha1 for clients that know nothing else."""
+"""In the order in which they are announced. MD5 and SHA-1 are for clients that support nothing else."""
 LEAST_BLOCK = 256
-"""The draft's."""
+"""The minimum block size in the draft that specifies SFTP's check-file."""
 MAX_REPLY = MAX_DATA
-"""Bytes of digests in one reply."""
+"""The most bytes of digests in one reply."""
 
 Source = ReadFile | WriteHandle
 
@@ -70,8 +70,10 @@ class DigestService:
         self._threads = ThreadPoolExecutor(1, "digest")
 
     async def compute(self, session: int, source: Source, request: DigestRequest) -> tuple[str, bytes]:
-        """The algorithm's name and the digests, one for each block. FileError for what cannot be asked; RaftmftError if
-        the content cannot be had. Cancelled: nothing is left.
+        """Returns the name of the algorithm and the concatenated digests, one for each block.
+
+        Raises FileError for an invalid request, and RaftmftError if the content cannot be read. Cancellation leaves
+        nothing behind.
         """
         name = _chosen(request.algorithms)
         size = source.size if isinstance(source, ReadFile) else source.upload.size
@@ -80,12 +82,11 @@ class DigestService:
         end = min(size, request.offset + request.length) if request.length else size
         block = request.block
         if 0 < block < LEAST_BLOCK:
-            raise FileError(Reason.FAILED, f"blocks must have at least {LEAST_BLOCK} bytes, or 0 for a single one")
+            raise FileError(Reason.FAILED, f"block size must be at least {LEAST_BLOCK} bytes, or 0 for a single digest")
         each = ALGORITHMS[name]().digest_size
         if block and -(-(end - request.offset) // block) * each > MAX_REPLY:
-            raise FileError(Reason.FAILED,
-                            f"more than {MAX_REPLY // each} digests in a reply: ask for larger blocks or "
-                                         "for a part of the file")
+            raise FileError(Reason.FAILED, f"the reply would have more than {MAX_REPLY // each} digests; "
+                                           "request larger blocks or a part of the file")
         is_whole = isinstance(source, ReadFile) and not request.offset and end == size and not 0 < block < size
         if isinstance(source, ReadFile) and is_whole and size and name in source.digests:
             return name, bytes.fromhex(source.digests[name])
@@ -100,7 +101,7 @@ class DigestService:
         return name, digests
 
     async def _pieces(self, source: Source, start: int, end: int) -> AsyncGenerator[memoryview, None]:
-        # A reader of its own: the handle's goes on as if nobody had asked, and may be closed.
+        # A separate reader leaves the handle's cache and read-ahead undisturbed, and works after the handle is closed.
         content = Content(self._reader, source.content.manifest) if isinstance(source, ReadFile) else None
         try:
             while start < end:
@@ -110,7 +111,7 @@ class DigestService:
                     assert isinstance(source, WriteHandle)
                     piece = memoryview(await source.upload.read(start, count))
                     if len(piece) < count:
-                        raise FileError(Reason.FAILED, "the file was cut while it was checked")
+                        raise FileError(Reason.FAILED, "the file was truncated while its digest was being computed")
                 else:
                     if start + count < end:
                         content.ahead(slot + 1)
@@ -123,7 +124,7 @@ class DigestService:
 
 
 class _Blocks:
-    """The digests of consecutive blocks; of all of it if `size` is 0. `feed` is for a thread."""
+    """Hashes consecutive blocks of `size` bytes, or all input if `size` is 0. `feed` is called in a thread."""
 
     def __init__(self, new: Callable[[], _Hash], size: int) -> None:
         self._new, self._size = new, size
@@ -131,7 +132,7 @@ class _Blocks:
         self._done = bytearray()
 
     def feed(self, piece: memoryview) -> None:
-        """More bytes."""
+        """Hashes the next bytes."""
         while self._size and len(piece) >= self._left:
             self._hash.update(piece[: self._left])
             piece = piece[self._left :]
@@ -141,15 +142,16 @@ class _Blocks:
         self._left -= len(piece)
 
     def end(self) -> bytes:
-        """All digests; the last block may be shorter. Of nothing there is one, unless blocks were asked for."""
+        """Returns all digests. The last block may be short. Empty input has one digest if `size` is 0, otherwise none.
+        """
         if not self._size or self._left < self._size:
             self._done += self._hash.digest()
         return bytes(self._done)
 
 
 def _chosen(algorithms: list[str]) -> str:
-    """The first in the client's list that is known here."""
+    """Returns the first supported algorithm in the client's list."""
     for name in algorithms:
         if name in ALGORITHMS:
             return name
-    raise FileError(Reason.FAILED, f"none of these digests is known here; ask for one of {', '.join(ALGORITHMS)}")
+    raise FileError(Reason.FAILED, f"no supported digest algorithm was requested; use one of {', '.join(ALGORITHMS)}")

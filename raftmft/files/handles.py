@@ -22,7 +22,7 @@ from raftmft.wire.worker.names import Page, Row
 from raftmft.wire.worker.reads import Opened, ReadEnded
 
 MAX_HANDLES = 4096
-"""Open handles of one session, over all its channels: more than the state machine lets it have open files."""
+"""Limits the open handles of a login, over all channels. It exceeds the state machine's limit on open files."""
 
 
 class WriteMode(NamedTuple):
@@ -41,7 +41,7 @@ REPLACE = WriteMode(create=True, truncate=True)
 
 
 class ReadFile:
-    """A published version, open to read."""
+    """A published version that is open for reading."""
 
     def __init__(self, link: NodeLink, reader: ChunkReader, session: int, opened: Opened) -> None:
         self.size = opened.content.size
@@ -49,20 +49,22 @@ class ReadFile:
         self.file, self.open, self.digest = opened.file, opened.open, opened.digest
         self.version = opened.version
         self.digests: dict[str, str] = dict(opened.digests)
-        """Of the whole content, in hex, by algorithm, as far as they are known."""
+        """The known digests of the whole content, in hex, by algorithm."""
         if self.digest:
             self.digests["blake3"] = self.digest
         self._link, self._session = link, session
         self.content = Content(reader, opened.content, places_of(opened.places))
         self.is_checksum_only = opened.checksum_only
-        """It is a sender's upload that a rule has taken, or that the sender may not download."""
+        """Set for the sender's own upload if a rule has taken it, or if the sender may not download it."""
         self._bytes, self._ranges, self._has_met_end = 0, Ranges(), False
         self.is_ok, self.began_s = True, time.monotonic()
         self._next = self._users = 0
         self._read_s, self._ending = self.began_s, ""
 
     def try_read(self, offset: int, length: int) -> list[memoryview] | None:
-        """The bytes as views, fewer only at the end of the file; None if a chunk is not at hand. [] at the end."""
+        """Returns the bytes as views, or None if a chunk is not in memory. It returns fewer only at the end of the
+        file.
+        """
         if self.is_checksum_only:
             raise FileError(Reason.NOT_FOUND)
         end = min(self.size, offset + length)
@@ -79,7 +81,7 @@ class ReadFile:
             self._bytes += end - offset
             self._ranges.add(offset, end)
             self._read_s = time.monotonic()
-            if offset == self._next:  # a reader that goes on will want the next chunk
+            if offset == self._next:  # a sequential reader will need the next chunk
                 self.content.ahead((end - 1) // CHUNK_SIZE + 1)
             self._next = end
         elif offset == self.size:
@@ -87,7 +89,7 @@ class ReadFile:
         return pieces
 
     async def read(self, offset: int, length: int) -> list[memoryview]:
-        """As try_read, reading chunks as need be. RaftmftError if one cannot be had."""
+        """Like `try_read`, but loads chunks as needed. Raises RaftmftError if one cannot be loaded."""
         end = min(self.size, offset + length)
         while (pieces := self.try_read(offset, length)) is None:
             try:
@@ -102,7 +104,7 @@ class ReadFile:
         return pieces
 
     def pin(self) -> None:
-        """Until `unpin` the version stays open, although the handle may be closed."""
+        """Keeps the version open until `unpin`, even if the handle is closed."""
         self._users += 1
 
     def unpin(self) -> None:
@@ -112,7 +114,7 @@ class ReadFile:
             self._tell_end()
 
     def close(self, ending: str) -> None:
-        """Reports the end of the read (core/fs/downloads.py) to the node, as soon as nobody uses the file any more."""
+        """Reports the end of the read (core/fs/downloads.py) to the node, as soon as the file is no longer pinned."""
         self.content.close()
         if not self.is_ok:
             ending = downloads.FAILED
@@ -132,14 +134,14 @@ class ReadFile:
 
 
 class WriteHandle:
-    """A handle on an upload. Only those that write to it publish and end it (`is_owner`)."""
+    """A handle on an upload. Only a handle that was opened for writing (`is_owner`) publishes and ends it."""
 
     def __init__(self, upload: Upload, *, readable: bool, writable: bool, is_owner: bool) -> None:
         self.upload, self.readable, self.writable, self.is_owner = upload, readable, writable, is_owner
         self.began_s = time.monotonic()
         self.opened, self.written = upload.joins, -1
-        """How many handles had joined the upload when it was opened, and when it last changed something; -1: nothing
-        that is not published.
+        """The value of `upload.joins` when this handle was opened, and when it last changed something. `written` is -1
+        if the handle has no unpublished changes.
         """
 
 
@@ -147,7 +149,7 @@ DOTS = (b".", b"..")
 
 
 class Directory:
-    """A directory being listed: the dots, pages of published names, then the session's own unpublished ones."""
+    """A directory that is being listed: "." and "..", pages of published names, then the session's own uploads."""
 
     def __init__(self, path: Path, first_page: Page) -> None:
         self.path = path
@@ -156,25 +158,26 @@ class Directory:
         self.last = self.entries[-1][0] if len(self.entries) > len(DOTS) else b""
         """The name after which the next page begins."""
         self.told = b""
-        """The last published name that the client was told."""
+        """The last published name that was sent to the client."""
         self.attrs = FileAttrs(*self.entries[0][1:])
         self.own = dict(first_page.uploads)
 
     def add_page(self, page: Page) -> None:
-        """The next page came."""
+        """Appends the next page of names."""
         self.entries.extend(page.rows)
         self.has_more = page.more and bool(page.rows)
         if self.entries:
             self.last = self.entries[-1][0]
 
     def take(self, count: int) -> None:
-        """The client was told so many entries."""
+        """Removes the first `count` entries, which were sent to the client."""
         if count and self.entries[count - 1][0] not in DOTS:
             self.told = self.entries[count - 1][0]
         del self.entries[:count]
 
     def weigh(self, budget: Budget) -> None:
-        """Keeps the names that were not told yet only while there is room for that; they can be asked for again."""
+        """Discards the unsent names if the worker's budget has no space for them. They are fetched again when needed.
+        """
         if budget.worker is None:
             return
         if not self.entries:
@@ -217,7 +220,7 @@ class OpenHandles:
     def check_limit(self) -> None:
         """Raises Refused unless another handle may be opened."""
         if self._budget.handles >= MAX_HANDLES or not self._budget.has_handle():
-            raise Refused(Code.LIMIT, "too many handles are open: close some first")
+            raise Refused(Code.LIMIT, "too many open handles; close some first")
 
     def add(self, handle: _H) -> _H:
         """Records a new handle and returns it."""

@@ -1,8 +1,8 @@
-"""Where a client's path leads, and what this session is told of it: its own unpublished bytes first, else the node's
-answer (docs/contract.md, "What each session sees of a name").
+"""Resolves a client's paths, and reports what this session sees there.
 
-Only the node knows where a name leads, by links and after the renames of others; while the session has an upload open
-it is asked whether one of them stands there.
+A session sees its own unpublished upload if there is one, and otherwise the node's answer (docs/contract.md, "What each
+session sees of a name"). Only the node knows where a name leads, because of links and renames by other sessions. While
+the session has uploads open, each lookup therefore asks whether the path leads to one of them.
 """
 
 from __future__ import annotations
@@ -23,24 +23,24 @@ from raftmft.wire.worker.names import Found, ListDirectory, Stat, StatSpace
 
 PAGE_NAMES = 500
 MAX_TURNS = 40
-"""How often one path may go down and up again: each turn is a question to the node."""
+"""Limits how often a path may use ".." after a name, because each time needs a request to the node."""
 
 
 class Slash(Enum):
-    """What a path that ends by a slash asks of what it leads to."""
+    """What a path with a trailing slash must lead to."""
 
     THERE = auto()
-    """Anything, and ".." may follow it: for REALPATH, which OpenSSH's server answers by the letters of the path."""
+    """Anything that exists, and ".." may follow it. OpenSSH's server treats the path of REALPATH this way."""
     FOLLOWED = auto()
-    """A directory, or a link to one, which is then meant itself."""
+    """A directory, or a link to one, which is then followed."""
     ITSELF = auto()
-    """A directory, not a link: for what changes names."""
+    """A directory and not a link. This is for operations that change names."""
     IGNORED = auto()
-    """Nothing: it may be made yet."""
+    """The slash is not checked, for example because the directory is about to be created."""
 
 
 class Lookup:
-    """Questions of one session about names."""
+    """Looks up names for one session."""
 
     def __init__(self, link: NodeLink, session: UserSession) -> None:
         self._link, self._session = link, session
@@ -50,9 +50,10 @@ class Lookup:
         return await self._link.request(request, operation_ids.present())
 
     async def resolve(self, raw: bytes, slash: Slash = Slash.FOLLOWED) -> Path:
-        """The names of a client's path, without "..". As in a file system ".." leads to where the directory before it
-        stands, links followed, and is refused after what is no directory; so is a slash at the end. An empty path is
-        the home, as the draft has it.
+        """Returns the names of a client's path, without "..". An empty path is the home, as in the SFTP draft.
+
+        As in a file system, ".." leads to the parent of the preceding directory after following links. Both ".." and a
+        trailing slash are refused after anything but a directory.
         """
         names, is_directory = parse_path(raw)
         known: Path = ()
@@ -62,7 +63,7 @@ class Lookup:
             if up:
                 turns += 1
                 if turns > MAX_TURNS:
-                    raise BadPath(f"a path goes down and up again at most {MAX_TURNS} times")
+                    raise BadPath(f'a path may use ".." after a name at most {MAX_TURNS} times')
                 known = await self._there(known + names[:up], slash if slash == Slash.THERE else Slash.FOLLOWED)
             known, names = known[:-1], names[up + 1 :]
         if names and is_directory and slash != Slash.IGNORED:
@@ -80,16 +81,16 @@ class Lookup:
         return await self.ask(Stat(self._session.id, path, follow, [upload.id for upload in self._session.uploads()]))
 
     async def own_at(self, path: Path) -> Upload | None:
-        """The session's own upload that a path leads to. A path that leads nowhere leads to none."""
+        """Returns the session's own upload that a path leads to, or None if there is none or the path is invalid."""
         if not self._session.uploads():
             return None
         try:
             return self._session.upload((await self.look(path)).upload)
         except Refused:
-            return None  # whatever is done next is refused for the same reason, and says so
+            return None  # the operation that follows is refused for the same reason, and reports it
 
     async def stat(self, path: Path, *, follow: bool = True) -> FileAttrs:
-        """STAT, LSTAT."""
+        """Returns the attributes of the session's own upload at a path, or otherwise of the published entry."""
         answer = await self.look(path, follow=follow)
         own = self._session.upload(answer.upload)
         if own is not None:
@@ -99,7 +100,7 @@ class Lookup:
         return attrs_of(answer.entry)
 
     async def read_link(self, path: Path) -> bytes:
-        """READLINK: the target as it was given."""
+        """Returns the target of a symbolic link, exactly as it was given."""
         entry = (await self.look(path, follow=False)).entry
         if entry is None:
             raise FileError(Reason.NOT_FOUND)
@@ -108,13 +109,13 @@ class Lookup:
         return entry.target
 
     async def real_path(self, raw: bytes) -> Path:
-        """REALPATH: without links. The last name may be missing yet."""
+        """Returns the path with all links resolved. The last name need not exist."""
         path = await self.resolve(raw, Slash.THERE)
         return (await self.look(path)).path if path else path
 
     # --- directories -----------------------------------------------------------------------------
     async def open_directory(self, path: Path) -> Directory:
-        """OPENDIR, with the first page."""
+        """Opens a directory and fetches its first page."""
         page = await self.ask(ListDirectory(self._session.id, path, None, PAGE_NAMES, bool(self._session.uploads())))
         directory = Directory(path, page)
         directory.weigh(self._session.budget)
@@ -148,7 +149,7 @@ class Lookup:
         try:
             answer = await self.ask(StatSpace(self._session.id, path))
         except Refused as refusal:
-            # An own upload to a new name stands nowhere yet.
+            # The node does not find the path of the session's own upload to a new name.
             if await self.own_at(path) is None:
                 raise refusal
             answer = await self.ask(StatSpace(self._session.id, ()))

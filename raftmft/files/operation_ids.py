@@ -1,7 +1,7 @@
-"""Ids of operations: what a client asked for, from here to the Raft index in the node's log.
+"""Operation ids, which trace a client's request from the worker to a Raft index in the node's log.
 
-Each request of a client that waits for the node has an id, unique in this node's logs for all that matters: a tag drawn
-for the channel, and a counter. It is the present one while the request is served, also in tasks that it began.
+Each request that waits for the node gets an id that is practically unique in this node's logs: a random tag for the
+channel, and a counter. The id is current while the request is served, including in the tasks that it starts.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ _PRESENT: ContextVar[str] = ContextVar("raftmft_operation", default="")
 
 
 def present() -> str:
-    """The id of the operation that is being served; "" outside of any."""
+    """Returns the id of the operation that is being served, or "" if there is none."""
     return _PRESENT.get()
 
 
@@ -24,10 +24,10 @@ class OperationIds:
         self._tag, self._count = secrets.token_hex(3), 0
 
     def begin(self) -> None:
-        """A new id is the present one of this task from now on."""
+        """Makes a new id the current one for this task."""
         self._count += 1
         _PRESENT.set(f"{self._tag}.{self._count}")
 
     def end(self) -> None:
-        """What this task does from now on is for no operation of the client."""
+        """Clears the current id, because the task's further work belongs to no client operation."""
         _PRESENT.set("")

@@ -1,8 +1,9 @@
-"""Bandwidth in a worker: a channel of a limited session moves only bytes that the leader leased to it.
+"""Enforces bandwidth limits in a worker. A channel of a limited session transfers only bytes leased from the leader.
 
-The theory is in coordination/bandwidth.py. Bytes are paid for before they are stored or sent, so a client that leaves
-owes nothing. A channel wants what it waits for, and as much again as it moved lately: below its limit it hardly ever
-waits. While no limited channel moves bytes there is no timer and no message.
+coordination/bandwidth.py explains the leases. Bytes are paid for before they are stored or sent, so a client that
+disconnects owes nothing. A channel requests the bytes that it is waiting for plus as many as it has transferred
+recently, so it rarely waits while it is below its limit. There are no timers or messages while all limited channels are
+idle.
 """
 
 from __future__ import annotations
@@ -23,13 +24,13 @@ from raftmft.wire.worker.message import Message
 
 LATELY_S = 0.25
 IDLE_S = 0.3
-"""A channel that moved nothing for so long gives back what it holds."""
+"""A channel that has transferred nothing for this long returns its leased bytes."""
 ASK_AGAIN_S = 0.1
 MAX_WANTS_A_ROUND = 3
 
 
 class Pace:
-    """One direction of one channel, for one task at a time."""
+    """Paces one direction of one channel. Only one task may use it at a time."""
 
     def __init__(self, pacer: Pacer, session: int, direction: int) -> None:
         self._pacer, self._key = pacer, (session, direction)
@@ -41,24 +42,25 @@ class Pace:
 
     @property
     def is_limited(self) -> bool:
-        """Whether bytes must be paid for now."""
+        """Whether a bandwidth limit currently applies."""
         return self._key in self._pacer.limited
 
     async def pieces(self, data: bytes | bytearray | memoryview) -> AsyncIterator[memoryview]:
-        """The bytes, each piece as soon as it is paid for. After `close` the rest never comes."""
+        """Yields the bytes in pieces, each as soon as it is paid for. Stops early after `close`."""
         rest = memoryview(data)
         while rest and (size := await self._some(len(rest))):
             yield rest[:size]
             rest = rest[size:]
 
     async def pay(self, size: int) -> bool:
-        """Waits until so many bytes are paid for; False after `close`. Cancelled: what was paid is spent."""
+        """Waits until `size` bytes are paid for. Returns False after `close`. Cancellation does not refund any bytes.
+        """
         while size and not self._is_closed:
             size -= await self._some(size)
         return not self._is_closed
 
     def close(self) -> None:
-        """The channel is gone: nothing waits any longer."""
+        """Ends all waiting, because the channel is closed."""
         self._is_closed = True
         self.changed.set()
 
@@ -86,34 +88,34 @@ class Pace:
 
     # --- for the pacer ---------------------------------------------------------------------------
     def is_idle(self, now: float) -> bool:
-        """Whether it has no use for leases."""
+        """Returns whether the channel needs no more leases."""
         return self._is_closed or (not self._awaited and now - self._moved_s > IDLE_S)
 
     def wanted(self, now: float) -> int:
-        """The bytes to ask for."""
+        """Returns the number of bytes to request."""
         return max(0, self._awaited + int(self._moved_lately(now)) - self._held)
 
     def leased(self, size: int, good_until_s: float) -> None:
-        """A lease came, which also renews what is left of the one before."""
+        """Adds a lease, which also renews the rest of the previous one."""
         self._held += size
         self._good_until_s = good_until_s
         self.changed.set()
 
     def give_back(self, now: float) -> int:
-        """The bytes that it will not or may not use, and holds no longer."""
+        """Gives up the leased bytes if the channel is idle or the lease has expired, and returns their number."""
         size = self._held if self.is_idle(now) or now >= self._good_until_s else 0
         self._held -= size
         return size
 
 
 class Pacer:
-    """Asks for the leases of all channels of a worker. `notify` tells the node; `told` takes what it tells."""
+    """Requests leases for all channels of a worker. `notify` sends to the node, and `receive` handles its messages."""
 
     def __init__(self, notify: Callable[[Want], None], clock: Callable[[], float] = time.monotonic) -> None:
         self._notify, self.clock = notify, clock
         self.numbers = itertools.count()
         self.limited: dict[tuple[int, int], str] = {}
-        """The user, by session and direction."""
+        """The user of each limited session, by session and direction."""
         self._active: dict[int, Pace] = {}
         self._unused: Counter[tuple[str, int]] = Counter()
         self._timer: asyncio.TimerHandle | None = None
@@ -121,11 +123,11 @@ class Pacer:
         self._asked_s = -math.inf
 
     def paces(self, session: int) -> tuple[Pace, Pace]:
-        """Up and down, for a new channel."""
+        """Returns the upload and download paces for a new channel."""
         return Pace(self, session, leases.UP), Pace(self, session, leases.DOWN)
 
     def told(self, message: Message) -> None:
-        """A notification of the node."""
+        """Handles a notification from the node."""
         if isinstance(message, Limited):
             self.limited = {(session, direction): user for session, user, direction in message.sessions}
             for pace in self._active.values():
@@ -141,7 +143,7 @@ class Pacer:
             self._ask_soon()
 
     def waits(self, pace: Pace) -> None:
-        """A channel has run dry."""
+        """Schedules a request for a channel that has no valid lease left."""
         self._active[pace.number] = pace
         self._ask_soon()
 

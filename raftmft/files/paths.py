@@ -1,8 +1,8 @@
-"""SFTP paths as names below the user's home, from which nothing climbs out.
+"""Parses a client's paths into names below the user's home. No path can leave the home.
 
-The home is "/". A relative path starts there too, since a session never leaves it. "." and empty parts vanish, and so
-does ".." at the beginning. Elsewhere only the node knows what ".." leads to, as links may stand before it (lookup.py).
-Names are bytes; which bytes they spell is nobody's business.
+The home is "/", and relative paths also start there. "." and empty parts are dropped, as is ".." at the beginning.
+Elsewhere, only the node knows where ".." leads, because a link may precede it (lookup.py). Names are bytes, and their
+encoding is not interpreted.
 """
 
 from __future__ import annotations
@@ -15,22 +15,20 @@ Path = tuple[bytes, ...]
 
 
 class BadPath(Exception):
-    """The client's path cannot name anything; the text is one line."""
+    """The client's path is invalid. The message is one line."""
 
 
 class Steps(NamedTuple):
-    """The names of a path, which may hold "..". If `is_directory` it ended by a slash or a dot, as only a directory's
-    may.
-    """
+    """The names of a path, which may include "..". `is_directory` is set if the path ends with a slash or "." part."""
 
     names: Path
     is_directory: bool
 
 
 def parse_path(raw: bytes) -> Steps:
-    """What a client's path says. BadPath for NUL bytes, a name over 255 bytes or a path over the limit."""
+    """Splits a client's path into names. Raises BadPath for a NUL byte, or if a name or the path is too long."""
     if b"\0" in raw:
-        raise BadPath("a path cannot hold a NUL byte")
+        raise BadPath("a path cannot contain a NUL byte")
     parts = raw.split(b"/")
     names: list[bytes] = []
     for name in parts:
@@ -45,5 +43,5 @@ def parse_path(raw: bytes) -> Steps:
 
 
 def path_bytes(path: Path) -> bytes:
-    """The absolute path that the client sees."""
+    """Returns the absolute path that the client sees."""
     return b"/" + b"/".join(path)

@@ -1,20 +1,20 @@
-"""Several handles of one channel that write to one file, as they would with OpenSSH's server.
+"""Lets several handles of one channel write to one file, as they can with OpenSSH's server.
 
-sshfs is why: it sends a CLOSE in the background, so that the OPEN of a program that closes a file and opens it again
-overtakes it. Had that handle a view of its own, it would not see what was just written, and its CLOSE would be refused
-since the file changed meanwhile, which sshfs tells nobody.
+sshfs needs this. It closes files in the background, so when a program closes a file and reopens it, the open can
+overtake the close. With a separate upload, the new handle would not see what was just written. Its commit would also be
+refused because the file has changed, and sshfs would not report that error.
 
-So a second OPEN to write joins the upload that is there, and all its handles see what any of them wrote. A CLOSE
-publishes it, and the upload goes on from that version until its last handle is closed. But nobody else may see what is
-not closed: while another handle that has written is open, too, a CLOSE publishes nothing and says so (FAILURE); what it
-wrote is published with the last of them. (An upload to a new name is continued by the next handle that is opened on it,
-as a partial is: that handle publishes what others wrote before.) sshfs hardly ever comes to that, since its CLOSE is
-late by less than the next WRITE takes.
+A second `open_write` therefore joins the existing upload, and all its handles see what any of them has written. A
+commit publishes the upload, which continues from that version until its last handle is closed. Other sessions must not
+see uncommitted bytes, however. While another handle that has written is still open, a commit publishes nothing and
+fails, and its bytes are published with the last such handle. This rarely happens with sshfs, whose delayed close
+usually arrives before the next write. An upload to a new name is continued like a partial upload: a new handle also
+publishes what others wrote before it was opened.
 
-An fsync is about the file, as on any file system: what all handles wrote is published, and they go on.
+As on any file system, a sync applies to the file. It publishes what all handles have written, and they stay open.
 
-Apart stay: what is truncated by OPEN (the last CLOSE wins whole), what is appended (its CLOSE puts it at the file's
-new end), and an upload without changes whose file moved on.
+An open gets a separate upload if it truncates (the last commit replaces the whole file), if it appends (its commit adds
+the bytes at the file's new end), or if the existing upload has no changes and its file has a newer version.
 """
 
 from __future__ import annotations
@@ -30,8 +30,9 @@ from raftmft.files.write.upload import Upload
 
 
 async def join(lookup: Lookup, uploads: list[Upload], own: Upload, path: Path, how: WriteMode) -> WriteHandle | None:
-    """One more handle on `own`, the session's upload that `path` leads to; None if this OPEN is to begin another one.
-    `uploads` are the channel's: what another channel writes is not written to from here.
+    """Returns another handle on `own`, the session's upload at `path`, or None if this open needs a separate upload.
+
+    `uploads` are those of this channel. An upload of another channel is never joined.
     """
     is_appended = own.appends or (how.append and own.file)
     if own not in uploads or own.saves.failure is not None or is_appended or how.truncate or how.exclusive:
@@ -45,17 +46,19 @@ async def join(lookup: Lookup, uploads: list[Upload], own: Upload, path: Path, h
 
 
 async def publish(handle: WriteHandle, others: list[WriteHandle]) -> None:
-    """A CLOSE of a handle that `others` on its upload outlive. Trouble that is not about them poisons the upload: their
-    CLOSE will fail, too. It is raised.
+    """Commits a handle while the `others` on its upload stay open.
+
+    Raises Refused if they have unpublished changes. Any other error also poisons the upload, so that their commits fail
+    too.
     """
     upload = handle.upload
     upload.saves.check()
     if handle.written < 0 or not upload.is_changed:
         return
-    # What stood in an unpublished file when the handle was opened is what it continues.
+    # In a file that was never published, a handle takes over the bytes that were written before it was opened.
     since = 0 if upload.file else handle.opened
     if any(other.written >= since for other in others):
-        raise Refused(Code.CONFLICT, "it is also written through another handle, and is published when that is closed")
+        raise Refused(Code.CONFLICT, "another handle is writing to this file; closing that handle will publish it")
     try:
         await upload.publish(goes_on=True)
     except RaftmftError as trouble:
@@ -66,13 +69,13 @@ async def publish(handle: WriteHandle, others: list[WriteHandle]) -> None:
 
 
 async def sync(lookup: Lookup, upload: Upload, handles: list[WriteHandle]) -> None:
-    """An fsync through any handle on the upload; `handles` are those of this channel that write to it."""
+    """Syncs an upload through any of its handles. `handles` are those of this channel that write to it."""
     if upload.is_removed or upload.is_ended or not handles:
-        # Without a name there is nothing to publish. What another channel writes, perhaps at this very moment, is not
-        # to be published from here; its prefix is made durable all the same.
+        # An upload without a name cannot be published. One that another channel writes must not be published from here,
+        # because a write may be in progress. In both cases, the written bytes are still made durable.
         await upload.checkpoints.now()
         if not (upload.is_removed or upload.is_ended):
-            raise Refused(Code.CONFLICT, "another channel writes it: an fsync there publishes it")
+            raise Refused(Code.CONFLICT, "another channel is writing to this file; use fsync there to publish it")
         return
     await closing.sync(lookup, upload)
     for handle in handles:

@@ -1,4 +1,4 @@
-"""What the sessions of a worker did, counted for its node, which hears of it once a second."""
+"""Counts the traffic of a worker's sessions, which is reported to the node once per second."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ import time
 from raftmft.wire.worker.control import Load
 
 MAX_UNTOLD = 20_000
-"""Transfers in one report; a worker ends far fewer in a second."""
+"""Limits the transfers in one report. A worker finishes far fewer in a second."""
 
 
 class Traffic:
-    """Bytes of file content in and out, and requests other than READ and WRITE, since the worker began."""
+    """Counts content bytes in and out, transfers, and requests other than reads and writes since the worker started."""
 
     def __init__(self) -> None:
         self.bytes_in = self.bytes_out = self.operations = self.transfers = 0
@@ -19,13 +19,13 @@ class Traffic:
         self._told_operations = 0
 
     def ended(self, is_upload: bool, result: str, began_s: float) -> None:
-        """A transfer is over; `result` is one of wire/link.py's RESULTS."""
+        """Records the end of a transfer. `result` is OK, FAILED, REFUSED or INTERRUPTED."""
         self.transfers += 1
         if len(self._untold) < MAX_UNTOLD:
             self._untold.append((is_upload, result, time.monotonic() - began_s))
 
     def report(self, sessions: int) -> Load:
-        """All bytes; and the operations and transfers since the last report."""
+        """Returns the total bytes, and the operations and transfers since the last report."""
         transfers, self._untold = self._untold, []
         operations, self._told_operations = self.operations - self._told_operations, self.operations
         return Load(sessions, self.bytes_in, self.bytes_out, operations, transfers)

@@ -1,8 +1,8 @@
-"""Memory for whole chunks that clients read, used again and again.
+"""A pool of buffers for the whole chunks that clients read.
 
-The system clears each page of fresh memory when it is first touched. For a megabyte that takes longer than to decrypt
-it, so memory that nobody refers to any more is kept for the next chunk. Nobody has to give it back: a bytearray cannot
-change its length while there is a view of it, and so it tells by itself whether it is in use.
+The kernel clears each page of new memory when it is first touched. For a megabyte, that takes longer than decrypting
+it, so unused buffers are kept for later chunks. They need not be returned explicitly: a bytearray cannot be resized
+while a view of it exists, so an attempt to resize it shows whether it is in use.
 """
 
 from __future__ import annotations
@@ -13,22 +13,22 @@ from collections import deque
 from raftmft.store.reader import LARGEST_RECORD
 
 MAX_UNUSED = 8
-"""Rooms that are kept for later; of more, one goes whenever another is taken."""
+"""The pool size above which taking a buffer also frees an unused one."""
 
 
 class ChunkMemory:
-    """For all threads of a process."""
+    """A thread-safe pool of chunk buffers."""
 
     def __init__(self) -> None:
         self._rooms: deque[bytearray] = deque()
         self._lock = threading.Lock()
 
     def __len__(self) -> int:
-        """How many there are, used or not."""
+        """Returns the number of buffers, whether used or not."""
         return len(self._rooms)
 
     def take(self) -> memoryview:
-        """LARGEST_RECORD bytes with anything in them; theirs who have a view of them, or of a part."""
+        """Returns a buffer of LARGEST_RECORD uninitialized bytes, which is in use while any view of it exists."""
         with self._lock:
             rooms = self._rooms
             for _ in range(len(rooms)):  # the one taken longest ago comes first

@@ -1,8 +1,8 @@
-"""Reading a manifest's content: whole chunks, each verified once when it is read, a few kept, the next read ahead.
+"""Reads the content of a manifest in whole, verified chunks, with a small cache and read-ahead.
 
-`ChunkReader` finds one chunk: at its known place, else where the node says, else the node fetches it from a peer. A
-chunk whose hash is wrong is reported to the node and looked for elsewhere; it is never given out. `Content` is one
-manifest being read; what all contents of a worker keep is bounded by the shared `ChunkCache`.
+`ChunkReader` reads one chunk from its known location, or asks the node for the location, or has the node fetch the
+chunk from a peer. A chunk with a wrong hash is never returned: it is reported to the node, and another copy is tried.
+`Content` reads one manifest. The shared `ChunkCache` limits the chunks that all of a worker's `Content` objects keep.
 """
 
 from __future__ import annotations
@@ -25,19 +25,19 @@ from raftmft.wire.worker.chunks import BadChunk, FetchChunk, LocateChunks, Place
 from raftmft.wire.worker.control import AwaitSettings
 
 CACHE_BYTES = 192 << 20
-"""What all open files of one worker keep of verified chunks, index chunks among them."""
+"""Limits the verified chunks, including index chunks, that all open files of a worker keep."""
 KEPT_CHUNKS = 3
-"""What one open file keeps: the present chunk, the one before, the one read ahead."""
+"""An open file keeps the current chunk, the previous one and the one that was read ahead."""
 LOCATE_AHEAD = 64
 MAX_PLACES = 64
 _INDEX = -1
-"""Stands in the cache for the index chunk that a content keeps."""
+"""The slot number under which the cache tracks a content's index chunk."""
 READ_THREADS = 4
 ATTEMPTS = 3
 
 
 class ChunkCache:
-    """Bounds the verified chunks of all contents together; the least recently kept goes first."""
+    """Limits the verified chunks of all contents together, evicting the oldest first."""
 
     def __init__(self, most_bytes: int = CACHE_BYTES) -> None:
         self._most_bytes = most_bytes
@@ -45,7 +45,7 @@ class ChunkCache:
         self._bytes = 0
 
     def add(self, content: Content, slot: int, size: int) -> None:
-        """The content keeps a chunk; others let go of theirs if that is too much."""
+        """Records that a content keeps a chunk, and evicts older chunks if the limit is exceeded."""
         self._entries[id(content), slot] = (content, size)
         self._bytes += size
         while self._bytes > self._most_bytes and len(self._entries) > 1:
@@ -54,7 +54,7 @@ class ChunkCache:
             owner.forget(old)
 
     def drop(self, content: Content, slot: int) -> None:
-        """The content lets go of a chunk."""
+        """Records that a content has discarded a chunk."""
         entry = self._entries.pop((id(content), slot), None)
         if entry is not None:
             self._bytes -= entry[1]
@@ -71,17 +71,17 @@ class ChunkReader:
         self.cache = ChunkCache()
 
     async def load(self, chunk_id: bytes, place: Location | None = None) -> bytes:
-        """The chunk as it is stored, verified, from `place` or wherever it is found. RaftmftError if no good copy
-        comes.
+        """Returns a verified chunk in its stored form, trying `place` first. Raises RaftmftError if no copy is intact.
         """
         return bytes(await self._load(chunk_id, place, None))
 
     async def content(self, chunk_id: bytes, length: int, place: Location | None = None) -> Bytes:
-        """The `length` bytes of a file that the chunk holds. Else as `load`."""
+        """Like `load`, but returns the `length` bytes of file content in the chunk, decrypted."""
         try:
             return await self._load(chunk_id, place, length)
         except KeyUnknown:
-            # Another member may have heard of a new key before this worker; what names the chunk came after the key.
+            # Another member may have used a new key before this worker received it. The key was committed before
+            # anything that refers to the chunk, so it is in the node's next settings.
             await self._link.request(AwaitSettings())
             return await self._load(chunk_id, None, length)
 
@@ -102,10 +102,10 @@ class ChunkReader:
                 place = None
             except OSError as error:
                 raise RaftmftError(f"this node cannot read its disk: {error.strerror}") from error
-        raise RaftmftError("a chunk of this file is damaged on this node and no good copy came; try again")
+        raise RaftmftError("a chunk of this file is damaged on this node and no intact copy was found; try again")
 
     def _read(self, place: Location, chunk_id: bytes, length: int | None) -> Bytes:
-        """In a thread, which keeps its room for what is encrypted."""
+        """Reads and decrypts a chunk. Runs in a thread, which has its own buffer for ciphertext."""
         if length is None:
             return self._segments.read(place, chunk_id)
         if length < CHUNK_SIZE:
@@ -118,17 +118,17 @@ class ChunkReader:
         return self._keys.decrypt(stored, length, self._memory.take())
 
     async def locate(self, ids: list[bytes]) -> list[Location | None]:
-        """Where chunks lie on this node, as far as the node knows."""
+        """Returns the location of each chunk on this node, or None where the node knows of none."""
         return places_of(await self._link.request(LocateChunks(ids)))
 
     async def _fetch(self, chunk_id: bytes) -> Location | bytes:
-        """Where the node has put it, or its verified content if this disk is full."""
+        """Has the node fetch a chunk. Returns its new location, or its verified content if the local disk is full."""
         found = await self._link.request(FetchChunk(chunk_id))
         return found if isinstance(found, bytes) else make_location(found)
 
 
 class Content:
-    """One manifest, read slot by slot. `places` are those of the manifest's own ids, where known."""
+    """Reads one manifest slot by slot. `places` are the known locations of the ids in the manifest itself."""
 
     def __init__(self, reader: ChunkReader, manifest: Manifest, places: list[Location | None] | None = None) -> None:
         self.manifest = manifest
@@ -138,31 +138,34 @@ class Content:
         self._index_ids = len(self._ids) - (chunk_count(manifest.size) - self._indexed)
         self._places: dict[int, Location | None] = dict(enumerate(known[self._index_ids :], self._indexed))
         self._index_places = known[: self._index_ids]
-        self._index: tuple[int, bytes] = (-1, b"")  # up to 1 MiB; one is enough for whoever reads on
+        self._index: tuple[int, bytes] = (-1, b"")  # up to 1 MiB; one is enough for sequential reading
         self._chunks: OrderedDict[int, Bytes] = OrderedDict()
         self._coming: dict[int, asyncio.Task[Bytes]] = {}
         self._is_closed = False
 
     def length_of(self, slot: int) -> int:
-        """How many bytes the slot's chunk must have."""
+        """Returns the number of content bytes in the slot's chunk."""
         return min(CHUNK_SIZE, self.manifest.size - slot * CHUNK_SIZE)
 
     def peek(self, slot: int) -> Bytes | None:
-        """The chunk, if it is at hand."""
+        """Returns the slot's chunk if it is in memory."""
         return self._chunks.get(slot)
 
     async def chunk(self, slot: int) -> Bytes:
-        """The slot's chunk, verified. RaftmftError if it cannot be had. Cancelled: the read goes on and is kept."""
+        """Returns the slot's verified chunk. Raises RaftmftError if it cannot be read.
+
+        If the call is cancelled, the read continues and its result is cached.
+        """
         data = self._chunks.get(slot)
         return data if data is not None else await asyncio.shield(self._start(slot))
 
     def ahead(self, slot: int) -> None:
-        """Begins to read a chunk that will be wanted; trouble shows only when it is asked for."""
+        """Starts reading a chunk that will probably be needed. Errors are ignored until the chunk is requested."""
         if 0 <= slot < chunk_count(self.manifest.size) and slot not in self._chunks:
             self._start(slot)
 
     async def id_of(self, slot: int) -> bytes:
-        """The id of the slot's chunk."""
+        """Returns the id of the slot's chunk."""
         if slot >= self._indexed:
             return self._ids[self._index_ids + slot - self._indexed]
         group, position = divmod(slot, IDS_PER_INDEX)
@@ -170,8 +173,7 @@ class Content:
         return ids[position * ID_SIZE : (position + 1) * ID_SIZE]
 
     async def ids(self, first: int, end: int) -> bytes:
-        """The ids of slots first..end, of which there must be so many, concatenated; they lie in one index chunk's
-        range.
+        """Returns the concatenated ids of the slots `first` to `end - 1`, which must exist and share one index chunk.
         """
         group = first // IDS_PER_INDEX
         index, start = (await self.index(group) if first < self._indexed else b""), group * IDS_PER_INDEX
@@ -179,7 +181,7 @@ class Content:
         return index[(first - start) * ID_SIZE : (end - start) * ID_SIZE] + b"".join(own)
 
     async def index(self, group: int) -> bytes:
-        """The content of an index chunk: the ids of up to IDS_PER_INDEX slots."""
+        """Returns the content of an index chunk: the ids of up to IDS_PER_INDEX slots."""
         if self._index[0] != group:
             place = self._index_places[group] if group < len(self._index_places) else None
             ids = await self._reader.load(self._ids[group], place)
@@ -194,14 +196,14 @@ class Content:
         return self._index[1]
 
     def forget(self, slot: int) -> None:
-        """Lets go of a chunk (for the cache)."""
+        """Discards a chunk that the cache has evicted."""
         if slot == _INDEX:
             self._index = (-1, b"")
         else:
             self._chunks.pop(slot, None)
 
     def close(self) -> None:
-        """Lets go of everything."""
+        """Discards all chunks and cancels the reads in progress."""
         self._is_closed = True
         for slot in [*self._chunks, _INDEX]:
             self._reader.cache.drop(self, slot)
@@ -214,7 +216,8 @@ class Content:
         task = self._coming.get(slot)
         if task is None:
             task = self._coming[slot] = asyncio.get_running_loop().create_task(self._load(slot))
-            task.add_done_callback(lambda done: done.cancelled() or done.exception())  # a read ahead may fail unseen
+            # a failed read-ahead is not logged
+            task.add_done_callback(lambda done: done.cancelled() or done.exception())
         return task
 
     async def _load(self, slot: int) -> Bytes:
@@ -228,7 +231,7 @@ class Content:
             return data
         finally:
             self._coming.pop(slot, None)
-            self._places.pop(slot, None)  # asked again after a chunk was evicted: it may have moved
+            self._places.pop(slot, None)  # the chunk may have moved by the time it is read again
 
     def _keep(self, slot: int, data: Bytes) -> None:
         self._chunks[slot] = data
@@ -247,5 +250,5 @@ class Content:
 
 
 def places_of(places: list[Place | None]) -> list[Location | None]:
-    """Locations as the link carries them."""
+    """Converts locations from the form in which the node sends them."""
     return [None if place is None else make_location(place) for place in places]

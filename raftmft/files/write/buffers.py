@@ -1,8 +1,8 @@
-"""What the open uploads of one session keep in memory, and which bytes of an upload are contiguous from its start.
+"""The memory budgets of sessions and workers, and the tracking of an upload's contiguous prefix.
 
-A slot that is being written lies in memory as a `Slot`, at most 1 MiB. All slots of a session together, those on their
-way to the store included, are bounded by MAX_SLOTS, and those of all sessions of a worker by WORKER_SLOTS and
-LEAST_SLOTS; beyond it the session's oldest one is stored and let go of.
+A slot (1 MiB of a file) that is being written is kept in memory as a `Slot`. MAX_SLOTS limits the slots of one session,
+including those that are being stored. WORKER_SLOTS limits those of all sessions of a worker, but each session may
+always have LEAST_SLOTS. At a limit, the session's oldest slot is stored and evicted.
 """
 
 from __future__ import annotations
@@ -14,24 +14,28 @@ from typing import Protocol
 from weakref import WeakSet
 
 MAX_SLOTS = 16
-"""MiB of file content that one session's uploads keep in memory, at most."""
+"""The most slots (MiB of content) that the uploads of one session keep in memory."""
 WORKER_SLOTS = 32
-"""MiB that the uploads of all sessions of a worker keep in memory, but for LEAST_SLOTS of each."""
+"""The most slots that all sessions of a worker keep in memory, except that each may always have LEAST_SLOTS."""
 LEAST_SLOTS = 2
-"""What a session may always keep: any write touches at most so many, so it never waits for another session."""
+"""One write touches at most this many slots, so a session never has to wait for another one."""
 MAX_ISLANDS = 256
 MAX_LISTINGS = 64
-"""Directories, over all sessions of a worker, that keep names (up to 500, 270 KiB) that were not asked for yet."""
+"""How many directory listings of a worker may keep unsent names (up to 500 names, or 270 KiB, each)."""
 WORKER_HANDLES, LEAST_HANDLES = 16_384, 256
-"""Open handles of all sessions of a worker, but for LEAST_HANDLES of each. One takes 2 KiB, of a large file 20."""
+"""Limits the open handles of a worker, except that each session may always have LEAST_HANDLES. A handle uses 2 KiB, or
+20 KiB for a large file.
+"""
 WINDOWS_BYTES = 256 << 20
-"""What the clients of all channels of a worker may send unread, but for LEAST_WINDOW_BYTES of each."""
+"""Limits the sum of the windows of a worker's channels, except that each gets at least LEAST_WINDOW_BYTES."""
 MAX_WINDOW_BYTES, LEAST_WINDOW_BYTES = 4 << 20, 128 << 10
 
 
 class Slot:
-    """A slot's bytes. `is_dirty` until they are on their way to the store; the first `stable` bytes are stored as the
-    slot's present chunk and were not overwritten since.
+    """The bytes of a slot in memory.
+
+    `is_dirty` is set while it has changes whose save has not begun. The first `stable` bytes are stored as the slot's
+    current chunk and have not been overwritten since.
     """
 
     __slots__ = ("buffer", "is_dirty", "stable")
@@ -41,7 +45,7 @@ class Slot:
         self.stable = 0 if is_dirty else len(buffer)
 
     def write(self, position: int, data: memoryview) -> None:
-        """Puts bytes at a position; a gap before them becomes zeros."""
+        """Writes bytes at a position, filling any gap before them with zeros."""
         buffer = self.buffer
         have = len(buffer)
         if position == have:
@@ -56,7 +60,7 @@ class Slot:
         self.is_dirty = True
 
     def fit(self, length: int) -> None:
-        """Cuts, or pads with zeros, to `length` bytes."""
+        """Truncates the slot, or pads it with zeros, to `length` bytes."""
         have = len(self.buffer)
         if have > length:
             del self.buffer[length:]
@@ -69,19 +73,19 @@ class Slot:
 
 
 class ChangeSignal:
-    """Wakes everyone who waits for something to change; each then looks again for itself."""
+    """Wakes all tasks that wait for a change. Each must then check its own condition again."""
 
     def __init__(self) -> None:
         self._waiting: list[asyncio.Future[None]] = []
 
     async def wait(self) -> None:
-        """Returns at the next ring."""
+        """Waits for the next change."""
         waiter = asyncio.get_running_loop().create_future()
         self._waiting.append(waiter)
         await waiter
 
     def ring(self) -> None:
-        """Something changed."""
+        """Wakes all waiting tasks."""
         waiting, self._waiting = self._waiting, []
         for waiter in waiting:
             if not waiter.done():
@@ -89,85 +93,85 @@ class ChangeSignal:
 
 
 class SlotOwner(Protocol):
-    """An upload, as far as it has slots in memory."""
+    """What a budget needs from an upload that has slots in memory."""
 
     def let_go(self, number: int) -> bool:
-        """Begins to store a slot whose room is needed; False if it must wait for `stored_more`."""
+        """Starts storing a slot to free its memory. Returns False if the caller must first await `stored_more`."""
 
     async def stored_more(self) -> None:
-        """Returns when a slot was stored, or given up."""
+        """Waits until a save has progressed or failed."""
 
 
 class WorkerBudget:
-    """The slots in memory of all sessions of a worker. A session that is gone counts as long as its bytes are there."""
+    """The memory budget of a worker. A session that has ended counts for as long as its slots are in memory."""
 
     def __init__(self, most_slots: int = WORKER_SLOTS) -> None:
         self._most = most_slots
         self._budgets: WeakSet[Budget] = WeakSet()
         self._listings: WeakSet[object] = WeakSet()
         self.windows_bytes = 0
-        """Granted to the channels that are open."""
+        """The sum of the windows of all open channels."""
 
     def has_room(self, slots: int) -> bool:
-        """Whether so many more slots may be taken into memory."""
+        """Returns whether this many more slots fit into memory."""
         return sum(budget.held for budget in self._budgets) + slots <= self._most
 
     def has_handle(self) -> bool:
-        """Whether one more handle may be opened."""
+        """Returns whether another handle may be opened."""
         return sum(budget.handles for budget in self._budgets) < WORKER_HANDLES
 
     def budget(self) -> Budget:
-        """That of a new session."""
+        """Returns the budget for a new session."""
         made = Budget(worker=self)
         self._budgets.add(made)
         return made
 
     def window_bytes(self) -> int:
-        """The window of a further channel: the whole for the first dozens, then ever less."""
+        """Returns the window for a new channel. The first few dozen get the maximum, and later ones get less."""
         left = (WINDOWS_BYTES - self.windows_bytes) // 16
         return min(MAX_WINDOW_BYTES, max(LEAST_WINDOW_BYTES, left))
 
     def may_keep(self, listing: object) -> bool:
-        """Whether a directory being listed may keep the names that it has."""
+        """Returns whether a directory listing may keep its unsent names, and counts it if so."""
         if listing not in self._listings and len(self._listings) >= MAX_LISTINGS:
             return False
         self._listings.add(listing)
         return True
 
     def keeps_none(self, listing: object) -> None:
-        """It has no names left."""
+        """Stops counting a listing that has no unsent names."""
         self._listings.discard(listing)
 
 
 class Budget:
-    """One session's slots in memory, over all its uploads."""
+    """The memory budget of one session, over all its uploads."""
 
     def __init__(self, most_slots: int = MAX_SLOTS, worker: WorkerBudget | None = None) -> None:
         self._most, self.worker = most_slots, worker
-        # By the object and not by the upload's id: an upload that is written again over a newer base has the same one.
+        # Keyed by the upload object, because a rebased upload (closing.py) has the same id as the original.
         self._slots: OrderedDict[tuple[SlotOwner, int], None] = OrderedDict()
         self._leaving = 0
         self.changed = ChangeSignal()
         self.handles = 0
-        """Those that the session has open."""
+        """The number of handles that the session has open."""
 
     def has_handle(self) -> bool:
-        """Whether the session may open one more, as far as the others leave room."""
+        """Returns whether the worker's limit allows this session another handle."""
         return self.handles < LEAST_HANDLES or self.worker is None or self.worker.has_handle()
 
     def has_room(self, slots: int) -> bool:
-        """Whether so many more slots may be taken into memory."""
+        """Returns whether this many more slots fit into memory."""
         total = self.held + slots
         return total <= self._most and (
             total <= LEAST_SLOTS or self.worker is None or self.worker.has_room(slots))
 
     @property
     def held(self) -> int:
-        """How many slots are in memory, those on their way to the store included."""
+        """The number of slots in memory, including those that are being stored."""
         return len(self._slots) + self._leaving
 
     async def push_out(self) -> None:
-        """Begins to store the oldest slot, which makes room once it is stored, or waits for something to change."""
+        """Starts storing the oldest slot to free its memory, or waits for a change if that is not possible."""
         oldest = next(iter(self._slots), None)
         if oldest is None:
             await self.changed.wait()
@@ -175,34 +179,35 @@ class Budget:
             await oldest[0].stored_more()
 
     def took(self, upload: SlotOwner, number: int) -> None:
-        """A slot came into memory."""
+        """Records that a slot is in memory."""
         self._slots[upload, number] = None
 
     def gave(self, upload: SlotOwner, number: int) -> None:
-        """A slot was let go of."""
+        """Records that a slot was removed from memory."""
         self._slots.pop((upload, number), None)
         self.changed.ring()
 
     def leaves(self) -> None:
-        """Bytes of a slot are on their way to the store, and in memory until `left`."""
+        """Records that a slot's bytes are being stored. They count until `store_ended`."""
         self._leaving += 1
 
     def left(self) -> None:
-        """They are stored, or given up."""
+        """Records that a slot's bytes were stored or discarded."""
         self._leaving -= 1
         self.changed.ring()
 
 
 class Prefix:
-    """How many bytes from the start of a file were written, without a gap, in whatever order."""
+    """Tracks how many contiguous bytes from the start of a file were written, in any order."""
 
     def __init__(self, end: int) -> None:
         self.end = end
         self._islands: list[tuple[int, int]] = []
 
     def add(self, start: int, end: int) -> None:
-        """These bytes were written. Beyond MAX_ISLANDS gaps, what lies behind them is forgotten: the prefix may then
-        be told too short, never too long.
+        """Records a written range.
+
+        Ranges beyond MAX_ISLANDS gaps are forgotten, so the prefix may be too short, but never too long.
         """
         if start > self.end:
             insort(self._islands, (start, end))
@@ -214,7 +219,7 @@ class Prefix:
                 self.end = max(self.end, self._islands.pop(0)[1])
 
     def cut(self, size: int) -> None:
-        """The file now ends at `size`."""
+        """Records that the file was truncated to `size` bytes."""
         self.end = min(self.end, size)
         self._islands = [(start, min(end, size)) for start, end in self._islands if start < size]
 

@@ -1,12 +1,12 @@
-"""Checkpoints of an upload: its durable prefix, committed so that another node can continue it (docs/contract.md, 3).
+"""Checkpoints commit the durable prefix of an upload, so that any node can resume it (docs/contract.md, promise 3).
 
-A checkpoint is due when EVERY_BYTES more are stored and acknowledged, and EVERY_S after a byte was written; in the
-second case copies of unfinished slots are stored too. Writes stop before the prefix is over MAX_BEHIND_BYTES ahead of
-the last checkpoint, and while one is late. Only uploads to names without a published file are checkpointed. A
-checkpoint that fails poisons the upload.
+A checkpoint is due when EVERY_BYTES more are stored and acknowledged, or EVERY_S after a byte was written. In the
+second case, copies of unfinished slots are stored too. Writes wait while a checkpoint is late, and before the prefix
+gets more than MAX_BEHIND_BYTES ahead of the last checkpoint. Only uploads to names without a published file have
+checkpoints. A failed checkpoint poisons the upload.
 
-A manifest's last chunk ends where its file does. So where the prefix ends within a chunk that is stored longer (bytes
-behind a gap came first), the checkpoint stores a copy of that chunk's beginning: a prefix never shrinks.
+The last chunk of a manifest must end where the file ends. If the prefix ends inside a stored chunk, because bytes after
+a gap arrived first, the checkpoint stores a copy of that chunk's beginning. The prefix therefore never shrinks.
 """
 
 from __future__ import annotations
@@ -29,15 +29,15 @@ from raftmft.wire.worker.uploads import Checkpoint
 
 EVERY_BYTES = 8 << 20
 EVERY_S = 1.0
-"""Measured from the first byte that is not covered; with TICK_S and the commit it stays below 2 s."""
+"""Measured from the first byte that no checkpoint covers. With TICK_S and the commit, the total stays below 2 s."""
 TICK_S = 0.2
 MAX_BEHIND_BYTES = 16 << 20
 LATE_S = 1.7
-"""A checkpoint that is not done this long after its first byte holds writes back: delays must not stretch the 2 s."""
+"""Writes wait if a checkpoint is not complete this long after its first byte, so that delays do not extend the 2 s."""
 
 
 class Checkpointed(Protocol):
-    """What checkpoints need of an upload (upload.py)."""
+    """What checkpoints need from an upload (upload.py)."""
 
     id: int
     size: int
@@ -53,14 +53,14 @@ class Checkpointed(Protocol):
     saves: Saves
 
     async def store_index(self, content: bytes) -> bytes:
-        """Stores an index chunk; its id."""
+        """Stores an index chunk and returns its id."""
 
     async def bytes_of(self, number: int) -> Buffer | memoryview:
-        """A slot's bytes, from memory or the store."""
+        """Returns a slot's bytes, from memory or from the store."""
 
 
 class Checkpoints:
-    """The checkpoints of one upload, at most one at a time. `is_kept` is False where partials are not kept."""
+    """Runs the checkpoints of one upload, one at a time. `is_kept` is False if it cannot leave a partial upload."""
 
     def __init__(self, upload: Checkpointed, *, is_kept: bool) -> None:
         self._upload = upload
@@ -72,33 +72,33 @@ class Checkpoints:
         self._is_stopped = False
 
     def written(self) -> None:
-        """Bytes were taken, or the size changed."""
+        """Records that bytes were written or the size has changed."""
         if self._written_at is None and self._is_kept:
             self._written_at = time.monotonic()
 
     def stored(self) -> None:
-        """A chunk was acknowledged: begins a checkpoint if enough of them were."""
+        """Starts a checkpoint if enough chunks were acknowledged. Called after each save."""
         if self._may_run() and self._stored_prefix() - self._done >= EVERY_BYTES:
             self._start(with_tail=False)
 
     def tick(self) -> None:
-        """Called every TICK_S: begins a checkpoint if the oldest byte that is not covered is EVERY_S old."""
+        """Starts a checkpoint if the oldest uncovered byte is EVERY_S old. Called every TICK_S."""
         if self._may_run() and self._written_at is not None and time.monotonic() - self._written_at >= EVERY_S:
             self._start(with_tail=True)
 
     def is_behind(self) -> bool:
-        """Whether more bytes may not be acknowledged before a checkpoint covers earlier ones."""
+        """Returns whether further writes must wait for a checkpoint."""
         return self._is_kept and not self._is_stopped and not self._upload.is_removed and (
-            self._upload.prefix.end - self._done > MAX_BEHIND_BYTES - MAX_DATA  # as much as one WRITE may add
+            self._upload.prefix.end - self._done > MAX_BEHIND_BYTES - MAX_DATA  # one write may add MAX_DATA
             or time.monotonic() >= (self._next_late_at() if self._running is None else self._late_at))
 
     def catch_up(self, *, is_idle: bool) -> None:
-        """Writes wait for a checkpoint: begins one if nothing else will."""
+        """Starts a checkpoint for waiting writes, unless a save is in progress (`is_idle` is False)."""
         if self._may_run() and is_idle:
             self._start(with_tail=True)
 
     async def now(self) -> None:
-        """All bytes written before the call are durable on a write quorum and, if they are a prefix, checkpointed.
+        """Makes all bytes written so far durable on a write quorum, and checkpoints their contiguous prefix.
 
         Raises the upload's failure.
         """
@@ -113,13 +113,13 @@ class Checkpoints:
         upload.saves.check()
 
     async def stop(self) -> None:
-        """No checkpoint runs, and none will begin. Raises the upload's failure."""
+        """Waits for a running checkpoint and prevents further ones. Raises the upload's failure."""
         self._is_stopped = True
         await self._idle()
         self._upload.saves.check()
 
     async def store_copies(self) -> None:
-        """Copies of all dirty slots are on their way; writes may go on meanwhile. Raises the failure."""
+        """Starts saving a copy of each dirty slot. Writes may continue meanwhile. Raises the upload's failure."""
         upload = self._upload
         for number in sorted(n for n, slot in upload.slots.items() if slot.is_dirty):
             await upload.saves.turn(number)
@@ -139,7 +139,7 @@ class Checkpoints:
                 and not upload.is_removed)
 
     def _next_late_at(self) -> float:
-        """When the next checkpoint is late, also if it has not begun because a stalled worker missed its ticks."""
+        """Returns when the next checkpoint will be late, even if a stalled worker has missed the tick to start it."""
         return math.inf if self._written_at is None else self._written_at + LATE_S
 
     def _start(self, *, with_tail: bool, is_asked: bool = False) -> asyncio.Task[None]:
@@ -164,17 +164,21 @@ class Checkpoints:
         finally:
             self._running = None
             upload.saves.changed.ring()
-        if is_next_late:  # it begins before the writes that wait; none comes during it, so it is the last that is late
+        # Start the next checkpoint before the waiting writes continue. No write is accepted while it runs, so the one
+        # after it will be on time.
+        if is_next_late:
             self.tick()
         self.stored()
 
     async def _commit(self, with_tail: bool, is_asked: bool) -> None:
-        """Commits the stored prefix as it is now; gives up, without trouble, if it is overwritten meanwhile. One that
-        was asked for is committed though it stands: another session's file may have come and gone at its place.
+        """Commits the currently stored prefix. Gives up without an error if the prefix is overwritten meanwhile.
+
+        A requested checkpoint (`is_asked`) is committed even if the prefix is unchanged, because another session's file
+        may have been published and removed at the same name.
         """
         upload, table = self._upload, self._upload.table
         size = self._stored_prefix()
-        # From here on the table tells what changes meanwhile: a file that is cut has fewer chunks than counted here.
+        # Track changes from here on, because a truncation would leave fewer chunks than were counted above.
         changed_before, table.lowest_change = table.lowest_change, UNCHANGED
         is_done = False
         try:
@@ -196,23 +200,24 @@ class Checkpoints:
 
     # --- the prefix in the store -----------------------------------------------------------------
     def _stored_prefix(self) -> int:
-        """How many bytes from the start are stored as the table says, every chunk of them acknowledged."""
+        """Returns the length of the prefix whose chunks are all in the table and acknowledged."""
         upload = self._upload
         unstored = [number for number, slot in upload.slots.items() if slot.is_dirty]
         limit = min([*unstored, *upload.saves.numbers], default=None)
         end = upload.prefix.end
         if limit is not None and limit * CHUNK_SIZE < end:
             start, slot = limit * CHUNK_SIZE, upload.slots.get(limit)
-            # A slot that grew since a copy of it was stored counts as far as the copy.
+            # If a slot has only grown since a copy of it was stored, the length of that copy counts.
             is_grown = slot is not None and limit not in upload.saves and slot.stable == upload.table.length_of(limit)
             end = min(start + slot.stable, end) if slot is not None and is_grown else start
         tail = end % CHUNK_SIZE
-        # The prefix's last chunk must be exactly as long as it is stored.
+        # The prefix must end exactly where its last stored chunk ends.
         return end if not tail or upload.table.length_of(end // CHUNK_SIZE) == tail else end - tail
 
     async def _store_tail(self, size: int) -> tuple[int, bytes]:
-        """Where the prefix ends, and the id of its last chunk's beginning, if only that is missing from `size`; else
-        `size` and b"".
+        """Stores the beginning of the prefix's last chunk, if that is all that `size` lacks.
+
+        Returns the end of the prefix and the new chunk's id, or otherwise `size` and b"".
         """
         upload, end = self._upload, self._upload.prefix.end
         number, length = divmod(end, CHUNK_SIZE)

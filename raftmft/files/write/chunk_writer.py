@@ -1,10 +1,12 @@
-"""Chunks on their way to disk and to other members.
+"""Writes chunks to the local disk and has them replicated to other members.
 
-`append` encrypts a chunk (contentkeys.py), hashes it and puts it into this worker's own segment (page cache), in one
-worker thread, so that chunks are hashed in the order asked. `offer` asks the node whether the owners have a chunk
-already (node/chunks/dedup.py), which is then neither appended nor put. `put` has the node copy it to other owners
-meanwhile. `sync` makes everything appended before the call durable; calls that come while a sync runs share the next
-one. A worker must not send publish or checkpoint before its own `sync` and every `put` of the content have returned.
+`append` encrypts a chunk (contentkeys.py), hashes it and writes it to this worker's segment, without syncing. It runs
+in a single thread, so that chunks are hashed in order. `offer` asks the node whether the owners already have a chunk
+(node/chunks/dedup.py), in which case it is neither appended nor put. `put` has the node copy a chunk to its other
+owners. `sync` makes everything that was appended before the call durable. Calls that arrive during a sync share the
+next one.
+
+A worker must not publish or checkpoint content before its own `sync` and every `put` of that content have returned.
 """
 
 from __future__ import annotations
@@ -27,14 +29,16 @@ from raftmft.wire.worker.chunks import OfferChunk, PassChunk, PutChunk
 log = logging.getLogger(__name__)
 
 MAX_IN_FLIGHT = 64
-"""Chunks of one worker that are appended but not yet acknowledged by enough other owners."""
+"""Limits the chunks of a worker that are appended but not yet acknowledged by enough other owners."""
 
 Buffer = bytes | bytearray
 
 
 class ChunkWriter:
-    """The one writer of this worker's segments. `on_broken` is called when the disk failed: nothing that it was
-    asked after that is ever acknowledged, and the process should end (fsyncgate).
+    """The only writer of this worker's segments.
+
+    `on_broken` is called when the disk has failed. No later write is acknowledged, and the process should exit, because
+    a failed fsync cannot be retried safely.
     """
 
     def __init__(self, link: NodeLink, directory: str, writer: str, segment_bytes: int,
@@ -50,19 +54,20 @@ class ChunkWriter:
         self.in_flight = asyncio.Semaphore(MAX_IN_FLIGHT)
 
     async def identify(self, data: Buffer, digest: blake3 | None = None) -> bytes:
-        """The id of the chunk that the data would be now; nothing is stored. `digest`, if given, is fed the data, which
-        must not change meanwhile.
+        """Returns the id that the data would currently get as a chunk, without storing it.
+
+        The data is also fed to `digest`, if given. It must not change until this returns.
         """
         return await asyncio.get_running_loop().run_in_executor(
             self._appending, lambda: self._chunk(data, digest)[0])
 
     async def append(self, data: Buffer, digest: blake3 | None = None, known: Container[bytes] = (), *,
                      is_index: bool = False) -> tuple[bytes, Location | None]:
-        """The id of the chunk and its place, where it can be read, but is not durable; no place, and nothing appended,
-        if the id is in `known`. `digest` as of `identify`.
+        """Appends a chunk and returns its id and location. The chunk is readable but not yet durable.
 
-        `data` must not change until this returns. RaftmftError (StoreFull, StoreBroken) if it cannot; cancelled, the
-        chunk is appended all the same and nothing refers to it.
+        If the id is in `known`, nothing is appended and the location is None. The data is also fed to `digest`, if
+        given, and must not change until this returns. Raises RaftmftError, such as StoreFull or StoreBroken. If the
+        call is cancelled, the chunk may still be appended, and nothing refers to it.
         """
         try:
             return await asyncio.get_running_loop().run_in_executor(
@@ -74,46 +79,45 @@ class ChunkWriter:
             raise RaftmftError(f"this node cannot write to its disk: {error.strerror}") from error
 
     async def put(self, upload: int, chunk_id: bytes, place: Location, *, is_index: bool = False) -> None:
-        """Returns once enough other owners hold the chunk durably. Raises what the node answers."""
+        """Waits until enough other owners store the chunk durably. Raises any error that the node returns."""
         await self._link.request(PutChunk(upload, chunk_id, place.segment, place.offset, place.length, is_index))
 
     async def pass_on(self, upload: int, data: Buffer, *, is_index: bool = False) -> bytes:
-        """For a chunk that was refused by `append` since this disk is full: enough other members hold it durably when
-        this returns its id.
-        """
+        """Stores a chunk durably on enough other members, and returns its id. Used when the local disk is full."""
         chunk_id, stored = await asyncio.get_running_loop().run_in_executor(
             self._appending, self._copy, data, is_index)
         await self._link.request(PassChunk(upload, chunk_id, stored, is_index))
         return chunk_id
 
     async def offer(self, upload: int, chunk_id: bytes) -> bool:
-        """Whether a write quorum of the owners has the chunk durably, and the user may know: then it is stored."""
+        """Returns whether the chunk need not be stored: a write quorum has it durably, and the user may learn that."""
         return await self._link.request(OfferChunk(upload, chunk_id))
 
     async def store(self, upload: int, data: Buffer, *, is_index: bool = False) -> bytes:
-        """append and put, within the bound of chunks in flight; gives the id."""
+        """Appends and puts a chunk, within the limit on chunks in flight, and returns its id."""
         async with self.in_flight:
             try:
                 chunk_id, place = await self.append(data, is_index=is_index)
             except StoreFull:
                 return await self.pass_on(upload, data, is_index=is_index)
             assert place is not None
-            del data  # it need not stay in memory while it is copied
+            del data  # it need not stay in memory during replication
             await self.put(upload, chunk_id, place, is_index=is_index)
             return chunk_id
 
     async def sync(self) -> None:
-        """Everything whose append had returned is durable. StoreBroken if the disk failed.
+        """Makes all completed appends durable. Raises StoreBroken if the disk has failed.
 
-        Cancelled: the sync goes on for whoever else waits.
+        If the call is cancelled, the sync continues for other callers.
         """
         if self._next_sync is None:
             self._next_sync = asyncio.get_running_loop().create_task(self._sync())
         await asyncio.shield(self._next_sync)
 
     async def tidy(self, *, finish: bool) -> None:
-        """What was allocated ahead is given back; with `finish`, the segment is finished, and the next chunk begins
-        another. StoreBroken.
+        """Frees preallocated disk space. With `finish`, ends the segment, so that the next chunk starts a new one.
+
+        Raises StoreBroken if the disk has failed.
         """
         tidy = self._segments.roll if finish else self._segments.trim
         await asyncio.get_running_loop().run_in_executor(self._appending, tidy)
@@ -139,7 +143,7 @@ class ChunkWriter:
         return chunk_id, bytes(stored)
 
     def _chunk(self, data: Buffer, digest: blake3 | None, is_index: bool = False) -> tuple[bytes, Buffer | memoryview]:
-        """The id, and what is to be stored, which stands until the next call."""
+        """Returns the chunk's id and its stored form, which is valid until the next call."""
         if digest is not None:
             digest.update(data)
         stored = data if is_index else self._keys.encrypt(data, self._room)

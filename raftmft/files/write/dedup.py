@@ -1,11 +1,12 @@
-"""Which chunks of an upload need not be stored, since the same bytes are (deduplication, as the worker sees it).
+"""The worker's part of deduplication: decides which chunks of an upload need not be stored again.
 
-*Repeats* of a chunk that this upload has put and that was acknowledged cost nothing: blocks of zeros in an image. Of
-others the node is asked (`ChunkWriter.offer`, node/chunks/dedup.py), before they are appended. That costs a turn of two
-loops, so it is asked only where it pays: not for small chunks, and once it was in vain for a while, only now and then,
-until it is not. Most uploads are of new bytes, and what differs from what is there mostly does so in long runs.
+A chunk that this upload has already put successfully is skipped at no cost, as with blocks of zeros in a disk image.
+Other chunks are *offered* to the node before they are appended (`ChunkWriter.offer`, node/chunks/dedup.py). An offer
+costs a round trip between two event loops, so small chunks are not offered. After several misses in a row, only
+occasional chunks are offered until one is a hit. This works because most uploads consist of new bytes, and changes to
+existing content tend to come in long runs.
 
-What is measured (bench/transfer/deduplication.py): an upload of new bytes pays for one offer in PROBE_EVERY chunks.
+An upload of new bytes thus pays for one offer per PROBE_EVERY chunks (bench/transfer/deduplication.py).
 """
 
 from __future__ import annotations
@@ -13,15 +14,15 @@ from __future__ import annotations
 from raftmft.core.fs.home_content import LEAST_OFFERED
 
 PATIENCE = 8
-"""Offers in vain, one after the other, after which only now and then one is made."""
+"""After this many misses in a row, only occasional chunks are offered."""
 PROBE_EVERY = 16
-"""How many chunks of an upload go by from one offer to the next then."""
+"""The distance between those occasional offers, in chunks."""
 MAX_REPEATS = 256
-"""Ids that are remembered of an upload: the latest ones."""
+"""How many of an upload's most recent chunk ids are remembered."""
 
 
 class DuplicateChunks:
-    """What one upload knows. Used on the loop; `in` may be asked in a thread."""
+    """The deduplication state of one upload. Use it on the event loop; only `in` is safe in another thread."""
 
     def __init__(self) -> None:
         self._ids: dict[bytes, None] = {}
@@ -31,19 +32,19 @@ class DuplicateChunks:
         return chunk_id in self._ids
 
     def acknowledged(self, chunk_id: bytes) -> None:
-        """Enough owners hold the chunk durably, or will before this upload is published."""
+        """Remembers a chunk that enough owners store durably, or will before this upload is published."""
         self._ids[chunk_id] = None
         if len(self._ids) > MAX_REPEATS:
             del self._ids[next(iter(self._ids))]
 
     def is_offered(self, length: int) -> bool:
-        """Whether the node is to be asked about the next chunk, of this length."""
+        """Counts the next chunk, which has this length, and returns whether to offer it to the node."""
         if length < LEAST_OFFERED:
             return False
         self._passed += 1
         return self._in_vain < PATIENCE or self._passed >= PROBE_EVERY
 
     def answered(self, held: bool) -> None:
-        """What came of an offer."""
+        """Records the result of an offer."""
         self._passed = 0
         self._in_vain = 0 if held else self._in_vain + 1

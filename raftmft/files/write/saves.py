@@ -1,9 +1,9 @@
-"""Saving: a slot's bytes become a chunk in the store, held by enough owners.
+"""Saves slots: turns the bytes of a slot into a chunk that enough owners store.
 
-A save hashes and appends the bytes, enters the chunk in the upload's table, then waits until the node has it copied to
-enough other owners. Bytes that are stored already (dedup.py) are neither appended nor copied. Saves of different
-slots overlap; of one slot there is at most one. `window` of them are under way at most, which is how a slow cluster
-slows the client. The streaming digest is fed by saves too, as long as full slots are saved once each, in order.
+A save hashes and appends the bytes, enters the chunk in the upload's table, and waits until the node has copied it to
+enough other owners. Bytes that are already stored (dedup.py) are neither appended nor copied. Saves of different slots
+run concurrently, but each slot has at most one. At most `window` saves are in progress, which is how a slow cluster
+slows down the client. Saves also feed the streaming digest, as long as full slots are saved once each and in order.
 """
 
 from __future__ import annotations
@@ -28,18 +28,18 @@ log = logging.getLogger(__name__)
 
 
 class SessionOver(RaftmftError):
-    """The session ended while a write waited."""
+    """The session ended while a write was waiting."""
 
 
 class StreamDigest:
-    """The BLAKE3 of a file that is written once from its start to its end; void as soon as it is not."""
+    """The BLAKE3 of a file that is written sequentially. Any other write pattern voids it."""
 
     def __init__(self, *, is_possible: bool) -> None:
         self._hash: blake3 | None = blake3() if is_possible else None
         self.slots = 0
 
     def next_for(self, number: int, length: int, *, is_last: bool) -> blake3 | None:
-        """What the slot's bytes are to be fed to, in order; None, and the digest is void, if it is not the next."""
+        """Returns the hash to feed with the slot's bytes. If the slot is out of order, voids it and returns None."""
         if number == self.slots and (length == CHUNK_SIZE or is_last):
             self.slots += 1
         else:
@@ -47,22 +47,22 @@ class StreamDigest:
         return self._hash
 
     def copy(self) -> StreamDigest:
-        """Another one that has been fed the same."""
+        """Returns an independent copy in the same state."""
         copied = StreamDigest(is_possible=False)
         copied.slots, copied._hash = self.slots, None if self._hash is None else self._hash.copy()
         return copied
 
     def void(self) -> None:
-        """There will be no digest."""
+        """Abandons the digest."""
         self._hash = None
 
     def hex(self, slots: int) -> str:
-        """The digest of a file of so many slots, or ""."""
+        """Returns the digest in hex if it covers exactly this many slots, and otherwise ""."""
         return self._hash.hexdigest() if self._hash is not None and self.slots == slots else ""
 
 
 class Saves:
-    """The saves under way of one upload. `changed` rings whenever one gets on; `failure` is the first trouble."""
+    """The saves in progress for one upload. `changed` signals any progress, and `failure` is the first error."""
 
     def __init__(self, writer: ChunkWriter, table: SlotTable, budget: Budget, upload: int, window: int,
                  on_done: Callable[[int], None]) -> None:
@@ -75,14 +75,14 @@ class Saves:
         self.changed = ChangeSignal()
         self.failure: RaftmftError | None = None
         self.is_lossy = False
-        """Bytes of a failed upload are neither in memory nor in the store: reading it would give holes for them."""
+        """Set if some bytes of a failed upload are neither in memory nor in the store, so that reads must fail."""
 
     def __contains__(self, number: int) -> bool:
         return number in self._bytes
 
     @property
     def is_full(self) -> bool:
-        """Whether another one must wait."""
+        """Whether another save would have to wait."""
         return len(self._bytes) >= self._window
 
     @property
@@ -91,11 +91,11 @@ class Saves:
         return list(self._bytes)
 
     def bytes_of(self, number: int) -> Buffer | None:
-        """The bytes that are on their way to the store; None if they are there, or if there is no such save."""
+        """Returns the bytes that a save has yet to append, or None if they are appended or there is no such save."""
         return self._bytes.get(number)
 
     def begin(self, number: int, data: Buffer, digest: blake3 | None) -> None:
-        """Begins to save. `data` must not change any more. The slot must not be saved now."""
+        """Starts a save. `data` must not change afterwards, and the slot must not have a save in progress."""
         assert number not in self._bytes and data
         self._bytes[number] = data
         self._budget.leaves()
@@ -104,14 +104,14 @@ class Saves:
         task.add_done_callback(self._tasks.discard)
 
     def forget_repeats(self) -> None:
-        """What was put before need not be held any more, but for what the upload consists of."""
+        """Forgets the chunks that were put so far, because those that the upload no longer uses may be deleted."""
         self._repeats = DuplicateChunks()
 
     def poison(self, trouble: RaftmftError) -> None:
-        """Nothing more will come of this upload."""
+        """Marks the upload as failed, so that all later operations raise the first error."""
         if self.failure is None:
             self.failure = trouble
-            log.info("upload %d cannot go on: %s", self._upload, trouble, extra=fields(upload=self._upload))
+            log.info("upload %d has failed: %s", self._upload, trouble, extra=fields(upload=self._upload))
         self.changed.ring()
 
     def check(self) -> None:
@@ -120,21 +120,21 @@ class Saves:
             raise self.failure
 
     async def turn(self, number: int) -> None:
-        """Returns when this slot could be saved. Raises the failure."""
+        """Waits until a save of this slot can start. Raises the upload's failure."""
         self.check()
         while number in self._bytes or self.is_full:
             await self.changed.wait()
             self.check()
 
     async def appended(self) -> None:
-        """Returns when the bytes of all saves are in the store. Raises the failure."""
+        """Waits until the bytes of all saves are in the store. Raises the upload's failure."""
         self.check()
         while any(data is not None for data in self._bytes.values()):
             await self.changed.wait()
             self.check()
 
     async def acknowledged(self) -> None:
-        """Returns when no save is under way. Raises the failure."""
+        """Waits until no save is in progress. Raises the upload's failure."""
         self.check()
         while self._bytes:
             await self.changed.wait()
@@ -147,7 +147,7 @@ class Saves:
                 chunk_id, place = await self._stored(data, digest)
                 self._table.set(number, chunk_id, len(data))
                 self._bytes[number] = None
-                del data  # or a megabyte more would stay in memory for each put that is under way
+                del data  # otherwise each put in progress would keep a megabyte in memory
                 self._budget.left()
                 is_held = False
                 self.changed.ring()
@@ -157,7 +157,7 @@ class Saves:
         except RaftmftError as trouble:
             self.poison(trouble)
         except Exception:
-            # Our bug, or no memory. Bytes may be lost: the file must not be published with a hole in their place.
+            # This is a bug or a lack of memory. Bytes may be lost, so the file must not be published with a hole.
             log.exception("a part of upload %d could not be stored", self._upload, extra=fields(upload=self._upload))
             self.poison(RaftmftError("internal error; see the server's log"))
         finally:
@@ -169,7 +169,7 @@ class Saves:
             self.changed.ring()
 
     async def _stored(self, data: Buffer, digest: blake3 | None) -> tuple[bytes, Location | None]:
-        """The id of the bytes, and where they were appended; no place if enough owners hold them durably anyway."""
+        """Returns the chunk's id and where it was appended. The location is None if no put is needed."""
         writer, repeats = self._writer, self._repeats
         try:
             if not repeats.is_offered(len(data)):

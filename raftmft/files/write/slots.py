@@ -1,8 +1,8 @@
-"""Which chunk holds each 1 MiB slot of a file that is being written: overrides over a base manifest.
+"""Maps each 1 MiB slot of a file that is being written to its chunk, as changes on top of a base manifest.
 
-Slots are held in pages, so that a sparse file costs memory by what was written and not by its length (32 KiB for each
-GiB touched). A slot without a chunk is a hole and reads as zeros. Only the last slot of a manifest may be short, so a
-slot that was stored short is remembered in `short` until it is stored again.
+Ids are kept in pages, so that the memory for a sparse file depends on what was written and not on its length (32 KiB
+for each GiB touched). A slot without a chunk is a hole and reads as zeros. Only the last slot of a manifest may be
+short, so a slot that was stored short is listed in `short` until it is stored in full.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ Store = Callable[[bytes], Awaitable[bytes]]
 
 
 class SlotTable:
-    """The ids of an upload's slots. `base` is what the upload continues from."""
+    """The chunk ids of an upload's slots. `base` is the content that the upload continues from."""
 
     def __init__(self, base: Content) -> None:
         self.rebase(base)
@@ -52,7 +52,7 @@ class SlotTable:
             self.short[self._base_slots - 1] = tail
 
     def set(self, slot: int, chunk_id: bytes, length: int) -> None:
-        """The slot's content is now this chunk of `length` bytes."""
+        """Sets the slot's content to this chunk of `length` bytes."""
         page, position = divmod(slot, PAGE_SLOTS)
         ids = self._pages.get(page)
         if ids is None:
@@ -65,20 +65,21 @@ class SlotTable:
         self._touched(slot)
 
     def forget_index_but(self, kept: list[bytes]) -> None:
-        """Index chunks that were stored before are not counted on any more, but for these."""
+        """Forgets the index chunks that were stored earlier, except those in `kept`."""
         self._group_ids = {group: known for group, known in self._group_ids.items() if known[1] in kept}
 
     def is_stored(self, slot: int) -> bool:
-        """False for a hole."""
+        """Returns whether the slot has a chunk, as opposed to being a hole."""
         return slot < self._base_slots or self._own(slot) is not None
 
     def length_of(self, slot: int) -> int:
-        """How many bytes are stored for the slot."""
+        """Returns how many bytes are stored for the slot."""
         return self.short.get(slot, CHUNK_SIZE) if self.is_stored(slot) else 0
 
     async def stored(self, slot: int) -> tuple[bytes, int]:
-        """The id of the slot's chunk, and how many bytes of the file it holds; (b"", 0) for a hole. RaftmftError if the
-        base cannot be read.
+        """Returns the id of the slot's chunk and its content length, or (b"", 0) for a hole.
+
+        Raises RaftmftError if the base cannot be read.
         """
         chunk_id = self._own(slot)
         if chunk_id is None and slot < self._base_slots:
@@ -88,7 +89,7 @@ class SlotTable:
         return (chunk_id, length) if chunk_id and length else (b"", 0)
 
     def cut(self, slots: int) -> None:
-        """Forgets all from slot number `slots` on."""
+        """Forgets all but the first `slots` slots."""
         self._base_slots = min(self._base_slots, slots)
         for page in [p for p in self._pages if (p + 1) * PAGE_SLOTS > slots]:
             keep = max(0, slots - page * PAGE_SLOTS) * ID_SIZE
@@ -101,7 +102,7 @@ class SlotTable:
         self.lowest_change = min(self.lowest_change, slots)
 
     def has_holes(self, slots: int) -> bool:
-        """Whether one of the first `slots` slots is a hole."""
+        """Returns whether one of the first `slots` slots is a hole."""
         slot = self._base_slots
         while slot < slots:
             page = self._pages.get(slot // PAGE_SLOTS)
@@ -117,8 +118,9 @@ class SlotTable:
         return False
 
     async def zero_id(self, size: int, store: Store) -> bytes:
-        """The id of a chunk of zeros, stored by `store` if the first `size` bytes have holes, else b"". A short hole at
-        their end is one no more.
+        """Stores a chunk of zeros and returns its id if the first `size` bytes have holes. Otherwise returns b"".
+
+        A short hole at the end is filled with a chunk of its own.
         """
         slots, tail = chunk_count(size), size % CHUNK_SIZE
         if not self.has_holes(slots):
@@ -128,10 +130,10 @@ class SlotTable:
         return await store(_ZEROS) if self.has_holes(slots) else b""
 
     async def manifest(self, size: int, zero_id: bytes, store_index: Store) -> Manifest:
-        """The manifest of the first `size` bytes, the same as core.manifest.pack_ids would give; holes are `zero_id`.
+        """Returns the manifest of the first `size` bytes, as core.manifest.pack_ids would. Holes become `zero_id`.
 
-        Index chunks that do not stand yet are given to `store_index`, which gives their ids. Index chunks of the base,
-        and those made before, are used again. Raises what the base or `store_index` raise.
+        New index chunks are passed to `store_index`, which returns their ids. Index chunks of the base and of earlier
+        calls are reused. Raises the errors of the base and of `store_index`.
         """
         count = chunk_count(size)
         if count <= INLINE_IDS:
@@ -139,21 +141,22 @@ class SlotTable:
         return Manifest(size, 1, await self._index_ids(count, zero_id, store_index))
 
     async def checkpoint(self, size: int, store_index: Store, tail_id: bytes) -> Manifest:
-        """As `manifest`, for a checkpoint of a prefix without holes: most often all index chunks stand already.
-        `tail_id`, if given, is the last chunk in place of the table's.
+        """Like `manifest`, for the checkpoint of a prefix without holes. It usually needs no new index chunk.
+
+        `tail_id`, if given, replaces the table's last chunk.
         """
         count = chunk_count(size)
         if not self._pages and not tail_id and size == self._base.manifest.size and count == self._base_slots:
-            return self._base.manifest  # a copy: its last index chunk need not be made shorter
+            return self._base.manifest  # an unchanged copy can keep its last index chunk
         depth = 0 if count <= INLINE_IDS else 2
         first = indexed(count, depth)
         index = await self._index_ids(first, b"", store_index)
         return Manifest(size, depth, index + await self._ids(first, count - bool(tail_id), b"") + tail_id)
 
     async def _index_ids(self, slots: int, zero_id: bytes, store_index: Store) -> bytes:
-        """The ids of the index chunks of the first `slots` slots."""
+        """Returns the ids of the index chunks for the first `slots` slots."""
         ids: list[bytes] = []
-        hole = b""  # the id of an index chunk of nothing but holes
+        hole = b""  # the id of an index chunk that contains only holes
         for group in range(index_count(slots)):
             first, end = group * IDS_PER_INDEX, min(slots, (group + 1) * IDS_PER_INDEX)
             if end - first == IDS_PER_INDEX and self._is_hole(group):
@@ -180,7 +183,7 @@ class SlotTable:
         return chunk_id
 
     async def _ids(self, first: int, end: int, zero_id: bytes) -> bytes:
-        """The ids of slots first..end, which lie in one group."""
+        """Returns the ids of the slots `first` to `end - 1`, which must share one index chunk."""
         ids = bytearray(await self._base.ids(first, min(end, self._base_slots)) if first < self._base_slots else b"")
         ids += zero_id * (end - first - len(ids) // ID_SIZE)
         for page in range(first // PAGE_SLOTS, -(-end // PAGE_SLOTS)):
@@ -189,7 +192,7 @@ class SlotTable:
                 continue
             start, stop = max(first, page * PAGE_SLOTS), min(end, (page + 1) * PAGE_SLOTS)
             window = own[start % PAGE_SLOTS * ID_SIZE : (stop - page * PAGE_SLOTS) * ID_SIZE]
-            if NO_CHUNK not in window:  # the usual case: a page that was written through
+            if NO_CHUNK not in window:  # the usual case: a page without gaps
                 ids[(start - first) * ID_SIZE : (stop - first) * ID_SIZE] = window
                 continue
             for slot in range(start, stop):
@@ -218,6 +221,6 @@ def _pages_of(group: int) -> range:
 
 
 def check_size(size: int) -> None:
-    """RaftmftError if no file can be so large."""
+    """Raises RaftmftError if the size exceeds the maximum file size."""
     if size > MAX_FILE_SIZE:
         raise RaftmftError(f"File too large: at most {MAX_FILE_SIZE} bytes")

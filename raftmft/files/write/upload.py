@@ -1,17 +1,17 @@
-"""A file open to write: bytes in, chunks out, and at the client's CLOSE a published file.
+"""An upload: a file that is open for writing. It turns written bytes into chunks, and is published on commit.
 
-Theory. A file is a row of 1 MiB slots. Written slots lie in memory until they are full, or must make room; then they
-are saved (saves.py). While the window of saves is full `write` waits, the engine stops, and the client is slowed by
-SSH's window.
+A file is a sequence of 1 MiB slots. A written slot stays in memory until it is full or its memory is needed, and is
+then saved (saves.py). While the window of saves is full, `write` waits, and the protocol's flow control slows down the
+client.
 
-A WRITE is acknowledged when its bytes are taken in order in memory, as OpenSSH does. Whatever goes wrong afterwards
-*poisons* the upload: later WRITEs and the CLOSE fail with the reason. Checkpoints (checkpoint.py) run beside the
-writes; publishing waits for them. Only `publish` publishes, and only a client's CLOSE or fsync, or SETSTAT of a size,
-leads to it. After an fsync the upload `goes_on` from the version that it now is, and what was being filled stays in
-memory, so that a log that is synced line by line is not read back for each line.
+As with OpenSSH's server, a write is acknowledged once its bytes are in memory. Any later error *poisons* the upload:
+subsequent writes and the commit fail with that error. Checkpoints (checkpoint.py) run beside the writes, and publishing
+waits for them. Only `publish` publishes, and only a commit, a sync or setting a file's size calls it. After a sync, the
+upload continues from the new version. The unfinished slot stays in memory, so that a log file that is synced after each
+line is not read back for each line.
 
-The digest published beside the manifest is the BLAKE3 of the whole file, in hex, if the file was written once from its
-start to its end, or is a copy of one that has it; else it is "", and the manifest alone says what the content is.
+The digest that is published with the manifest is the BLAKE3 of the whole file, in hex, if the file was written
+sequentially or is a copy of a file that has a digest. Otherwise it is "", and only the manifest identifies the content.
 """
 
 from __future__ import annotations
@@ -43,32 +43,34 @@ log = logging.getLogger(__name__)
 
 
 class Upload:
-    """One upload. Its methods are called by one session's engine, one at a time; checkpoints run beside them."""
+    """One upload. One session calls its methods, one at a time. Checkpoints run concurrently with them."""
 
     def __init__(self, link: NodeLink, writer: ChunkWriter, reader: ChunkReader, budget: Budget, session: int,
                  begun: Begun, *, window: int, is_append: bool, is_truncated: bool, path: Path = ()) -> None:
-        """`begun` is the node's answer to fs.begin, `path` what was opened, for the log only: others may rename it."""
+        """`begun` is the node's reply to BeginUpload. `path` is only for the log, because the file may be renamed."""
         self.path, self.begun_by = path, operation_ids.present()
         self.id, self.file = begun.upload, begun.file
         self.mode, self.session = begun.mode, session
         self.size = begun.base.content.size
         self._most = begun.max_size
         self.attrs: dict[str, int] = {}
-        # A new name is published by any CLOSE, an existing file only if something changed.
+        # A commit always publishes a new name, but publishes an existing file only if it has changed.
         self.is_changed = is_truncated or not self.file
         self.is_removed = self._is_over = False
         self.is_told_at_close = begun.reports_close
-        """Rules wait for its CLOSE: an fsync has published it, or it reopens an empty placeholder."""
+        """Whether rules are waiting for the commit, because a sync has published it or it reopens an empty placeholder.
+        """
         self.is_too_large = False
-        """It is a new file that exceeds the user's limit, so that no resume could finish its partial."""
+        """Whether it is a new file that exceeds the user's size limit, so that resuming it could never succeed."""
         self._taken_size = begun.taken_size
-        """The size that STAT reported for a file that a rule has taken from this name; 0 after the first write."""
+        """The size that `stat` reported for a file that a rule has taken from this name. It is 0 after the first write.
+        """
         self.is_ended = False
-        """The writing handle is closed."""
+        """Whether the last writing handle is closed."""
         self._readers = self.joins = 0
         self._is_append = is_append
         self.appends = is_append and bool(self.file)
-        # Where the bytes begin that were only ever appended; None once anything else was changed.
+        # The offset at which the appended bytes begin, or None if the upload has made any other change.
         self.appended_from = self.size if self.appends and not is_truncated else None
         self.version, self._copied_digest, self._window = begun.base.version, "", window
         self._touched_s = time.time() if begun.mtime is None else begun.mtime
@@ -84,7 +86,10 @@ class Upload:
 
     # --- writing ---------------------------------------------------------------------------------
     def try_write(self, offset: int, data: memoryview) -> bool:
-        """Takes the bytes at once; False, with nothing taken, if that needs waiting. Raises the upload's failure."""
+        """Accepts the bytes if that needs no waiting. Otherwise changes nothing and returns False.
+
+        Raises the upload's failure.
+        """
         self.saves.check()
         size = len(data)
         if self._taken_size:
@@ -93,7 +98,7 @@ class Upload:
             offset = self.size
         end = offset + size
         check_size(end)
-        if 0 < self._most < end:  # poisoned, or a CLOSE would publish the part that fitted
+        if 0 < self._most < end:  # poison the upload, or a commit would publish the part that fitted
             self.is_too_large = not self.file
             self.saves.poison(RaftmftError(f"File too large: at most {self._most} bytes"))
             self.saves.check()
@@ -126,15 +131,15 @@ class Upload:
         return True
 
     def _refuse_resume(self, offset: int) -> None:
-        """The beginning that a resume relies on is gone, so the file would be published without it."""
+        """Fails an attempt to resume a file that a rule has taken, which would be published without its beginning."""
         is_resume, self._taken_size = offset == self._taken_size, 0
         if is_resume:
-            self.saves.poison(RaftmftError("the file to resume was delivered already; upload it from its beginning"))
+            self.saves.poison(RaftmftError("the file was already delivered and cannot be resumed; upload it again"))
             self.saves.check()
 
     async def write(self, offset: int, data: memoryview) -> None:
-        """Takes the bytes, waiting for room, loaded slots and acknowledgements as need be. Raises the failure."""
-        if self._is_over:  # a copy goes on writing after its session, and may never have to wait
+        """Accepts the bytes, waiting for memory, slots and acknowledgments as needed. Raises the upload's failure."""
+        if self._is_over:  # a server-side copy might never wait, and would otherwise continue after its session
             raise SessionOver("the session ended")
         while not self.try_write(offset, data):
             where = self.size if self.appends else offset
@@ -158,7 +163,10 @@ class Upload:
         await self.saves.changed.wait()
 
     def let_go(self, number: int) -> bool:
-        """Stores a slot and takes it out of memory; False if that must wait for its copy, or if the upload failed."""
+        """Removes a slot from memory, saving it if necessary. Returns False if it must wait for another save.
+
+        The slots of a failed upload are discarded.
+        """
         slot = self.slots.get(number)
         if slot is None or not slot.is_dirty or self.saves.failure is not None:
             if slot is not None:
@@ -171,17 +179,17 @@ class Upload:
         return True
 
     async def stored_more(self) -> None:
-        """Returns when the store of a slot got on."""
+        """Waits until a save has progressed or failed."""
         await self.saves.changed.wait()
 
     async def truncate(self, size: int) -> None:
-        """The file now has `size` bytes; new ones are zeros. Raises the failure, or RaftmftError if it cannot."""
+        """Sets the size, extending the file with zeros if necessary. Raises the upload's failure or RaftmftError."""
         self.saves.check()
         check_size(size)
         self.is_changed, self._copied_digest, self.appended_from = True, "", None
         if size < self.size:
             await self.saves.acknowledged()
-            # At once: a checkpoint that runs meanwhile must see prefix and table agree.
+            # There is no await between these changes, so a concurrent checkpoint sees a consistent prefix and table.
             for number in [n for n in self.slots if n >= chunk_count(size)]:
                 self._drop(number)
             self.table.cut(chunk_count(size))
@@ -198,11 +206,11 @@ class Upload:
     # --- sharing chunks --------------------------------------------------------------------------
     @property
     def is_empty(self) -> bool:
-        """Whether nothing was written to it, and it continues from nothing."""
+        """Whether the upload has no content, neither written nor from its base."""
         return not self.size and not self.slots and not self.saves.numbers
 
     def adopt(self, content: Manifest, digest: str) -> None:
-        """The upload, which must be empty, has the content of a published version from now on. Raises the failure."""
+        """Gives an empty upload the content of a published version. Raises the upload's failure."""
         self.saves.check()
         assert self.is_empty
         self._base.close()
@@ -215,9 +223,9 @@ class Upload:
         self.checkpoints.written()
 
     async def share(self, number: int, chunk_id: bytes, length: int) -> None:
-        """A slot has a chunk of a published version for its content. Short ones must be the file's last.
+        """Sets a slot to a chunk of a published version. Only the file's last chunk may be short.
 
-        Raises the failure.
+        Raises the upload's failure.
         """
         check_size(number * CHUNK_SIZE + length)
         self.saves.check()
@@ -238,7 +246,7 @@ class Upload:
         self.checkpoints.written()
 
     def over_base(self, base: Base) -> Upload:
-        """The same appending upload, with nothing appended, over another version of its file (`base`: see fs.base)."""
+        """Returns a copy of this appending upload on another version of its file, with nothing appended yet."""
         begun = Begun(self.id, self.file, self.mode, base)
         fresh = Upload(self.link, self.writer, self._reader, self._budget, self.session, begun,
                        window=self._window, is_append=True, is_truncated=False, path=self.path)
@@ -246,7 +254,7 @@ class Upload:
         return fresh
 
     def follow(self, other: Upload) -> None:
-        """The upload goes on from the version that `other`, made by `over_base`, was just published as."""
+        """Continues from the version that `other`, a result of `over_base`, has just published."""
         assert other._published is not None
         for number in list(self.slots):
             self._drop(number)
@@ -261,14 +269,15 @@ class Upload:
 
     @property
     def _operation_id(self) -> str:
-        """The client operation that is being served, or outside of any the one that began the upload."""
+        """The id of the current client operation or, if there is none, of the one that began the upload."""
         return operation_ids.present() or self.begun_by
 
-    # --- looking ---------------------------------------------------------------------------------
+    # --- reading ---------------------------------------------------------------------------------
     async def read(self, offset: int, length: int) -> bytes:
-        """The upload's own bytes, unpublished ones included; empty at its end. RaftmftError if some were given up."""
+        """Returns the upload's bytes, including unpublished ones. Raises RaftmftError if some were lost in a failure.
+        """
         if self.saves.is_lossy:
-            raise self.saves.failure or RaftmftError("the upload has failed, and some of its bytes are not kept")
+            raise self.saves.failure or RaftmftError("the upload has failed, and some of its data was discarded")
         end = min(self.size, offset + length)
         pieces = []
         while offset < end:
@@ -280,18 +289,18 @@ class Upload:
         return b"".join(pieces)
 
     def present_attrs(self, uid: int) -> FileAttrs:
-        """What the writing session is told of its upload."""
+        """Returns the attributes that the writing session sees."""
         now = int(self._touched_s)
         kind = self.mode & ~MODE_BITS
         return FileAttrs(size=self.size, uid=uid, gid=uid, mode=kind | self.attrs.get("mode", self.mode & MODE_BITS),
                          atime=self.attrs.get("atime", now), mtime=self.attrs.get("mtime", now))
 
-    # --- ends ------------------------------------------------------------------------------------
+    # --- ending ----------------------------------------------------------------------------------
     async def publish(self, *, goes_on: bool = False) -> None:
-        """The file is whole and visible, or this raises why not (and the upload is still to be ended).
+        """Publishes the file. If this raises an error, the caller must still end the upload.
 
-        On return every chunk is durable here and on its write quorum, and the node has committed the manifest. If it
-        `goes_on` the upload continues the version that it now is.
+        On return, every chunk is durable locally and on its write quorum, and the node has committed the manifest. With
+        `goes_on`, the upload stays open and continues from the new version.
         """
         await self.checkpoints.stop()
         if goes_on:
@@ -313,65 +322,65 @@ class Upload:
                           published.mtime)
 
     def _goes_on(self, content: Manifest, file: int, version: int, mode: int, mtime: float) -> None:
-        """It is unchanged since it was published as this version, which has this content."""
+        """Resets the upload to be an unchanged continuation of the version that it has just published."""
         self.file, self.version, self.mode, self._touched_s = file, version, mode, mtime
         self.attrs, self.is_changed = {}, False
-        # What was stored and is no part of that version may be deleted from now on (node/chunks/inuse.py).
+        # Stored chunks that are not part of this version may be deleted from here on (node/chunks/inuse.py).
         self.saves.forget_repeats()
         self.table.forget_index_but(content.index_ids())
-        # A new file's offsets counted until now, and go on to if another handle may write at them.
+        # A new file honors write offsets even in append mode. It keeps doing so if another handle has joined it.
         self.appends = self._is_append and not self.joins
         self.appended_from = self.size if self.appends else None
 
     async def end(self, *, keep: bool) -> None:
-        """The upload ends unpublished; nothing is raised. The state machine ends it anyway with its session."""
+        """Ends the upload without publishing. Errors are only logged, because the upload also ends with its session."""
         try:
             await self.commit_end(keep=keep and not self.is_too_large)
         except RaftmftError as trouble:
-            log.debug("upload %d is ended with its session: %s", self.id, trouble,
+            log.debug("could not end upload %d, which will end with its session: %s", self.id, trouble,
                       extra=fields(upload=self.id, session=self.session, op=operation_ids.present()))
 
     async def commit_end(self, *, keep: bool) -> None:
-        """Ends the upload unpublished. Raises RaftmftError if the node does not confirm that."""
+        """Ends the upload without publishing. Raises RaftmftError if the node does not confirm that."""
         await self.link.request(EndUpload(self.session, self.id, self.path, keep), self._operation_id)
 
     def release(self) -> None:
-        """As `end`, for one on a published file that has changed nothing: nobody need wait for that."""
+        """Ends an upload that has not changed its published file, without waiting for a reply."""
         self.link.notify(ReleaseUpload(self.session, self.id))
 
     def reader_came(self) -> None:
-        """Another handle reads what is written here; it may outlive the writing one."""
+        """Records a handle that reads this upload. It may outlive the writing handles."""
         self._readers += 1
 
     def reader_left(self) -> None:
-        """It is closed."""
+        """Records that a reading handle was closed."""
         self._readers -= 1
         if self.is_ended:
             self.ended()
 
     def ended(self) -> None:
-        """The writing handle is closed. Memory is let go of with the last reader, or when others need it."""
+        """Records that the last writing handle was closed. Slots are freed with the last reader, or when evicted."""
         self.is_ended = True
         if not self._readers:
             self.close()
 
     def close(self) -> None:
-        """Lets go of memory."""
+        """Frees the upload's memory."""
         for number in list(self.slots):
             self._drop(number)
         self._base.close()
 
     def over(self) -> None:
-        """The session is over: a write that waits gives up."""
+        """Records that the session has ended, so that waiting writes fail."""
         self._is_over = True
         self.saves.changed.ring()
         self._budget.changed.ring()
 
     async def store_index(self, content: bytes) -> bytes:
-        """Stores an index chunk; gives its id."""
+        """Stores an index chunk and returns its id."""
         return await self.writer.store(self.id, content, is_index=True)
 
-    # --- leaves ----------------------------------------------------------------------------------
+    # --- slots -----------------------------------------------------------------------------------
     async def _store_zeros(self, zeros: bytes) -> bytes:
         return await self.writer.store(self.id, zeros)
 
@@ -385,7 +394,7 @@ class Upload:
         self._budget.gave(self, number)
 
     def _save(self, number: int, *, is_last: bool = False) -> None:
-        """Begins to save a slot that has no save under way; it leaves memory."""
+        """Starts saving a slot that has no save in progress, and removes it from `slots`."""
         data = self.slots[number].buffer
         self._drop(number)
         self.saves.begin(number, data, self._digest.next_for(number, len(data), is_last=is_last))
@@ -394,16 +403,16 @@ class Upload:
         slot = self.slots.get(number)
         if (slot is not None and slot.is_dirty and len(slot.buffer) == CHUNK_SIZE and not self.saves.is_full
                 and self.saves.failure is None):
-            self._save(number)  # it became full while a copy of it was under way
+            self._save(number)  # it became full while a copy of it was being saved
         self.checkpoints.stored()
 
     async def _load(self, number: int) -> Slot:
-        """A stored slot comes back into memory, to be changed."""
+        """Loads a stored slot into memory so that it can be changed."""
         data = await self._stored(number)
         return self.slots.get(number) or self._take_in(number, Slot(bytearray(data), is_dirty=False))
 
     async def _cut_slot(self, number: int, length: int) -> None:
-        """No bytes stand in a slot behind `length`, which might show up once the file grows. Trouble poisons."""
+        """Truncates a slot, so that old bytes cannot reappear when the file grows. An error poisons the upload."""
         if number not in self.slots and self.table.length_of(number) <= length:
             return
         try:
@@ -423,15 +432,16 @@ class Upload:
         return await self._reader.content(chunk_id, length) if length else b""
 
     async def bytes_of(self, number: int) -> Buffer | memoryview:
-        """A slot's present bytes, wherever they are."""
+        """Returns a slot's current bytes, from memory or from the store."""
         slot = self.slots.get(number)
         if slot is not None:
             return slot.buffer
         return self.saves.bytes_of(number) or await self._stored(number)
 
     async def _store_all(self, *, goes_on: bool) -> StreamDigest:
-        """Every slot is in the store in its final length; the acknowledgements may be outstanding. Gives the digest of
-        all; if the upload `goes_on` its own one waits for what comes.
+        """Stores every slot at its final length, without waiting for acknowledgments. Returns the file's digest.
+
+        With `goes_on`, it returns a copy, so that the upload's own digest can continue with later writes.
         """
         last = chunk_count(self.size) - 1
         tail: bytearray | None = None
@@ -441,7 +451,7 @@ class Upload:
             have = self.table.length_of(number) if data is None else len(data)
             if have == length and (slot is None or not slot.is_dirty):
                 if slot is not None and number == last:
-                    tail = slot.buffer  # a checkpoint stored it, and did not hash it
+                    tail = slot.buffer  # a checkpoint stored it without hashing it
                 continue
             await self.saves.turn(number)
             slot = self.slots.get(number) or await self._load_with_room(number)
