@@ -1,7 +1,8 @@
-"""All connections of one worker: who is here, how sessions end, and what everyone shares.
+"""Tracks the connections and sessions of one worker, ends them, and provides the services that they share.
 
-A session ends in this order: its connection is gone, its channels have brought what was open to an end (a CLOSE under
-way is finished, uploads are checkpointed), then the node is told. `kill` and `drain` only disconnect and wait for that.
+A session ends in three steps. Its connection closes, its channels end their open handles (a commit in progress is
+completed, and uploads are checkpointed), and the end is reported to the node. `kill` and `drain` only disconnect the
+client and wait for these steps.
 """
 
 from __future__ import annotations
@@ -33,13 +34,13 @@ log = logging.getLogger(__name__)
 KILL_LIMIT_S = 4.5
 LOAD_EVERY_S = 1.0
 MAX_LOGGING_IN = 1024
-"""Connections that have not logged in yet; further ones are closed at once. The node's door keeps them below that."""
+"""Limits the connections that have not logged in. Further ones are closed, but the listener normally prevents that."""
 
 _Result = TypeVar("_Result")
 
 
 class Connections:
-    """What the connections of a worker share."""
+    """The connections of a worker. Implements `Host` of protocols/host.py."""
 
     def __init__(self, link: NodeLink, writer: ChunkWriter, reader: ChunkReader, window_chunks: int) -> None:
         self.link = link
@@ -53,30 +54,30 @@ class Connections:
                                       window_chunks)
         self.memory = WorkerBudget()
         self.handed_over = 0
-        """Connections that came through the door. The node counts each until the load is told again."""
+        """The number of connections that the node has handed over. A change triggers a load report."""
 
-    # --- coming and going ------------------------------------------------------------------------
+    # --- connections -----------------------------------------------------------------------------
     def has_room(self) -> bool:
-        """Whether one more connection may try to log in."""
+        """Returns whether another connection may try to log in."""
         return len(self._connections) - len(self._sessions) < MAX_LOGGING_IN
 
     def connected(self, connection: ClientConnection) -> None:
-        """A connection began."""
+        """Registers a new connection."""
         self._connections.add(connection)
 
     def logged_in(self, connection: ClientConnection) -> None:
-        """It logged in."""
+        """Registers the session of a connection."""
         assert connection.session is not None
         self._sessions[connection.session.id] = connection
 
     def disconnected(self, connection: ClientConnection, channels: list[asyncio.Task[None]]) -> None:
-        """Its connection is over; its channels are ending."""
+        """Forgets a connection. Its session ends when the tasks that serve its channels have finished."""
         self._connections.discard(connection)
         if connection.session is not None:
             self.spawn(self._end(connection.session, channels))
 
     def ended_without_login(self, client: Client) -> None:
-        """A connection is over without a login."""
+        """Reports to the node that a connection has ended before it had a session."""
         self.link.notify(ConnectionEnded(client.number))
 
     def end_orphan(self, number: int) -> None:
@@ -88,15 +89,15 @@ class Connections:
         return FileSession(self._services, session)
 
     def spawn(self, work: Coroutine[object, object, _Result]) -> asyncio.Task[_Result]:
-        """Runs work that outlives whoever began it."""
+        """Runs work in a task that is independent of the caller."""
         task = asyncio.get_running_loop().create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         return task
 
-    # --- asked by the node -----------------------------------------------------------------------
+    # --- requests of the node --------------------------------------------------------------------
     async def kill(self, number: int, reason: str) -> None:
-        """Ends a session; returns when it has ended, or after KILL_LIMIT_S. One that is not here has ended."""
+        """Ends a session and waits for that, for at most KILL_LIMIT_S. Does nothing for an unknown session."""
         connection = self._sessions.get(number)
         if connection is None or connection.session is None:
             return
@@ -105,7 +106,7 @@ class Connections:
         await self._ends([connection.session], KILL_LIMIT_S)
 
     def revoked(self, number: int) -> None:
-        """An upload was taken over by another session: it fails, and its session sees what others see of the name."""
+        """Fails an upload that another session has taken over. Its session then sees the name as others do."""
         for connection in list(self._sessions.values()):
             for upload in connection.session.uploads() if connection.session is not None else ():
                 if upload.id == number and connection.session is not None:
@@ -113,13 +114,15 @@ class Connections:
                     connection.session.closed(upload)
 
     def kill_half_open(self, numbers: list[int], reason: str) -> None:
-        """Ends those of these connections that have not logged in."""
+        """Ends those of the given connections that have not logged in."""
         for connection in [s for s in self._connections if s.session is None and s.client.number in numbers]:
             connection.disconnect(reason)
 
     async def drain(self, timeout_s: float) -> None:
-        """Ends all sessions and returns when they have ended, or when the time is over. One that is busy (a file
-        open, or in the midst of a batch) goes on as long as time is left to checkpoint what is open then.
+        """Ends all sessions and waits for that, for at most `timeout_s`.
+
+        A busy session (one with an open file, or between two files of a batch) continues for as long as there is still
+        time to checkpoint its uploads.
         """
         loop = asyncio.get_running_loop()
         deadline = loop.time() + timeout_s
@@ -134,7 +137,7 @@ class Connections:
         for connection in connections:
             if connection.session is not None:
                 self._reasons[connection.session.id] = "drained"
-            connection.disconnect("this server is going down; connect again")
+            connection.disconnect("this server is shutting down; please reconnect")
 
     async def _ends(self, sessions: list[UserSession], timeout_s: float) -> None:
         waits = [asyncio.create_task(session.ended.wait()) for session in sessions]
@@ -145,7 +148,7 @@ class Connections:
 
     # --- in the background -----------------------------------------------------------------------
     async def tick(self) -> None:
-        """Begins due checkpoints and reports the load, for ever."""
+        """Starts checkpoints that are due and reports the load, until cancelled."""
         loop = asyncio.get_running_loop()
         reported, told, traffic = loop.time(), [-1], self.traffic
         while True:
@@ -163,7 +166,7 @@ class Connections:
     async def _end(self, session: UserSession, channels: list[asyncio.Task[None]]) -> None:
         for result in await asyncio.gather(*channels, return_exceptions=True):
             if isinstance(result, Exception):
-                log.error("session %d: what was open could not be ended", session.id, exc_info=result,
+                log.error("could not close the open files of session %d", session.id, exc_info=result,
                           extra=fields(**session.about))
         await self._say_end(session.id, session.about, self._reasons.pop(session.id, "closed"))
         self._sessions.pop(session.id, None)
@@ -173,5 +176,5 @@ class Connections:
         try:
             await self.link.request(EndSession(number, reason))
         except RaftmftError as trouble:
-            log.info("the end of session %d is not committed (%s); it expires with this node's epoch", number, trouble,
-                     extra=fields(reason=reason, **about))
+            log.info("could not commit the end of session %d (%s); it will expire with this node's epoch", number,
+                     trouble, extra=fields(reason=reason, **about))

@@ -1,8 +1,8 @@
-"""The worker's end of the link to its node (wire/link.py): requests with ids, notifications, and the node's requests.
+"""The worker's end of the link to its node (wire/link.py). Both sides send requests and notifications.
 
-At most MAX_REQUESTS of ours are under way; further ones wait their turn. A request whose asker was cancelled is
-forgotten: its answer is dropped when it comes, and whether it was done is then not known to the asker. When the link is
-lost every request fails with LinkLost, and so does every later one; the process has no other purpose and ends.
+At most MAX_REQUESTS of the worker's requests are in progress, and further ones wait. If a caller is cancelled, the
+reply to its request is dropped and the outcome is unknown. When the link is lost, all current and later requests fail
+with LinkLost, and the worker exits.
 """
 
 from __future__ import annotations
@@ -23,20 +23,20 @@ from raftmft.wire.worker.message import Message, Notification, Request, UnknownO
 log = logging.getLogger(__name__)
 
 MAX_REQUESTS = 384
-"""Below the node's own bound of requests in work, so that notifications never wait behind requests."""
+"""Lower than the node's limit on requests in progress, so that notifications never wait behind requests."""
 MAX_SERVED = 64
-"""The node's requests in work at once; a node that asks more is broken."""
+"""Limits the node's concurrent requests. More than this indicates a bug in the node."""
 
 Handler = Callable[[Message], Awaitable[object]]
 _Reply = TypeVar("_Reply")
 
 
 class LinkLost(OutcomeUnknown):
-    """The node is gone; the worker ends."""
+    """The link to the node is lost, and the worker is exiting."""
 
 
 class Link(asyncio.Protocol):
-    """One link. Give it to `loop.create_connection(lambda: link, sock=...)`; `on_lost` is called once at its end."""
+    """The link. Pass it to `loop.create_connection(lambda: link, sock=...)`. `on_lost` is called once when it ends."""
 
     def __init__(self, handler: Handler, on_lost: Callable[[], None]) -> None:
         self._handler, self._on_lost = handler, on_lost
@@ -49,18 +49,18 @@ class Link(asyncio.Protocol):
         self._served: set[asyncio.Task[None]] = set()
         self._is_lost = False
         self.on_told: Callable[[Message], None] = lambda message: None
-        """Takes the node's notifications, each before whatever came after it."""
+        """Called with each notification from the node, before any later message is handled."""
 
     async def request(self, message: Request[_Reply], operation_id: str = "") -> _Reply:
-        """The value that the node answers.
+        """Sends a request and returns the node's reply.
 
-        Refused, NoQuorum (certainly not done), OutcomeUnknown, or RaftmftError for its other answers; LinkLost if the
-        node is gone.
+        Raises Refused, NoQuorum (the request certainly had no effect), OutcomeUnknown or RaftmftError as the node
+        reports, and LinkLost if the node is gone.
         """
         async with self._slots:
             await self._writable.wait()
             if self._is_lost or self._transport is None:
-                raise LinkLost("this node is going down: outcome unknown")
+                raise LinkLost("this node is shutting down: outcome unknown")
             self._next_id += 1
             number = self._next_id
             answer: asyncio.Future[wire.Success] = asyncio.get_running_loop().create_future()
@@ -72,40 +72,43 @@ class Link(asyncio.Protocol):
                 self._waiting.pop(number, None)
 
     def notify(self, message: Notification) -> None:
-        """Tells the node something; lost if the node is gone. What is told is bounded by the requests before it."""
+        """Sends a notification, which is lost if the node is gone.
+
+        Notifications need no flow control, because their number is limited by the requests that precede them.
+        """
         if self._transport is not None and not self._is_lost:
             self._transport.write(wire.notification(message))
 
     # --- asyncio.Protocol ------------------------------------------------------------------------
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """The link is up."""
-        self._transport = cast(asyncio.WriteTransport, transport)  # uvloop's transports are no subclasses
+        """Called when the link is established."""
+        self._transport = cast(asyncio.WriteTransport, transport)  # uvloop's transports do not inherit from it
         self._writable.set()
 
     def pause_writing(self) -> None:
-        """The node does not read: new requests wait."""
+        """Makes new requests wait while the node is not reading."""
         self._writable.clear()
 
     def resume_writing(self) -> None:
-        """The node reads again."""
+        """Lets requests continue when the node is reading again."""
         if not self._is_lost:
             self._writable.set()
 
     def data_received(self, data: bytes) -> None:
-        """Sorts replies and serves the node's requests. Garbage ends the link."""
+        """Delivers replies and serves the node's requests. Invalid data ends the link."""
         try:
             for value in self._reader.feed(data):
                 self._take(wire.parse(value))
         except (frames.FrameError, UnknownOperation) as error:
-            log.error("the link to the node is garbled (%s); this worker ends", error)
+            log.error("received invalid data from the node (%s); this worker is exiting", error)
             self.connection_lost(None)
 
     def eof_received(self) -> bool:
-        """The node is gone."""
+        """Closes the link, because the node is gone."""
         return False
 
     def connection_lost(self, error: Exception | None) -> None:
-        """Fails everything that waits, then calls `on_lost`, once."""
+        """Fails all waiting requests and calls `on_lost`. Later calls do nothing."""
         if self._is_lost:
             return
         self._is_lost = True
@@ -113,10 +116,10 @@ class Link(asyncio.Protocol):
         for answer in self._waiting.values():
             if not answer.done():
                 answer.set_exception(LinkLost("this node went down: outcome unknown"))
-                answer.exception()  # seen: whoever waited may have been cancelled
+                answer.exception()  # marks it as retrieved, because the caller may have been cancelled
         self._on_lost()
 
-    # --- leaves ----------------------------------------------------------------------------------
+    # --- incoming messages -----------------------------------------------------------------------
     def _take(self, arrived: wire.Call | wire.Success | wire.Failure) -> None:
         if not isinstance(arrived, wire.Call):
             answer = self._waiting.get(arrived.id)
@@ -127,7 +130,7 @@ class Link(asyncio.Protocol):
                     answer.set_exception(_error_of(arrived))
         elif arrived.id is not None:
             if len(self._served) >= MAX_SERVED:
-                raise frames.FrameError("more requests at once than a node has")
+                raise frames.FrameError("too many concurrent requests from the node")
             task = asyncio.get_running_loop().create_task(self._serve(arrived.id, arrived))
             self._served.add(task)
             task.add_done_callback(self._served.discard)

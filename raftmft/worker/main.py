@@ -1,10 +1,12 @@
-"""The session worker process: `python -m raftmft.worker.main --link-fd N --door-fd M`, started by its node only.
+"""The worker process: `python -m raftmft.worker.main --link-fd N --handover-fd M`. Only a node starts it.
 
-It takes accepted connections through the door (SEQPACKET, one descriptor a message), and the log file when that was
-opened again, which is its standard error from then on. It asks its node over the link. It never outlives its node: the
-kernel kills it when the node's starting thread dies, and it ends at the link's EOF. It ignores SIGTERM, SIGINT and
-SIGHUP, which are for the node. It ends at once, without any cleaning up, when the disk fails: what was not acknowledged
-is not promised.
+The node passes accepted connections through the hand-over socket (SEQPACKET, one file descriptor per message). After
+reopening its log file, it passes that the same way, and the file becomes the worker's standard error. All other
+messages use the link.
+
+A worker never outlives its node: the kernel kills it when the node's thread that started it dies, and it exits when the
+link is closed. It ignores SIGTERM, SIGINT and SIGHUP, which are meant for the node. If the disk fails, it exits
+immediately without cleaning up. That is safe because only acknowledged data is promised to be durable.
 """
 
 from __future__ import annotations
@@ -53,15 +55,15 @@ PR_SET_PDEATHSIG = 1
 MAX_DOOR_BYTES = 4096
 MAX_ARRIVALS_A_TURN = 16
 LAST_ARRIVALS_S = 0.02
-"""What the node put into the door just before it asked for a drain is served, too."""
+"""A drain waits this long for connections that the node handed over just before it."""
 FULL_SAID_EVERY_S = 10.0
 TURNED_AWAY_S, MAX_TURNING = 2.0, 16
-"""So long a client may read why it is refused, and so many at once; further ones are closed at once."""
+"""How long a refused client may take to read the reason, and how many may do so at a time. Others are not awaited."""
 EXIT_NODE_GONE, EXIT_DISK_FAILED, EXIT_REFUSED = 0, 3, 4
 
 
 class Worker:
-    """One process's wiring: link, store, connections."""
+    """Connects the parts of a worker process: the link, the chunk store and the client connections."""
 
     def __init__(self, link_socket: socket.socket, door: socket.socket) -> None:
         self._link_socket, self._door = link_socket, door
@@ -76,7 +78,7 @@ class Worker:
         self._turning = 0
 
     async def run(self) -> None:
-        """Serves until the process is ended."""
+        """Serves clients until the process exits."""
         loop = asyncio.get_running_loop()
         await loop.create_connection(lambda: self._link, sock=self._link_socket)
         try:
@@ -98,8 +100,7 @@ class Worker:
         await self._connections.tick()
 
     def _go_by(self, settings: Settings) -> None:
-        """Connections that begin from now on use these host keys and algorithms; others go on as they are. The keys of
-        stored content count at once.
+        """Applies settings. Host keys and algorithms affect only new connections, and content keys apply immediately.
         """
         connections = self._connections
         assert connections is not None
@@ -114,7 +115,7 @@ class Worker:
             except BlockingIOError:
                 return
             except OSError as error:
-                log.error("the door is broken: %s", error)
+                log.error("cannot receive connections from the node: %s", error)
                 asyncio.get_running_loop().remove_reader(self._door.fileno())
                 return
             if not body and not fds:
@@ -129,20 +130,20 @@ class Worker:
         try:
             message = handover.decode(body)
         except FrameError:
-            message = None  # said below
-        if not fds:  # the system gives none where no more files may be open
+            message = None  # logged below
+        if not fds:  # the kernel drops the descriptor if the limit on open files is reached
             if isinstance(message, handover.NewConnection):
                 self._connections.ended_without_login(Client("", message.connection, 0))
             return
         if isinstance(message, handover.NewLogFile):
             os.dup2(fds[0], 2)
             os.close(fds[0])
-            log.info("lines go to the log file that was opened again")
+            log.info("switched to the reopened log file")
             return
         connection = socket.socket(fileno=fds[0])
         self._connections.handed_over += 1
         if message is None:
-            log.error("the node handed over a connection with a malformed message; the connection is closed")
+            log.error("closing a connection that the node handed over with a malformed message")
             connection.close()
             return
         client = Client(message.address, message.connection, message.limit_s)
@@ -155,20 +156,20 @@ class Worker:
             self._connections.ended_without_login(client)
 
     def _is_full(self, connection: socket.socket, client: Client) -> bool:
-        """Whether the last open files are to be kept for the store. Then the client is told, and it ends."""
+        """Refuses the client and returns True if the remaining file descriptors are needed for the store."""
         assert self._connections is not None
         if not descriptors.are_few(connection.fileno()):
             return False
         now = time.monotonic()
         if now - self._full_said_s > FULL_SAID_EVERY_S:
             self._full_said_s = now
-            log.warning("this worker has hardly any open files left (raise ulimit -n, LimitNOFILE=): %s is refused",
+            log.warning("refused %s: this worker has few open files left (raise ulimit -n or LimitNOFILE=)",
                         client.address, extra=fields(address=client.address))
         self._connections.spawn(self._turn_away(connection))
         return True
 
     async def _turn_away(self, connection: socket.socket) -> None:
-        """Says why. What the client sends is read until it leaves, or a reset would take our words from it."""
+        """Sends the reason and reads until the client disconnects, because a TCP reset could discard the message."""
         connection.setblocking(False)
         loop = asyncio.get_running_loop()
         try:
@@ -192,7 +193,7 @@ class Worker:
         try:
             await loop.connect_accepted_socket(lambda: Connection(loop, options, client), connection)
         except OSError as error:
-            log.debug("a connection from %s was gone before it began: %s", client.address, error,
+            log.debug("a connection from %s was lost before it could be served: %s", client.address, error,
                       extra=fields(address=client.address))
             connection.close()
             self._connections.ended_without_login(client)
@@ -237,9 +238,9 @@ class Worker:
 
 
 def die_with_parent(link_socket: socket.socket) -> bool:
-    """The kernel kills this process when the thread that started it dies. False if the starter is gone already.
+    """Has the kernel kill this process when the thread that started it dies. Returns False if it already has.
 
-    The process that made the link's socketpair is this one's parent as long as it lives (SO_PEERCRED).
+    The process that created the link's socket pair (SO_PEERCRED) is this process's parent for as long as it lives.
     """
     libc = ctypes.CDLL(None, use_errno=True)
     if libc.prctl(PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0) != 0:
@@ -249,7 +250,7 @@ def die_with_parent(link_socket: socket.socket) -> bool:
 
 
 def main(arguments: list[str] | None = None) -> int:
-    """Runs a worker; see the module."""
+    """Runs a worker and returns its exit code."""
     parser = argparse.ArgumentParser(prog="raftmft.worker.main", description="Started by `raftmft node` only.")
     parser.add_argument("--link-fd", type=int, required=True)
     parser.add_argument("--door-fd", type=int, required=True)
@@ -275,7 +276,7 @@ def main(arguments: list[str] | None = None) -> int:
     link.setblocking(False)
     if not die_with_parent(link):
         return EXIT_NODE_GONE
-    gc.freeze()  # what stands now stands until the end: no collection need walk through it
+    gc.freeze()  # the objects that exist now live until the end, so garbage collections can skip them
     uvloop.run(Worker(link, door).run())
     return 0
 

@@ -1,1 +1,1 @@
-"""What workers ask for: logins, names, reads, one-time codes."""
+"""The services that answer the workers' requests: logins, one-time codes, files, reads and bandwidth."""

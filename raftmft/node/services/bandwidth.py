@@ -1,8 +1,10 @@
-"""Bandwidth in a node: it tells its workers who is limited and passes their notes on; while it leads, it leases.
+"""The node's part of bandwidth limits. coordination/bandwidth.py explains the leases.
 
-The theory is in coordination/bandwidth.py. Each round begins with a read barrier, and shares out only what had flowed
-into the buckets before that. A majority then still followed this leader, so its successor's buckets begin later: no
-moment is shared out twice, and no clocks are compared. A member that is cut off, leader or not, gets nothing.
+Every node sends its workers the list of limited sessions, and forwards their requests to the leader. The leader grants
+leases in rounds. Each round begins with a read barrier, and distributes only the bytes that had accrued in the buckets
+before it. A majority still followed this leader at that time, so its successor's buckets start later. No period is
+therefore distributed twice, and no clocks are compared. A member that is cut off gets no leases, even if it is the
+leader.
 """
 
 from __future__ import annotations
@@ -24,16 +26,16 @@ from raftmft.wire.worker.bandwidth import Lease, Limited, Want
 from raftmft.wire.worker.routing import handles
 
 LOOK_AGAIN_S = 0.25
-"""However often the state changes, the sessions' limits are looked at once in this time."""
+"""The sessions' limits are checked at most once in this period, however often the state changes."""
 MAX_WORKERS = 4096
-"""Of the whole cluster in one round; further ones ask again."""
+"""Limits the workers of the whole cluster that one round serves. The others ask again."""
 
 Rates = Callable[[str], Iterable[tuple[str, int, int]]]
-"""The limits that cover a user: key, and bytes a second up and down, 0 for any."""
+"""Returns the limits that apply to a user: the key, and the upload and download rates in bytes/s (0 is unlimited)."""
 
 
 class Lessor:
-    """The leader's part. `send(member, lease)` must not block."""
+    """Grants leases while this node is the leader. `send(member, lease)` must not block."""
 
     def __init__(self, driver: RaftDriver, rates: Rates, send: Callable[[str, Note], None]) -> None:
         self._driver, self._rates, self._send = driver, rates, send
@@ -43,7 +45,7 @@ class Lessor:
         self._buckets: dict[int, Buckets] = {}
 
     def wanted(self, member: str, note: Note) -> None:
-        """A worker's WANT came."""
+        """Takes back a worker's unused bytes, and queues its request for the next round."""
         for amount in note.unused if self._buckets else ():
             self._buckets[amount.direction].take_back(amount.user, amount.size)
         self._wants.pop((member, note.worker), None)
@@ -52,7 +54,7 @@ class Lessor:
             self._wake.set()
 
     async def run(self) -> None:
-        """Makes rounds while anything is wanted, until cancelled."""
+        """Runs rounds whenever there are requests, until cancelled."""
         while True:
             await self._wake.wait()
             now = trio.current_time()
@@ -66,7 +68,7 @@ class Lessor:
             await trio.sleep_until(now + round_s(sum(len(note.amounts) for note in wants.values())))
 
     async def _confirmed_term(self) -> int:
-        """The term in which this member led when it was called, as a majority says; else 0."""
+        """Returns the current term if a majority confirms that this member is the leader, and otherwise 0."""
         before = self._driver.status()
         if before.role != "leader":
             return 0
@@ -80,7 +82,7 @@ class Lessor:
         answers = {who: Note(note.worker, note.asked_s, [], []) for who, note in wants.items()}
         for direction, buckets in self._buckets.items():
             asked = [(who, want) for who, note in wants.items() for want in note.amounts if want.direction == direction]
-            random.shuffle(asked)  # bytes that cannot be divided go to the first
+            random.shuffle(asked)  # a remainder that cannot be divided goes to the first
             sizes = buckets.lease([(want.user, want.size) for _, want in asked], now)
             for (who, want), size in zip(asked, sizes, strict=True):
                 if size:
@@ -90,7 +92,7 @@ class Lessor:
 
 
 class Bandwidth:
-    """Every member's part. `run` must be running, and `changed` be called whenever limits may have."""
+    """Runs on every node. Keep `run` running, and call `changed` whenever limits may have changed."""
 
     def __init__(self, me: str, links: PeerLinks, driver: RaftDriver, rates: Rates,
                  workers: Callable[[], Iterable[Worker]]) -> None:
@@ -101,7 +103,7 @@ class Bandwidth:
         links.on_message(LEASE, lambda _, body: self._lease_to(me, leases.decode(body)))
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Grants leases and keeps the workers' lists of limited sessions up to date, until cancelled."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._lessor.run)
             while True:
@@ -112,17 +114,17 @@ class Bandwidth:
                 await trio.sleep(LOOK_AGAIN_S)
 
     def changed(self, *_: object) -> None:
-        """Something was applied."""
+        """Schedules a check of the sessions' limits."""
         self._changed.set()
 
     def entered(self, worker: Worker, user: str) -> None:
-        """A session begins: its worker hears of a limit before it hears of the login."""
+        """Sends a new session's limit to its worker, so that it arrives before the reply to the login."""
         if self._directions(user):
             self._tell_limited(worker)
 
     @handles
     async def want(self, worker: Worker, want: Want) -> None:
-        """A worker's WANT; it is dropped if no leader can be reached."""
+        """Forwards a worker's request to the leader. It is dropped if no leader is reachable."""
         note, leader = leases.checked(want.note)._replace(worker=worker.name), self._driver.status().leader
         if leader == self._me:
             self._lessor.wanted(leader, note)
@@ -149,5 +151,5 @@ class Bandwidth:
 
 
 def _limits(rates: Rates, direction: int, user: str) -> dict[str, int]:
-    """Bytes a second, by the key of each limit that covers the user in this direction."""
+    """Returns the user's limits for this direction, in bytes per second, by key."""
     return {key: both[direction] for key, *both in rates(user) if both[direction]}

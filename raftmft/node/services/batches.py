@@ -1,4 +1,4 @@
-"""Records that are sent in batches: ends of reads, refused logins. Bounded in number and in delay."""
+"""Collects records, such as ends of reads and refused logins, into batches of limited size and delay."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ Item = TypeVar("Item")
 
 
 class Batcher(Generic[Item]):
-    """Collects items and gives them to `flush` at most `delay_s` later, `most_at_once` at a time.
-    What comes during a flush waits for its own delay, so that a steady stream is one batch a delay, not one a flush.
+    """Collects items and passes them to `flush` within `delay_s`, at most `most_at_once` at a time.
 
-    While `flush` fails the items stay; beyond `most_waiting` the oldest are dropped and counted (`dropped`).
+    An item that arrives during a flush waits for its own delay, so a steady stream causes one batch per delay. Items
+    are kept while `flush` fails. Beyond `most_waiting`, the oldest are dropped and counted in `dropped`.
     """
 
     def __init__(self, flush: Callable[[list[Item]], Awaitable[None]], *, delay_s: float, most_at_once: int,
@@ -32,7 +32,7 @@ class Batcher(Generic[Item]):
         self.dropped = 0
 
     def add(self, item: Item) -> None:
-        """Takes an item."""
+        """Adds an item to the next batch."""
         self._items.append(item)
         if len(self._items) > self._most_waiting:
             del self._items[0]
@@ -42,7 +42,7 @@ class Batcher(Generic[Item]):
             self._wake.set()
 
     async def run(self) -> None:
-        """Sends batches until cancelled; what is left then is given to `finish`."""
+        """Sends batches until cancelled. Call `finish` afterwards to send the remaining items."""
         while True:
             await self._wake.wait()
             await trio.sleep_until(self._due)
@@ -50,7 +50,7 @@ class Batcher(Generic[Item]):
             await self.finish()
 
     async def finish(self) -> None:
-        """Sends what waits now; keeps what could not be sent."""
+        """Sends the items that are waiting now, and keeps those that cannot be sent."""
         left = len(self._items)
         while left > 0 and self._items:
             batch = self._items[: self._most_at_once]
@@ -62,6 +62,6 @@ class Batcher(Generic[Item]):
                 self._items[:0] = batch
                 self._due = trio.current_time() + self._delay_s
                 self._wake.set()
-                log.warning("%d records wait to be committed: %s", len(self._items), trouble,
+                log.warning("%d records could not be committed yet: %s", len(self._items), trouble,
                             extra=fields(count=len(self._items)))
                 return

@@ -1,7 +1,7 @@
-"""Digests of whole files that workers have computed for check-file, so that each is computed once while the node runs.
+"""Caches the digests of whole files that workers have computed.
 
-Not replicated: a digest can be computed again anywhere, few are asked for, and a command and a row for each would stay
-for as long as the file. Kept by file and version, so what is kept is never out of date; bounded by MAX_FILES.
+The cache is not replicated. Few digests are requested and any node can compute them again, whereas a replicated row
+would last as long as the file. Entries are keyed by file and version, so they never become stale.
 """
 
 from __future__ import annotations
@@ -14,13 +14,13 @@ MAX_CHARS = 128
 
 
 class Digests:
-    """{algorithm: hex} of file versions, those asked for last."""
+    """The digests of the MAX_FILES most recently used file versions."""
 
     def __init__(self) -> None:
         self._known: OrderedDict[tuple[int, int], dict[str, str]] = OrderedDict()
 
     def known(self, file: int, version: int) -> dict[str, str]:
-        """What is known of this version."""
+        """Returns the cached digests of a version, in hex, by algorithm."""
         found = self._known.get((file, version))
         if found is None:
             return {}
@@ -28,7 +28,7 @@ class Digests:
         return dict(found)
 
     def told(self, file: int, version: int, algorithm: str, digest: str) -> None:
-        """A worker computed one. ValueError if it cannot be one."""
+        """Caches a digest that a worker has computed. Raises ValueError if it is malformed."""
         if len(algorithm) > MAX_CHARS or not 32 <= len(digest) <= MAX_CHARS:
             raise ValueError("not a digest")
         bytes.fromhex(digest)

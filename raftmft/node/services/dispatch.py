@@ -1,4 +1,4 @@
-"""Which service answers which request of a worker, and how a session begins and ends."""
+"""Routes each request of a worker to its service, and begins and ends sessions."""
 
 from __future__ import annotations
 
@@ -43,8 +43,9 @@ SETTLE_LIMIT_S = 4.0
 
 
 class Dispatch:
-    """The handler of all workers' links. `greeting` gives what a worker is told when it says hello; `settled` returns
-    once all workers go by what is applied here.
+    """Handles the messages from all workers.
+
+    `greeting` returns the reply to a worker's Hello. `settled` waits until all workers use the current settings.
     """
 
     def __init__(self, epoch: Epoch, logins: Logins, files: Files, chunks: Chunks, bandwidth: Bandwidth,
@@ -52,11 +53,11 @@ class Dispatch:
         self._epoch, self._logins, self._files, self._chunks = epoch, logins, files, chunks
         self._greeting, self._settled, self._bandwidth = greeting, settled, bandwidth
         self.operations = 0
-        """Requests of clients, as workers count them."""
+        """The number of client requests, as reported by the workers."""
         self._routes = Routes(self, files, chunks, bandwidth)
 
     async def handle(self, worker: Worker, message: Message, call: Call) -> object:
-        """Answers one request; Rejected or another RaftmftError becomes the answer's status."""
+        """Returns the reply to a message. The link reports Rejected and any other RaftmftError to the worker."""
         handler = self._routes.handler_of(message)
         with traces.continued(message.NAME, call.trace):
             if not oplog.is_logged(message.NAME):
@@ -66,14 +67,14 @@ class Dispatch:
             return await oplog.logged(message, call.operation_id, who, handler(worker, message))
 
     async def worker_gone(self, worker: Worker) -> None:
-        """A worker crashed: its sessions end, what they checkpointed stays."""
+        """Ends the sessions of a worker that has crashed. Their checkpoints are kept."""
         self._chunks.forget(worker)
         for session in list(worker.sessions):
             about = worker.about(session)
             try:
                 await self._end(worker, session, "worker died")
             except RaftmftError as trouble:
-                log.warning("the end of session %d is not committed (%s); it expires with this node's epoch",
+                log.warning("could not commit the end of session %d (%s); it will expire with this node's epoch",
                             session, trouble, extra=fields(worker=worker.number, **about))
 
     @handles
@@ -88,7 +89,7 @@ class Dispatch:
 
     @handles
     async def _load(self, worker: Worker, load: Load) -> None:
-        # Counters, whatever a worker says: they never fall.
+        # These are counters, so they must never decrease, whatever a worker reports.
         worker.bytes_in = max(worker.bytes_in, load.bytes_in)
         worker.bytes_out = max(worker.bytes_out, load.bytes_out)
         self.operations += max(0, load.operations)
@@ -126,7 +127,7 @@ class Dispatch:
     def _entered(self, worker: Worker, user: str, value: dict[str, Any], request: LogIn | LogInByPassword) -> LoggedIn:
         """Registers the session that the state machine has begun. `value` is the outcome of its Login command."""
         meters.LOGINS_OK.inc()
-        user = value.get("user", user)  # a directory's account, in whichever letter case it was asked for
+        user = value.get("user", user)  # an LDAP account may differ in case from the name that was typed
         session = value["session"]
         worker.sessions[session] = user
         worker.addresses[session] = request.address

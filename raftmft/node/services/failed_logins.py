@@ -1,4 +1,4 @@
-"""A node's part of core/identity/brute_force.py: it tells the cluster of wrong attempts, and has passwords wait."""
+"""The node's part of brute-force protection (core/identity/brute_force.py): reports failures and delays passwords."""
 
 from __future__ import annotations
 
@@ -17,16 +17,16 @@ from raftmft.node.host.clock import now_ms
 from raftmft.node.services.batches import Batcher
 
 WRONG = frozenset({"unknown user", "disabled", "wrong password", "wrong one-time code", "no key of this user"})
-"""The reasons for a refusal that count. Who proved who they are, and met a limit, has not guessed."""
+"""The refusals that count as failed logins. A client that authenticates and then hits a limit is not counted."""
 BY_DIRECTORY = "directory: "
-"""Before the reason why a directory refuses a user whatever the proof. These count, too."""
+"""The prefix of the reasons for which an LDAP directory refuses a user regardless of credentials. These count too."""
 TOLD_WITHIN_S, MAX_UNTOLD = 0.1, 1000
 MAX_DELAYED, MAX_DELAYED_OF_ONE = 96, 16
-"""Each holds a request of a worker's link, which sessions need too."""
+"""Each delayed login occupies a request slot on a worker's link, which sessions need too."""
 
 
 class FailedLogins:
-    """`run` must be running."""
+    """Reports failed logins to the cluster while `run` is running."""
 
     def __init__(self, machine: Machine, epoch: Epoch) -> None:
         self._brute_force, self._epoch = machine.brute_force, epoch
@@ -36,12 +36,15 @@ class FailedLogins:
         self.run = self._untold.run
 
     def refused(self, user: str, address: str, reason: str) -> None:
-        """A login was refused."""
+        """Records a refused login if it counts as a failed attempt."""
         if (reason in WRONG or reason.startswith(BY_DIRECTORY)) and self._brute_force.network_of(address):
             self._untold.add((address, user[:64]))
 
     async def delay(self, user: str, address: str) -> None:
-        """Before a password is looked at, so that hanging up early tells nothing. Rejected if too many wait."""
+        """Waits before a password is checked, so that disconnecting early reveals nothing.
+
+        Raises Rejected if too many logins are already waiting.
+        """
         if not (delay_ms := self._brute_force.delay_ms(address, user[:64], now_ms())):
             return
         network = self._brute_force.network_of(address)
@@ -54,5 +57,5 @@ class FailedLogins:
             self._delayed -= Counter([network])
 
     async def _tell(self, attempts: list[tuple[str, str]]) -> None:
-        with suppress(RaftmftError):  # without a quorum no password is checked either
+        with suppress(RaftmftError):  # without a quorum, no password is checked either
             await self._epoch.execute(Guessed(tuple(attempts)))

@@ -1,7 +1,7 @@
-"""What workers ask about names: each request becomes a command, or a barrier and a local read.
+"""Serves the workers' file requests. Each becomes a command, or a read barrier followed by a local read.
 
-Nothing here is decided: `core` decides, in `apply`. This file checks the shape of what a worker sent (a worker is not
-trusted with more than its own sessions), and adds the locations of chunks that lie here. Opens to read: reads.py.
+The state machine makes all decisions. This module validates each request, ensures that a worker acts only for its own
+sessions, and adds the locations of local chunks to the reply. reads.py handles opens for reading.
 """
 
 from __future__ import annotations
@@ -40,15 +40,15 @@ from raftmft.wire.worker.routing import handles
 MAX_NAMES_A_PAGE = 1000
 PUBLISH_LIMIT_S = 4.5
 MAX_PLACEMENTS = 8
-"""How often members may change while one upload is published or checkpointed before it is told to fail."""
+"""How often to try a publish or checkpoint if the membership keeps changing, before it fails."""
 MAX_INSPECTIONS = 3
-"""How often the rules may change under one CLOSE."""
+"""How often to try a publish if the inspection rules keep changing, before it fails."""
 RELEASE_DELAY_S, RELEASES_AT_ONCE = 0.1, 256
 MAX_RELEASED = 10_000
-"""Closed uploads whose end waits to be committed. One that is forgotten ends with its session."""
+"""Limits the closed uploads whose end is not committed yet. One that is dropped ends with its session."""
 UMASK = 0o022
-"""Taken from the mode that is asked for what is new, as sshd is usually started: OpenSSH's sftp asks for 0777 for every
-directory, ssh2 of node.js for 0666 for every file. A mode that is set afterwards is taken as it is.
+"""Applied to the mode of new files and directories, like sshd's usual umask. OpenSSH's sftp requests 0777 for every
+directory, and the Node.js client ssh2 requests 0666 for every file. A mode that is set later is not masked.
 """
 _row_of = itemgetter(*ROW)
 
@@ -58,7 +58,7 @@ class Files:
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, chunks: Chunks, read_service: Reads,
                  inspection_runner: InspectionRunner | None = None) -> None:
-        """Without a `screener`, what a rule wants inspected is refused."""
+        """Without an `inspection_runner`, uploads that a rule wants inspected are refused."""
         self._inspection_runner = inspection_runner
         self._state, self._epoch, self._chunks, self._reads = state, epoch, chunks, read_service
         self._takeovers = Takeovers(chunks.worker_of)
@@ -68,14 +68,14 @@ class Files:
         state.subscribe(self._takeovers.applied)
 
     async def run(self) -> None:
-        """Records reads, ends released uploads, and tells workers of those that were taken over, until cancelled."""
+        """Records reads, ends released uploads, and notifies workers of takeovers, until cancelled."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._reads.run)
             nursery.start_soon(self._takeovers.run)
             nursery.start_soon(self._released.run)
 
     async def finish(self) -> None:
-        """Commits what is to be recorded of reads, at the end of a session and at a clean stop."""
+        """Commits the pending records of reads. Called at the end of a session and on a clean shutdown."""
         await self._reads.finish()
 
     @handles
@@ -97,8 +97,8 @@ class Files:
     async def _list(self, worker: Worker, request: names.ListDirectory) -> names.Page:
         user, path, after = _user(worker, request.session), request.path, request.after
         if after is None:
-            await self._epoch.barrier()  # later pages go on from what the first one was promised
-        limit = max(1, min(request.limit, MAX_NAMES_A_PAGE))  # to SQLite, a negative one is none
+            await self._epoch.barrier()  # later pages rely on the barrier of the first
+        limit = max(1, min(request.limit, MAX_NAMES_A_PAGE))  # SQLite treats a negative limit as unlimited
         machine = self._state.machine
         rows = _answer(machine.namespace.rows(user, path, after, limit + 1))
         own = machine.uploads.seen_in(user, request.session, path) if request.own else []
@@ -119,7 +119,10 @@ class Files:
             value["digest"], self._digests.known(file, version), bool(value.get("checksum_only")))
 
     async def _open_version(self, worker: Worker, request: reads.OpenFile) -> dict[str, Any]:
-        """A sender may ask for the checksum of its fresh upload: by name, or through a handle if it may read there."""
+        """Opens a version. A sender may also open its recent upload for a checksum only.
+
+        That works by name, or through a handle if the sender has the right to read there.
+        """
         session, path = _session(worker, request.session), request.path
         try:
             return await self._reads.open(session, path)
@@ -197,8 +200,9 @@ class Files:
 
     async def _under_one_placement(self, upload: int, manifest: Manifest, command: Callable[[int], c.Command], *,
                                    is_prefix: bool = False) -> Any:
-        """Proposes `command(placement)` once all of `manifest` is held under that placement epoch; again when members
-        changed meanwhile, since a command refused for that reason has changed nothing.
+        """Proposes `command(placement)` once all chunks of `manifest` are stored as that placement epoch requires.
+
+        It retries if the membership has changed meanwhile, since a command refused for that reason has no effect.
         """
         for attempt in range(MAX_PLACEMENTS):
             placement = await self._chunks.covered(upload, manifest, is_prefix)
@@ -207,7 +211,7 @@ class Files:
             except Rejected as refusal:
                 if refusal.code != Code.STALE_PLACEMENT or attempt == MAX_PLACEMENTS - 1:
                     raise
-            await self._epoch.barrier()  # until the change is applied here, too
+            await self._epoch.barrier()  # wait until this node has applied the change
         raise AssertionError("the last attempt returns or raises")
 
     @handles
@@ -218,7 +222,7 @@ class Files:
 
     @handles
     async def _release(self, worker: Worker, request: uploads.ReleaseUpload) -> None:
-        """A CLOSE after an fsync changes nothing that a client can see: many of them share a commit, later."""
+        """Ends an unchanged upload, such as one closed after a sync. No client can see that, so it is batched."""
         command = c.EndUpload(_session(worker, request.session), request.upload, False)
         self._chunks.end(command.upload)
         self._released.add(command)
@@ -255,13 +259,14 @@ class Files:
         except Rejected as refusal:
             if refusal.code != Code.CONFLICT:
                 raise
-        await self._released.finish()  # a closed upload whose end is not committed keeps its file in its tree
+        await self._released.finish()  # a closed upload whose end is not committed blocks a move to another tree
         await self._rename_inspected(command)
 
     @handles
     async def _setstat(self, worker: Worker, request: names.SetAttrs) -> None:
         if request.file:
-            await self._reads.settle(_session(worker, request.session))  # the state must know what the session has open
+            # the state machine must know what the session has open
+            await self._reads.settle(_session(worker, request.session))
         await self._epoch.value(c.SetStat(
             _session(worker, request.session), request.path, request.attrs, request.file, request.follow))
 
@@ -284,13 +289,13 @@ class Files:
         except BaseException:
             self._chunks.inherits(upload)
             raise
-        # What was published under the present placement need not be asked for again, chunk by chunk.
+        # Content that was published under the current placement need not be confirmed again chunk by chunk.
         placement = self._state.machine.settings.placement
         self._chunks.inherits(upload, placement if int(value["version"]) >= placement else 0)
 
     @handles
     async def _base(self, worker: Worker, request: uploads.CurrentBase) -> uploads.Base:
-        """The present version of the file that an upload appends to."""
+        """Returns the current version of the file that an upload appends to."""
         session, machine = _session(worker, request.session), self._state.machine
         await self._epoch.barrier()
         upload = machine.uploads.get(request.upload)
@@ -301,14 +306,14 @@ class Files:
         if content is None or where is None:
             raise Rejected(Code.NOT_FOUND, "the file was removed while it was being written")
         if not machine.namespace.place(_user(worker, request.session), *where).rights & READ:
-            raise Rejected(Code.PERMISSION, "no rule gives the right to read what another session wrote")
+            raise Rejected(Code.PERMISSION, "appending after another session's change requires the right to read")
         version, manifest, _ = content
         self._chunks.inherits(upload.id, content=manifest)
         return uploads.Base(version, manifest, self._chunks.locate(manifest.id_list()))
 
     @handles
     async def _statvfs(self, worker: Worker, request: names.StatSpace) -> names.Space:
-        """Room in bytes: the quota of the home or folder, or that of the whole cluster where there is none."""
+        """Returns the space in bytes: the quota of the home or folder, or the cluster's capacity if there is none."""
         session, path = _session(worker, request.session), request.path
         await self._epoch.barrier()
         room, read_only = _answer(self._state.machine.namespace.room_at(session, path))
@@ -323,14 +328,14 @@ class Files:
         self._chunks.in_use.closed(session, number)
         ranges = tuple((_count(start), _count(end)) for start, end in request.ranges[:downloads.MAX_REPORTED_RANGES])
         if request.ending not in downloads.ENDINGS:
-            raise ValueError("no read ends like this")
+            raise ValueError("unknown ending of a read")
         self._reads.ended(End(session, number, _count(request.sent), _count(request.size), request.ending, ranges))
 
     @handles
     async def _digest_told(self, worker: Worker, request: reads.DigestComputed) -> None:
         row = self._state.machine.users.get(_user(worker, request.session))
         file, version = request.file, request.version
-        # Of other users' files, and of what is out of date already, nothing is believed.
+        # Ignore digests of other users' files and of outdated versions.
         if row is not None and self._state.machine.references.is_current(row.uid, file, version):
             self._digests.told(file, version, request.algorithm, request.digest)
 
@@ -361,7 +366,7 @@ def _entry(entry: Entry) -> names.Entry:
 
 
 def _content(value: dict[str, Any]) -> Manifest:
-    """What an answer of the state machine lets the worker read."""
+    """Returns the manifest in a result of the state machine."""
     return Manifest(value["size"], value["depth"], value["ids"])
 
 

@@ -1,13 +1,14 @@
-"""Which users may log in. Passwords are checked here (argon2id, in threads, at most two at once), keys by the worker.
+"""Authenticates SFTP users. This module checks passwords (argon2id, in up to two threads); workers verify signatures.
 
-The proof is checked against the local state after a barrier, so that a user just added can log in anywhere; the Login
-command carries the credential number it was checked against and is rejected if that changed meanwhile. An unknown user
-costs the same time as a wrong password. A user who needs one-time codes too gives one after that (totp.py). In which
-forms a password may be right depends on that password alone (core/identity/credentials/saslprep.py), and all of them
-are tried.
+Credentials are checked against the local state after a read barrier, so that a new user can log in on any node
+immediately. The Login command carries the credential number that was checked, and is rejected if that has changed
+meanwhile. An unknown user takes as long as a wrong password. A one-time code, if the user needs one, is checked
+afterwards (totp.py). The valid normalized forms of a password depend only on the password itself
+(core/identity/credentials/saslprep.py), and all of them are tried.
 
-For a directory's user the directory is asked first, whatever the proof (node/directory/accounts.py). The account is
-made once the proof is good: for a key that is in `login`, since `offered` comes before the signature.
+For a user of an LDAP directory, the directory is asked first, for every login method (node/directory/accounts.py). The
+account is created once the credentials are verified. For a key, that happens in `login`, because `offered` is called
+before the client signs.
 """
 
 from __future__ import annotations
@@ -51,23 +52,26 @@ log = logging.getLogger(__name__)
 
 HASHER = PasswordHasher(time_cost=2, memory_cost=19 * 1024, parallelism=1, type=Type.ID)
 DUMMY_HASH = "$argon2id$v=19$m=19456,t=2,p=1$6dAS9VB111E44utxL0c+aw$ZkWvbdm7VNyaKCq8V7hMzGfS9CKu5VQgXxZOMuGPeSI"
-"""Of a random password that nobody kept: what is checked for who has none. Written down, since making it takes long."""
+"""The hash of a random, discarded password, which is checked for users without one. Computing it would delay startup.
+"""
 MAX_VERIFYING = 2
 MAX_WAITING, MAX_ADDRESSES_WAITING = 64, 192
-"""Passwords that wait to be checked. Beyond the first number only one more of each address that has none waiting, up to
-the second: somebody who guesses from one address keeps nobody else out.
+"""Limits the passwords that wait to be checked. Between the two numbers, only addresses with none waiting may add one,
+so that a brute-force attack from one address does not lock others out.
 """
 MAX_REFUSALS_A_SECOND = 100
 MAX_REASON_CHARS = 256
 MAX_PASSWORD_BYTES = 1024
 CREDENTIAL_ATTEMPTS = 3
 NEWCOMER = -1
-"""The credential number and uid of a directory's user who has no account yet."""
+"""The credential number and uid of an LDAP user who has no account yet."""
 OTHERS = ("(others)", "(others)", "too many to list")
 
 
 class Logins:
-    """Verifies passwords, commits logins, and records refusals folded to one record a second per address and user."""
+    """Verifies passwords, commits logins, and records refusals: one record per second for each address, user and
+    reason.
+    """
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, member: str, cluster_key: Callable[[], bytes],
                  limit_waiter: Callable[[str], Awaitable[None]] | None = None) -> None:
@@ -80,7 +84,7 @@ class Logins:
         self._waiting: Counter[str] = Counter()  # by the client's host
         self._refused: dict[tuple[str, str, str], int] = {}
         self.refused_count = 0
-        """How many logins were refused here since the start."""
+        """The number of logins that this node has refused since it started."""
         self._refusals: Batcher[None] = Batcher(self._commit_refusals, delay_s=1.0, most_at_once=1, most_waiting=1)
 
     async def run(self) -> None:
@@ -90,17 +94,19 @@ class Logins:
             nursery.start_soon(self._failed_logins.run)
 
     async def finish(self) -> None:
-        """Commits the refusals that wait, at a clean stop."""
+        """Commits the pending refusals on a clean shutdown."""
         await self._refusals.finish()
 
     def known_as(self, user: str) -> str:
-        """The name of the user that a client means. Names arrive composed; older ones are kept as they were typed."""
+        """Returns the stored form of a user name. Names arrive in composed Unicode, but older ones may be decomposed.
+        """
         apart = decomposed(user)
         return apart if apart != user and self._state.machine.users.get(apart) is not None else user
 
     async def password(self, user: str, password: str, address: str, new: str | None = None) -> dict[str, Any]:
-        """Checks a password and commits the login; Rejected otherwise, and the refusal is recorded. A user who needs
-        one-time codes gives one right behind the password, for clients that ask for nothing else.
+        """Checks a password and commits the login. Otherwise records the refusal and raises Rejected.
+
+        A user who needs a one-time code appends it to the password, for clients that cannot prompt for it.
         """
         for _ in range(CREDENTIAL_ATTEMPTS):
             await self._epoch.barrier()
@@ -108,7 +114,7 @@ class Logins:
             code = password[-DIGITS:] if self.codes.is_needed(user) else None
             credential = await self._proven(user, password if code is None else password[:-DIGITS], address)
             if not credential and self.codes.is_used:
-                code = password[-DIGITS:]  # as if this user needed one
+                code = password[-DIGITS:]  # behave as if this user needed a code
             try:
                 return await self.login(user, address, "password", credential, code=code, new=new)
             except Rejected as refusal:
@@ -117,8 +123,9 @@ class Logins:
         raise Rejected(Code.STALE_CREDENTIAL, "the user is being changed; try again")
 
     async def check(self, user: str, password: str, address: str) -> Verdict:
-        """The `credential` that a password was right for, 0 if it was wrong; and whether `login` wants a `code`, too.
-        So as not to tell which passwords are right, it does after every wrong one if any user needs codes.
+        """Returns the user's credential number, or 0 for a wrong password, and whether `login` also needs a code.
+
+        If any user needs codes, every wrong password asks for one, so as not to reveal which passwords are correct.
         """
         await self._epoch.barrier()
         user = self.directories.account(user)
@@ -126,7 +133,7 @@ class Logins:
         return Verdict(credential, self.codes.is_needed(user) if credential else self.codes.is_used)
 
     async def _proven(self, user: str, password: str, address: str) -> int:
-        """The user's credential number, or 0 if the password is wrong, which is recorded."""
+        """Returns the user's credential number. For a wrong password, records the refusal and returns 0."""
         await self._failed_logins.delay(user, address)
         if self.directories.speak_for(user):
             return await self._proven_to_directory(user, password, address)
@@ -142,7 +149,7 @@ class Logins:
             right = await trio.to_thread.run_sync(verify, stored, password, limiter=self._threads)
         finally:
             self._waiting[host] -= 1
-            self._waiting += Counter()  # forgets users that have none
+            self._waiting += Counter()  # removes the hosts whose count is zero
         if row is not None and known and row.password_hash and right:
             return row.credential
         self.refused(user, address, "unknown user" if row is None else "disabled" if not known else "wrong password")
@@ -159,8 +166,9 @@ class Logins:
         return 0
 
     async def offered(self, user: str, key: bytes, address: str) -> Verdict:
-        """Whether a key or certificate would let the user in: the reason why not, or "", the credential number, and
-        whether `login` wants a `code`, too.
+        """Returns whether a key or certificate is authorized for the user, without logging in.
+
+        The verdict has the credential number, whether `login` also needs a code, and the problem if there is one.
         """
         await self._epoch.barrier()
         user = self.directories.account(user)
@@ -174,7 +182,7 @@ class Logins:
             return Verdict(0, False, "unknown user" if row is None else "disabled")
         verdict = proofs.judge(row.uid, user, key, address)
         if verdict.is_timed:
-            # The state's time stands still while nothing is committed. Wait for the present one only where it counts.
+            # The state's clock only advances with commits, so update it, but only if the verdict depends on it.
             await self._epoch.barrier(timed=True)
             verdict = proofs.judge(row.uid, user, key, address)
         return Verdict(row.credential, self.codes.is_needed(user), verdict.problem)
@@ -186,7 +194,10 @@ class Logins:
         return self._state.machine.sessions.proofs.judge(NEWCOMER, user, key, address).problem
 
     async def _still_vouched(self, user: str, address: str, credential: int, key: bytes | None) -> int:
-        """The credential of a directory's user, who may have taken a while over the signature or code. Rejected."""
+        """Returns the credential number of an LDAP user after checking the account again. Raises Rejected.
+
+        The client may have taken a while to send its signature or code.
+        """
         await self._epoch.barrier()
         if self.directories.is_orphan(user):
             raise Rejected(Code.PERMISSION, BY_DIRECTORY + REMOVED.problem)
@@ -195,13 +206,15 @@ class Logins:
         vouched = await self.directories.vouch(user, None, address)
         if problem := _problem(vouched):
             raise Rejected(Code.PERMISSION, problem)
-        return await self.directories.follow(user, vouched, may_add=True)  # Login judges the key once more
+        return await self.directories.follow(user, vouched, may_add=True)  # Login checks the key again
 
     async def login(self, user: str, address: str, method: str, credential: int, key: bytes | None = None,
                     code: str | None = None, new: str | None = None) -> dict[str, Any]:
-        """Commits a login whose proof was checked against `credential`; `key`: the one that was proven, if any; `code`:
-        one-time, if one is needed. Credential 0 is of a wrong proof, recorded before: it is Rejected after as much time
-        as a wrong code. `new`: the password that the user chose, having been told that it MUST_CHANGE.
+        """Commits a login that was verified against `credential`.
+
+        `key` is the verified key, if any, and `code` is the one-time code, if one is needed. `new` is the password that
+        the user has chosen after a MUST_CHANGE refusal. Credential 0 stands for wrong credentials whose refusal is
+        already recorded. It raises Rejected after the same time as a wrong code.
         """
         step, user = 0, self.directories.account(user)
         try:
@@ -227,14 +240,17 @@ class Logins:
         raise Rejected(Code.PERMISSION, "wrong user or password")
 
     async def _renewed(self, user: str, address: str, credential: int, new: str | None) -> int:
-        """The credential to log in by, after the change of password that is due. Only then is one taken."""
+        """Performs a required password change and returns the credential number to log in with.
+
+        A new password is refused unless a change is required.
+        """
         machine = self._state.machine
         row, terms = machine.users.get(user), machine.catalog.terms(USER, user)
         if row is None or not terms.get(MUST_CHANGE) or terms.get("directory"):
             if new is not None:
                 raise Rejected(Code.PERMISSION, "a new password that was not asked for")
             return credential
-        if machine.bans.match(parse_host(address), now_ms()):  # being asked would tell that a guess was right
+        if machine.bans.match(parse_host(address), now_ms()):  # the prompt would reveal that the password was correct
             raise Rejected(Code.PERMISSION, "address banned")
         if new is None:
             raise Rejected(MUST_CHANGE, "You must choose a new password.")
@@ -253,7 +269,7 @@ class Logins:
         self.record_refusal(user, address, reason)
 
     def record_refusal(self, user: str, address: str, reason: str) -> None:
-        """It is committed within about a second."""
+        """Records a refusal for the audit log. It is committed within about a second."""
         host = address.rsplit(":", 1)[0]
         key = (host, user[:64], reason[:MAX_REASON_CHARS])
         if key not in self._refused and len(self._refused) >= MAX_REFUSALS_A_SECOND:
@@ -269,7 +285,7 @@ class Logins:
             await self._epoch.execute(
                 LoginRefused(self._member, tuple((*key, count) for key, count in taken.items())))
         except OutcomeUnknown:
-            # Under a new id it could be recorded twice: one record too few is the lesser lie about strangers.
+            # A retry under a new id could record them twice. A missing record is less misleading than a duplicate.
             log.warning("%d refused logins may not be in the audit log: the outcome is unknown", sum(taken.values()),
                         extra=fields(count=sum(taken.values())))
         except BaseException:
@@ -283,19 +299,19 @@ def _problem(vouched: Vouched) -> str:
 
 
 def password_problem(options: Options, user: str, password: str) -> str | None:
-    """Why this cannot be the user's new password, or None."""
+    """Returns why this cannot be the user's new password, or None."""
     if len(password.encode()) > MAX_PASSWORD_BYTES:
-        return f"a password has at most {MAX_PASSWORD_BYTES} bytes"
+        return f"a password must have at most {MAX_PASSWORD_BYTES} bytes"
     return problem_of(password, user, options.get(LENGTH_KEY), options.get(KINDS_KEY))
 
 
 def hash_password(password: str) -> str:
-    """The argon2id hash to store (19 MiB, t=2, p=1). Takes tens of milliseconds: call it in a thread."""
+    """Returns the argon2id hash to store (19 MiB, t=2, p=1). It takes tens of milliseconds, so call it in a thread."""
     return HASHER.hash(password_of(password))
 
 
 def verify(stored: str, password: str) -> bool:
-    """Whether the password fits; False for anything malformed."""
+    """Returns whether the password matches the stored hash. Returns False for malformed input."""
     if len(password.encode("utf-8", "surrogatepass")) > MAX_PASSWORD_BYTES:
         return False
     # A list, so that every form is hashed and the time does not reveal which one matched.

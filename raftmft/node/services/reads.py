@@ -1,14 +1,15 @@
-"""Opens to read and their ends, as workers ask for them: when they are answered, and when they are recorded.
+"""Answers the workers' requests to open files for reading, and records the opens and their ends.
 
-Strict (the default): an open is one command, committed before its answer. Relaxed (audit.opens): the answer comes from
-this node's own state behind a read barrier, so that it is linearizable all the same, and the open waits in memory to be
-recorded with others (RecordOpens). What waits goes when the oldest has waited RECORD_DELAY_S, when there are
-RECORDS_AT_ONCE, before the end of a read or a session is recorded, before a command that refers to an open, and at a
-drain. While MAX_WAITING wait (the log cannot be reached, or is slow) further opens are strict: nothing is dropped.
+In strict mode (the default), each open is a command that is committed before the reply. In relaxed mode
+(`audit.opens`), the reply comes from this node's state after a read barrier, so it is still linearizable, and the open
+waits in memory to be recorded in a batch (RecordOpens). Waiting opens are recorded after RECORD_DELAY_S, when there are
+RECORDS_AT_ONCE of them, before the end of a read or session is recorded, before a command that refers to an open, and
+on a drain. While MAX_WAITING are waiting, because the Raft log is slow or unreachable, further opens are strict, so
+that none is dropped.
 
-One batch at a time is under way, and what it holds stays in the list until its outcome is known. So the list is in the
-order in which opens were answered, and a batch whose outcome was never known is simply proposed again: the state
-machine passes over numbers that it has recorded (core/fs/opens.py). Only this process's end loses what waits.
+Only one batch is in progress at a time, and its opens stay in the list until its outcome is known. The list is thus in
+the order in which opens were answered. A batch with an unknown outcome is proposed again, and the state machine skips
+the numbers that it has already recorded (core/fs/opens.py). Waiting opens are lost only if this process ends.
 """
 
 from __future__ import annotations
@@ -39,21 +40,21 @@ READ_END_DELAY_S = 0.25
 READ_ENDS_AT_ONCE = 500
 READ_ENDS_WAITING = 50_000
 RECORD_DELAY_S = 0.5
-"""Half of the second within which relaxed opens are in the log: the other half is for the commit."""
+"""Relaxed opens must be in the log within one second. The other half of it is for the commit."""
 RECORDS_AT_ONCE = 500
 RECORD_BYTES_AT_ONCE = 256 << 10
-"""Of paths and the like, well under what a command may have (wire/commands.py)."""
+"""Limits the size of a batch to well below the maximum size of a command (wire/commands.py)."""
 MAX_WAITING = 10_000
 LOOK_EVERY_S = 5.0
 SAY_EVERY_S = 60.0
-"""A node without opens says so often how new a state it would read: what others want to delete waits for that."""
+"""How often a node without opens reports the index from which it reads. Deletion of old content waits for that."""
 AGAIN_S = 0.25
 _FIXED_BYTES = 100
 
 
 @dataclass(frozen=True, slots=True)
 class Open:
-    """An open that was answered and is not recorded yet; see RecordOpens for the fields."""
+    """An open that was answered but is not recorded yet. RecordOpens describes the fields."""
 
     number: int
     session: int
@@ -68,13 +69,13 @@ class Open:
 
     @property
     def fields(self) -> tuple[int, int, str, str, int, int, str, int, str, int]:
-        """As the command has them."""
+        """The fields in the order that RecordOpens uses."""
         return (self.number, self.session, self.user, self.address, self.file, self.version, self.path, self.size,
                 self.digest, self.at)
 
     @property
     def size_bytes(self) -> int:
-        """What it takes in a command, at most about."""
+        """An approximate upper bound for its size in a command."""
         return _FIXED_BYTES + 4 * (len(self.path) + len(self.user) + len(self.address)) + len(self.digest)
 
 
@@ -90,13 +91,13 @@ class End(NamedTuple):
 
     @property
     def for_level_5(self) -> tuple[int, int, int, bool]:
-        """As ReadEnd has it. That takes the byte count for completeness, so no byte is counted twice."""
+        """The fields for ReadEnd, which judges completeness by the byte count. No byte is therefore counted twice."""
         distinct = sum(end - start for start, end in self.ranges)
         return self.session, self.open, distinct, self.ending in (downloads.CLOSED, downloads.CHECKSUM)
 
 
 class Reads:
-    """The open reads of this node. `run` must be running."""
+    """The open reads of this node. `run` must be running to record them."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, member: str) -> None:
         self._state, self._epoch, self._member = state, epoch, member
@@ -109,54 +110,57 @@ class Reads:
             most_waiting=READ_ENDS_WAITING)
 
     async def run(self) -> None:
-        """Records until cancelled."""
+        """Records opens and their ends, until cancelled."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._ends.run)
             nursery.start_soon(self._run_records)
             nursery.start_soon(self._say_how_far)
 
     async def open(self, session: int, path: Path) -> dict[str, Any]:
-        """What OpenRead gives, committed or to be recorded soon, as the cluster is set. Raises Rejected, NoQuorum and
-        the like. Cancelled: the open may be recorded all the same, and nobody read.
+        """Opens a file and returns the result of OpenRead. In relaxed mode, the open is recorded later.
+
+        Raises Rejected, NoQuorum or another RaftmftError. If the call is cancelled, the open may still be recorded
+        although nothing was read.
         """
         machine = self._state.machine
         if machine.options.opens_are_relaxed and len(self._waiting) < MAX_WAITING:
             await self._epoch.barrier()
-            if machine.options.opens_are_relaxed:  # asked of the state that is read: see core/fs/opens.py
+            if machine.options.opens_are_relaxed:  # check again in the state that is read (core/fs/opens.py)
                 return self._answer(session, path)
         return await self._epoch.value(OpenRead(session, path))
 
     def ended(self, end: End) -> None:
-        """A read ended."""
+        """Queues the end of a read for recording."""
         self._ends.add(end)
 
     async def settle(self, session: int) -> None:
-        """Every open of the session that was answered is recorded. Raises what `record` does."""
+        """Records all waiting opens if the session has any. Raises like `record`."""
         if any(one.session == session for one in self._waiting):
             await self.record()
 
     async def finish(self) -> None:
-        """Commits what waits, as far as that is possible now: at the end of a session, and at a clean stop."""
+        """Commits the waiting opens and ends if possible. Called at the end of a session and on a clean shutdown."""
         try:
             await self.record()
         except RaftmftError as trouble:
-            log.warning("%d opens wait to be recorded: %s", len(self._waiting), trouble,
+            log.warning("%d opens could not be recorded yet: %s", len(self._waiting), trouble,
                         extra=fields(count=len(self._waiting)))
-            return  # nor would their ends be taken before them
+            return  # their ends cannot be recorded before them
         await self._ends.finish()
 
     async def record(self) -> None:
-        """Every open that was answered before the call is recorded. Raises RaftmftError if that cannot be known now:
-        they go on waiting. Cancelled: likewise.
+        """Records every open that was answered before the call. Raises RaftmftError if that is not confirmed.
+
+        After an error or cancellation, the opens keep waiting.
         """
         last = self._waiting[-1].number if self._waiting else 0
         async with self._recording:
             while self._waiting and self._waiting[0].number <= last:
                 await self._record_some()
 
-    # --- within --------------------------------------------------------------------------------------
+    # --- relaxed opens -------------------------------------------------------------------------------
     def _answer(self, session: int, path: Path) -> dict[str, Any]:
-        """The open as of the present state, which waits to be recorded from now on. Nothing may be awaited between."""
+        """Answers an open from the current state and queues it for recording. No await may separate the two."""
         found = self._state.machine.opens.look(session, path)
         if isinstance(found, Rejection):
             raise Rejected(found.code, found.text)
@@ -170,7 +174,7 @@ class Reads:
         return {"open": -self._last_number, **value}
 
     async def _record_some(self) -> None:
-        """One batch from the front; none if nothing waits. To be called by one task at a time."""
+        """Records the oldest batch, which may be empty. Only one task may call this at a time."""
         batch, size = 0, 0
         for one in self._waiting[:RECORDS_AT_ONCE]:
             size += one.size_bytes
@@ -180,7 +184,7 @@ class Reads:
         taken = self._waiting[:batch]
         oldest = self._waiting[batch].at if len(self._waiting) > batch else self._state.applied
         await self._epoch.value(RecordOpens(self._member, tuple(one.fields for one in taken), oldest))
-        del self._waiting[:batch]  # others were only added behind
+        del self._waiting[:batch]  # new opens were only appended
 
     async def _run_records(self) -> None:
         while True:
@@ -192,7 +196,7 @@ class Reads:
             try:
                 await self.record()
             except RaftmftError as trouble:
-                log.warning("%d opens wait to be recorded: %s", len(self._waiting), trouble,
+                log.warning("%d opens could not be recorded yet: %s", len(self._waiting), trouble,
                             extra=fields(count=len(self._waiting)))
                 await trio.sleep(AGAIN_S)
             self._wake = trio.Event()
@@ -200,7 +204,7 @@ class Reads:
                 self._wake.set()
 
     async def _say_how_far(self) -> None:
-        """Has the state know from which index on this member reads, or that it answers no more such opens."""
+        """Periodically records the index from which this member reads, or that it has stopped relaxed opens."""
         said_at = trio.current_time()
         while True:
             await beat(LOOK_EVERY_S)
@@ -214,10 +218,10 @@ class Reads:
                     await self._record_some()
                 said_at = trio.current_time()
             except RaftmftError as trouble:
-                log.debug("how far reads have got is said later: %s", trouble)
+                log.debug("could not record this node's read position; will retry: %s", trouble)
 
     async def _commit_ends(self, ends: list[End]) -> None:
-        await self.record()  # an end that comes before its open is nobody's
+        await self.record()  # an end that precedes its open would be ignored
         if self._state.machine.settings.level >= SIXTH:
             await self._epoch.execute(ReadReport(tuple(end[:] for end in ends)))
         else:

@@ -1,7 +1,7 @@
-"""Uploads that another session took over: their worker is told as soon as that is applied here.
+"""Notifies a worker that another session has taken over its upload, as soon as this node applies the takeover.
 
-The state machine rejects whatever such an upload commits, told or not. Telling stops the old writer at its next WRITE,
-and not only at its next checkpoint, and shows its session what everybody else sees of the name.
+The state machine rejects the commands of such an upload in any case. The notification makes the old writer fail at its
+next write instead of its next checkpoint, and lets its session see the name as other sessions do.
 """
 
 from __future__ import annotations
@@ -25,8 +25,9 @@ TELL_LIMIT_S = 5.0
 
 
 class Takeovers:
-    """`applied` is a subscriber of the replicated state; `run` tells the workers. `worker_of` gives the worker that
-    writes an upload on this node, or None.
+    """Notifies workers of takeovers. Subscribe `applied` to the replicated state, and keep `run` running.
+
+    `worker_of` returns the worker on this node that writes an upload, or None.
     """
 
     def __init__(self, worker_of: Callable[[int], Worker | None]) -> None:
@@ -35,7 +36,7 @@ class Takeovers:
         self._wake = trio.Event()
 
     def applied(self, entries: Sequence[Entry], outcomes: Sequence[Outcome]) -> None:
-        """Notes which uploads of this node were revoked."""
+        """Records which uploads of this node were revoked."""
         for entry, outcome in zip(entries, outcomes, strict=True):
             if type(entry.envelope.command) is BeginUpload and outcome.ok and "revoked" in outcome.value:
                 upload = int(outcome.value["revoked"])
@@ -44,7 +45,7 @@ class Takeovers:
                     self._wake.set()
 
     async def run(self) -> None:
-        """Until cancelled. A worker that cannot be told finds out by its next checkpoint."""
+        """Notifies workers until cancelled. A worker that cannot be reached finds out at its next checkpoint."""
         while True:
             await self._wake.wait()
             self._wake = trio.Event()
@@ -57,5 +58,5 @@ class Takeovers:
                     with trio.move_on_after(TELL_LIMIT_S):
                         await worker.link.request(RevokeUpload(upload))
                 except (OSError, RaftmftError, trio.BrokenResourceError, trio.ClosedResourceError) as trouble:
-                    log.debug("upload %d was taken over, and its worker cannot be told: %s", upload, trouble,
+                    log.debug("could not notify the worker that upload %d was taken over: %s", upload, trouble,
                               extra=fields(upload=upload, worker=worker.number))

@@ -1,1 +1,1 @@
-"""Session workers: their processes, the links to them, and what they are told."""
+"""The node's side of its workers: their processes, the links to them, and their settings."""

@@ -1,5 +1,6 @@
-"""Sessions that the cluster ended (killed by an operator, user disabled or removed, address banned) are ended on the
-node that serves them, as soon as that is applied here.
+"""Disconnects the sessions that the cluster has ended, as soon as this node applies the command.
+
+That happens when an administrator kills a session, disables or removes a user, or bans an address.
 """
 
 from __future__ import annotations
@@ -21,12 +22,13 @@ log = logging.getLogger(__name__)
 
 LOOK_AGAIN_S = 0.25
 LOOKS = 8
-"""A session may be killed between its login's commit and the moment this node hears of it: look again some times."""
+"""How often to search for a session, which may be killed before this node has seen the outcome of its login."""
 
 
 class Evictions:
-    """`applied` is a subscriber of the replicated state; `run` ends the sessions. `cut` closes what the front door
-    holds or relays for a network.
+    """Ends sessions on this node. Subscribe `applied` to the replicated state, and keep `run` running.
+
+    `cut` closes the connections from a network that the listener has accepted or is relaying.
     """
 
     def __init__(self, workers: Workers, cut: Callable[[Network], None]) -> None:
@@ -37,7 +39,7 @@ class Evictions:
         self._wake = trio.Event()
 
     def applied(self, entries: Sequence[Entry], outcomes: Sequence[Outcome]) -> None:
-        """Notes whose sessions are over."""
+        """Records the users, sessions and networks to disconnect."""
         for entry, outcome in zip(entries, outcomes, strict=True):
             command = entry.envelope.command
             if not outcome.ok:
@@ -57,7 +59,7 @@ class Evictions:
                 self._wake.set()
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Disconnects the recorded sessions, until cancelled."""
         while True:
             with trio.move_on_after(LOOK_AGAIN_S if self._sessions else float("inf")):
                 await self._wake.wait()
@@ -67,13 +69,13 @@ class Evictions:
             for worker in list(self._workers.live.values()):
                 for session, user in list(worker.sessions.items()):
                     if user in users:
-                        log.info("session %d ends: user %s was disabled or removed", session, user,
+                        log.info("ending session %d: user %s was disabled or removed", session, user,
                                  extra=fields(**worker.about(session)))
                         await self._workers.kill_session(session, "user disabled or removed")
             for session, (looks, reason) in list(self._sessions.items()):
                 about = self._workers.about(session)
                 if await self._workers.kill_session(session, reason):
-                    log.info("session %d ends: %s", session, reason, extra=fields(reason=reason, **about))
+                    log.info("ended session %d: %s", session, reason, extra=fields(reason=reason, **about))
                     looks = 1
                 if looks <= 1:
                     del self._sessions[session]
@@ -81,7 +83,7 @@ class Evictions:
                     self._sessions[session] = looks - 1, reason
 
     async def _end_connections(self) -> None:
-        """Those of banned addresses that have not logged in yet."""
+        """Closes the connections from banned addresses that have not logged in yet."""
         networks, self._networks = self._networks, set()
         for network in networks:
             self._cut(network)

@@ -1,8 +1,8 @@
-"""The node's end of the link to one worker: requests both ways over a local stream socket (wire/link.py).
+"""The node's end of the link to one worker: requests in both directions over a local stream socket (wire/link.py).
 
-At most MAX_REQUESTS of the worker's requests are in work; beyond that the link is not read, which is the worker's
-backpressure. A frame goes to the kernel in the call that makes it. What the kernel does not take waits for a writer;
-how much that can be, the worker's own window of requests bounds, and DEAF_AFTER_S.
+At most MAX_REQUESTS of the worker's requests are in progress. Beyond that, the link is not read, which slows the worker
+down. A frame is written to the socket immediately, and a background task sends any remainder. The worker's own limit on
+requests and STALL_LIMIT_S bound the size of that remainder.
 """
 
 from __future__ import annotations
@@ -27,10 +27,10 @@ log = logging.getLogger(__name__)
 MAX_REQUESTS = 512
 READ_BYTES = 64 << 10
 DEAF_AFTER_S = 10.0
-"""A worker that takes nothing of what waits for so long has lost its link."""
+"""The link is closed if the worker reads nothing for this long while data is waiting."""
 MAX_FRAME_BYTES = (1 << 20) + (64 << 10)
-"""The longest thing that a worker says is a chunk for which this disk has no room. What a frame holds can take 70 times
-its size.
+"""The largest message from a worker is a chunk that does not fit on the local disk. The limit is tight because a
+decoded frame can use 70 times its size.
 """
 
 Handler = Callable[[Message, wire.Call], Awaitable[object]]
@@ -39,7 +39,7 @@ _Reply = TypeVar("_Reply")
 
 
 class Link:
-    """One link. `run` serves it until the worker is gone; `request` and `notify` go the other way."""
+    """The link to one worker. `run` serves the worker's requests, and `request` and `notify` send to it."""
 
     def __init__(self, sock: socket.socket) -> None:
         sock.setblocking(False)
@@ -51,7 +51,7 @@ class Link:
         self._gone = False
 
     async def run(self, handler: Handler) -> None:
-        """Serves requests until EOF, an error or cancellation; requests in work are cancelled then."""
+        """Serves requests until the link ends or the call is cancelled, and then cancels those in progress."""
         reader = frames.FrameReader(MAX_FRAME_BYTES)
         slots = trio.Semaphore(MAX_REQUESTS)
         try:
@@ -59,14 +59,14 @@ class Link:
                 nursery.start_soon(self._write_rest)
                 while data := await self._receive():
                     for number, frame in enumerate(reader.feed(data)):
-                        if number:  # tasks that are started in one turn of the loop begin in any order
+                        if number:  # trio runs tasks that were started in the same iteration in any order
                             await trio.lowlevel.checkpoint()
                         await self._take(wire.parse(frame), handler, nursery, slots)
                 nursery.cancel_scope.cancel()
         except* (trio.BrokenResourceError, trio.ClosedResourceError):
-            pass  # the worker died with bytes on the way: the same as EOF
+            pass  # the worker died with data in transit; treat it as EOF
         except* frames.FrameError as group:
-            log.error("a worker's link is garbled, it is ended: %s", group.exceptions[0])
+            log.error("stopping a worker that sent invalid data: %s", group.exceptions[0])
         finally:
             self._gone = True
             for event in self._arrived.values():
@@ -74,8 +74,9 @@ class Link:
             self._sock.close()
 
     async def request(self, message: Request[_Reply]) -> _Reply:
-        """Asks the worker; trio.BrokenResourceError if it is gone, RaftmftError if it failed. Cancelled: the answer
-        is dropped when it comes.
+        """Sends a request and returns the worker's reply. If the call is cancelled, the reply is dropped.
+
+        Raises trio.BrokenResourceError if the worker is gone, and RaftmftError if the request failed.
         """
         if self._gone:
             raise trio.BrokenResourceError("the worker is gone")
@@ -96,7 +97,7 @@ class Link:
             self._replies.pop(number, None)
 
     def notify(self, message: Notification) -> None:
-        """Tells the worker something, before whatever is sent later; lost if it is gone."""
+        """Sends a notification, in order with other messages. It is lost if the worker is gone."""
         if not self._gone:
             with suppress(trio.BrokenResourceError):
                 self._send(wire.notification(message))
@@ -106,7 +107,7 @@ class Link:
         if isinstance(arrived, wire.Call):
             await _take_slot(slots)
             if arrived.id is None:
-                # In order and before anything that was sent later: a read's end precedes its session's end.
+                # Notifications are handled in order, so that the end of a read precedes the end of its session.
                 await self._serve(arrived, handler, slots)
             else:
                 nursery.start_soon(self._serve, arrived, handler, slots)
@@ -128,7 +129,7 @@ class Link:
         except RaftmftError as trouble:
             reply = wire.failure(number, wire.FAILED, str(trouble))
         except frames.NONSENSE as error:
-            # Either the worker sent nonsense or we have a bug: say so loudly, answer, and live.
+            # This is a malformed request or a bug. Log it and fail only this request.
             log.exception("request %s from a worker failed", call.name, extra=fields(
                 request=call.name, op=call.operation_id, session=getattr(message, "session", None),
                 upload=getattr(message, "upload", None)))
@@ -171,13 +172,13 @@ class Link:
                 with trio.move_on_after(DEAF_AFTER_S) as patience:
                     await trio.lowlevel.wait_writable(self._sock)
                 if patience.cancelled_caught:
-                    raise trio.BrokenResourceError("the worker does not read its link")
+                    raise trio.BrokenResourceError("the worker is not reading from its link")
                 self._write()
             self._has_unsent = trio.Event()
 
 
 async def _take_slot(slots: trio.Semaphore) -> None:
     if slots.value:
-        slots.acquire_nowait()  # `acquire` would go round the loop even then
+        slots.acquire_nowait()  # `acquire` would yield to the event loop even though a slot is free
     else:
         await slots.acquire()

@@ -1,6 +1,6 @@
-"""What workers go by: host keys, algorithms, and the keys of stored content; brought to all whenever the state changes.
+"""Sends the workers their settings (host keys, algorithms and content keys) whenever the replicated state changes.
 
-New connections go by it from then on, and new chunks; connections that are there keep what they began with.
+The settings apply to new connections and new chunks. Existing connections keep the settings that they started with.
 """
 
 from __future__ import annotations
@@ -31,15 +31,17 @@ _CHANGES = (Arrange, Bootstrap, ConfigSet, FeatureRaise, HostKeyChange, KeyRotat
 
 
 class WorkerSettings:
-    """`private` gives the private host keys by their public lines, `content_keys` those of stored content, the newest
-    last; both or KeyMissing. `run` must be running.
+    """Keeps the workers' settings up to date while `run` is running.
+
+    `private` returns the private host keys by their public key lines. `content_keys` returns the keys of stored
+    content, the newest last. Both may raise KeyMissing.
     """
 
     def __init__(self, state: ReplicatedState, private: Callable[[], Mapping[str, bytes]],
                  content_keys: Callable[[], Sequence[bytes]], workers: Workers) -> None:
         self._state, self._private, self._content_keys, self._workers = state, private, content_keys, workers
         self._settings: Settings | None = None
-        self._read = -1  # the version that _settings is of
+        self._read = -1  # the version of _settings
         self._version = 0
         self._changed = trio.Event()
         self._sending = trio.Lock()
@@ -47,7 +49,7 @@ class WorkerSettings:
         state.on_installed(self._change)
 
     def greet(self, worker: Worker) -> Settings:
-        """Returns the settings for a worker that starts. Raises RaftmftError if they could never be read yet."""
+        """Returns the settings for a new worker. Raises RaftmftError if they have never been readable."""
         self._refresh()
         if self._settings is None:
             raise RaftmftError("this node does not have the cluster key yet")
@@ -55,11 +57,11 @@ class WorkerSettings:
         return self._settings
 
     def outdated(self) -> int:
-        """How many live workers have not yet received the settings that are applied here."""
+        """Returns how many live workers have not yet received the current settings."""
         return sum(worker.worker_settings < self._version for worker in self._workers.live.values())
 
     async def settled(self) -> None:
-        """Returns once all workers go by what is applied here now. Waits for a cluster key that is missing."""
+        """Waits until all workers use the settings that are current now. Also waits for a missing cluster key."""
         wanted = self._version
         while True:
             async with self._sending:
@@ -74,7 +76,7 @@ class WorkerSettings:
             await trio.sleep(TRY_AGAIN_S)
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Sends the settings after each change, until cancelled."""
         while True:
             await self._changed.wait()
             self._changed = trio.Event()
@@ -90,7 +92,7 @@ class WorkerSettings:
         self._changed.set()
 
     def _refresh(self) -> None:
-        """Reads what is applied; while the key that opens it is missing, what was read before stays."""
+        """Reads the settings from the state. Keeps the previous ones while the cluster key is missing."""
         if self._read == self._version:
             return
         try:
@@ -113,6 +115,6 @@ class WorkerSettings:
                 await worker.link.request(settings)
             worker.worker_settings = version
         except (RaftmftError, trio.TooSlowError, trio.BrokenResourceError, trio.ClosedResourceError) as trouble:
-            # One that is not ready yet, or ends; a live one is told again.
-            log.info("worker %d does not go by the new settings yet: %s", worker.number, trouble,
+            # The worker is starting or exiting. If it stays alive, `settled` tries again.
+            log.info("worker %d has not applied the new settings yet: %s", worker.number, trouble,
                      extra=fields(worker=worker.number))

@@ -1,7 +1,7 @@
-"""Session workers: started, restarted when they crash, and gone within 1 s of their node.
+"""Starts the worker processes and restarts them when they crash. They exit within 1 s of their node.
 
-A worker is started from the node's main thread and never through trio's process helpers: those fork in a pool thread,
-and the parent-death signal that a worker asks for is tied to the thread that made it, not to the process (prctl(2)).
+A worker is started from the node's main thread. trio's process helpers would fork in a pool thread, and the
+parent-death signal that a worker requests is tied to the thread that created it, not to the process (prctl(2)).
 """
 
 from __future__ import annotations
@@ -33,44 +33,47 @@ RESTART_PAUSE_S = 0.2
 RESTART_PAUSE_MOST_S = 5.0
 STEADY_AFTER_S = 10.0
 LEAST_LIMIT_S = 1.0
-"""The time to log in that is left to a connection in any case once a worker has it."""
+"""The minimum time to log in that a connection has left when it reaches a worker."""
 FORGOTTEN_AFTER_S = 10.0
 DOOR_LIMIT_S = 5.0
 _WARNINGS = ("-W", "ignore:DSA is deprecated")
-"""asyncssh imports DSA, and cryptography says so on standard error, which is the log."""
+"""asyncssh imports DSA, which makes cryptography print a warning on standard error, and thus in the log."""
 _ALLOCATOR = {"MALLOC_ARENA_MAX": "1", "MALLOC_MMAP_THRESHOLD_": "262144"}
-"""For glibc in workers, which handle MiBs: each has pages of its own, that go back to the system with it. Otherwise the
-first that is freed raises glibc's threshold, and what later ones leave behind in the heap is never given back: 40 MiB
-and more of a worker with eight sessions (bench/transfer/memory.py).
+"""Makes glibc map each large buffer of a worker separately, so that freeing it returns the memory to the kernel. By
+default, freeing the first one raises glibc's threshold, and later ones leave space in the heap that is never returned:
+at least 40 MiB in a worker with eight sessions (bench/transfer/memory.py).
 """
 Handler = Callable[["Worker", Message, Call], Awaitable[object]]
 
 
 class Worker:
-    """One worker process: its link, its door, the sessions that it logged in (session id -> user), and the connections
-    that it has and that have not logged in: number -> (client's address, when it must have logged in).
+    """One worker process, with its link and hand-over socket.
+
+    `sessions` maps the id of each session to its user. `half_open` maps the number of each connection that has not
+    logged in yet to the client's address and the login deadline.
     """
 
     def __init__(self, number: int, name: str, process: subprocess.Popen[bytes], link: Link,
                  door: trio.socket.SocketType) -> None:
         self.number, self.name, self.process, self.link, self.door = number, name, process, link, door
         self.sessions: dict[int, str] = {}
-        self.addresses: dict[int, str] = {}  # of the sessions' clients
+        self.addresses: dict[int, str] = {}  # the client's address, by session id
         self.half_open: dict[int, tuple[str, float]] = {}
         self._handed_over = 0
-        self._at_door = trio.Lock()  # two that wait for room in one socket are an error to trio
+        self._at_door = trio.Lock()  # trio allows only one task at a time to wait on a socket
         self.bytes_in = self.bytes_out = 0
-        self.worker_settings = -1  # the version of what it goes by (settings.py)
-        self.limited: list[tuple[int, str, int]] = []  # as it was last told (services/bandwidth.py)
+        self.worker_settings = -1  # the version of the settings that it uses (settings.py)
+        self.limited: list[tuple[int, str, int]] = []  # the limited sessions last sent to it (services/bandwidth.py)
 
     def about(self, session: int) -> dict[str, Any]:
-        """A session of this worker in the fields of a log line."""
+        """Returns the log fields for a session of this worker."""
         return {"session": session, "user": self.sessions.get(session, ""), "address": self.addresses.get(session, "")}
 
     @property
     def waiting(self) -> int:
-        """Connections that have not logged in yet. The worker ends each in time and says so; one it forgot to tell of
-        is not counted for ever.
+        """The number of connections that have not logged in yet.
+
+        The worker ends each one at its deadline and reports that. One that is not reported is eventually forgotten.
         """
         late = trio.current_time() - FORGOTTEN_AFTER_S
         while self.half_open and next(iter(self.half_open.values()))[1] < late:
@@ -79,12 +82,13 @@ class Worker:
 
     @property
     def load(self) -> int:
-        """Sessions, and connections that were handed over and have not logged in yet."""
+        """The number of sessions, plus the connections that have not logged in yet."""
         return len(self.sessions) + self.waiting
 
     async def hand_over(self, connection: socket.socket, address: str, deadline: float) -> None:
-        """Passes an accepted connection to the worker, which ends it if it has not logged in by `deadline`; this
-        process's copy is closed. OSError if the worker is gone.
+        """Passes an accepted connection to the worker, and closes this process's copy.
+
+        The worker ends the connection if it has not logged in by `deadline`. Raises OSError if the worker is gone.
         """
         self._handed_over += 1
         number = self._handed_over
@@ -101,18 +105,18 @@ class Worker:
             connection.close()
 
     async def write_to(self, log_fd: int) -> None:
-        """The worker's log lines go to this open file from now on. OSError if the worker is gone or does not listen."""
+        """Redirects the worker's log to this open file. Raises OSError if the worker is gone or unresponsive."""
         await self._pass(handover.NewLogFile(), log_fd)
 
     async def _pass(self, message: handover.Handover, fd: int) -> None:
-        """Sends a message with one descriptor. Cancelled: it was not sent."""
+        """Sends a message with one file descriptor. If the call is cancelled, nothing was sent."""
         rights = [(socket.SOL_SOCKET, socket.SCM_RIGHTS, fd.to_bytes(4, sys.byteorder))]
         try:
             with trio.fail_after(DOOR_LIMIT_S):
                 async with self._at_door:
                     await self.door.sendmsg([handover.encode(message)], rights)
         except trio.TooSlowError:
-            raise OSError("the worker takes nothing from its door") from None
+            raise OSError("the worker is not reading from its hand-over socket") from None
 
     async def kill_half_open(self, numbers: list[int], reason: str) -> None:
         """Ends these connections if they have not logged in."""
@@ -120,13 +124,13 @@ class Worker:
             with trio.move_on_after(5):
                 await self.link.request(KillConnections(numbers, reason))
         except (RaftmftError, trio.BrokenResourceError, trio.ClosedResourceError) as trouble:
-            # They end at the latest when their time to log in is over, and no login of theirs is taken.
+            # They end at their login deadline in any case, and their logins are refused until then.
             log.warning("worker %d did not end %d connections: %s", self.number, len(numbers), trouble,
                         extra=fields(worker=self.number, count=len(numbers), reason=reason))
 
 
 class Workers:
-    """Keeps `count` workers running. `live` holds those that said hello."""
+    """Keeps `count` workers running. `live` contains those that have sent their Hello."""
 
     def __init__(self, count: int, handler: Handler, on_gone: Callable[[Worker], Awaitable[None]],
                  name_of: Callable[[int], str], options: tuple[str, ...] = (), log_fd: int | None = None) -> None:
@@ -139,34 +143,34 @@ class Workers:
         self._moved_before = (0, 0)
 
     async def run(self) -> None:
-        """Runs until cancelled; on the way out every worker is killed and reaped."""
+        """Runs the workers until cancelled, and then kills and reaps them."""
         async with trio.open_nursery() as nursery:
             for number in range(self._count):
                 nursery.start_soon(self._keep, number)
 
     def least_loaded(self) -> Worker | None:
-        """The live worker with the fewest sessions; None if there is none."""
+        """Returns the live worker with the lowest load, or None if there is none."""
         return min(self.live.values(), key=lambda w: w.load, default=None)
 
     @property
     def sessions(self) -> int:
-        """How many are served here."""
+        """The number of sessions on this node."""
         return sum(len(worker.sessions) for worker in self.live.values())
 
     @property
     def moved(self) -> tuple[int, int]:
-        """Bytes that clients sent and got since this node runs, through workers that have ended, too."""
+        """The bytes received from and sent to clients since the node started, including through former workers."""
         received, sent = self._moved_before
         return (received + sum(worker.bytes_in for worker in self._started),
                 sent + sum(worker.bytes_out for worker in self._started))
 
     def about(self, session: int) -> dict[str, Any]:
-        """A session in the fields of a log line, as far as it is known here."""
+        """Returns the known log fields for a session."""
         worker = next((worker for worker in self.live.values() if session in worker.sessions), None)
         return {"session": session} if worker is None else worker.about(session)
 
     async def drain(self, timeout_s: float) -> None:
-        """Asks every worker to checkpoint partials and end its sessions, for at most `timeout_s`."""
+        """Asks every worker to checkpoint its uploads and end its sessions within `timeout_s`."""
         self._stopping = True
 
         async def one(worker: Worker) -> None:
@@ -181,19 +185,19 @@ class Workers:
                     nursery.start_soon(one, worker)
 
     def signal_all(self, number: signal.Signals) -> None:
-        """For drills. Those that are killed are gone when it returns."""
+        """Sends a signal to all workers, for fault injection. After SIGKILL, it waits until they have exited."""
         for worker in self._started:
             worker.process.send_signal(number)
         for worker in self._started if number == signal.SIGKILL else ():
             worker.process.wait()
 
     async def log_reopened(self) -> None:
-        """Hands the log file, which was opened again, to every worker; one that does not take it is told of."""
+        """Passes the reopened log file to every worker, and logs a warning for each that does not accept it."""
         async def one(worker: Worker, fd: int) -> None:
             try:
                 await worker.write_to(fd)
             except (OSError, trio.ClosedResourceError) as trouble:
-                log.warning("worker %d goes on with the log file from before: %s", worker.number, trouble,
+                log.warning("worker %d is still writing to the previous log file: %s", worker.number, trouble,
                             extra=fields(worker=worker.number))
 
         if self._log_fd is not None:
@@ -202,7 +206,7 @@ class Workers:
                     nursery.start_soon(one, worker, self._log_fd)
 
     async def kill_session(self, session: int, reason: str) -> bool:
-        """Ends one session wherever it is here. False if no worker has it."""
+        """Ends a session on this node. Returns False if no worker has it."""
         for worker in list(self.live.values()):
             if session in worker.sessions:
                 try:
