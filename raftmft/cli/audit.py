@@ -30,7 +30,7 @@ def audit() -> None:
 
 def _filters(command: Any) -> Any:
     for option in (
-        click.option("--path", help="Only records for this path in the user's home, such as reports/may.csv."),
+        click.option("--path", help="Only records for this path, such as reports/may.csv or /:FOLDER/may.csv."),
         click.option("--kind", type=click.Choice(KINDS), metavar="KIND",
                      help=f"Only records of this kind: {', '.join(KINDS)}."),
         click.option("--user", help="Only records of this user."),

@@ -79,7 +79,7 @@ class Passwords:
         try:
             return self._vault.open(actor_of(row.name), row.sealed)
         except SealBroken:
-            raise Rejected(Code.INVALID, "the one-time code secret cannot be decrypted; run raftmft admin reset") from None
+            raise Rejected(Code.INVALID, "the TOTP secret cannot be decrypted; run raftmft admin reset") from None
 
     async def _step(self, row: AdminRow, seed: bytes, code: str) -> int:
         tried = await self._epoch.value(AdminTry(row.name, row.credential))
