@@ -100,9 +100,9 @@ def test_seeds_in_the_uri_that_apps_read() -> None:
                  totp.uri("my files", "ann", secret)):
         assert seed_of(text) == RFC_SEED
     for other in ("algorithm=SHA256", "digits=8", "period=60"):
-        with pytest.raises(BadRequest, match="of another kind"):
+        with pytest.raises(BadRequest, match="unsupported parameters"):
             seed_of(f"{plain}&{other}")
-    with pytest.raises(BadRequest, match="of another kind"):
+    with pytest.raises(BadRequest, match="unsupported parameters"):
         seed_of(plain.replace("totp", "hotp"))
 
 

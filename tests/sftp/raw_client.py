@@ -211,7 +211,7 @@ class RawSftp:
         try:
             await self.fsync(handle)
         except Status as refusal:
-            if "another channel writes it" in refusal.text:
+            if "another channel is writing" in refusal.text:
                 return
             raise
         raise AssertionError("this channel published it")

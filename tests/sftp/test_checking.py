@@ -76,7 +76,7 @@ def test_paramikos_check(paramiko_sftp: paramiko.SFTPClient, algorithm: str) -> 
         assert file.check(algorithm, 100, 2 * MIB, 700_000) == b"".join(
             digest(DATA[at : min(at + 700_000, 100 + 2 * MIB)]).digest() for at in range(100, 100 + 2 * MIB, 700_000))
         assert file.read() == DATA
-        with pytest.raises(OSError, match="known here"):
+        with pytest.raises(OSError, match="no supported digest algorithm"):
             file.check("crc32")
 
 
@@ -123,7 +123,7 @@ def test_what_cannot_be_asked_is_said_in_a_line(node: FakeNode) -> None:
         await expect(4, "beyond the end", check(sftp, "data", "md5", len(DATA) + 1))
         await expect(4, "at least 256", check(sftp, "data", "md5", 0, 0, 255))
         await expect(4, "md5, sha1, sha256, blake3", check(sftp, "data", "sha3-256,\xff,"))
-        await expect(4, "known here", check(sftp, "data", ""))
+        await expect(4, "no supported digest algorithm", check(sftp, "data", ""))
         await expect(2, "No such file", check(sftp, "missing", "md5"))
         await expect(4, "Failure", check(sftp, "/", "md5"))
         await expect(4, "Failure", check(sftp, b"nothing", "md5"))

@@ -107,7 +107,7 @@ def test_open_handles_are_bounded(tmp_path: Path) -> None:
 
     async def opened(sftp: RawSftp, count: int) -> None:
         handles = [await sftp.call(p.OPENDIR, s("/")) for _ in range(count)]
-        await expect(4, "handles are open", sftp.call(p.OPENDIR, s("/")))
+        await expect(4, "too many open handles", sftp.call(p.OPENDIR, s("/")))
         await sftp.close_handle(handles[0])
         await sftp.call(p.OPENDIR, s("/"))
 

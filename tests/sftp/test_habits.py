@@ -35,7 +35,7 @@ def test_answers_that_nobody_asked_for_are_ignored_up_to_a_number(node: FakeNode
         await sftp.stat("/")
         sftp.connection.send_packet(MSG_REQUEST_FAILURE)
         await asyncio.wait_for(sftp.connection.wait_closed(), 60)
-    with node.disconnects("Too many answers that nobody asked for"):
+    with node.disconnects("Too many unsolicited replies"):
         asyncio.run(main())
 
 

@@ -195,7 +195,7 @@ def test_keys_are_not_exchanged_anew_before_the_login(node: FakeNode) -> None:
         made, task = logging_in(node, client_keys=None, password="guess")
         await asked(node, "auth.password", before)
         made[0]._send_kexinit()
-        with pytest.raises(asyncssh.ProtocolError, match="only after the login"):
+        with pytest.raises(asyncssh.ProtocolError, match="not allowed before authentication"):
             await asyncio.wait_for(task, 60)
     asyncio.run(main())
     node.open_gate("auth.password")
@@ -212,7 +212,7 @@ def test_requests_during_a_key_exchange_that_never_ends(node: FakeNode) -> None:
         for _ in range(4 * MAX_DEFERRED):
             connection.send_packet(MSG_GLOBAL_REQUEST, String("any"), Boolean(True))
         await until_cut(connection)
-    with node.disconnects("Too much was asked during a key exchange"):
+    with node.disconnects("Too many requests during a key exchange"):
         withstands(node, attack)
 
 
@@ -261,7 +261,7 @@ def test_a_client_that_takes_one_byte_a_packet_is_refused(node: FakeNode) -> Non
     async def attack(node: FakeNode) -> None:
         sftp = await RawSftp.open(node)
         for size in (1, LEAST_PACKET_BYTES - 1):
-            with pytest.raises(asyncssh.ChannelOpenError, match="must be taken"):
+            with pytest.raises(asyncssh.ChannelOpenError, match="packet size must be at least"):
                 await channel(sftp.connection, max_pktsize=size)
         await sftp.put("small", bytes(MIB))
         small = await channel(sftp.connection, max_pktsize=LEAST_PACKET_BYTES)
@@ -308,7 +308,7 @@ def test_data_for_no_subsystem_ends_the_connection(node: FakeNode) -> None:
         made._session, made._send_state = Silent(), "open"
         made.write(bytes(EARLY_BYTES + 1))
         await until_cut(connection)
-    with node.disconnects("Data came before a subsystem was asked for"):
+    with node.disconnects("Received data before a subsystem was requested"):
         withstands(node, attack)
 
 

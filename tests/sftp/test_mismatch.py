@@ -51,4 +51,4 @@ def test_the_log_says_it_once_for_many(tmp_path: Path, capfd: pytest.CaptureFixt
         node.close()
     (line,) = told()
     assert "127.0.0.1" in line and "JSCH-0.1.54" in line and "host keys ecdsa-sha2-nistp256;" in line
-    assert "raftmft hostkey add ecdsa would let it in" in line
+    assert "to allow it, run: raftmft hostkey add ecdsa. " in line

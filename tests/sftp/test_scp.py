@@ -143,7 +143,7 @@ def test_what_was_not_sent_whole_is_not_published(node: FakeNode) -> None:
     assert send(node, "scp -t .", b"C0644 9 short\nhello") == (b"\0\0", 1, b"")
     assert send(node, "scp -t .", b"C0644 5 unended\nhello") == (b"\0\0", 1, b"")
     answers, status, _ = send(node, "scp -t .", b"C0644 5 wrong\nhello\x01scp: wrong: I/O error\nC0644 2 right\nhi\0")
-    assert answers == b"\0\0\x01scp: ./wrong: not kept, since it was not sent whole\n\0\0" and status == 1
+    assert answers == b"\0\0\x01scp: ./wrong: discarded because it was not sent completely\n\0\0" and status == 1
     assert send(node, "scp -t .", b"C0644 5 longer\nhello world\n")[1] == 1
     assert [node.has(name) for name in ("short", "unended", "wrong", "longer", "right")] == [False] * 4 + [True]
     partials = {key[0]: node.bytes_of(manifest) for (_, key), manifest in node.partials.items()}

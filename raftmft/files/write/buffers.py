@@ -188,7 +188,7 @@ class Budget:
         self.changed.ring()
 
     def leaves(self) -> None:
-        """Records that a slot's bytes are being stored. They count until `store_ended`."""
+        """Records that a slot's bytes are being stored. They count until `left` is called."""
         self._leaving += 1
 
     def left(self) -> None:
