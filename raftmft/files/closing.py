@@ -30,7 +30,7 @@ async def publish(lookup: Lookup, session: UserSession, upload: Upload) -> None:
     """Publishes the upload if it has changed, and ends it. On an error, keeps a partial upload and raises the error."""
     try:
         if not upload.is_changed and upload.saves.failure is None:
-            if upload.is_told_at_close and not upload.is_removed:
+            if upload.reports_close and not upload.is_removed:
                 await upload.commit_end(keep=False)
             elif session.uploads() == [upload]:
                 upload.release()
@@ -55,8 +55,8 @@ async def sync(lookup: Lookup, upload: Upload) -> None:
         return
     try:
         published = await _publish(lookup, upload, goes_on=True)
-    except RaftmftError as trouble:
-        upload.saves.poison(trouble)
+    except RaftmftError as error:
+        upload.saves.poison(error)
         raise
     if published is not upload:
         upload.follow(published)
@@ -71,8 +71,8 @@ async def _publish(lookup: Lookup, upload: Upload, *, goes_on: bool = False) -> 
         try:
             await latest.publish(goes_on=goes_on)
             return latest
-        except BaseException as trouble:
-            is_rebased = isinstance(trouble, Refused) and trouble.code == Code.CONFLICT and (
+        except BaseException as error:
+            is_rebased = isinstance(error, Refused) and error.code == Code.CONFLICT and (
                 latest.appended_from is not None and attempt < MAX_REBASES)
             if not is_rebased:
                 if latest is not upload:

@@ -63,8 +63,8 @@ async def copy(lookup: Lookup, source: ReadFile | WriteHandle, target: Upload, r
             await _copy_range(source, request.offset, end, target, at)
         if target.checkpoints.is_behind():
             await target.checkpoints.now()
-    except RaftmftError as trouble:
-        target.saves.poison(trouble)
+    except RaftmftError as error:
+        target.saves.poison(error)
         raise
     if request.length and wanted_end > size:
         raise FileError(Reason.END_OF_FILE)

@@ -111,7 +111,7 @@ class ReadFile:
         """Undoes one `pin`."""
         self._users -= 1
         if self._ending and not self._users:
-            self._tell_end()
+            self._report_end()
 
     def close(self, ending: str) -> None:
         """Reports the end of the read (core/fs/downloads.py) to the node, as soon as the file is no longer pinned."""
@@ -124,9 +124,9 @@ class ReadFile:
             ending = downloads.STALLED
         self._ending = ending
         if not self._users:
-            self._tell_end()
+            self._report_end()
 
-    def _tell_end(self) -> None:
+    def _report_end(self) -> None:
         ranges = self._ranges.largest(downloads.MAX_REPORTED_RANGES)
         if not ranges and self._has_met_end:  # a resume that had nothing left to fetch
             ranges = ((self.size, self.size),)
@@ -157,7 +157,7 @@ class Directory:
         self.has_more = first_page.more
         self.last = self.entries[-1][0] if len(self.entries) > len(DOTS) else b""
         """The name after which the next page begins."""
-        self.told = b""
+        self.last_sent = b""
         """The last published name that was sent to the client."""
         self.attrs = FileAttrs(*self.entries[0][1:])
         self.own = dict(first_page.uploads)
@@ -172,19 +172,19 @@ class Directory:
     def take(self, count: int) -> None:
         """Removes the first `count` entries, which were sent to the client."""
         if count and self.entries[count - 1][0] not in DOTS:
-            self.told = self.entries[count - 1][0]
+            self.last_sent = self.entries[count - 1][0]
         del self.entries[:count]
 
-    def weigh(self, budget: Budget) -> None:
+    def apply_budget(self, budget: Budget) -> None:
         """Discards the unsent names if the worker's budget has no space for them. They are fetched again when needed.
         """
         if budget.worker is None:
             return
         if not self.entries:
-            budget.worker.keeps_none(self)
+            budget.worker.forget_listing(self)
         elif not budget.worker.may_keep(self):
             dots = [entry for entry in self.entries[: len(DOTS)] if entry[0] in DOTS]
-            self.entries, self.has_more, self.last = dots, True, self.told
+            self.entries, self.has_more, self.last = dots, True, self.last_sent
 
 
 Handle = ReadFile | WriteHandle | Directory

@@ -118,7 +118,7 @@ class Lookup:
         """Opens a directory and fetches its first page."""
         page = await self.ask(ListDirectory(self._session.id, path, None, PAGE_NAMES, bool(self._session.uploads())))
         directory = Directory(path, page)
-        directory.weigh(self._session.budget)
+        directory.apply_budget(self._session.budget)
         return directory
 
     async def read_directory(self, directory: Directory, accept: Callable[[bytes, FileAttrs], bool]) -> None:
@@ -136,7 +136,7 @@ class Lookup:
             own.pop(name, None)
             taken += 1
         directory.take(taken)
-        directory.weigh(self._session.budget)
+        directory.apply_budget(self._session.budget)
         if not directory.entries and not directory.has_more:
             for name, number in list(own.items()):
                 upload = self._session.upload(number)

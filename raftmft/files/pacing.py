@@ -126,7 +126,7 @@ class Pacer:
         """Returns the upload and download paces for a new channel."""
         return Pace(self, session, leases.UP), Pace(self, session, leases.DOWN)
 
-    def told(self, message: Message) -> None:
+    def receive(self, message: Message) -> None:
         """Handles a notification from the node."""
         if isinstance(message, Limited):
             self.limited = {(session, direction): user for session, user, direction in message.sessions}

@@ -61,8 +61,8 @@ async def publish(handle: WriteHandle, others: list[WriteHandle]) -> None:
         raise Refused(Code.CONFLICT, "another handle is writing to this file; closing that handle will publish it")
     try:
         await upload.publish(goes_on=True)
-    except RaftmftError as trouble:
-        upload.saves.poison(trouble)
+    except RaftmftError as error:
+        upload.saves.poison(error)
         raise
     for other in others:
         other.written = -1

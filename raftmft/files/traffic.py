@@ -6,7 +6,7 @@ import time
 
 from raftmft.wire.worker.control import Load
 
-MAX_UNTOLD = 20_000
+MAX_UNREPORTED = 20_000
 """Limits the transfers in one report. A worker finishes far fewer in a second."""
 
 
@@ -16,16 +16,16 @@ class Traffic:
     def __init__(self) -> None:
         self.bytes_in = self.bytes_out = self.operations = self.transfers = 0
         self._untold: list[tuple[bool, str, float]] = []
-        self._told_operations = 0
+        self._reported_operations = 0
 
     def ended(self, is_upload: bool, result: str, began_s: float) -> None:
         """Records the end of a transfer. `result` is OK, FAILED, REFUSED or INTERRUPTED."""
         self.transfers += 1
-        if len(self._untold) < MAX_UNTOLD:
+        if len(self._untold) < MAX_UNREPORTED:
             self._untold.append((is_upload, result, time.monotonic() - began_s))
 
     def report(self, sessions: int) -> Load:
         """Returns the total bytes, and the operations and transfers since the last report."""
         transfers, self._untold = self._untold, []
-        operations, self._told_operations = self.operations - self._told_operations, self.operations
+        operations, self._reported_operations = self.operations - self._reported_operations, self.operations
         return Load(sessions, self.bytes_in, self.bytes_out, operations, transfers)

@@ -68,4 +68,4 @@ class UserSession:
             upload = self._uploads.pop(number, None)
             if upload is not None:
                 upload.is_removed = True
-                upload.saves.changed.ring()
+                upload.saves.changed.notify_all()

@@ -57,7 +57,7 @@ class Connections:
         """The number of connections that the node has handed over. A change triggers a load report."""
 
     # --- connections -----------------------------------------------------------------------------
-    def has_room(self) -> bool:
+    def has_capacity(self) -> bool:
         """Returns whether another connection may try to log in."""
         return len(self._connections) - len(self._sessions) < MAX_LOGGING_IN
 
@@ -82,7 +82,7 @@ class Connections:
 
     def end_orphan(self, number: int) -> None:
         """Ends a session that has no connection."""
-        self.spawn(self._say_end(number, {"session": number}, "closed"))
+        self.spawn(self._report_end(number, {"session": number}, "closed"))
 
     def file_session(self, session: UserSession) -> FileSession:
         """Returns the file operations for a new channel."""
@@ -150,7 +150,7 @@ class Connections:
     async def tick(self) -> None:
         """Starts checkpoints that are due and reports the load, until cancelled."""
         loop = asyncio.get_running_loop()
-        reported, told, traffic = loop.time(), [-1], self.traffic
+        reported, last_load, traffic = loop.time(), [-1], self.traffic
         while True:
             await asyncio.sleep(TICK_S)
             for connection in list(self._sessions.values()):
@@ -159,8 +159,8 @@ class Connections:
                         upload.checkpoints.tick()
             load = [len(self._connections), self.handed_over, traffic.bytes_in, traffic.bytes_out, traffic.operations,
                     traffic.transfers]
-            if load != told and loop.time() - reported >= LOAD_EVERY_S:
-                reported, told = loop.time(), load
+            if load != last_load and loop.time() - reported >= LOAD_EVERY_S:
+                reported, last_load = loop.time(), load
                 self.link.notify(traffic.report(load[0]))
 
     async def _end(self, session: UserSession, channels: list[asyncio.Task[None]]) -> None:
@@ -168,13 +168,13 @@ class Connections:
             if isinstance(result, Exception):
                 log.error("could not close the open files of session %d", session.id, exc_info=result,
                           extra=fields(**session.about))
-        await self._say_end(session.id, session.about, self._reasons.pop(session.id, "closed"))
+        await self._report_end(session.id, session.about, self._reasons.pop(session.id, "closed"))
         self._sessions.pop(session.id, None)
         session.ended.set()
 
-    async def _say_end(self, number: int, about: SessionFields, reason: str) -> None:
+    async def _report_end(self, number: int, about: SessionFields, reason: str) -> None:
         try:
             await self.link.request(EndSession(number, reason))
-        except RaftmftError as trouble:
+        except RaftmftError as error:
             log.info("could not commit the end of session %d (%s); it will expire with this node's epoch", number,
-                     trouble, extra=fields(reason=reason, **about))
+                     error, extra=fields(reason=reason, **about))

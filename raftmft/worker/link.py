@@ -48,7 +48,7 @@ class Link(asyncio.Protocol):
         self._writable = asyncio.Event()
         self._served: set[asyncio.Task[None]] = set()
         self._is_lost = False
-        self.on_told: Callable[[Message], None] = lambda message: None
+        self.on_notification: Callable[[Message], None] = lambda message: None
         """Called with each notification from the node, before any later message is handled."""
 
     async def request(self, message: Request[_Reply], operation_id: str = "") -> _Reply:
@@ -135,15 +135,15 @@ class Link(asyncio.Protocol):
             self._served.add(task)
             task.add_done_callback(self._served.discard)
         else:
-            self.on_told(arrived.message())
+            self.on_notification(arrived.message())
 
     async def _serve(self, number: int, call: wire.Call) -> None:
         message = None
         try:
             message = call.message()
             reply = wire.success(number, message, await self._handler(message))
-        except RaftmftError as trouble:
-            reply = wire.failure(number, wire.FAILED, str(trouble))
+        except RaftmftError as error:
+            reply = wire.failure(number, wire.FAILED, str(error))
         except frames.NONSENSE as error:
             log.exception("the node's request %s failed", call.name, extra=fields(
                 request=call.name, session=getattr(message, "session", None), upload=getattr(message, "upload", None)))

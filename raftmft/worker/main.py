@@ -52,11 +52,11 @@ from raftmft.worker.login import NodeAuthenticator
 log = logging.getLogger("raftmft.worker.main")
 
 PR_SET_PDEATHSIG = 1
-MAX_DOOR_BYTES = 4096
+MAX_HANDOVER_BYTES = 4096
 MAX_ARRIVALS_A_TURN = 16
 LAST_ARRIVALS_S = 0.02
 """A drain waits this long for connections that the node handed over just before it."""
-FULL_SAID_EVERY_S = 10.0
+FULL_LOG_EVERY_S = 10.0
 TURNED_AWAY_S, MAX_TURNING = 2.0, 16
 """How long a refused client may take to read the reason, and how many may do so at a time. Others are not awaited."""
 EXIT_NODE_GONE, EXIT_DISK_FAILED, EXIT_REFUSED = 0, 3, 4
@@ -65,16 +65,16 @@ EXIT_NODE_GONE, EXIT_DISK_FAILED, EXIT_REFUSED = 0, 3, 4
 class Worker:
     """Connects the parts of a worker process: the link, the chunk store and the client connections."""
 
-    def __init__(self, link_socket: socket.socket, door: socket.socket) -> None:
-        self._link_socket, self._door = link_socket, door
-        self._link = Link(self._asked, lambda: _leave(EXIT_NODE_GONE))
+    def __init__(self, link_socket: socket.socket, handover_socket: socket.socket) -> None:
+        self._link_socket, self._handover = link_socket, handover_socket
+        self._link = Link(self._handle_request, lambda: _exit(EXIT_NODE_GONE))
         self._connections: Connections | None = None
         self._writer: ChunkWriter | None = None
         self._keys = ContentKeys()
         self._banner = ""
         self._options: ServerOptions | None = None
         self._routes = Routes(self)
-        self._full_said_s = float("-inf")
+        self._full_logged_s = float("-inf")
         self._turning = 0
 
     async def run(self) -> None:
@@ -83,23 +83,23 @@ class Worker:
         await loop.create_connection(lambda: self._link, sock=self._link_socket)
         try:
             hello = await self._link.request(Hello(os.getpid()))
-        except RaftmftError as trouble:
-            log.error("the node refused this worker: %s", trouble)
-            _leave(EXIT_REFUSED)
+        except RaftmftError as error:
+            log.error("the node refused this worker: %s", error)
+            _exit(EXIT_REFUSED)
         if hello.traces_endpoint:
             traces.start(hello.traces_endpoint, "raftmft-worker", hello.node_name)
         writer = self._writer = ChunkWriter(
             self._link, hello.store_dir, hello.writer, hello.segment_bytes, self._disk_failed, self._keys)
         reader = ChunkReader(self._link, hello.store_dir, self._keys)
         self._connections = Connections(self._link, writer, reader, hello.window_chunks)
-        self._link.on_told = self._connections.pacer.told
+        self._link.on_notification = self._connections.pacer.receive
         self._banner = hello.banner_version
-        self._go_by(hello.settings)
-        self._door.setblocking(False)
-        loop.add_reader(self._door.fileno(), self._arrivals)
+        self._use_settings(hello.settings)
+        self._handover.setblocking(False)
+        loop.add_reader(self._handover.fileno(), self._arrivals)
         await self._connections.tick()
 
-    def _go_by(self, settings: Settings) -> None:
+    def _use_settings(self, settings: Settings) -> None:
         """Applies settings. Host keys and algorithms affect only new connections, and content keys apply immediately.
         """
         connections = self._connections
@@ -111,15 +111,15 @@ class Worker:
     def _arrivals(self) -> None:
         for _ in range(MAX_ARRIVALS_A_TURN):
             try:
-                body, fds, _, _ = socket.recv_fds(self._door, MAX_DOOR_BYTES, 4)
+                body, fds, _, _ = socket.recv_fds(self._handover, MAX_HANDOVER_BYTES, 4)
             except BlockingIOError:
                 return
             except OSError as error:
                 log.error("cannot receive connections from the node: %s", error)
-                asyncio.get_running_loop().remove_reader(self._door.fileno())
+                asyncio.get_running_loop().remove_reader(self._handover.fileno())
                 return
             if not body and not fds:
-                asyncio.get_running_loop().remove_reader(self._door.fileno())
+                asyncio.get_running_loop().remove_reader(self._handover.fileno())
                 return
             self._arrived(body, fds)
 
@@ -149,7 +149,7 @@ class Worker:
         client = Client(message.address, message.connection, message.limit_s)
         if self._is_full(connection, client):
             self._connections.ended_without_login(client)
-        elif self._connections.has_room():
+        elif self._connections.has_capacity():
             self._connections.spawn(self._serve(connection, client))
         else:
             connection.close()
@@ -161,8 +161,8 @@ class Worker:
         if not descriptors.are_few(connection.fileno()):
             return False
         now = time.monotonic()
-        if now - self._full_said_s > FULL_SAID_EVERY_S:
-            self._full_said_s = now
+        if now - self._full_logged_s > FULL_LOG_EVERY_S:
+            self._full_logged_s = now
             log.warning("refused %s: this worker has few open files left (raise ulimit -n or LimitNOFILE=)",
                         client.address, extra=fields(address=client.address))
         self._connections.spawn(self._turn_away(connection))
@@ -198,7 +198,7 @@ class Worker:
             connection.close()
             self._connections.ended_without_login(client)
 
-    async def _asked(self, request: Message) -> object:
+    async def _handle_request(self, request: Message) -> object:
         if self._connections is None:
             raise RaftmftError("the worker is not ready")
         return await self._routes.handler_of(request)(self._connections, request)
@@ -217,7 +217,7 @@ class Worker:
 
     @handles
     async def _apply_settings(self, _: Connections, settings: Settings) -> None:
-        self._go_by(settings)
+        self._use_settings(settings)
 
     @handles
     async def _tidy_segment(self, _: Connections, request: TidySegment) -> None:
@@ -226,15 +226,15 @@ class Worker:
 
     @handles
     async def _drain(self, connections: Connections, request: Drain) -> None:
-        if self._door.fileno() >= 0:
+        if self._handover.fileno() >= 0:
             await asyncio.sleep(LAST_ARRIVALS_S)
-            asyncio.get_running_loop().remove_reader(self._door.fileno())
-            self._door.close()
+            asyncio.get_running_loop().remove_reader(self._handover.fileno())
+            self._handover.close()
         await connections.drain(request.timeout_s)
 
     def _disk_failed(self, text: str) -> None:
         log.critical("%s", text)
-        _leave(EXIT_DISK_FAILED)
+        _exit(EXIT_DISK_FAILED)
 
 
 def die_with_parent(link_socket: socket.socket) -> bool:
@@ -245,15 +245,15 @@ def die_with_parent(link_socket: socket.socket) -> bool:
     libc = ctypes.CDLL(None, use_errno=True)
     if libc.prctl(PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0) != 0:
         raise OSError(ctypes.get_errno(), "prctl(PR_SET_PDEATHSIG) failed")
-    (maker, _, _) = struct.unpack("iII", link_socket.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
-    return bool(os.getppid() == maker)
+    (creator, _, _) = struct.unpack("iII", link_socket.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
+    return bool(os.getppid() == creator)
 
 
 def main(arguments: list[str] | None = None) -> int:
     """Runs a worker and returns its exit code."""
     parser = argparse.ArgumentParser(prog="raftmft.worker.main", description="Started by `raftmft node` only.")
     parser.add_argument("--link-fd", type=int, required=True)
-    parser.add_argument("--door-fd", type=int, required=True)
+    parser.add_argument("--handover-fd", type=int, required=True)
     parser.add_argument("--log-level", default="info")
     parser.add_argument("--log-format", default="text")
     options = parser.parse_args(arguments)
@@ -267,21 +267,21 @@ def main(arguments: list[str] | None = None) -> int:
     assert_patched_names()
     take_passwords_as_sent()
     try:
-        link, door = socket.socket(fileno=options.link_fd), socket.socket(fileno=options.door_fd)
+        link, handover_socket = socket.socket(fileno=options.link_fd), socket.socket(fileno=options.handover_fd)
     except OSError as error:
         print(f"raftmft.worker.main: not started by a node ({error.strerror})", file=sys.stderr)
         return 2
-    for inherited in (link, door):
+    for inherited in (link, handover_socket):
         inherited.set_inheritable(False)
     link.setblocking(False)
     if not die_with_parent(link):
         return EXIT_NODE_GONE
     gc.freeze()  # the objects that exist now live until the end, so garbage collections can skip them
-    uvloop.run(Worker(link, door).run())
+    uvloop.run(Worker(link, handover_socket).run())
     return 0
 
 
-def _leave(code: int) -> None:
+def _exit(code: int) -> None:
     logging.shutdown()
     os._exit(code)
 

@@ -130,7 +130,7 @@ def check_bounds(engine: Engine, fed_bytes: int) -> None:
     assert len(engine._queue) <= e.MAX_QUEUED + 1 + fed_bytes // LEAST_REQUEST_BYTES
     assert engine._queued_bytes <= e.MAX_QUEUED_BYTES + p.MAX_PACKET + fed_bytes
     assert engine._unsent_bytes <= e.MAX_UNSENT_BYTES + p.MAX_PACKET
-    assert len(engine._asides) <= e.MAX_ASIDE
+    assert len(engine._background) <= e.MAX_BACKGROUND
 
 
 def check(want: Asked, played: Played) -> None:

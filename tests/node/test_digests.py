@@ -22,12 +22,12 @@ def test_what_was_asked_for_last_is_kept(monkeypatch: pytest.MonkeyPatch) -> Non
     monkeypatch.setattr(digests, "MAX_FILES", 3)
     kept = Digests()
     for file in range(3):
-        kept.told(file, 1, "md5", MD5)
+        kept.add(file, 1, "md5", MD5)
     assert kept.known(0, 1) == {"md5": MD5} and kept.known(0, 2) == {}
-    kept.told(3, 1, "md5", MD5)
+    kept.add(3, 1, "md5", MD5)
     assert [bool(kept.known(file, 1)) for file in range(4)] == [True, False, True, True]
     for number in range(MAX_ALGORITHMS + 5):
-        kept.told(3, 1, f"x{number}", MD5)
+        kept.add(3, 1, f"x{number}", MD5)
     assert len(kept.known(3, 1)) == MAX_ALGORITHMS
 
 
@@ -36,7 +36,7 @@ def test_what_was_asked_for_last_is_kept(monkeypatch: pytest.MonkeyPatch) -> Non
 def test_what_is_no_digest_is_refused(algorithm: str, digest: str) -> None:
     kept = Digests()
     with pytest.raises(ValueError):
-        kept.told(1, 1, algorithm, digest)
+        kept.add(1, 1, algorithm, digest)
     assert kept.known(1, 1) == {}
 
 
@@ -52,7 +52,7 @@ async def test_only_of_the_own_users_present_files_a_worker_is_believed(tmp_path
     worker: Any = SimpleNamespace(sessions={ann: "ann", bob: "bob"})
 
     async def tell(session: int, file: int, version: int) -> bool:
-        await files._digest_told(worker, DigestComputed(session, file, version, "md5", MD5))
+        await files._digest_computed(worker, DigestComputed(session, file, version, "md5", MD5))
         return bool(files._digests.known(file, version))
 
     assert not await tell(bob, first["file"], first["version"])

@@ -139,7 +139,7 @@ async def test_a_request_to_a_worker_that_dies_ends() -> None:
 
 @pytest.mark.parametrize("reads", [True, False])
 async def test_what_the_kernel_does_not_take_waits_but_not_for_ever(reads: bool, monkeypatch) -> None:
-    monkeypatch.setattr("raftmft.node.workers.link.DEAF_AFTER_S", 30 if reads else 0.01)
+    monkeypatch.setattr("raftmft.node.workers.link.STALL_LIMIT_S", 30 if reads else 0.01)
     link, worker = pair()
 
     async def handler(message: Any, call: wire.Call) -> Any:

@@ -236,13 +236,13 @@ async def test_the_state_is_told_how_far_reads_have_got_and_when_there_are_none(
     oldest, since = log.machine.opens.oldest, log.world.index
     async with trio.open_nursery() as nursery:
         nursery.start_soon(reads.run)
-        await trio.sleep(module.SAY_EVERY_S / 2)
+        await trio.sleep(module.REPORT_EVERY_S / 2)
         assert oldest(ME) == since
         log.world.ok(c.NoOp())
-        await until(lambda: oldest(ME) == since + 1, module.SAY_EVERY_S)
+        await until(lambda: oldest(ME) == since + 1, module.REPORT_EVERY_S)
         relax(log, "strict")
         await until(lambda: oldest(ME) is None, 2 * module.LOOK_EVERY_S)
         count = len(log.commands)
-        await trio.sleep(10 * module.SAY_EVERY_S)
+        await trio.sleep(10 * module.REPORT_EVERY_S)
         assert len(log.commands) == count, "strict members say nothing"
         nursery.cancel_scope.cancel()

@@ -1,8 +1,8 @@
 """A node for the session worker's tests: a namespace of dicts behind the real link, a real worker process, real TCP.
 
-The worker is started from the test's main thread, as a node does (its death signal follows that thread); link and door
-are served by a loop in a thread of their own. `log` lists the requests; `trouble` has an operation fail, `gates` hold
-one back until its event is set.
+The worker is started from the test's main thread, as a node does (its death signal follows that thread); link and
+hand-over socket are served by a loop in a thread of their own. `log` lists the requests; `trouble` has an operation
+fail, `gates` hold one back until its event is set.
 """
 
 from __future__ import annotations
@@ -125,7 +125,7 @@ class FakeNode:
         self._sending = asyncio.Lock()
         self._answers: dict[int, asyncio.Future[Any]] = {}
         self.link, link_there = socket.socketpair(socket.AF_UNIX, socket.SOCK_STREAM)
-        self.door, door_there = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        self.handover_socket, handover_there = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.port = self.listener.getsockname()[1]
         self.known_hosts = folder / "known_hosts"
@@ -141,17 +141,17 @@ class FakeNode:
             "" if timed_checkpoints else "disable_timed_checkpoints()",
             f"use_manual_clock({str(self._clock)!r})" if manual_clock else "", changes])
         self._is_new_interpreter = new_interpreter
-        self.process = self._start_worker(prelude, link_there.fileno(), door_there.fileno())
+        self.process = self._start_worker(prelude, link_there.fileno(), handover_there.fileno())
         link_there.close()
-        door_there.close()
+        handover_there.close()
         self._thread.start()
         asyncio.run_coroutine_threadsafe(self._begin(), self._loop).result(60)
         wait_for("hello", lambda: any(op == "hello" for op, _ in self.log))
         wait_for("the worker", lambda: self.ask(RevokeUpload(0))[0] == wire.OK)
 
-    def _start_worker(self, prelude: str, link_fd: int, door_fd: int) -> subprocess.Popen[bytes]:
-        arguments = ["--link-fd", str(link_fd), "--door-fd", str(door_fd)]
-        options: dict[str, Any] = {"pass_fds": (link_fd, door_fd), "stdin": subprocess.DEVNULL}
+    def _start_worker(self, prelude: str, link_fd: int, handover_fd: int) -> subprocess.Popen[bytes]:
+        arguments = ["--link-fd", str(link_fd), "--handover-fd", str(handover_fd)]
+        options: dict[str, Any] = {"pass_fds": (link_fd, handover_fd), "stdin": subprocess.DEVNULL}
         if self._is_new_interpreter:
             program = f"{prelude}\nfrom {forked.WORKER_MODULE} import main\nraise SystemExit(main())"
             return subprocess.Popen([sys.executable, "-c", program, *arguments], **options)
@@ -172,7 +172,7 @@ class FakeNode:
 
         self._loop.call_soon_threadsafe(stop)
         self._thread.join(60)
-        for each in (self.link, self.door, self.listener):
+        for each in (self.link, self.handover_socket, self.listener):
             each.close()
         self.process.wait(60)
 
@@ -302,7 +302,7 @@ class FakeNode:
         while True:
             connection, address = await self._loop.sock_accept(self.listener)
             message = handover.NewConnection(f"{address[0]}:{address[1]}", address[1], self.login_timeout_s)
-            socket.send_fds(self.door, [handover.encode(message)], [connection.fileno()])
+            socket.send_fds(self.handover_socket, [handover.encode(message)], [connection.fileno()])
             connection.close()
 
     async def _serve_link(self) -> None:

@@ -17,7 +17,7 @@ from raftmft.core.manifest import CHUNK_SIZE
 from raftmft.files.attrs import FileAttrs
 from raftmft.files.digests import ALGORITHMS, LEAST_BLOCK, MAX_REPLY
 from raftmft.protocols.ssh.sftp import packets as p
-from raftmft.protocols.ssh.sftp.engine import MAX_ASIDE
+from raftmft.protocols.ssh.sftp.engine import MAX_BACKGROUND
 from raftmft.protocols.ssh.sftp.extended import OFFERED
 from raftmft.wire.worker.reads import DigestComputed
 from tests.sftp.fake_node import FakeNode, wait_for
@@ -192,7 +192,7 @@ def test_others_are_served_meanwhile_and_a_bounded_number_is_under_way(own_node:
         handle = await sftp.open_file("data", p.FXF_READ)
         node.gate("chunk.locate")
         checks = [sftp.send(p.EXTENDED, s("check-file-handle"), s(handle), *fields("md5", number))
-                  for number in range(MAX_ASIDE)]
+                  for number in range(MAX_BACKGROUND)]
         assert (await sftp.stat("data")).size == len(DATA)
         await sftp.put("small", b"x")
         await sftp.close_handle(handle)
@@ -200,10 +200,10 @@ def test_others_are_served_meanwhile_and_a_bounded_number_is_under_way(own_node:
         more = [sftp.send(p.EXTENDED, s("check-file-name"), s("data"), *fields("sha1")),
                 sftp.send(p.STAT, s("data"))]
         stats = len(node.ops("fs.stat"))
-        await asyncio.to_thread(wait_for, "the checks", lambda: len(node.ops("chunk.locate")) >= MAX_ASIDE)
+        await asyncio.to_thread(wait_for, "the checks", lambda: len(node.ops("chunk.locate")) >= MAX_BACKGROUND)
         assert len(node.ops("fs.stat")) == stats, "one more waits, and what comes behind it"
         node.open_gate("chunk.locate")
-        answers = [await _any(sftp) for _ in range(MAX_ASIDE + 2)]
+        answers = [await _any(sftp) for _ in range(MAX_BACKGROUND + 2)]
         assert sorted(number for number, _ in answers) == [*checks, *more]
         found = dict(answers)
         for number, sent in enumerate(checks):

@@ -49,10 +49,10 @@ def test_it_ends_with_its_parent_even_if_the_link_lives(tmp_path: Path) -> None:
     here, there = socket.socketpair(socket.AF_UNIX, socket.SOCK_STREAM)
     script = (
         "import socket, subprocess, sys, time\n"
-        "link, there = socket.socketpair(); door, dthere = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)\n"
+        "link, there = socket.socketpair(); ours, dthere = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)\n"
         f"keep = socket.socket(fileno={there.fileno()})\n"
         "p = subprocess.Popen([sys.executable, '-m', 'raftmft.worker.main', '--link-fd', str(there.fileno()),"
-        " '--door-fd', str(dthere.fileno())], pass_fds=(there.fileno(), dthere.fileno()))\n"
+        " '--handover-fd', str(dthere.fileno())], pass_fds=(there.fileno(), dthere.fileno()))\n"
         "socket.send_fds(keep, [b'%d' % p.pid], [link.fileno()])\n"
         "time.sleep(120)\n")
     middle = subprocess.Popen([sys.executable, "-c", script], pass_fds=(there.fileno(),))

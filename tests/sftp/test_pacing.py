@@ -103,16 +103,16 @@ def test_leases_run_out_and_an_idle_worker_falls_silent() -> None:
     async def test() -> None:
         now, notes = 0.0, list[Note]()
         pacer = Pacer(lambda want: notes.append(want.note), lambda: now)
-        pacer.told(Limited([(1, "anna", UP)]))
+        pacer.receive(Limited([(1, "anna", UP)]))
         up, down = pacer.paces(1)
         assert await down.pay(10**9) and pacer._timer is None
         paying = asyncio.create_task(up.pay(100))
         (want,) = (await until(lambda: notes))[0].amounts
         now = LEASE_S
-        pacer.told(lease(0.0, want._replace(size=120)))
+        pacer.receive(lease(0.0, want._replace(size=120)))
         await until(lambda: paying.done() or any(note.unused for note in notes))
         assert not paying.done()
-        pacer.told(lease(now, want._replace(size=130)))
+        pacer.receive(lease(now, want._replace(size=130)))
         assert await paying
         now += LEASE_S / 2
         await until(lambda: pacer._timer is None)

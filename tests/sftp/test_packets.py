@@ -62,7 +62,7 @@ def test_behind_an_impossible_length_there_is_nothing(length: int) -> None:
     """What came before it counts, in one piece with it or not."""
     reader = p.PacketReader()
     assert [bytes(body) for body in reader.feed(b"\0\0\0\1a" + struct.pack(">I", length) + b"x")] == [b"a"]
-    assert str(length) in str(reader.trouble)
+    assert str(length) in str(reader.error)
     assert reader.feed(b"\0\0\0\1b") == []
 
 

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from raftmft.protocols.ssh.scp.byte_stream import MAX_UNREAD_BYTES, ByteStream, Gone
+from raftmft.protocols.ssh.scp.byte_stream import MAX_UNREAD_BYTES, ByteStream, StreamClosed
 from tests.sftp.fake_node import FakeNode, key_of, random_file, wait_for
 
 LIMIT_S = 60
@@ -252,7 +252,7 @@ def test_what_nobody_takes_stops_the_client() -> None:
         stream.feed(b"first\nlonger line\nend")
         assert [await stream.line(8), await stream.line(8), await stream.line(8)] == [b"first", b"longer l", b"ine"]
         stream.eof()
-        with pytest.raises(Gone):
+        with pytest.raises(StreamClosed):
             await stream.line(8)
         assert await stream.some(8) == b"end" and await stream.line(8) is None
     asyncio.run(main())

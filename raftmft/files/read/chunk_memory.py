@@ -20,31 +20,31 @@ class ChunkMemory:
     """A thread-safe pool of chunk buffers."""
 
     def __init__(self) -> None:
-        self._rooms: deque[bytearray] = deque()
+        self._buffers: deque[bytearray] = deque()
         self._lock = threading.Lock()
 
     def __len__(self) -> int:
         """Returns the number of buffers, whether used or not."""
-        return len(self._rooms)
+        return len(self._buffers)
 
     def take(self) -> memoryview:
         """Returns a buffer of LARGEST_RECORD uninitialized bytes, which is in use while any view of it exists."""
         with self._lock:
-            rooms = self._rooms
-            for _ in range(len(rooms)):  # the one taken longest ago comes first
-                rooms.rotate(-1)
-                if _is_unused(rooms[-1]):
-                    if len(rooms) > MAX_UNUSED and _is_unused(rooms[0]):
-                        rooms.popleft()
-                    return memoryview(rooms[-1])
-            rooms.append(bytearray(LARGEST_RECORD))
-            return memoryview(rooms[-1])
+            buffers = self._buffers
+            for _ in range(len(buffers)):  # the one taken longest ago comes first
+                buffers.rotate(-1)
+                if _is_unused(buffers[-1]):
+                    if len(buffers) > MAX_UNUSED and _is_unused(buffers[0]):
+                        buffers.popleft()
+                    return memoryview(buffers[-1])
+            buffers.append(bytearray(LARGEST_RECORD))
+            return memoryview(buffers[-1])
 
 
-def _is_unused(room: bytearray) -> bool:
+def _is_unused(buffer: bytearray) -> bool:
     try:
-        room.append(0)
+        buffer.append(0)
     except BufferError:
         return False
-    room.pop()
+    buffer.pop()
     return True

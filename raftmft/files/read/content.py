@@ -112,9 +112,9 @@ class ChunkReader:
             return self._keys.decrypt(self._segments.read(place, chunk_id), length)
         if place.length == length:
             return self._segments.read_into(place, chunk_id, self._memory.take())
-        if not hasattr(self._of_thread, "room"):
-            self._of_thread.room = memoryview(bytearray(LARGEST_RECORD))
-        stored = self._segments.read_into(place, chunk_id, self._of_thread.room)
+        if not hasattr(self._of_thread, "buffer"):
+            self._of_thread.buffer = memoryview(bytearray(LARGEST_RECORD))
+        stored = self._segments.read_into(place, chunk_id, self._of_thread.buffer)
         return self._keys.decrypt(stored, length, self._memory.take())
 
     async def locate(self, ids: list[bytes]) -> list[Location | None]:

@@ -84,7 +84,7 @@ class ChangeSignal:
         self._waiting.append(waiter)
         await waiter
 
-    def ring(self) -> None:
+    def notify_all(self) -> None:
         """Wakes all waiting tasks."""
         waiting, self._waiting = self._waiting, []
         for waiter in waiting:
@@ -112,7 +112,7 @@ class WorkerBudget:
         self.windows_bytes = 0
         """The sum of the windows of all open channels."""
 
-    def has_room(self, slots: int) -> bool:
+    def has_capacity(self, slots: int) -> bool:
         """Returns whether this many more slots fit into memory."""
         return sum(budget.held for budget in self._budgets) + slots <= self._most
 
@@ -138,7 +138,7 @@ class WorkerBudget:
         self._listings.add(listing)
         return True
 
-    def keeps_none(self, listing: object) -> None:
+    def forget_listing(self, listing: object) -> None:
         """Stops counting a listing that has no unsent names."""
         self._listings.discard(listing)
 
@@ -159,18 +159,18 @@ class Budget:
         """Returns whether the worker's limit allows this session another handle."""
         return self.handles < LEAST_HANDLES or self.worker is None or self.worker.has_handle()
 
-    def has_room(self, slots: int) -> bool:
+    def has_capacity(self, slots: int) -> bool:
         """Returns whether this many more slots fit into memory."""
         total = self.held + slots
         return total <= self._most and (
-            total <= LEAST_SLOTS or self.worker is None or self.worker.has_room(slots))
+            total <= LEAST_SLOTS or self.worker is None or self.worker.has_capacity(slots))
 
     @property
     def held(self) -> int:
         """The number of slots in memory, including those that are being stored."""
         return len(self._slots) + self._leaving
 
-    async def push_out(self) -> None:
+    async def evict_oldest(self) -> None:
         """Starts storing the oldest slot to free its memory, or waits for a change if that is not possible."""
         oldest = next(iter(self._slots), None)
         if oldest is None:
@@ -185,7 +185,7 @@ class Budget:
     def gave(self, upload: SlotOwner, number: int) -> None:
         """Records that a slot was removed from memory."""
         self._slots.pop((upload, number), None)
-        self.changed.ring()
+        self.changed.notify_all()
 
     def leaves(self) -> None:
         """Records that a slot's bytes are being stored. They count until `left` is called."""
@@ -194,7 +194,7 @@ class Budget:
     def left(self) -> None:
         """Records that a slot's bytes were stored or discarded."""
         self._leaving -= 1
-        self.changed.ring()
+        self.changed.notify_all()
 
 
 class Prefix:

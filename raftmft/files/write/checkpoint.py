@@ -159,11 +159,11 @@ class Checkpoints:
                 is_next_late = time.monotonic() >= self._written_at + LATE_S
             elif upload.prefix.end > self._done:
                 self._written_at = began
-        except RaftmftError as trouble:
-            upload.saves.poison(trouble)
+        except RaftmftError as error:
+            upload.saves.poison(error)
         finally:
             self._running = None
-            upload.saves.changed.ring()
+            upload.saves.changed.notify_all()
         # Start the next checkpoint before the waiting writes continue. No write is accepted while it runs, so the one
         # after it will be on time.
         if is_next_late:

@@ -47,7 +47,7 @@ class ChunkWriter:
         self._segments = SegmentWriter(directory, writer, segment_bytes)
         self._on_broken = on_broken
         self._appending = ThreadPoolExecutor(1, "append")
-        self._room = memoryview(bytearray(MAX_STORED))
+        self._buffer = memoryview(bytearray(MAX_STORED))
         self._syncing = ThreadPoolExecutor(1, "sync")
         self._sync_lock = asyncio.Lock()
         self._next_sync: asyncio.Task[None] | None = None
@@ -146,5 +146,5 @@ class ChunkWriter:
         """Returns the chunk's id and its stored form, which is valid until the next call."""
         if digest is not None:
             digest.update(data)
-        stored = data if is_index else self._keys.encrypt(data, self._room)
+        stored = data if is_index else self._keys.encrypt(data, self._buffer)
         return blake3(stored).digest(), stored

@@ -26,7 +26,7 @@ class DuplicateChunks:
 
     def __init__(self) -> None:
         self._ids: dict[bytes, None] = {}
-        self._in_vain = self._passed = 0
+        self._misses = self._passed = 0
 
     def __contains__(self, chunk_id: object) -> bool:
         return chunk_id in self._ids
@@ -42,9 +42,9 @@ class DuplicateChunks:
         if length < LEAST_OFFERED:
             return False
         self._passed += 1
-        return self._in_vain < PATIENCE or self._passed >= PROBE_EVERY
+        return self._misses < PATIENCE or self._passed >= PROBE_EVERY
 
     def answered(self, held: bool) -> None:
         """Records the result of an offer."""
         self._passed = 0
-        self._in_vain = 0 if held else self._in_vain + 1
+        self._misses = 0 if held else self._misses + 1

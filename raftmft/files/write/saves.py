@@ -107,12 +107,12 @@ class Saves:
         """Forgets the chunks that were put so far, because those that the upload no longer uses may be deleted."""
         self._repeats = DuplicateChunks()
 
-    def poison(self, trouble: RaftmftError) -> None:
+    def poison(self, error: RaftmftError) -> None:
         """Marks the upload as failed, so that all later operations raise the first error."""
         if self.failure is None:
-            self.failure = trouble
-            log.info("upload %d has failed: %s", self._upload, trouble, extra=fields(upload=self._upload))
-        self.changed.ring()
+            self.failure = error
+            log.info("upload %d has failed: %s", self._upload, error, extra=fields(upload=self._upload))
+        self.changed.notify_all()
 
     def check(self) -> None:
         """Raises the failure, if there is one."""
@@ -150,12 +150,12 @@ class Saves:
                 del data  # otherwise each put in progress would keep a megabyte in memory
                 self._budget.left()
                 is_held = False
-                self.changed.ring()
+                self.changed.notify_all()
                 if place is not None:
                     await self._writer.put(self._upload, chunk_id, place)
                     self._repeats.acknowledged(chunk_id)
-        except RaftmftError as trouble:
-            self.poison(trouble)
+        except RaftmftError as error:
+            self.poison(error)
         except Exception:
             # This is a bug or a lack of memory. Bytes may be lost, so the file must not be published with a hole.
             log.exception("a part of upload %d could not be stored", self._upload, extra=fields(upload=self._upload))
@@ -166,7 +166,7 @@ class Saves:
                 self.is_lossy = True
             del self._bytes[number]
             self._on_done(number)
-            self.changed.ring()
+            self.changed.notify_all()
 
     async def _stored(self, data: Buffer, digest: blake3 | None) -> tuple[bytes, Location | None]:
         """Returns the chunk's id and where it was appended. The location is None if no put is needed."""

@@ -57,7 +57,7 @@ class Upload:
         # A commit always publishes a new name, but publishes an existing file only if it has changed.
         self.is_changed = is_truncated or not self.file
         self.is_removed = self._is_over = False
-        self.is_told_at_close = begun.reports_close
+        self.reports_close = begun.reports_close
         """Whether rules are waiting for the commit, because a sync has published it or it reopens an empty placeholder.
         """
         self.is_too_large = False
@@ -111,7 +111,7 @@ class Upload:
                 if number in self.saves or self.table.is_stored(number):
                     return False
                 new += 1
-        if (new and not self._budget.has_room(new)) or self.saves.is_full or self.checkpoints.is_behind():
+        if (new and not self._budget.has_capacity(new)) or self.saves.is_full or self.checkpoints.is_behind():
             return False
         taken = 0
         for number in range(first, last + 1):
@@ -153,8 +153,8 @@ class Upload:
             self.checkpoints.catch_up(is_idle=not self.saves.numbers)
         elif not self.saves.is_full:
             missing = [number for number in range(first, last + 1) if number not in self.slots]
-            if missing and not self._budget.has_room(len(missing)):
-                await self._budget.push_out()
+            if missing and not self._budget.has_capacity(len(missing)):
+                await self._budget.evict_oldest()
                 return
             for number in missing:
                 if number not in self.saves and self.table.is_stored(number):
@@ -264,7 +264,7 @@ class Upload:
         self.size, self.prefix = other.size, Prefix(other.size)
         self._digest.void()
         self._copied_digest = ""
-        self.is_told_at_close = other.is_told_at_close
+        self.reports_close = other.reports_close
         self._goes_on(other._published, other.file, other.version, other.mode, other._touched_s)
 
     @property
@@ -317,7 +317,7 @@ class Upload:
             Attrs(**self.attrs), base=self.version if self.appended_from is not None else 0, goes_on=goes_on)
         published = await self.link.request(request, self._operation_id)
         if published is not None:
-            self._published, self.is_told_at_close = manifest, published.reports_close
+            self._published, self.reports_close = manifest, published.reports_close
             self._goes_on(manifest, published.file, published.version, self.mode & ~MODE_BITS | published.mode,
                           published.mtime)
 
@@ -336,8 +336,8 @@ class Upload:
         """Ends the upload without publishing. Errors are only logged, because the upload also ends with its session."""
         try:
             await self.commit_end(keep=keep and not self.is_too_large)
-        except RaftmftError as trouble:
-            log.debug("could not end upload %d, which will end with its session: %s", self.id, trouble,
+        except RaftmftError as error:
+            log.debug("could not end upload %d, which will end with its session: %s", self.id, error,
                       extra=fields(upload=self.id, session=self.session, op=operation_ids.present()))
 
     async def commit_end(self, *, keep: bool) -> None:
@@ -373,8 +373,8 @@ class Upload:
     def over(self) -> None:
         """Records that the session has ended, so that waiting writes fail."""
         self._is_over = True
-        self.saves.changed.ring()
-        self._budget.changed.ring()
+        self.saves.changed.notify_all()
+        self._budget.changed.notify_all()
 
     async def store_index(self, content: bytes) -> bytes:
         """Stores an index chunk and returns its id."""
@@ -416,15 +416,15 @@ class Upload:
         if number not in self.slots and self.table.length_of(number) <= length:
             return
         try:
-            slot = self.slots.get(number) or await self._load_with_room(number)
-        except RaftmftError as trouble:
-            self.saves.poison(trouble)
+            slot = self.slots.get(number) or await self._load_within_budget(number)
+        except RaftmftError as error:
+            self.saves.poison(error)
             raise
         slot.fit(min(length, len(slot.buffer)))
 
-    async def _load_with_room(self, number: int) -> Slot:
-        while not self._budget.has_room(1):
-            await self._budget.push_out()
+    async def _load_within_budget(self, number: int) -> Slot:
+        while not self._budget.has_capacity(1):
+            await self._budget.evict_oldest()
         return await self._load(number)
 
     async def _stored(self, number: int) -> Bytes:
@@ -454,7 +454,7 @@ class Upload:
                     tail = slot.buffer  # a checkpoint stored it without hashing it
                 continue
             await self.saves.turn(number)
-            slot = self.slots.get(number) or await self._load_with_room(number)
+            slot = self.slots.get(number) or await self._load_within_budget(number)
             slot.fit(length)
             self._save(number, is_last=number == last)
         await self.saves.appended()

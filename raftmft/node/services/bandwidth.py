@@ -110,7 +110,7 @@ class Bandwidth:
                 await self._changed.wait()
                 self._changed = trio.Event()
                 for worker in self._workers():
-                    self._tell_limited(worker)
+                    self._send_limited(worker)
                 await trio.sleep(LOOK_AGAIN_S)
 
     def changed(self, *_: object) -> None:
@@ -120,7 +120,7 @@ class Bandwidth:
     def entered(self, worker: Worker, user: str) -> None:
         """Sends a new session's limit to its worker, so that it arrives before the reply to the login."""
         if self._directions(user):
-            self._tell_limited(worker)
+            self._send_limited(worker)
 
     @handles
     async def want(self, worker: Worker, want: Want) -> None:
@@ -142,7 +142,7 @@ class Bandwidth:
     def _directions(self, user: str) -> list[int]:
         return sorted({way for _, *both in self._rates(user) for way in DIRECTIONS if both[way]})
 
-    def _tell_limited(self, worker: Worker) -> None:
+    def _send_limited(self, worker: Worker) -> None:
         directions = {user: self._directions(user) for user in set(worker.sessions.values())}
         limited = [(session, user, way) for session, user in worker.sessions.items() for way in directions[user]]
         if limited != worker.limited:

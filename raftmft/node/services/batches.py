@@ -58,10 +58,10 @@ class Batcher(Generic[Item]):
             left -= len(batch)
             try:
                 await self._flush(batch)
-            except RaftmftError as trouble:
+            except RaftmftError as error:
                 self._items[:0] = batch
                 self._due = trio.current_time() + self._delay_s
                 self._wake.set()
-                log.warning("%d records could not be committed yet: %s", len(self._items), trouble,
+                log.warning("%d records could not be committed yet: %s", len(self._items), error,
                             extra=fields(count=len(self._items)))
                 return

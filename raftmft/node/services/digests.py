@@ -27,7 +27,7 @@ class Digests:
         self._known.move_to_end((file, version))
         return dict(found)
 
-    def told(self, file: int, version: int, algorithm: str, digest: str) -> None:
+    def add(self, file: int, version: int, algorithm: str, digest: str) -> None:
         """Caches a digest that a worker has computed. Raises ValueError if it is malformed."""
         if len(algorithm) > MAX_CHARS or not 32 <= len(digest) <= MAX_CHARS:
             raise ValueError("not a digest")

@@ -73,9 +73,9 @@ class Dispatch:
             about = worker.about(session)
             try:
                 await self._end(worker, session, "worker died")
-            except RaftmftError as trouble:
+            except RaftmftError as error:
                 log.warning("could not commit the end of session %d (%s); it will expire with this node's epoch",
-                            session, trouble, extra=fields(worker=worker.number, **about))
+                            session, error, extra=fields(worker=worker.number, **about))
 
     @handles
     async def _hello(self, worker: Worker, _: Hello) -> Greeting:

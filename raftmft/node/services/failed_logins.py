@@ -20,7 +20,7 @@ WRONG = frozenset({"unknown user", "disabled", "wrong password", "wrong one-time
 """The refusals that count as failed logins. A client that authenticates and then hits a limit is not counted."""
 BY_DIRECTORY = "directory: "
 """The prefix of the reasons for which an LDAP directory refuses a user regardless of credentials. These count too."""
-TOLD_WITHIN_S, MAX_UNTOLD = 0.1, 1000
+REPORT_DELAY_S, MAX_UNREPORTED = 0.1, 1000
 MAX_DELAYED, MAX_DELAYED_OF_ONE = 96, 16
 """Each delayed login occupies a request slot on a worker's link, which sessions need too."""
 
@@ -31,14 +31,14 @@ class FailedLogins:
     def __init__(self, machine: Machine, epoch: Epoch) -> None:
         self._brute_force, self._epoch = machine.brute_force, epoch
         self._delayed: Counter[str] = Counter()
-        self._untold: Batcher[tuple[str, str]] = Batcher(
-            self._tell, delay_s=TOLD_WITHIN_S, most_at_once=MAX_UNTOLD, most_waiting=MAX_UNTOLD)
-        self.run = self._untold.run
+        self._unreported: Batcher[tuple[str, str]] = Batcher(
+            self._report, delay_s=REPORT_DELAY_S, most_at_once=MAX_UNREPORTED, most_waiting=MAX_UNREPORTED)
+        self.run = self._unreported.run
 
     def refused(self, user: str, address: str, reason: str) -> None:
         """Records a refused login if it counts as a failed attempt."""
         if (reason in WRONG or reason.startswith(BY_DIRECTORY)) and self._brute_force.network_of(address):
-            self._untold.add((address, user[:64]))
+            self._unreported.add((address, user[:64]))
 
     async def delay(self, user: str, address: str) -> None:
         """Waits before a password is checked, so that disconnecting early reveals nothing.
@@ -56,6 +56,6 @@ class FailedLogins:
         finally:
             self._delayed -= Counter([network])
 
-    async def _tell(self, attempts: list[tuple[str, str]]) -> None:
+    async def _report(self, attempts: list[tuple[str, str]]) -> None:
         with suppress(RaftmftError):  # without a quorum, no password is checked either
             await self._epoch.execute(Guessed(tuple(attempts)))

@@ -316,11 +316,11 @@ class Files:
         """Returns the space in bytes: the quota of the home or folder, or the cluster's capacity if there is none."""
         session, path = _session(worker, request.session), request.path
         await self._epoch.barrier()
-        room, read_only = _answer(self._state.machine.namespace.room_at(session, path))
+        quota, read_only = _answer(self._state.machine.namespace.room_at(session, path))
         total, free = self._chunks.disk_bytes()
-        if room.quota_bytes:
-            total, free = room.quota_bytes, max(0, room.quota_bytes - room.used_bytes)
-        return names.Space(total, free, room.files, bool(read_only))
+        if quota.quota_bytes:
+            total, free = quota.quota_bytes, max(0, quota.quota_bytes - quota.used_bytes)
+        return names.Space(total, free, quota.files, bool(read_only))
 
     @handles
     async def _read_end(self, worker: Worker, request: reads.ReadEnded) -> None:
@@ -332,12 +332,12 @@ class Files:
         self._reads.ended(End(session, number, _count(request.sent), _count(request.size), request.ending, ranges))
 
     @handles
-    async def _digest_told(self, worker: Worker, request: reads.DigestComputed) -> None:
+    async def _digest_computed(self, worker: Worker, request: reads.DigestComputed) -> None:
         row = self._state.machine.users.get(_user(worker, request.session))
         file, version = request.file, request.version
         # Ignore digests of other users' files and of outdated versions.
         if row is not None and self._state.machine.references.is_current(row.uid, file, version):
-            self._digests.told(file, version, request.algorithm, request.digest)
+            self._digests.add(file, version, request.algorithm, request.digest)
 
 
 def _session(worker: Worker, session: int) -> int:

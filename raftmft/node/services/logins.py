@@ -234,8 +234,8 @@ class Logins:
         except Rejected as refusal:
             if credential:
                 if refusal.code != Code.STALE_CREDENTIAL:
-                    is_told = code is not None or refusal.code == Code.PERMISSION
-                    self.refused(user, address, str(refusal) if is_told else refusal.code)
+                    records_message = code is not None or refusal.code == Code.PERMISSION
+                    self.refused(user, address, str(refusal) if records_message else refusal.code)
                 raise
         raise Rejected(Code.PERMISSION, "wrong user or password")
 

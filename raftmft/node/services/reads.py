@@ -46,7 +46,7 @@ RECORD_BYTES_AT_ONCE = 256 << 10
 """Limits the size of a batch to well below the maximum size of a command (wire/commands.py)."""
 MAX_WAITING = 10_000
 LOOK_EVERY_S = 5.0
-SAY_EVERY_S = 60.0
+REPORT_EVERY_S = 60.0
 """How often a node without opens reports the index from which it reads. Deletion of old content waits for that."""
 AGAIN_S = 0.25
 _FIXED_BYTES = 100
@@ -114,7 +114,7 @@ class Reads:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._ends.run)
             nursery.start_soon(self._run_records)
-            nursery.start_soon(self._say_how_far)
+            nursery.start_soon(self._report_position)
 
     async def open(self, session: int, path: Path) -> dict[str, Any]:
         """Opens a file and returns the result of OpenRead. In relaxed mode, the open is recorded later.
@@ -142,8 +142,8 @@ class Reads:
         """Commits the waiting opens and ends if possible. Called at the end of a session and on a clean shutdown."""
         try:
             await self.record()
-        except RaftmftError as trouble:
-            log.warning("%d opens could not be recorded yet: %s", len(self._waiting), trouble,
+        except RaftmftError as error:
+            log.warning("%d opens could not be recorded yet: %s", len(self._waiting), error,
                         extra=fields(count=len(self._waiting)))
             return  # their ends cannot be recorded before them
         await self._ends.finish()
@@ -195,30 +195,30 @@ class Reads:
                     await self._wake.wait()
             try:
                 await self.record()
-            except RaftmftError as trouble:
-                log.warning("%d opens could not be recorded yet: %s", len(self._waiting), trouble,
+            except RaftmftError as error:
+                log.warning("%d opens could not be recorded yet: %s", len(self._waiting), error,
                             extra=fields(count=len(self._waiting)))
                 await trio.sleep(AGAIN_S)
             self._wake = trio.Event()
             if self._waiting:
                 self._wake.set()
 
-    async def _say_how_far(self) -> None:
+    async def _report_position(self) -> None:
         """Periodically records the index from which this member reads, or that it has stopped relaxed opens."""
-        said_at = trio.current_time()
+        reported_at = trio.current_time()
         while True:
             await beat(LOOK_EVERY_S)
             opens, is_relaxed = self._state.machine.opens, self._state.machine.options.opens_are_relaxed
             if not opens.reads_from(self._member):
                 continue
-            if is_relaxed and (self._waiting or trio.current_time() - said_at < SAY_EVERY_S):
+            if is_relaxed and (self._waiting or trio.current_time() - reported_at < REPORT_EVERY_S):
                 continue
             try:
                 async with self._recording:
                     await self._record_some()
-                said_at = trio.current_time()
-            except RaftmftError as trouble:
-                log.debug("could not record this node's read position; will retry: %s", trouble)
+                reported_at = trio.current_time()
+            except RaftmftError as error:
+                log.debug("could not record this node's read position; will retry: %s", error)
 
     async def _commit_ends(self, ends: list[End]) -> None:
         await self.record()  # an end that precedes its open would be ignored

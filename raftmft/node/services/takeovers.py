@@ -21,7 +21,7 @@ from raftmft.wire.worker.uploads import RevokeUpload
 
 log = logging.getLogger(__name__)
 
-TELL_LIMIT_S = 5.0
+NOTIFY_LIMIT_S = 5.0
 
 
 class Takeovers:
@@ -55,8 +55,8 @@ class Takeovers:
                 if worker is None:
                     continue
                 try:
-                    with trio.move_on_after(TELL_LIMIT_S):
+                    with trio.move_on_after(NOTIFY_LIMIT_S):
                         await worker.link.request(RevokeUpload(upload))
-                except (OSError, RaftmftError, trio.BrokenResourceError, trio.ClosedResourceError) as trouble:
-                    log.debug("could not notify the worker that upload %d was taken over: %s", upload, trouble,
+                except (OSError, RaftmftError, trio.BrokenResourceError, trio.ClosedResourceError) as error:
+                    log.debug("could not notify the worker that upload %d was taken over: %s", upload, error,
                               extra=fields(upload=upload, worker=worker.number))

@@ -69,8 +69,8 @@ class Codes:
             raise Rejected(Code.STALE_CREDENTIAL, "one-time codes were turned off meanwhile")
         try:
             seed = self._vault.open(sealed_as(user), row.sealed)
-        except SealBroken as trouble:
-            log.error("%s; give the user a new seed with: raftmft user totp enable", trouble, extra=fields(user=user))
+        except SealBroken as error:
+            log.error("%s; give the user a new seed with: raftmft user totp enable", error, extra=fields(user=user))
             raise Rejected(Code.INVALID, "the seed of its one-time codes cannot be opened") from None
         step = step_of(seed, code, int(tried["time_ms"]) // STEP_MS)
         if not step:

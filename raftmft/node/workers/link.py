@@ -26,7 +26,7 @@ log = logging.getLogger(__name__)
 
 MAX_REQUESTS = 512
 READ_BYTES = 64 << 10
-DEAF_AFTER_S = 10.0
+STALL_LIMIT_S = 10.0
 """The link is closed if the worker reads nothing for this long while data is waiting."""
 MAX_FRAME_BYTES = (1 << 20) + (64 << 10)
 """The largest message from a worker is a chunk that does not fit on the local disk. The limit is tight because a
@@ -122,12 +122,12 @@ class Link:
             reply = wire.success(number, message, await handler(message, call))
         except Rejected as refusal:
             reply = wire.failure(number, wire.REJECTED, str(refusal), refusal.code)
-        except NoQuorum as trouble:
-            reply = wire.failure(number, wire.NO_QUORUM, str(trouble))
-        except OutcomeUnknown as trouble:
-            reply = wire.failure(number, wire.UNKNOWN, str(trouble))
-        except RaftmftError as trouble:
-            reply = wire.failure(number, wire.FAILED, str(trouble))
+        except NoQuorum as error:
+            reply = wire.failure(number, wire.NO_QUORUM, str(error))
+        except OutcomeUnknown as error:
+            reply = wire.failure(number, wire.UNKNOWN, str(error))
+        except RaftmftError as error:
+            reply = wire.failure(number, wire.FAILED, str(error))
         except frames.NONSENSE as error:
             # This is a malformed request or a bug. Log it and fail only this request.
             log.exception("request %s from a worker failed", call.name, extra=fields(
@@ -169,7 +169,7 @@ class Link:
         while True:
             await self._has_unsent.wait()
             while self._unsent:
-                with trio.move_on_after(DEAF_AFTER_S) as patience:
+                with trio.move_on_after(STALL_LIMIT_S) as patience:
                     await trio.lowlevel.wait_writable(self._sock)
                 if patience.cancelled_caught:
                     raise trio.BrokenResourceError("the worker is not reading from its link")

@@ -70,7 +70,7 @@ class WorkerSettings:
                 async with trio.open_nursery() as nursery:
                     for worker in late:
                         assert self._settings is not None, "a worker can only be behind settings that were read"
-                        nursery.start_soon(self._tell, worker, self._read, self._settings)
+                        nursery.start_soon(self._send, worker, self._read, self._settings)
                 if self._read >= wanted and all(w.worker_settings >= wanted for w in self._workers.live.values()):
                     return
             await trio.sleep(TRY_AGAIN_S)
@@ -109,12 +109,12 @@ class WorkerSettings:
             encrypts=machine.options.get(ENCRYPTION_KEY) == ON)
         self._read = self._version
 
-    async def _tell(self, worker: Worker, version: int, settings: Settings) -> None:
+    async def _send(self, worker: Worker, version: int, settings: Settings) -> None:
         try:
             with trio.fail_after(ANSWER_LIMIT_S):
                 await worker.link.request(settings)
             worker.worker_settings = version
-        except (RaftmftError, trio.TooSlowError, trio.BrokenResourceError, trio.ClosedResourceError) as trouble:
+        except (RaftmftError, trio.TooSlowError, trio.BrokenResourceError, trio.ClosedResourceError) as error:
             # The worker is starting or exiting. If it stays alive, `settled` tries again.
-            log.info("worker %d has not applied the new settings yet: %s", worker.number, trouble,
+            log.info("worker %d has not applied the new settings yet: %s", worker.number, error,
                      extra=fields(worker=worker.number))

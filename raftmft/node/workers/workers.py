@@ -35,7 +35,7 @@ STEADY_AFTER_S = 10.0
 LEAST_LIMIT_S = 1.0
 """The minimum time to log in that a connection has left when it reaches a worker."""
 FORGOTTEN_AFTER_S = 10.0
-DOOR_LIMIT_S = 5.0
+HANDOVER_LIMIT_S = 5.0
 _WARNINGS = ("-W", "ignore:DSA is deprecated")
 """asyncssh imports DSA, which makes cryptography print a warning on standard error, and thus in the log."""
 _ALLOCATOR = {"MALLOC_ARENA_MAX": "1", "MALLOC_MMAP_THRESHOLD_": "262144"}
@@ -54,13 +54,14 @@ class Worker:
     """
 
     def __init__(self, number: int, name: str, process: subprocess.Popen[bytes], link: Link,
-                 door: trio.socket.SocketType) -> None:
-        self.number, self.name, self.process, self.link, self.door = number, name, process, link, door
+                 handover_socket: trio.socket.SocketType) -> None:
+        self.number, self.name, self.process, self.link = number, name, process, link
+        self.handover_socket = handover_socket
         self.sessions: dict[int, str] = {}
         self.addresses: dict[int, str] = {}  # the client's address, by session id
         self.half_open: dict[int, tuple[str, float]] = {}
         self._handed_over = 0
-        self._at_door = trio.Lock()  # trio allows only one task at a time to wait on a socket
+        self._handover_lock = trio.Lock()  # trio allows only one task at a time to wait on a socket
         self.bytes_in = self.bytes_out = 0
         self.worker_settings = -1  # the version of the settings that it uses (settings.py)
         self.limited: list[tuple[int, str, int]] = []  # the limited sessions last sent to it (services/bandwidth.py)
@@ -112,9 +113,9 @@ class Worker:
         """Sends a message with one file descriptor. If the call is cancelled, nothing was sent."""
         rights = [(socket.SOL_SOCKET, socket.SCM_RIGHTS, fd.to_bytes(4, sys.byteorder))]
         try:
-            with trio.fail_after(DOOR_LIMIT_S):
-                async with self._at_door:
-                    await self.door.sendmsg([handover.encode(message)], rights)
+            with trio.fail_after(HANDOVER_LIMIT_S):
+                async with self._handover_lock:
+                    await self.handover_socket.sendmsg([handover.encode(message)], rights)
         except trio.TooSlowError:
             raise OSError("the worker is not reading from its hand-over socket") from None
 
@@ -123,9 +124,9 @@ class Worker:
         try:
             with trio.move_on_after(5):
                 await self.link.request(KillConnections(numbers, reason))
-        except (RaftmftError, trio.BrokenResourceError, trio.ClosedResourceError) as trouble:
+        except (RaftmftError, trio.BrokenResourceError, trio.ClosedResourceError) as error:
             # They end at their login deadline in any case, and their logins are refused until then.
-            log.warning("worker %d did not end %d connections: %s", self.number, len(numbers), trouble,
+            log.warning("worker %d did not end %d connections: %s", self.number, len(numbers), error,
                         extra=fields(worker=self.number, count=len(numbers), reason=reason))
 
 
@@ -196,8 +197,8 @@ class Workers:
         async def one(worker: Worker, fd: int) -> None:
             try:
                 await worker.write_to(fd)
-            except (OSError, trio.ClosedResourceError) as trouble:
-                log.warning("worker %d is still writing to the previous log file: %s", worker.number, trouble,
+            except (OSError, trio.ClosedResourceError) as error:
+                log.warning("worker %d is still writing to the previous log file: %s", worker.number, error,
                             extra=fields(worker=worker.number))
 
         if self._log_fd is not None:
@@ -212,8 +213,8 @@ class Workers:
                 try:
                     with trio.move_on_after(5):
                         await worker.link.request(KillSession(session, reason))
-                except (RaftmftError, trio.BrokenResourceError, trio.ClosedResourceError) as trouble:
-                    log.warning("worker %d did not end session %d: %s", worker.number, session, trouble,
+                except (RaftmftError, trio.BrokenResourceError, trio.ClosedResourceError) as error:
+                    log.warning("worker %d did not end session %d: %s", worker.number, session, error,
                                 extra=fields(worker=worker.number, reason=reason, **worker.about(session)))
                 return True
         return False
@@ -242,23 +243,23 @@ class Workers:
     async def _run_one(self, number: int) -> None:
         self._starts += 1
         link_here, link_there = socket.socketpair(socket.AF_UNIX, socket.SOCK_STREAM)
-        door_here, door_there = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        handover_here, handover_there = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         try:
             process = subprocess.Popen(
                 python_command(*_WARNINGS, "-m", "raftmft.worker.main", "--link-fd", str(link_there.fileno()),
-                               "--door-fd", str(door_there.fileno()), *self._options),
-                pass_fds=(link_there.fileno(), door_there.fileno()), stdin=subprocess.DEVNULL,
+                               "--handover-fd", str(handover_there.fileno()), *self._options),
+                pass_fds=(link_there.fileno(), handover_there.fileno()), stdin=subprocess.DEVNULL,
                 stderr=self._log_fd, env={**_ALLOCATOR, **os.environ})
         except BaseException:
             link_here.close()
-            door_here.close()
+            handover_here.close()
             raise
         finally:
             link_there.close()
-            door_there.close()
+            handover_there.close()
         link = Link(link_here)
         worker = Worker(number, self._name_of(self._starts), process, link,
-                        trio.socket.from_stdlib_socket(door_here))
+                        trio.socket.from_stdlib_socket(handover_here))
 
         async def handle(message: Message, call: Call) -> object:
             if type(message) is Hello:
@@ -273,7 +274,7 @@ class Workers:
             self._moved_before = received + worker.bytes_in, sent + worker.bytes_out
             self._started.discard(worker)
             self.live.pop(number, None)
-            worker.door.close()
+            worker.handover_socket.close()
             _end(process)
             with trio.CancelScope(shield=True):
                 await trio.to_thread.run_sync(process.wait)

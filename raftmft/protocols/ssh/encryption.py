@@ -93,7 +93,7 @@ class EncryptedConnection(asyncssh.SSHServerConnection):
 
     def send_packet(self, pkttype: int, *args: Any, handler: Any = None) -> None:
         """Sends a packet, on the fast path if possible. IGNORE packets are dropped."""
-        if pkttype > MSG_USERAUTH_LAST and (cipher := self._short_way()) is not None:
+        if pkttype > MSG_USERAUTH_LAST and (cipher := self._fast_path_cipher()) is not None:
             self._write(self._encrypt(cipher, pkttype, args))
         elif pkttype != MSG_IGNORE:
             super().send_packet(pkttype, *args, handler=handler)
@@ -106,7 +106,7 @@ class EncryptedConnection(asyncssh.SSHServerConnection):
         number, buffers = UInt32(channel), list[bytes]()
         for start in range(0, len(data), most_bytes):
             piece = data[start : start + most_bytes]
-            if (cipher := self._short_way()) is not None:
+            if (cipher := self._fast_path_cipher()) is not None:
                 buffers += self._encrypt(cipher, MSG_CHANNEL_DATA, (number, UInt32(len(piece)), piece))
             else:
                 self._write(buffers)
@@ -114,7 +114,7 @@ class EncryptedConnection(asyncssh.SSHServerConnection):
                 super().send_packet(MSG_CHANNEL_DATA, number, UInt32(len(piece)), bytes(piece))
         self._write(buffers)
 
-    def _short_way(self) -> PacketCipher | None:
+    def _fast_path_cipher(self) -> PacketCipher | None:
         """Returns the cipher if the fast path applies: after the login, with no compression and no key exchange due."""
         cipher = self._send_encryption = in_place_of(self._send_encryption)
         if self._auth_complete and self._kex_complete and not (self._compressor or self._is_rekey_due()):

@@ -69,23 +69,23 @@ class HardenedConnection(EncryptedConnection):
     budget: WorkerBudget
 
     def __init__(self, loop: asyncio.AbstractEventLoop, options: ServerOptions) -> None:
-        self._held: set[str] = set()
+        self._pause_reasons: set[str] = set()
         self._turn_ends: float | None = None
         self._login_requests = self._taken_before = 0
         super().__init__(loop, options)
 
     # --- reading ---------------------------------------------------------------------------------
-    def hold(self, why: str) -> None:
+    def pause_for(self, reason: str) -> None:
         """Pauses reading for the given reason. Reading resumes when all reasons have been cleared."""
-        self._held.add(why)
+        self._pause_reasons.add(reason)
         if self._transport is not None:
             self._transport.pause_reading()
 
-    def release(self, why: str) -> None:
+    def resume_for(self, reason: str) -> None:
         """Clears a reason for pausing, if it is set, and resumes reading if no other reason is left."""
-        if why in self._held:
-            self._held.discard(why)
-            if not self._held and self._transport is not None:
+        if reason in self._pause_reasons:
+            self._pause_reasons.discard(reason)
+            if not self._pause_reasons and self._transport is not None:
                 self._transport.resume_reading()
 
     def _recv_pkthdr(self) -> bool:
@@ -95,23 +95,23 @@ class HardenedConnection(EncryptedConnection):
             self._turn_ends = now + TURN_S
             self._loop.call_soon(self._next_turn)
         elif now > self._turn_ends:
-            self.hold("turn")
+            self.pause_for("turn")
             return False
         return super()._recv_pkthdr()
 
     def _next_turn(self) -> None:
         self._turn_ends = None
-        if "turn" in self._held:
-            self.release("turn")
+        if "turn" in self._pause_reasons:
+            self.resume_for("turn")
             self._recv_data()
 
     def _recv_data(self) -> None:
         self._keepalive_count = 0
         super()._recv_data()
         if len(self._inpbuf) > MAX_UNPARSED_BYTES:
-            self.hold("unparsed")
+            self.pause_for("unparsed")
         else:
-            self.release("unparsed")
+            self.resume_for("unparsed")
         if len(self._deferred_packets) > MAX_DEFERRED:
             self._deferred_packets.clear()
             self.disconnect(asyncssh.DISC_PROTOCOL_ERROR, "Too many requests during a key exchange")

@@ -19,10 +19,10 @@ MAX_CHARS = 600
 _KINDS = {"ed25519": ED25519, "ecdsa": ECDSA, "rsa": RSA}
 _RSA = ("rsa-sha2-256", "rsa-sha2-512", "ssh-rsa")
 
-_says = LimitedLog(logging.getLogger(__name__))
+_log = LimitedLog(logging.getLogger(__name__))
 
 
-def tell(address: str, version: str, kexinit: bytes, kinds: Iterable[str], signatures: Iterable[str]) -> None:
+def log_mismatch(address: str, version: str, kexinit: bytes, kinds: Iterable[str], signatures: Iterable[str]) -> None:
     """Logs a mismatch at a limited rate.
 
     `kinds` are the types of the host keys in use, and `signatures` are the signature algorithms of the current profile.
@@ -35,9 +35,9 @@ def tell(address: str, version: str, kexinit: bytes, kinds: Iterable[str], signa
               f"MACs {','.join(macs)}"
     allowed = set(signatures)
     present = next((name for name, profile in PROFILES.items() if allowed == {*profile.signatures}), MODERN)
-    way = next(ways(kex, keys, ciphers, macs, tuple(kinds), present), "")
-    advice = f"to allow it, run: {way}" if way else "no setting would allow it"
-    _says.say("a client at %s (%s) has no algorithms in common with this server; %s. It offers %s", address,
+    remedy = next(ways(kex, keys, ciphers, macs, tuple(kinds), present), "")
+    advice = f"to allow it, run: {remedy}" if remedy else "no setting would allow it"
+    _log.say("a client at %s (%s) has no algorithms in common with this server; %s. It offers %s", address,
               clipped(version, 64), advice, clipped(offered, MAX_CHARS), extra=fields(address=address))
 
 

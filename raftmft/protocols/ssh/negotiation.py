@@ -51,7 +51,7 @@ class NegotiatingConnection(TolerantConnection):
         chosen = next((name for name in peer_host_key_algs if name in self._server_host_keys), None)
         own = self._server_host_key_algs
         if chosen is None or not own:
-            self._tell_mismatch()
+            self._log_mismatch()
             return False
         self._server_host_key = _signing_by(chosen, self._server_host_keys[chosen])
         rsa = chosen if chosen == RSA or chosen.startswith(b"rsa-") else RSA_ALGORITHM
@@ -67,11 +67,11 @@ class NegotiatingConnection(TolerantConnection):
         try:
             return super()._choose_alg(alg_type, local_algs, remote_algs)
         except asyncssh.KeyExchangeFailed:
-            self._tell_mismatch()
+            self._log_mismatch()
             raise
 
-    def _tell_mismatch(self) -> None:
-        mismatch.tell(self.address, self.get_extra_info("client_version"), self._client_kexinit,
+    def _log_mismatch(self) -> None:
+        mismatch.log_mismatch(self.address, self.get_extra_info("client_version"), self._client_kexinit,
                       {pair.key_algorithm.decode() for pair in self._server_host_keys.values()},
                       [name.decode() for name in self._sig_algs])
 

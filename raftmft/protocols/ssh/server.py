@@ -101,14 +101,14 @@ class Connection(NegotiatingConnection):
         """Called when the send buffer is full. Pauses reading as well."""
         self._is_full = True
         self.is_clear.clear()
-        self.hold("full")
+        self.pause_for("full")
 
     def resume_writing(self) -> None:
         """Called when the send buffer has drained."""
         self._is_full = False
         if self._kex_complete:
             self.is_clear.set()
-        self.release("full")
+        self.resume_for("full")
 
     def _send_kexinit(self) -> None:
         self.is_clear.clear()  # asyncssh buffers without limit whatever is sent during a key exchange
@@ -138,7 +138,7 @@ class Connection(NegotiatingConnection):
         owner, attempt = self.get_owner(), self._auth
         if not isinstance(owner, Server) or not await owner.commit_login():
             if self._transport is not None and self._auth is attempt:
-                self.send_userauth_failure(isinstance(owner, Server) and owner.dialogue.has_key)
+                self.send_userauth_failure(isinstance(owner, Server) and owner.interactive.has_key)
             return
         if self._transport is not None and self._auth is attempt:
             await super().send_userauth_success()
@@ -150,10 +150,10 @@ class Server(asyncssh.SSHServer):
     def __init__(self, host: Host, authenticator: Authenticator) -> None:
         self._host, self._authenticator = host, authenticator
         self._connection: Connection | None = None
-        self.proofs: KeyVerifier  # set in connection_made
+        self.key_verifier: KeyVerifier  # set in connection_made
         self._passwords = self._attempts = self._channels = 0
         self._engines: set[Serving] = set()
-        self._came_s = time.monotonic()
+        self._active_s = time.monotonic()
         self.session: UserSession | None = None
         self.begin_auth("")
 
@@ -162,7 +162,7 @@ class Server(asyncssh.SSHServer):
         """Registers the new connection with the worker."""
         assert isinstance(conn, Connection)
         self._connection = conn
-        self.proofs = KeyVerifier(self._authenticator, conn.client, conn.signature_algorithms)
+        self.key_verifier = KeyVerifier(self._authenticator, conn.client, conn.signature_algorithms)
         conn.budget = self._host.memory
         self._host.connected(self)
 
@@ -172,23 +172,23 @@ class Server(asyncssh.SSHServer):
             self._connection.is_clear.set()
             if self.session is None:
                 self._host.ended_without_login(self.client)
-                if self.proofs.refused is not None:
-                    self._authenticator.report_refusal(self.client, *self.proofs.refused)
+                if self.key_verifier.refused is not None:
+                    self._authenticator.report_refusal(self.client, *self.key_verifier.refused)
         self._host.disconnected(self, [engine.task for engine in self._engines])
 
     def begin_auth(self, username: str) -> bool:
         """Requires authentication of every user. The exchange starts over when the user name changes."""
-        self.dialogue = KeyboardInteractive(functools.partial(self._check_password, username),
+        self.interactive = KeyboardInteractive(functools.partial(self._check_password, username),
                                             functools.partial(self._log_in, username))
         return True
 
     def password_auth_supported(self) -> bool:
         """Offers passwords, unless a key was verified and only a one-time code is missing."""
-        return not self.dialogue.has_key
+        return not self.interactive.has_key
 
     def public_key_auth_supported(self) -> bool:
         """Offers public keys, unless a key was verified and only a one-time code is missing."""
-        return not self.dialogue.has_key
+        return not self.interactive.has_key
 
     def kbdint_auth_supported(self) -> bool:
         """Always offers keyboard-interactive authentication."""
@@ -196,20 +196,20 @@ class Server(asyncssh.SSHServer):
 
     def get_kbdint_challenge(self, username: str, lang: str, submethods: str) -> Challenge | bool:
         """Returns the first challenge, or False if no further attempt is allowed."""
-        return self._may_try() and self.dialogue.begin()
+        return self._count_password_attempt() and self.interactive.begin()
 
     async def validate_kbdint_response(self, username: str, responses: Sequence[str]) -> Challenge | bool:
         """Returns the next challenge, or whether the login is committed."""
-        return self.session is None and await self.dialogue.answered(list(responses))
+        return self.session is None and await self.interactive.answered(list(responses))
 
     async def validate_password(self, username: str, password: str) -> bool:
         """Returns True when the login is committed. The client sees the same refusal for every cause."""
-        return self._may_try() and await self._begin_session(
+        return self._count_password_attempt() and await self._begin_session(
             username, self._authenticator.log_in_by_password(self.client, username, password))
 
     async def change_password(self, username: str, old_password: str, new_password: str) -> bool:
         """Like `validate_password`, and sets the new password that the client was asked for."""
-        return self._may_try() and await self._begin_session(
+        return self._count_password_attempt() and await self._begin_session(
             username, self._authenticator.log_in_by_password(self.client, username, old_password, new_password))
 
     def session_requested(self) -> SftpChannel | bool:
@@ -234,9 +234,9 @@ class Server(asyncssh.SSHServer):
     async def check_key(self, user: str, key: bytes, signed: bytes, signature: bytes) -> bool:
         """Works like `KeyVerifier.check`, but disconnects the client if the node cannot decide."""
         try:
-            return await self.proofs.check(user, key, signed, signature)
-        except RaftmftError as trouble:
-            self._not_judged(user, trouble)
+            return await self.key_verifier.check(user, key, signed, signature)
+        except RaftmftError as error:
+            self._check_failed(user, error)
             return False
 
     async def commit_login(self) -> bool:
@@ -244,10 +244,10 @@ class Server(asyncssh.SSHServer):
 
         Returns False for a key whose user also needs a one-time code.
         """
-        if self.session is None and (proven := self.proofs.take()) is not None:
+        if self.session is None and (proven := self.key_verifier.take()) is not None:
             proof = Proof("publickey", proven.credential, proven.key)
             if proven.needs_code:
-                self.dialogue.key_proven(proof)
+                self.interactive.key_proven(proof)
                 return False
             return await self._log_in(proven.user, proof)
         return self.session is not None
@@ -275,7 +275,7 @@ class Server(asyncssh.SSHServer):
         A recently active client is probably between two files of a batch.
         """
         since = time.monotonic() - IDLE_S
-        return self._came_s > since or (self.session is not None and (
+        return self._active_s > since or (self.session is not None and (
             self.session.handle_count > 0 or any(engine.heard_s > since for engine in self._engines)))
 
     def disconnect(self, reason: str) -> None:
@@ -283,18 +283,18 @@ class Server(asyncssh.SSHServer):
         if self._connection is not None:
             self._connection.disconnect(asyncssh.DISC_BY_APPLICATION, reason)
 
-    def _not_judged(self, user: str, trouble: RaftmftError) -> None:
+    def _check_failed(self, user: str, error: RaftmftError) -> None:
         """Disconnects the client if the server failed to check its login.
 
         The client would not try again after "permission denied". Does nothing if the node refused the credentials.
         """
-        if self._connection is not None and (not isinstance(trouble, Refused) or trouble.code == Code.STALE_EPOCH):
-            log.info("a login could not be checked: %s", trouble, extra=fields(user=user, address=self.client.address))
-            if self.proofs.refused is not None:
-                self.proofs.refused = user, "no answer"  # keys refused earlier must not count as a failed login
+        if self._connection is not None and (not isinstance(error, Refused) or error.code == Code.STALE_EPOCH):
+            log.info("a login could not be checked: %s", error, extra=fields(user=user, address=self.client.address))
+            if self.key_verifier.refused is not None:
+                self.key_verifier.refused = user, "no answer"  # keys refused earlier must not count as a failed login
             self._connection.disconnect(asyncssh.DISC_SERVICE_NOT_AVAILABLE, "cannot serve now, try again later")
 
-    def _may_try(self) -> bool:
+    def _count_password_attempt(self) -> bool:
         """Counts a password attempt before it is checked, so that a client cannot avoid the count by abandoning it."""
         self._passwords += 1
         return self.session is None and self._passwords <= MAX_PASSWORDS
@@ -302,8 +302,8 @@ class Server(asyncssh.SSHServer):
     async def _check_password(self, user: str, password: str) -> Verdict | None:
         try:
             return await self._authenticator.check_password(self.client, user, password)
-        except RaftmftError as trouble:
-            self._not_judged(user, trouble)
+        except RaftmftError as error:
+            self._check_failed(user, error)
             return None
 
     async def _log_in(self, user: str, proof: Proof) -> bool:
@@ -313,11 +313,11 @@ class Server(asyncssh.SSHServer):
         """Waits for the node to commit a login. If the call is cancelled, the session is ended as soon as it exists."""
         try:
             self.session = await login
-        except RaftmftError as trouble:
-            if isinstance(trouble, Refused) and trouble.code == MUST_CHANGE:
-                raise asyncssh.PasswordChangeRequired(reworded(str(trouble))) from None
-            self._not_judged(user, trouble)
+        except RaftmftError as error:
+            if isinstance(error, Refused) and error.code == MUST_CHANGE:
+                raise asyncssh.PasswordChangeRequired(reworded(str(error))) from None
+            self._check_failed(user, error)
             return False
-        self._came_s = time.monotonic()
+        self._active_s = time.monotonic()
         self._host.logged_in(self)
         return True

@@ -14,7 +14,7 @@ from raftmft.protocols.ssh.common.channel import Channel
 MAX_UNREAD_BYTES = 1 << 20
 
 
-class Gone(Exception):
+class StreamClosed(Exception):
     """The channel was lost, or the client stopped sending although more data was expected."""
 
 
@@ -24,7 +24,7 @@ class ByteStream:
     def __init__(self, channel: Channel, is_clear: asyncio.Event) -> None:
         self._channel, self._clear = channel, is_clear
         self._unread = bytearray()
-        self._came = asyncio.Event()
+        self._arrived = asyncio.Event()
         self._may_send = asyncio.Event()
         self._may_send.set()
         self._is_paused = self._is_ending = self.is_lost = False
@@ -36,7 +36,7 @@ class ByteStream:
         """Buffers data from the client."""
         self.heard_s = time.monotonic()
         self._unread += data
-        self._came.set()
+        self._arrived.set()
         if not self._is_paused and len(self._unread) > MAX_UNREAD_BYTES:
             self._is_paused = True
             self._channel.pause_reading()
@@ -44,13 +44,13 @@ class ByteStream:
     def eof(self) -> None:
         """Called when the client has finished sending."""
         self._is_ending = True
-        self._came.set()
+        self._arrived.set()
 
     def lost(self) -> None:
         """Called when the channel is closed or lost. Discards unread data."""
         self.is_lost = self._is_ending = True
         self._unread = bytearray()
-        self._came.set()
+        self._arrived.set()
         self._may_send.set()
 
     def pause_writing(self) -> None:
@@ -89,7 +89,7 @@ class ByteStream:
             await self._may_send.wait()
             await self._clear.wait()
         if self.is_lost or self._channel.is_closing():
-            raise Gone
+            raise StreamClosed
         self._channel.write(data)
 
     def _take(self, most_bytes: int) -> bytearray:
@@ -107,6 +107,6 @@ class ByteStream:
 
     async def _more(self) -> None:
         if self._is_ending:
-            raise Gone
-        self._came.clear()
-        await self._came.wait()
+            raise StreamClosed
+        self._arrived.clear()
+        await self._arrived.wait()

@@ -31,7 +31,7 @@ _LITERAL = re.compile(r"\[([*?[~])\]")
 _OPTIONS = re.compile(r"-[dfpqrtv]+")
 
 
-class TooMany(Exception):
+class TooManyPaths(Exception):
     """Patterns match more paths than a command may have."""
 
 
@@ -77,7 +77,7 @@ async def expand(files: FileSession, word: str) -> list[bytes]:
         else:
             found = [path + _bytes(_plain(part)) + slash for path in found]
         if sum(map(len, found)) > MAX_EXPANDED_BYTES:
-            raise TooMany
+            raise TooManyPaths
     if _is_pattern(word) and not _is_pattern(parts[-1]):
         found = [path for path in found if await _is_there(files, path)]
     return found or [_bytes(_plain(_at_home(word)))]
@@ -123,23 +123,23 @@ def _at_home(word: str) -> str:
     return "/" + word[2:] if word == "~" or word.startswith("~/") else word
 
 
-async def _matching(files: FileSession, folders: list[bytes], pattern: str, slash: bytes) -> list[bytes]:
+async def _matching(files: FileSession, directories: list[bytes], pattern: str, slash: bytes) -> list[bytes]:
     fits = re.compile(translate(pattern)).match
     found: list[bytes] = []
     size = 0
-    for folder in folders:
+    for directory in directories:
         try:
             names = []
-            async for name, _ in files.entries(folder):
+            async for name, _ in files.entries(directory):
                 text = name.decode("utf-8", "surrogateescape")
                 if fits(text) and (pattern.startswith(".") or not text.startswith(".")):
                     names.append(name)
-                    size += len(folder) + len(name) + 1
+                    size += len(directory) + len(name) + 1
                     if size > MAX_EXPANDED_BYTES:
-                        raise TooMany
+                        raise TooManyPaths
         except (Refused, FileError, BadPath):
             continue  # not a readable directory, so nothing in it matches
-        found += [folder + name + slash for name in sorted(names)]
+        found += [directory + name + slash for name in sorted(names)]
     return found
 
 

@@ -31,8 +31,8 @@ from raftmft.files.paths import BadPath
 from raftmft.files.session import FileSession
 from raftmft.logs.lines import fields
 from raftmft.protocols.ssh.common.channel import Channel
-from raftmft.protocols.ssh.scp.byte_stream import ByteStream, Gone
-from raftmft.protocols.ssh.scp.command_line import Command, TooMany, expand
+from raftmft.protocols.ssh.scp.byte_stream import ByteStream, StreamClosed
+from raftmft.protocols.ssh.scp.command_line import Command, TooManyPaths, expand
 
 log = logging.getLogger(__name__)
 
@@ -49,7 +49,7 @@ _REASONS = {Code.NOT_FOUND: ENOENT, Code.NOT_A_DIRECTORY: ENOTDIR, Code.IS_A_DIR
 _BY_REASON = {Reason.NOT_FOUND: ENOENT, Reason.PERMISSION_DENIED: EACCES}
 
 
-class Ended(Exception):
+class FatalError(Exception):
     """The command cannot continue. The client already knows the reason."""
 
 
@@ -101,11 +101,11 @@ class Scp:
         try:
             await (self._send() if self._command.sends else self._receive())
             is_done = not self._errors
-        except (Gone, Ended):
+        except (StreamClosed, FatalError):
             pass
         except Exception:
             log.exception("an scp command failed", extra=fields(**self._files.user.about))
-            self._say_beside("internal error; see the server's log")
+            self._write_stderr("internal error; see the server's log")
         finally:
             await self._files.close()
             if not self.stream.is_lost:
@@ -115,36 +115,36 @@ class Scp:
     async def _send(self) -> None:
         await self._answer()
         for path in await self._paths():
-            folders: list[tuple[bytes, AsyncIterator[bytes]]] = []
-            await self._send_one(path, folders)
-            while folders:
-                folder, names = folders[-1]
+            directories: list[tuple[bytes, AsyncIterator[bytes]]] = []
+            await self._send_one(path, directories)
+            while directories:
+                directory, names = directories[-1]
                 try:
                     name = await anext(names, None)
-                except FILE_ERRORS as trouble:
-                    await self._complain(folder, trouble)
+                except FILE_ERRORS as error:
+                    await self._report_error(directory, error)
                     name = None
                 if name is not None:
-                    await self._send_one(folder.rstrip(b"/") + b"/" + name, folders)
+                    await self._send_one(directory.rstrip(b"/") + b"/" + name, directories)
                     continue
-                folders.pop()
+                directories.pop()
                 await self.stream.write(b"E\n")
                 await self._answer()
 
-    async def _send_one(self, path: bytes, folders: list[tuple[bytes, AsyncIterator[bytes]]]) -> None:
+    async def _send_one(self, path: bytes, directories: list[tuple[bytes, AsyncIterator[bytes]]]) -> None:
         """Sends a file, or announces a directory and appends it to `directories`."""
         path = path.rstrip(b"/") or path[:1]
         try:
             handle = await self._files.open_read(path)
-        except FILE_ERRORS as trouble:
-            await self._complain(path, trouble)
+        except FILE_ERRORS as error:
+            await self._report_error(path, error)
             return
         is_received = is_gone = False
         try:
             attrs = self._files.attrs_of(handle)
             is_directory = isinstance(handle, Directory)
             if is_directory and not self._command.recursive:
-                await self._complain(path, "not a regular file")
+                await self._report_error(path, "not a regular file")
                 return
             if self._command.keeps_times:
                 await self.stream.write(b"T%d 0 %d 0\n" % (attrs.mtime or 0, attrs.atime or 0))
@@ -156,12 +156,12 @@ class Scp:
             if not await self._answer():
                 return
             if isinstance(handle, Directory):
-                folders.append((path, (name async for name, _ in self._files.entries(handle))))
+                directories.append((path, (name async for name, _ in self._files.entries(handle))))
                 return
             await self._send_bytes(path, handle, size)
             await self.stream.write(b"\0")
             is_received = await self._answer()
-        except Gone:
+        except StreamClosed:
             is_gone = True  # `_run` ends the read as a lost connection
             raise
         finally:
@@ -181,16 +181,16 @@ class Scp:
                 count = sum(map(len, parts or ())) if content is None else content.size
                 if not count:  # the session's own upload was truncated meanwhile
                     raise FileError(Reason.END_OF_FILE)
-            except FILE_ERRORS as trouble:
-                self._say_beside(f"{path.decode(errors='replace')}: {reason(trouble)}")
-                raise Ended from trouble
+            except FILE_ERRORS as error:
+                self._write_stderr(f"{path.decode(errors='replace')}: {reason(error)}")
+                raise FatalError from error
             if content is None:
                 await self.stream.write(b"".join(parts or ()))
             else:
                 async for piece in content:
                     await self.stream.write(bytes(piece))
             if self.stream.is_lost:
-                raise Gone
+                raise StreamClosed
             offset += count
             turns += 1
             if turns % TURNS == 0:
@@ -201,18 +201,18 @@ class Scp:
         name = path.rpartition(b"/")[2]
         if name in (b"", b".", b".."):
             name = ((await self._files.resolve(path)) or (self._files.user.user_bytes,))[-1]
-        return on_a_line(name)
+        return escape_newlines(name)
 
     # --- receiving -------------------------------------------------------------------------------
     async def _receive(self) -> None:
         paths = await self._paths()
         if len(paths) != 1:
-            await self._complain(b"", "ambiguous target")
-            raise Ended
-        is_directory, why = await self._look_at(paths[0])
+            await self._report_error(b"", "ambiguous target")
+            raise FatalError
+        is_directory, why = await self._check_directory(paths[0])
         if self._command.to_directory and not is_directory:
-            await self._complain(paths[0], why)
-            raise Ended
+            await self._report_error(paths[0], why)
+            raise FatalError
         levels = [Level(paths[0], is_directory, None)]
         times: FileAttrs | None = None
         await self.stream.write(b"\0")
@@ -221,7 +221,7 @@ class Scp:
             if line[:1] in (b"\x01", b"\x02"):
                 self._errors += 1
                 if line[0] == 2:
-                    raise Ended
+                    raise FatalError
             elif line == b"E":
                 await self._leave(levels.pop())
             elif found := _TIMES.fullmatch(line):
@@ -232,17 +232,17 @@ class Scp:
                 await self._receive_one(entry, levels, times or FileAttrs())
                 times = None
             else:
-                await self._complain(b"protocol error", "expected control record")
-                raise Ended
+                await self._report_error(b"protocol error", "expected control record")
+                raise FatalError
         if len(levels) > 1:
-            raise Gone
+            raise StreamClosed
 
     async def _receive_one(self, entry: re.Match[bytes], levels: list[Level], attrs: FileAttrs) -> None:
         """Receives a file, or enters a directory and appends it to `levels`."""
         name, level, mode = entry[4], levels[-1], int(entry[2], 8) & MODE_BITS
         if name in (b"", b".", b"..") or b"/" in name:
-            await self._complain(b"error: unexpected filename", name.decode("utf-8", "surrogateescape"))
-            raise Ended
+            await self._report_error(b"error: unexpected filename", name.decode("utf-8", "surrogateescape"))
+            raise FatalError
         path = level.path.rstrip(b"/") + b"/" + name if level.is_directory else level.path
         if self._command.keeps_times:
             attrs.mode = mode
@@ -250,15 +250,15 @@ class Scp:
             await self._receive_file(path, int(entry[3]), mode, attrs)
             return
         if not self._command.recursive:
-            await self._complain(b"protocol error", "received directory without -r")
-            raise Ended
-        is_directory, why = await self._look_at(path)
+            await self._report_error(b"protocol error", "received directory without -r")
+            raise FatalError
+        is_directory, why = await self._check_directory(path)
         try:
             if not is_directory:
                 await self._files.mkdir(path, mode)
-        except FILE_ERRORS as trouble:
-            is_file = isinstance(trouble, Refused) and trouble.code == Code.EXISTS
-            await self._complain(path, why if is_file else trouble)
+        except FILE_ERRORS as error:
+            is_file = isinstance(error, Refused) and error.code == Code.EXISTS
+            await self._report_error(path, why if is_file else error)
             return
         levels.append(Level(path, True, attrs))
         await self.stream.write(b"\0")
@@ -267,45 +267,45 @@ class Scp:
         if level.attrs is not None and level.attrs.settable():
             try:
                 await self._files.set_attrs(level.path, level.attrs)
-            except FILE_ERRORS as trouble:
-                await self._complain(level.path, trouble)
+            except FILE_ERRORS as error:
+                await self._report_error(level.path, error)
                 return
         await self.stream.write(b"\0")
 
     async def _receive_file(self, path: bytes, size: int, mode: int, attrs: FileAttrs) -> None:
         if size > MAX_FILE_SIZE:
-            await self._complain(path, os.strerror(EFBIG))
+            await self._report_error(path, os.strerror(EFBIG))
             return
         try:
             handle = await self._files.open_write(path, mode=mode)
-        except FILE_ERRORS as trouble:
-            await self._complain(path, trouble)
+        except FILE_ERRORS as error:
+            await self._report_error(path, error)
             return
         try:
             await self.stream.write(b"\0")
             failure = await self._receive_bytes(handle, size)
             is_good = await self._answer()
-        except Gone:
+        except StreamClosed:
             await self._files.suspend(handle)
             raise
-        except Ended:
+        except FatalError:
             await self._files.abort(handle)
             raise
         if not is_good:
             await self._files.abort(handle)
-            await self._complain(path, "discarded because it was not sent completely")
+            await self._report_error(path, "discarded because it was not sent completely")
             return
         try:
             if failure is None and attrs.settable():
                 await self._files.set_attrs_of(handle, attrs)
-        except FILE_ERRORS as trouble:
-            failure = trouble
+        except FILE_ERRORS as error:
+            failure = error
         try:
             await self._files.commit(handle)
-        except FILE_ERRORS as trouble:
-            failure = failure or trouble
+        except FILE_ERRORS as error:
+            failure = failure or error
         if failure is not None:
-            await self._complain(path, failure)
+            await self._report_error(path, failure)
         else:
             await self.stream.write(b"\0")
 
@@ -320,8 +320,8 @@ class Scp:
                     await self._files.discard(len(data))
                 elif not self._files.try_write(handle, offset, data):
                     await self._files.write(handle, offset, data)
-            except FILE_ERRORS as trouble:
-                failure = failure or trouble
+            except FILE_ERRORS as error:
+                failure = failure or error
             offset += len(data)
         return failure
 
@@ -331,20 +331,20 @@ class Scp:
         try:
             for word in self._command.words:
                 paths += await expand(self._files, word)
-        except TooMany as error:
-            await self._complain(b"", os.strerror(E2BIG))
-            raise Ended from error
-        except FILE_ERRORS as trouble:
-            await self._complain(b"", trouble)
-            raise Ended from trouble
+        except TooManyPaths as error:
+            await self._report_error(b"", os.strerror(E2BIG))
+            raise FatalError from error
+        except FILE_ERRORS as error:
+            await self._report_error(b"", error)
+            raise FatalError from error
         return paths
 
-    async def _look_at(self, path: bytes) -> tuple[bool, str]:
+    async def _check_directory(self, path: bytes) -> tuple[bool, str]:
         """Returns whether the path is a directory, and the error text to use if it is not."""
         try:
             attrs = await self._files.stat(path)
-        except FILE_ERRORS as trouble:
-            return False, reason(trouble)
+        except FILE_ERRORS as error:
+            return False, reason(error)
         return (attrs.mode or 0) & 0o170000 == 0o040000, os.strerror(ENOTDIR)
 
     async def _answer(self) -> bool:
@@ -352,38 +352,38 @@ class Scp:
 
         Raises FatalError if the client reports a fatal error, and StreamClosed at the end of input.
         """
-        (said,) = await self.stream.some(1)
-        if said == 0:
+        (status,) = await self.stream.some(1)
+        if status == 0:
             return True
         self._errors += 1
         await self.stream.line(MAX_LINE_BYTES)
-        if said != 1:
-            raise Ended
+        if status != 1:
+            raise FatalError
         return False
 
-    async def _complain(self, path: bytes, why: str | Exception) -> None:
+    async def _report_error(self, path: bytes, why: str | Exception) -> None:
         """Sends an error in the protocol, after which the client can continue with the next item."""
         self._errors += 1
         text = why if isinstance(why, str) else reason(why)
         line = (path + b": " if path else b"") + text.encode("utf-8", "surrogateescape")
-        await self.stream.write(b"\x01scp: " + on_a_line(line) + b"\n")
+        await self.stream.write(b"\x01scp: " + escape_newlines(line) + b"\n")
 
-    def _say_beside(self, text: str) -> None:
+    def _write_stderr(self, text: str) -> None:
         """Writes an error to standard error, for situations in which the protocol cannot carry one."""
         if not self.stream.is_lost and not self._channel.is_closing():
             self._channel.write_stderr(f"scp: {text}\n".encode())
 
 
-def reason(trouble: Exception) -> str:
+def reason(error: Exception) -> str:
     """Returns the text for an error: that of the matching errno if there is one."""
-    if isinstance(trouble, Refused) and trouble.code in _REASONS:
-        return os.strerror(_REASONS[Code(trouble.code)])
-    if isinstance(trouble, BadPath):
-        return str(trouble)
-    kind, text = describe(trouble)
+    if isinstance(error, Refused) and error.code in _REASONS:
+        return os.strerror(_REASONS[Code(error.code)])
+    if isinstance(error, BadPath):
+        return str(error)
+    kind, text = describe(error)
     return os.strerror(_BY_REASON[kind]) if kind in _BY_REASON else text
 
 
-def on_a_line(text: bytes) -> bytes:
+def escape_newlines(text: bytes) -> bytes:
     """Escapes the newlines in a name or message as OpenSSH does."""
     return text.replace(b"\\", b"\\\\").replace(b"\n", b"\\^J") if b"\n" in text else text

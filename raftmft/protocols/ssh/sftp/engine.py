@@ -38,7 +38,7 @@ log = logging.getLogger(__name__)
 MAX_QUEUED = 64
 MAX_QUEUED_BYTES = 1 << 20
 MAX_UNSENT_BYTES = 512 << 10
-MAX_ASIDE = 4
+MAX_BACKGROUND = 4
 TURNS = 32
 """The engine yields to the event loop after this many requests."""
 _NAMES = {getattr(p, name): name for name in (
@@ -59,7 +59,7 @@ class Engine:
         self._unsent: Buffers = []
         self._unsent_bytes = 0
         self._wake = asyncio.Event()
-        self._asides: set[asyncio.Task[None]] = set()
+        self._background: set[asyncio.Task[None]] = set()
         self._may_send = asyncio.Event()
         self._may_send.set()
         self._is_busy = self._is_paused = self._is_ending = self._is_lost = self._is_begun = False
@@ -77,8 +77,8 @@ class Engine:
         try:
             for body in self._packets.feed(data):
                 self._accept(p.parse(body) if self._is_begun else self._begin(body), len(body))
-            if self._packets.trouble is not None:
-                raise self._packets.trouble
+            if self._packets.error is not None:
+                raise self._packets.error
         except p.PacketError as error:
             log.info("ending an SFTP session after a protocol error: %s", error, extra=fields(**self._operations.about))
             self._exit_status = 1
@@ -96,7 +96,7 @@ class Engine:
         """Called when the channel is closed or lost."""
         self._is_lost = True
         self._queue.clear()
-        self._drop_asides()
+        self._cancel_background()
         self._operations.over()
         self._may_send.set()
         self._wake.set()
@@ -132,9 +132,9 @@ class Engine:
             if isinstance(request, p.Init):
                 self._send([p.version_reply(OFFERED)])
                 return True
-            reply = self._operations.at_once(request)
-        except FILE_ERRORS as trouble:
-            reply = [p.status_reply(request.id, *status.status_of(trouble))]
+            reply = self._operations.try_serve(request)
+        except FILE_ERRORS as error:
+            reply = [p.status_reply(request.id, *status.status_of(error))]
         if reply is None:
             return False
         if began_ns:
@@ -157,7 +157,7 @@ class Engine:
             request, size = self._queue.popleft()
             self._queued_bytes -= size
             self._is_busy = True
-            if not self._try(request) and not await self._put_aside(request):
+            if not self._try(request) and not await self._start_in_background(request):
                 reply = await self._outcome(request, self._operations.serve(request))
                 if isinstance(reply, DataReply):
                     await self._send_data(reply)
@@ -176,37 +176,37 @@ class Engine:
             async for piece in reply.content:
                 self._send([piece])
 
-    async def _put_aside(self, request: p.Request) -> bool:
+    async def _start_in_background(self, request: p.Request) -> bool:
         """Starts a slow request in the background, waiting for a free slot. Returns False for any other request."""
-        aside = self._operations.aside(request)
-        if aside is None:
+        background_work = self._operations.background_work(request)
+        if background_work is None:
             return False
-        work, release = aside
+        work, release = background_work
 
         async def answer() -> None:
             reply = await self._outcome(request, work)
             async with self._amid_reply:
                 self._send(reply)
 
-        while len(self._asides) >= MAX_ASIDE:
-            await asyncio.wait(self._asides, return_when=asyncio.FIRST_COMPLETED)
+        while len(self._background) >= MAX_BACKGROUND:
+            await asyncio.wait(self._background, return_when=asyncio.FIRST_COMPLETED)
         task = asyncio.get_running_loop().create_task(answer())
-        self._asides.add(task)
-        task.add_done_callback(self._asides.discard)
+        self._background.add(task)
+        task.add_done_callback(self._background.discard)
         task.add_done_callback(lambda _: (work.close(), release()))  # also if it is cancelled before it starts
         if self._is_lost:
             task.cancel()
         return True
 
-    def _drop_asides(self) -> None:
-        for task in self._asides:
+    def _cancel_background(self) -> None:
+        for task in self._background:
             task.cancel()
 
     async def _outcome(self, request: p.Request, work: Coroutine[object, None, _Reply]) -> _Reply | Buffers:
         try:
             return await (work if traces.tracer is None else self._traced(request, work))
-        except FILE_ERRORS as trouble:
-            return [p.status_reply(request.id, *status.status_of(trouble))]
+        except FILE_ERRORS as error:
+            return [p.status_reply(request.id, *status.status_of(error))]
         except Exception:
             # This is a bug. Log it and fail only this request, so that the session's other files are unaffected.
             log.exception("an SFTP request %s failed", type(request).__name__, extra=fields(
@@ -222,7 +222,7 @@ class Engine:
 
     async def _end(self) -> None:
         self._queue.clear()
-        self._drop_asides()
+        self._cancel_background()
         try:
             await self._operations.end()
         finally:

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from raftmft.files.attrs import DiskSpace
 from raftmft.files.limits import MAX_DATA
-from raftmft.protocols.ssh.sftp.fields import HEAD, Short, pack, packet, string
+from raftmft.protocols.ssh.sftp.fields import HEAD, Truncated, pack, packet, string
 
 EXTENDED_REPLY = 201
 BLOCK_BYTES = 1024
@@ -181,7 +181,7 @@ def parse(name: bytes, number: int, body: memoryview, offset: int) -> Request | 
 
 def _numbers(blob: bytes) -> tuple[int, ...]:
     if len(blob) % 4:
-        raise Short
+        raise Truncated
     return struct.unpack(f">{len(blob) // 4}I", blob)
 
 

@@ -8,7 +8,7 @@ U32 = struct.Struct(">I")
 HEAD = struct.Struct(">BI")
 
 
-class Short(Exception):
+class Truncated(Exception):
     """A string extends beyond the end of its packet."""
 
 
@@ -18,7 +18,7 @@ def string(body: memoryview, offset: int) -> tuple[bytes, int]:
     offset += 4
     end = offset + length
     if end > len(body):
-        raise Short
+        raise Truncated
     return bytes(body[offset:end]), end
 
 

@@ -1,6 +1,6 @@
 """Translates each SFTP request into an operation of the channel's FileSession, and its result into a reply.
 
-READ and WRITE have a first attempt that never waits (`at_once`). The engine runs all other requests one after another.
+READ and WRITE have a first attempt that never waits (`try_serve`). The engine runs all other requests in sequence.
 Methods raise one of FILE_ERRORS, which the engine turns into a status reply.
 """
 
@@ -47,7 +47,7 @@ class Operations:
         self.about = files.user.about
         self._handles = HandleNames()
 
-    def at_once(self, request: p.Request) -> Buffers | None:
+    def try_serve(self, request: p.Request) -> Buffers | None:
         """Returns the reply if it needs no waiting, and otherwise None."""
         if isinstance(request, p.Write):
             is_written = self._files.try_write(self._handles.known(request.handle), request.offset, request.data)
@@ -60,7 +60,7 @@ class Operations:
                 raise FileError(Reason.END_OF_FILE)
         return None
 
-    def aside(self, request: p.Request) -> tuple[Coroutine[object, None, Buffers], Callable[[], None]] | None:
+    def background_work(self, request: p.Request) -> tuple[Coroutine[object, None, Buffers], Callable[[], None]] | None:
         """For a slow request that later ones need not wait for, returns its work and a function to call afterwards.
 
         The function must also be called if the work is dropped. The request's handle is looked up immediately.

@@ -18,7 +18,7 @@ from raftmft.files.attrs import FileAttrs
 from raftmft.files.limits import MAX_DATA
 from raftmft.protocols.ssh.sftp import extended
 from raftmft.protocols.ssh.sftp.attrs import decode_attrs, encode_attrs
-from raftmft.protocols.ssh.sftp.fields import HEAD, U32, Short, pack, packet, string
+from raftmft.protocols.ssh.sftp.fields import HEAD, U32, Truncated, pack, packet, string
 
 VERSION = 3
 MAX_PACKET = (256 << 10) + 1024
@@ -141,12 +141,12 @@ class PacketReader:
     def __init__(self) -> None:
         self._pieces: list[bytes | bytearray] = []
         self._have = self._want = 0
-        self.trouble: PacketError | None = None
+        self.error: PacketError | None = None
         """Set if the input is invalid after the bodies that `feed` has returned. No further packet is returned."""
 
     def feed(self, data: bytes) -> list[memoryview]:
         """Returns the complete packet bodies, as views that stay valid. The caller must check `error` afterwards."""
-        if self.trouble is not None:
+        if self.error is not None:
             return []
         if self._pieces:
             last = self._pieces[-1]
@@ -167,7 +167,7 @@ class PacketReader:
         while end - offset >= 4:
             (length,) = U32.unpack_from(data, offset)
             if not 1 <= length <= MAX_PACKET:
-                self.trouble = PacketError(f"invalid packet length {length}; it must be between 1 and {MAX_PACKET}")
+                self.error = PacketError(f"invalid packet length {length}; it must be between 1 and {MAX_PACKET}")
                 return bodies
             if end - offset - 4 < length:
                 self._want = 4 + length
@@ -187,7 +187,7 @@ def parse(body: memoryview) -> Request:
     kind, number = HEAD.unpack_from(body, 0)
     try:
         return _parse(kind, number, body)
-    except (struct.error, Short):
+    except (struct.error, Truncated):
         return Malformed(number)
 
 
@@ -197,7 +197,7 @@ def _parse(kind: int, number: int, body: memoryview) -> Request:
         where, length = _READ_TAIL.unpack_from(body, offset)
         offset += 12
         if length > len(body) - offset or length > MAX_DATA:
-            raise Short
+            raise Truncated
         return Write(number, handle, where, body[offset : offset + length])
     if kind == READ:
         handle, offset = string(body, 5)
