@@ -73,7 +73,7 @@ def test_a_sender_finishes_its_uploads_although_a_rule_moves_them(shared_cluster
         with pytest.raises(Status, match="Permission denied"):
             await sftp.read_all("box/b.csv")
         handle = await sftp.open_file("box/b.csv", RESUME)
-        with pytest.raises(Status, match="delivered already"):
+        with pytest.raises(Status, match="already delivered"):
             await sftp.write(handle, 7, b" and more")
         await sftp.put("box/b.fin", b"")
         for each in (sftp, other):
