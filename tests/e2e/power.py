@@ -36,9 +36,9 @@ snapshotter.LOOK_EVERY_S, snapshots.BLOCK_BYTES = 0.01, 16384
 """For `bent`: snapshots are made all the time, and the log before them is dropped."""
 
 SWEEPING = """
-from raftmft.node.chunks import reclaimer, restraint, sweep
+from raftmft.node.chunks import cpu_throttle, reclaimer, sweep
 sweep.SETTLE_S = sweep.PAUSE_S = 0.02
-restraint.WORK_SHARE = sweep.WORK_SHARE = reclaimer.WORK_SHARE = 0.9
+cpu_throttle.WORK_SHARE = sweep.WORK_SHARE = reclaimer.WORK_SHARE = 0.9
 reclaimer.FINISH_BUSY = reclaimer.FINISH_IDLE = 1 << 18
 reclaimer.Reclaimer.__init__.__kwdefaults__.update(idle_s=0.5, settle_s=0.02)
 """

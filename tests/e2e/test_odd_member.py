@@ -17,8 +17,8 @@ from tests.e2e.harness import Cluster, process_is_alive, wait_for
 pytestmark = pytest.mark.timings({"core.machine.divergence.POINT_EVERY": 200})
 ODD = """
 import os
-from raftmft.core import machine
-run = machine.Machine._run
+from raftmft.core.machine.state_machine import Machine
+run = Machine._run
 
 def odd(self, index, command):
     result = run(self, index, command)
@@ -26,7 +26,7 @@ def odd(self, index, command):
         self._db.execute("UPDATE inodes SET mode = 448 WHERE id = ?", (index,))
     return result
 
-machine.Machine._run = odd
+Machine._run = odd
 """
 
 

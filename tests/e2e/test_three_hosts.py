@@ -24,7 +24,7 @@ CUT_OFF_LIMIT_S = 2.0
 THIEF = """
 import sys, trio
 from raftmft.cluster.certificates import client_context, server_context
-from raftmft.cluster.hello import Self, dial
+from raftmft.cluster.hello import LocalIdentity, dial
 from raftmft.node.host.datadir import DataDir
 from raftmft.wire.peer import BULK
 data_dir = DataDir(sys.argv[1])
@@ -32,7 +32,7 @@ seed, files = data_dir.read_seed(), data_dir.certificates
 class Whoever(dict):
     def get(self, _, default=None):
         return peer.id
-me = Self(seed.me, seed.cluster_id, server_context(files), client_context(files))
+me = LocalIdentity(seed.me, seed.cluster_id, server_context(files), client_context(files))
 for name, address in zip(sys.argv[2::2], sys.argv[3::2]):
     peer = next(m for m in seed.members if m.name == name)
     try:
