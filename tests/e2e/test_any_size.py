@@ -9,8 +9,8 @@ import random
 from pathlib import Path
 
 import pytest
-from bench.transfer.huge_file import GIB, MIB, connect, life
 
+from bench.transfer.huge_file import GIB, MIB, connect, life
 from tests import tiers
 from tests.e2e.harness import Cluster
 from tests.sftp.raw_client import PUT, RESUME

@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from bench.transfer.memory import measure
 
+from bench.transfer.memory import measure
 from tests import tiers
 
 MAX_MIB = 150

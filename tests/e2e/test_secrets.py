@@ -42,7 +42,7 @@ from raftmft.wire.gossip import MAX_DATAGRAM, GossipCodec
 from raftmft.wire.token import decode_token
 from tests.e2e.fixtures import Clusters
 from tests.e2e.harness import Cluster, wait_for
-from tests.e2e.test_door import greeting
+from tests.e2e.test_client_listener import greeting
 from tests.test_formats import unknown_files
 
 SILENCE_S, ANSWER_S = 2.0, 60.0
