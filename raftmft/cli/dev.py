@@ -212,11 +212,11 @@ class DevCluster:
             try:
                 if ask():
                     return
-                trouble = "members do not see each other yet"
+                problem = "members do not see each other yet"
             except RaftmftError as error:
-                trouble = str(error)
+                problem = str(error)
             if time.monotonic() > deadline:
-                raise RaftmftError(f"the cluster is not ready after {START_LIMIT_S:.0f} s: {trouble}")
+                raise RaftmftError(f"the cluster is not ready after {START_LIMIT_S:.0f} s: {problem}")
             time.sleep(POLL_S)
 
     def _make(self, nodes: int, workers: int, replicas: int) -> None:

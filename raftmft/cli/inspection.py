@@ -24,7 +24,7 @@ def inspection() -> None:
 @click.option("--limit", type=click.IntRange(1, 10_000), default=100, show_default=True,
               help="Maximum number of files to list.")
 @node_options
-def list_held(client: Client, output: str, limit: int) -> None:
+def list_pending(client: Client, output: str, limit: int) -> None:
     """List the files that are pending inspection, oldest first."""
     found = client.get(f"/api/v1/inspections?limit={limit}")
     if output == "json":

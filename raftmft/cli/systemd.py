@@ -65,8 +65,8 @@ def install(data_dir: Path, only_print: bool, output: str) -> None:
                               f"{', '.join(HIDDEN)} (docs/getting-started/install.md)")
     _make_home(data_dir)
     _make_user(COMMAND_USER, DATA_DIR.with_name(COMMAND_USER))
-    keeper = _line(*python_command("-I", "-m", "raftmft.node.actions.keeper"))
-    _write({SERVICE: unit, COMMAND: _fitted(COMMAND, ExecStart=keeper), COMMAND_SOCKET: _fitted(COMMAND_SOCKET)})
+    supervisor = _line(*python_command("-I", "-m", "raftmft.node.actions.keeper"))
+    _write({SERVICE: unit, COMMAND: _fitted(COMMAND, ExecStart=supervisor), COMMAND_SOCKET: _fitted(COMMAND_SOCKET)})
     first = "" if DataDir(data_dir).seed.exists() else "raftmft init or raftmft join, then "
     if data_dir.stat().st_uid != pwd.getpwnam(USER).pw_uid:
         first = f"chown -R {USER}: {data_dir}, then {first}"

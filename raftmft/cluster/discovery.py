@@ -26,7 +26,7 @@ from raftmft.wire.frames import FrameError, unpack
 MAGIC = b"\x8bRMFTS1\n"
 NONCE_BYTES, MAX_BYTES = 32, 8192
 LIMIT_S = 5.0
-TROUBLE = (OSError, FrameError, trio.BrokenResourceError, trio.TooSlowError)
+DISCOVERY_ERRORS = (OSError, FrameError, trio.BrokenResourceError, trio.TooSlowError)
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,7 +41,7 @@ class DiscoveryReply:
 
 
 class Discovery:
-    """The client and server sides of discovery. Both take at most LIMIT_S and raise one of TROUBLE on failure.
+    """The client and server sides of discovery. Both take at most LIMIT_S and raise DISCOVERY_ERRORS on failure.
     """
 
     def __init__(self, secret: str) -> None:

@@ -41,15 +41,15 @@ class Fetcher:
 
     `get_from(member, id)` returns unverified bytes or None (BulkPool.get). `alive` is the same as in Replicator.
     `ranking` returns the members that may have a chunk, in the order in which they are asked. `on_damaged(member, id)`
-    is called when a member sends wrong data. While `has_room()` is false, no fetched chunk is stored.
+    is called when a member sends wrong data. While `has_space()` is false, no fetched chunk is stored.
     """
 
     def __init__(self, me: str, get_from: GetFrom, local_chunks: LocalChunks, alive: Callable[[str], bool],
                  ranking: Callable[[bytes], Sequence[str]], *,
                  on_damaged: Callable[[str, bytes], None] = lambda member, chunk_id: None,
-                 has_room: Callable[[], bool] = lambda: True) -> None:
+                 has_space: Callable[[], bool] = lambda: True) -> None:
         self._me, self._get_from, self._local_chunks = me, get_from, local_chunks
-        self._alive, self._ranking, self._on_damaged, self._has_room = alive, ranking, on_damaged, has_room
+        self._alive, self._ranking, self._on_damaged, self._has_space = alive, ranking, on_damaged, has_space
         self._limit = trio.CapacityLimiter(MAX_FETCHES)
         self._under_way: dict[bytes, _Transfer] = {}
         self.counts: Counter[str] = Counter()
@@ -62,7 +62,7 @@ class Fetcher:
         transfer is cancelled, another caller starts it again.
         """
         while (place := self._local_chunks.find(chunk_id)) is None:
-            if not self._has_room():
+            if not self._has_space():
                 raise StoreFull("the disk of this member is full")
             transfer = self._under_way.get(chunk_id)
             if transfer is None:

@@ -74,8 +74,9 @@ class PeerListener:
     """
 
     def __init__(self, me: LocalIdentity, directory: Directory, *, on_control: Serve, on_bulk: Serve,
-                 on_relay: TakeRelay, join_door: JoinServer | None = None, on_secret: TakeRelay | None = None) -> None:
-        self._join_server, self._on_secret = join_door, on_secret
+                 on_relay: TakeRelay, join_server: JoinServer | None = None,
+                 on_secret: TakeRelay | None = None) -> None:
+        self._join_server, self._on_secret = join_server, on_secret
         self._me, self._directory = me, directory
         self._on_control, self._on_bulk, self._on_relay = on_control, on_bulk, on_relay
         self._undecided: dict[int, trio.CancelScope] = {}

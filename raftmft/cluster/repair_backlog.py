@@ -46,7 +46,7 @@ class RepairBacklog:
     def __init__(self, manifests_since: ManifestsSince, owned: Callable[[bytes], bool], stores: Callable[[], bool],
                  is_held: Callable[[bytes], bool], read: Callable[[bytes], Awaitable[bytes | bytearray]]) -> None:
         self._manifests_since, self._owned, self._stores = manifests_since, owned, stores
-        self._is_held, self._read = is_held, read
+        self._is_stored, self._read = is_held, read
         self._slices, self._worked_s = TimeSlices(), 0.0
         self._groups: deque[_Group] = deque()
         self._at = self._through = 0
@@ -107,7 +107,7 @@ class RepairBacklog:
 
     async def _look_at(self, index: int, ids: Sequence[bytes], chunk_bytes: int) -> None:
         began = trio.current_time()
-        missing = sum(self._owned(chunk_id) and not self._is_held(chunk_id) for chunk_id in ids)
+        missing = sum(self._owned(chunk_id) and not self._is_stored(chunk_id) for chunk_id in ids)
         if missing and index >= self._at:
             if not self._groups or self._groups[-1].chunks >= GROUP_CHUNKS:
                 self._groups.append(_Group())

@@ -175,13 +175,13 @@ class Repairer:
         """Whether any pass since startup has reached the index that was applied when that pass began."""
 
     @property
-    def held_through(self) -> int:
+    def repaired_through(self) -> int:
         """The marker's Raft index. This member durably stores its share of everything published up to it."""
         return self._marker.index
 
     @property
-    def held_placement(self) -> int:
-        """The placement epoch to which `held_through` applies."""
+    def repaired_placement(self) -> int:
+        """The placement epoch to which `repaired_through` applies."""
         return self._marker.placement
 
     @property

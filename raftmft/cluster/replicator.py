@@ -85,15 +85,15 @@ class Replicator:
     - `alive(member)` returns whether the member is worth trying.
     - `reachable(member)` returns whether it was heard from recently (PeerLinks.hears).
     - `ranking(id)` returns all storing members in rendezvous order, owners first.
-    - `has_room(member)` returns whether the member accepts new content.
+    - `has_space(member)` returns whether the member accepts new content.
     - `chains` enables chain replication.
     """
 
     def __init__(self, me: str, chain: Chain, alive: Callable[[str], bool],
                  reachable: Callable[[str], bool], ranking: Callable[[bytes], Sequence[str]],
-                 has_room: Callable[[str], bool] = lambda member: True) -> None:
+                 has_space: Callable[[str], bool] = lambda member: True) -> None:
         self._me, self._chain, self._ranking = me, chain, ranking
-        self._alive, self._reachable, self._has_room = alive, reachable, has_room
+        self._alive, self._reachable, self._has_space = alive, reachable, has_space
         self._nursery: trio.Nursery | None = None
         self._background: Counter[str] = Counter()
         self._shrank = trio.Event()
@@ -140,59 +140,60 @@ class Replicator:
         job = _Job(chunk_id, load(), wanted())
         try:
             await self._gather(job, remote, wanted)
-            await self._find_room(job)
+            await self._find_space(job)
         finally:
             self._settle(job)
-        return tuple(job.held_by)
+        return tuple(job.stored_by)
 
     # --- internals ----------------------------------------------------------------------------------------------------
     async def _gather(self, job: _Job, owners: list[str], wanted: Callable[[], int]) -> None:
         """Starts copies, to stand-ins if necessary, until enough are stored. This method makes the put's decisions."""
         started = trio.current_time()
-        alone, full = Alone(started), Alone(started)
-        self._start_all(job, [owner for owner in self._with_room(job.chunk_id, owners) if self._alive(owner)])
+        alone, full = ShortageTimer(started), ShortageTimer(started)
+        self._start_all(job, [owner for owner in self._with_space(job.chunk_id, owners) if self._alive(owner)])
         if len(job.copies) == len(owners) >= job.need:  # sent to all owners: nothing to decide until one answers
             await job.change()
             job.need = wanted()
-        while len(job.held_by) < job.need:
+        while len(job.stored_by) < job.need:
             now = trio.current_time()
             candidates = [m for m in self._ranking(job.chunk_id) if m != self._me]
             reachable = {m for m in candidates if self._reachable(m)}
-            alone_s = alone.look(now, len(reachable | job.held_by.keys()) < job.need)
-            roomy = {m for m in reachable if self._has_room(m)}
-            full_s = full.look(now, len(reachable | job.held_by.keys()) >= job.need > len(roomy | job.held_by.keys()))
+            alone_s = alone.look(now, len(reachable | job.stored_by.keys()) < job.need)
+            roomy = {m for m in reachable if self._has_space(m)}
+            full_s = full.look(now,
+                               len(reachable | job.stored_by.keys()) >= job.need > len(roomy | job.stored_by.keys()))
             self._look_at_chains(job, now)
             # The next member in rank stands in for an owner that is dead, has failed or has stalled.
             hopeful = sum(1 for m, copy in job.copies.items()
-                          if m in job.held_by or (copy.running and now - copy.started_at < STALL_S))
+                          if m in job.stored_by or (copy.running and now - copy.started_at < STALL_S))
             for member in candidates:
                 if hopeful >= max(job.need, len(owners)):
                     break
-                if self._alive(member) and self._has_room(member) and job.may_start(member, now):
+                if self._alive(member) and self._has_space(member) and job.may_start(member, now):
                     if member not in owners:
                         self.counts["stood_in"] += 1
                     self._start(job, (member,))
                     hopeful += 1
             if alone_s > UNREACHABLE_DEADLINE_S:
-                raise NotEnoughHolders(f"no quorum: {len(job.held_by)} of {job.need} other members stored the "
+                raise NotEnoughHolders(f"no quorum: {len(job.stored_by)} of {job.need} other members stored the "
                                        f"chunk; check `raftmft status`{job.complaints()}")
             if full_s > NO_ROOM_S:
-                raise NoSpaceLeft(f"No space left: {len(job.held_by)} of {job.need} other members could store a "
+                raise NoSpaceLeft(f"No space left: {len(job.stored_by)} of {job.need} other members could store a "
                                   "chunk, and the disks of the rest are full")
             if now - started > PUT_DEADLINE_S:
-                raise NotEnoughHolders(f"{len(job.held_by)} of {job.need} other members stored the chunk within "
+                raise NotEnoughHolders(f"{len(job.stored_by)} of {job.need} other members stored the chunk within "
                                        f"{PUT_DEADLINE_S:g} s; check their disks{job.complaints()}")
             if self._nursery is None:
                 raise NotEnoughHolders("this member is stopping; upload again through another member")
             await job.change()
             job.need = wanted()
 
-    def _with_room(self, chunk_id: bytes, owners: list[str]) -> list[str]:
+    def _with_space(self, chunk_id: bytes, owners: list[str]) -> list[str]:
         """Returns the owners, replacing those whose disks are full with the next members in rank that have space."""
-        roomy = [owner for owner in owners if self._has_room(owner)]
+        roomy = [owner for owner in owners if self._has_space(owner)]
         if len(roomy) < len(owners):
             next_ones = (m for m in self._ranking(chunk_id)
-                         if m != self._me and m not in owners and self._alive(m) and self._has_room(m))
+                         if m != self._me and m not in owners and self._alive(m) and self._has_space(m))
             roomy += islice(next_ones, len(owners) - len(roomy))
             self.counts["stood_in_for_full"] += 1
         return roomy
@@ -264,7 +265,7 @@ class Replicator:
             self._start(job, (member,))
             if background:
                 self._put_behind(job, member)
-        elif background and member not in job.held_by:
+        elif background and member not in job.stored_by:
             self._leave_to_repair()
         if background:
             job.let_go()
@@ -287,7 +288,7 @@ class Replicator:
         self.counts["left_to_repair"] += 1
         self._left_at.append(trio.current_time())
 
-    async def _find_room(self, job: _Job) -> None:
+    async def _find_space(self, job: _Job) -> None:
         """Waits until the unfinished copies fit into their members' backlogs, unless those stall or time runs out."""
         give_up = trio.current_time() + ROOM_WAIT_S
         while (now := trio.current_time()) < give_up and any(
@@ -319,7 +320,7 @@ class Replicator:
                 route.scope.cancel()
 
 
-class Alone:
+class ShortageTimer:
     """Measures how long too few members have been available, excluding pauses of this process."""
 
     def __init__(self, now: float) -> None:
@@ -356,7 +357,7 @@ class _Job:
     def __init__(self, chunk_id: bytes, data: Buffer, need: int) -> None:
         self.chunk_id, self.data, self.size, self.need = chunk_id, data, len(data), need
         self.copies: dict[str, _Copy] = {}
-        self.held_by: dict[str, None] = {}
+        self.stored_by: dict[str, None] = {}
         self.unreachable: dict[str, str] = {}
         self.refusals: dict[str, str] = {}
         self.changed = trio.Event()
@@ -370,7 +371,7 @@ class _Job:
     def may_start(self, member: str, now: float) -> bool:
         """Returns False if the member's copy is in progress, is stored, or failed less than RETRY_S ago."""
         copy = self.copies.get(member)
-        return copy is None or not (copy.running or member in self.held_by or now - copy.failed_at < RETRY_S)
+        return copy is None or not (copy.running or member in self.stored_by or now - copy.failed_at < RETRY_S)
 
     def answered(self, member: str, refusal: str = "") -> None:
         """Records the member's result, which replaces any earlier error."""
@@ -379,7 +380,7 @@ class _Job:
         if refusal:
             self.refusals[member] = refusal
         else:
-            self.held_by[member] = None
+            self.stored_by[member] = None
 
     def let_go(self) -> None:
         """Frees the data if no copy is in progress. Called after the put has ended. Late results may still arrive."""

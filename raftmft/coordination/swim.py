@@ -76,7 +76,7 @@ class Disk(IntEnum):
     STUCK = 4
 
     @property
-    def has_room(self) -> bool:
+    def has_space(self) -> bool:
         """Whether the member accepts new content."""
         return self not in (Disk.FULL, Disk.STUCK)
 

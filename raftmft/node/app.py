@@ -174,7 +174,7 @@ class Node:
         self.state = open_state(self.data_dir, journal, self.snapshots)
         founders = [m.id for m in self.seed.members] if self.seed.founder else []
         self.full_disk = FullDiskWait(self.data_dir.path, lambda: self.driver.has_failed)
-        journal.await_room = self.full_disk.wait
+        journal.await_space = self.full_disk.wait
         self.replica = Replica(self.me, founders, journal, self.state, snapshots=self.snapshots.held)
         self.replica.compaction.fit(self.space.now.size)
         self.driver = RaftDriver(self.replica, lambda member, body: self.links.send(member, RAFT, body),
@@ -210,14 +210,14 @@ class Node:
         self.links.on_message(INTRODUCTION, self.roster.introduced)
         self.spare = SpareUpdater(self.data_dir, self.roster.others)
         self.divergence = Divergence(self.me, self.state, self.driver, self.links)
-        self.holders = ChunkLocator(self.me, self.links, lambda chunk_id: self.local_chunks.find(chunk_id) is not None)
+        self.locator = ChunkLocator(self.me, self.links, lambda chunk_id: self.local_chunks.find(chunk_id) is not None)
         self._dial = lambda member: hello.dial(
             me, member, self.roster.peer_addresses()[member], "bulk", self.roster.directory)
         self.pool = BulkPool(self._dial)
         self.replicator = Replicator(self.me, self.pool.chain, self.view.alive, self.links.hears,
                                      lambda chunk_id: self.view.takers(chunk_id, self.space.takes), self.space.takes)
         self.fetcher = Fetcher(self.me, self.pool.get, self.local_chunks, self.view.alive, self.view.places,
-                               has_room=self.space.has_room)
+                               has_space=self.space.has_space)
         self.repairer = Repairer(self.state.manifests_since, self.view.owns,
                                  lambda: self.state.applied, self.local_chunks, self.fetcher, self.repair_mark,
                                  placement=self.placement,
@@ -234,18 +234,18 @@ class Node:
             self.state.manifests_since, lambda: self.state.applied, self.local_chunks, self.fetcher,
             self._copies_elsewhere, self.view.is_busy)
         self.scrubs = Scrubs(self.me, self.links, self.scrubber)
-        self.survey = Survey(self.me, self.links, self.state, self.repairer, self.placing, self.holders.who_holds,
+        self.survey = Survey(self.me, self.links, self.state, self.repairer, self.placing, self.locator.who_holds,
                              self.fetcher.read, lambda chunk_id: self.local_chunks.find(chunk_id) is not None)
         self.coverage = Coverage(self.me, self.links, self.local_chunks, self.fetcher, self.replicator,
                                  self.view.storing, self.view.replicas, self.placement, self.view.write_quorum)
         self.presence = Presence(lambda chunk_id: self.local_chunks.find(chunk_id) is not None,
                                  lambda: {m.id: m.name for m in self.view.members() if m.id != self.me},
-                                 self.view.alive, self.holders.who_holds, self.fetcher.read)
+                                 self.view.alive, self.locator.who_holds, self.fetcher.read)
         self.state.subscribe(self._applied)
-        self.hits = Deduplicator(self.me, self.links, self.local_chunks, self.fetcher.read, self.state)
+        self.deduplicator = Deduplicator(self.me, self.links, self.local_chunks, self.fetcher.read, self.state)
         self.forwarding = Forwarding(self.me, self.pool.chain, lambda member: self.view.member(member) is not None)
         self.bulk = BulkServer(self.local_chunks, on_damaged=self.repairer.damaged, other=self._part_of_snapshot,
-                               shares=self.hits.shares, forwarding=self.forwarding)
+                               shares=self.deduplicator.shares, forwarding=self.forwarding)
         self.snapshotter = Snapshotter(self.driver, self.snapshots, self.state, str(self.data_dir.state),
                                        self.pool.get)
         self.prefaces = PrefaceGuard(placeholder_key, self.me)
@@ -257,7 +257,7 @@ class Node:
                                  {JOIN: self._admit, RENEW: self._renew, RETURN: self._take_back}, self.keys.present)
         self.contexts = (me.server, me.client, join_server.context)
         self.listener = PeerListener(me, self.roster.directory, on_control=self.links.serve, on_bulk=self.bulk.serve,
-                                     on_relay=RelayServer(self.prefaces, self._relayed).take, join_door=join_server,
+                                     on_relay=RelayServer(self.prefaces, self._relayed).take, join_server=join_server,
                                      on_secret=None if self._secret is None else partial(
                                          self._secret.answer, lambda: self.inviting.standing()))
 
@@ -274,11 +274,11 @@ class Node:
                              lambda user: self.limit_waiter.wait(user))
         in_use = InUse(self.state.machine.uploads.is_live, self.state.machine.namespace.is_current, self.fetcher.read)
         self.chunks = Chunks(self.me, self.storage, self.replicator, self.fetcher, self.repairer, self.view.storing,
-                             self.view.replicas, self.coverage, self.view.write_quorum, self.hits, in_use,
+                             self.view.replicas, self.coverage, self.view.write_quorum, self.deduplicator, in_use,
                              lambda: self.space.volume([m.id for m in self.view.storing()], self.view.replicas()),
                              self.presence)
         surplus = Surplus(self.me, self.links, self.local_chunks, self.storage, self.state.machine.path,
-                          self.view.placed, self.hits.shares, self.fetcher.read, lambda: not self._is_joined())
+                          self.view.placed, self.deduplicator.shares, self.fetcher.read, lambda: not self._is_joined())
         self.sweeper = Sweeper(self.me, self.state, self.epoch, self.links, self.local_chunks, self.storage, in_use,
                                surplus, self.fetcher.read)
         self.vault = Vault(self.state, self.epoch, self.keys.present)
@@ -381,7 +381,7 @@ class Node:
             # Again, because the settings may have changed while this member was down.
             await self.worker_settings.settled()
             for part in (self.address.run, self.renewal.run, self.logins.run, self.files.run, self.repairer.run,
-                         self.repairer.shortfall.run, self.ranges.run, self.stand_ins.run, self.hits.run,
+                         self.repairer.shortfall.run, self.ranges.run, self.stand_ins.run, self.deduplicator.run,
                          self.sweeper.run, self.reclaimer.run, self.scrubber.run, self.watch.run, self.evictions.run,
                          self.inspection_runner.run, self.host_keys.run,
                          partial(enforce_session_policy, self.state.machine, self.workers),
@@ -466,7 +466,7 @@ class Node:
         return self.state.machine.settings.placement
 
     async def _copies_elsewhere(self, ids: list[bytes]) -> list[int]:
-        return await self.holders.copies(ids, [m.id for m in self.view.storing()
+        return await self.locator.copies(ids, [m.id for m in self.view.storing()
                                                if m.id != self.me and self.view.alive(m.id)])
 
     def placing(self) -> Placing:

@@ -25,7 +25,7 @@ from raftmft.node.host.settings import Settings, load
 from raftmft.node.host.sockets import Listeners, open_listeners
 from raftmft.node.host.spare import restore_identity_files
 from raftmft.node.host.systemd import report_start
-from raftmft.node.offline.rejoin import Ticket, read_ticket, rejoin_cluster, write_ticket
+from raftmft.node.offline.rejoin import RejoinRecord, read_record, rejoin_cluster, write_record
 
 log = logging.getLogger(__name__)
 
@@ -40,7 +40,7 @@ def run_auto(data_dir_path: str, drain_timeout_s: int | None) -> int:
     try:
         return run_node(data_dir_path, drain_timeout_s, auto.discovery)
     except MemberRemoved:
-        data_dir.return_ticket.unlink(missing_ok=True)
+        data_dir.rejoin_record.unlink(missing_ok=True)
         data_dir.seed.unlink(missing_ok=True)
         raise MemberRemoved("this member was removed from its cluster; after a restart, the node joins as a new "
                             "member") from None
@@ -65,14 +65,14 @@ def run_node(data_dir_path: str, drain_timeout_s: int | None, secret: Discovery 
     data_dir.pid_file.write_text(f"{os.getpid()}\n")
     try:
         while True:
-            ticket = _ticket(data_dir, settings)
-            if ticket is not None and not trio.run(_rejoin, data_dir, settings, ticket):
+            record = _record(data_dir, settings)
+            if record is not None and not trio.run(_rejoin, data_dir, settings, record):
                 return 0
             try:
                 _run_once(data_dir, settings, drain_timeout_s, log_file, secret)
                 return 0
             except PromisesLost as damage:  # Raised before any component has started.
-                if not settings.heal or write_ticket(data_dir, damage) is None:
+                if not settings.heal or write_record(data_dir, damage) is None:
                     raise
                 log.error("this member is damaged: %s. Asking the other members to readmit it with a new identity; "
                           "its content is kept", damage.what)
@@ -105,21 +105,21 @@ def _run_once(data_dir: DataDir, settings: Settings, drain_timeout_s: int | None
         raise
 
 
-def _ticket(data_dir: DataDir, settings: Settings) -> Ticket | None:
+def _record(data_dir: DataDir, settings: Settings) -> RejoinRecord | None:
     """Returns the ticket of an unfinished rejoin, if any. Raises PromisesLost if there is one and `heal` is off."""
-    ticket = read_ticket(data_dir)
-    if ticket is not None and not settings.heal:
-        raise PromisesLost(ticket.what)
-    return ticket
+    record = read_record(data_dir)
+    if record is not None and not settings.heal:
+        raise PromisesLost(record.what)
+    return record
 
 
-async def _rejoin(data_dir: DataDir, settings: Settings, ticket: Ticket) -> bool:
+async def _rejoin(data_dir: DataDir, settings: Settings, record: RejoinRecord) -> bool:
     """Rejoins the cluster. Returns False if the process was asked to stop before that was complete."""
     done = trio.Event()
     async with trio.open_nursery() as nursery:
 
         async def ask() -> None:
-            await rejoin_cluster(data_dir, settings, ticket)
+            await rejoin_cluster(data_dir, settings, record)
             done.set()
             nursery.cancel_scope.cancel()
 

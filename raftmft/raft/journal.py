@@ -62,7 +62,7 @@ class Journal(PysyncobjJournal):
 
     def __init__(self, path: str, *, disk: Disk | None = None, was_closed: bool = False) -> None:
         self.path = path
-        self.await_room: Callable[[bool], bool] = lambda refused: not refused
+        self.await_space: Callable[[bool], bool] = lambda refused: not refused
         """Called by `put` before it writes, and with True if the disk was full. May block. False fails the journal."""
         self.durable_index = 0
         self.base_index = 0
@@ -322,12 +322,12 @@ class Journal(PysyncobjJournal):
                          self.configurations[-1][1] if self.configurations else b"")
 
     def put(self, batch: Batch) -> None:
-        """Blocks until `batch` is durable, which includes waiting in `await_room` while the disk is full. Raises
+        """Blocks until `batch` is durable, which includes waiting in `await_space` while the disk is full. Raises
         JournalFailed, and does so for every later call as well.
         """
         part, refused = batch.segment, False
         while self._failure is None:
-            if not self.await_room(refused):
+            if not self.await_space(refused):
                 self._failure = f"{part.path} cannot be written, as its disk is full: free space, then start the node"
                 break
             try:

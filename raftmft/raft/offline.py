@@ -55,7 +55,7 @@ def replay(journal: Journal, machine: Machine) -> None:
         first = log[-1][1] + 1
 
 
-def go_alone(journal: Journal, member: str, command: bytes) -> int:
+def make_sole_voter(journal: Journal, member: str, command: bytes) -> int:
     """Durably appends a configuration with `member` as the only voter, followed by `command`. Returns the command's
     index. Raises JournalFailed if the write fails.
     """

@@ -154,13 +154,13 @@ class Reclaimer:
         if files.read_hint(self._directory, segment) is None:
             self._index.adopt(segment)  # the hint file is damaged or could not be written, so scan the segment
         if not self._settle(segment, pace, may_move=True):
-            has_room = True
+            has_space = True
             try:
                 self._move(segment, pace)
             except StoreFull:
-                has_room = False
+                has_space = False
             self._settle(segment, pace, may_move=False)
-            if not has_room:
+            if not has_space:
                 self._space.postpone(segment)
 
     def _look(self, segment: str, hint: Hint, pace: Pace) -> Layout:

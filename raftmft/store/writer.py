@@ -101,7 +101,7 @@ class SegmentWriter:
                 self._check()
             segment, need = self._current, format.aligned(written)
             if segment is None or segment.end + need > segment.ready:
-                segment = self._make_room(need)
+                segment = self._make_space(need)
             start = segment.end
             offset = start + format.RECORD_HEADER
             self._write(segment.fd, (segment.codec.pack(chunk_id, length, start, segment.synced), data), start, written)
@@ -188,7 +188,7 @@ class SegmentWriter:
         if self._closed:
             raise StoreBroken(f"{self._directory}: the segment writer {self.name} is closed")
 
-    def _make_room(self, need: int) -> _Segment:
+    def _make_space(self, need: int) -> _Segment:
         """Returns a segment with space for `need` more bytes. An error changes nothing, but may leave a new segment."""
         segment = self._current
         if segment is None or (segment.end + need > self.segment_size and segment.entries):
@@ -232,7 +232,7 @@ class SegmentWriter:
                 continue
             except OSError as error:
                 if error.errno in NO_ROOM:
-                    raise self._no_room() from None
+                    raise self._no_space() from None
                 raise
             # Between the open and the lock, the cleanup after dead writers may have deleted the empty file.
             if files.try_lock(fd) and os.fstat(fd).st_nlink:
@@ -259,7 +259,7 @@ class SegmentWriter:
             else:
                 segment.allocated = wanted
                 return
-        raise self._no_room()
+        raise self._no_space()
 
     def _write(self, fd: int, buffers: tuple[Buffer, ...], offset: int, total: int) -> None:
         """Writes the buffers (`total` bytes) at `offset`. Raises StoreFull, or StoreBroken, which is permanent."""
@@ -270,7 +270,7 @@ class SegmentWriter:
                 done += os.pwritev(fd, [rest], offset + done)
         except OSError as error:
             if error.errno in NO_ROOM:
-                raise self._no_room() from None
+                raise self._no_space() from None
             self._broken = f"{self._directory}: a write failed ({error}); check the disk, then restart the node"
             raise StoreBroken(self._broken) from error
 
@@ -287,5 +287,5 @@ class SegmentWriter:
         finally:
             os.close(segment.fd)
 
-    def _no_room(self) -> StoreFull:
+    def _no_space(self) -> StoreFull:
         return StoreFull(f"{self._directory}: the disk is full; free space or add members")

@@ -101,7 +101,7 @@ async def test_a_full_member_reads_from_others_and_keeps_nothing(tmp_path: objec
         return bytearray(DATA)
 
     store = SegmentStore(str(tmp_path), reserve_bytes=0)
-    one = Fetcher("n1", get, LocalChunks(store), lambda m: True, lambda i: ALL, has_room=lambda: False)
+    one = Fetcher("n1", get, LocalChunks(store), lambda m: True, lambda i: ALL, has_space=lambda: False)
     with pytest.raises(StoreFull):
         await one.fetch(ID)
     assert await one.read(ID) == DATA and not len(store)

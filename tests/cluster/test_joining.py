@@ -59,7 +59,7 @@ async def door(tmp_path, outcomes, asked) -> AsyncIterator[JoinToken]:
         node = cluster.nodes["n1"]
         listener = PeerListener(node.me, lambda: {}, on_control=node.links.serve, on_bulk=node.server.serve,
                                 on_relay=node.take_relay,
-                                join_door=JoinServer(CLUSTER, files, {joining.JOIN: answer}, lambda: KEY))
+                                join_server=JoinServer(CLUSTER, files, {joining.JOIN: answer}, lambda: KEY))
         listening = open_port("127.0.0.1", 0)
         address = f"127.0.0.1:{listening.getsockname()[1]}"
         async with trio.open_nursery() as nursery:

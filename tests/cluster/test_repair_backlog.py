@@ -49,7 +49,7 @@ async def test_all_that_is_to_come_is_counted_and_taken_off_as_it_comes(world, n
     for left in reversed(range(40)):
         gate.limit.release()
         await until(lambda left=left: shortfall.chunks == left)
-    await until(lambda: world.repairer.held_through == world.applied)
+    await until(lambda: world.repairer.repaired_through == world.applied)
     assert (shortfall.chunks, shortfall.bytes, world.repairer.lacking) == (0, 0, 0)
 
 

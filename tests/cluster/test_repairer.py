@@ -96,7 +96,7 @@ async def test_all_that_was_published_comes_to_be_held_durably_before_the_marker
     world.repairer._marker.move = checked
     await world.repairer.look(world.applied)
     assert set(ids) == world.storage.survivors() and moved == [200]
-    assert world.repairer.held_through == 200 and Marker(world.path).index == 200
+    assert world.repairer.repaired_through == 200 and Marker(world.path).index == 200
     assert world.repairer.missing == 0 and world.repairer.repaired == 400
 
 
@@ -104,14 +104,14 @@ async def test_what_is_held_but_not_synced_is_synced_before_the_marker_moves(wor
     [chunk_id] = world.publish_small()
     world.storage.append(chunk_id, world.remote[chunk_id], segment="worker-3")
     await world.repairer.look(world.applied)
-    assert chunk_id in world.storage.survivors() and world.repairer.held_through == 1 and not world.asked
+    assert chunk_id in world.storage.survivors() and world.repairer.repaired_through == 1 and not world.asked
 
 
 async def test_one_sync_serves_many_files(world):
     for chunk_id in (world.publish_small()[0] for _ in range(300)):
         world.storage.append(chunk_id, world.remote[chunk_id], segment="of the run before")
     await world.repairer.look(world.applied)
-    assert world.repairer.held_through == 300 and world.storage.syncs <= 2
+    assert world.repairer.repaired_through == 300 and world.storage.syncs <= 2
 
 
 async def test_what_has_one_copy_left_comes_first(world):
@@ -150,7 +150,7 @@ async def test_an_index_chunk_is_looked_through_again_only_if_what_it_names_may_
         looked.clear()
         world.publish(Manifest(CHUNK_SIZE * 600, 1, index_id))
         await world.repairer.look(world.applied)
-        assert world.repairer.held_through == world.applied and index_id in looked
+        assert world.repairer.repaired_through == world.applied and index_id in looked
         return set(ids) <= set(looked)
 
     lost = world.remote.pop(ids[500])
@@ -180,26 +180,26 @@ async def test_a_lost_chunk_holds_back_the_marker_but_not_the_rest(world):
     data = world.remote.pop(lost)
     await world.repairer.look(world.applied)
     assert set(later) <= world.storage.survivors()
-    assert (world.repairer.missing, world.repairer.held_through) == (1, 1)
+    assert (world.repairer.missing, world.repairer.repaired_through) == (1, 1)
     world.asked.clear()
     await world.repairer.look(world.applied)
     assert world.asked == [lost]  # what is held is not walked again
     world.remote[lost] = data
     await world.repairer.look(world.applied)
-    assert (world.repairer.missing, world.repairer.held_through) == (0, 102)
+    assert (world.repairer.missing, world.repairer.repaired_through) == (0, 102)
 
 
 async def test_a_lost_index_chunk_is_owed_until_it_and_its_chunks_are_held(world):
     ids, index_id = world.publish_large(5)
     content, last = world.remote.pop(index_id), world.remote.pop(ids[-1])
     await world.repairer.look(world.applied)
-    assert world.repairer.held_through == 0 and world.repairer.missing == 1
+    assert world.repairer.repaired_through == 0 and world.repairer.missing == 1
     world.remote[index_id] = content
     await world.repairer.look(world.applied)
-    assert world.repairer.held_through == 0 and world.repairer.missing == 1
+    assert world.repairer.repaired_through == 0 and world.repairer.missing == 1
     world.remote[ids[-1]] = last
     await world.repairer.look(world.applied)
-    assert world.repairer.held_through == 1 and world.repairer.missing == 0
+    assert world.repairer.repaired_through == 1 and world.repairer.missing == 0
 
 
 async def test_a_file_removed_while_its_chunk_is_missing_is_owed_no_longer(world):
@@ -210,16 +210,16 @@ async def test_a_file_removed_while_its_chunk_is_missing_is_owed_no_longer(world
     assert world.repairer.missing == 1
     del world.published[0]
     await world.repairer.look(world.applied)
-    assert world.repairer.missing == 0 and world.repairer.held_through == 2
+    assert world.repairer.missing == 0 and world.repairer.repaired_through == 2
 
 
 async def test_a_restart_goes_on_from_the_marker_and_a_new_placement_starts_over(world):
     first = world.publish_small(3)
     world.owned = lambda chunk_id: chunk_id != first[0]
     await world.repairer.look(world.applied)
-    assert first[0] not in world.storage.survivors() and world.repairer.held_through == 1
+    assert first[0] not in world.storage.survivors() and world.repairer.repaired_through == 1
     again = world.make()
-    assert again.held_through == 1
+    assert again.repaired_through == 1
     world.asked.clear()
     await again.look(world.applied)
     assert world.asked == []
@@ -235,7 +235,7 @@ async def test_what_was_applied_just_now_is_left_to_the_copies_on_their_way(worl
     world.publish_small()
     late = world.publish_small()
     await world.repairer.look(2)
-    assert late[0] not in world.asked and world.repairer.held_through == 2
+    assert late[0] not in world.asked and world.repairer.repaired_through == 2
 
 
 async def test_all_manifests_at_one_position_are_fetched_and_owed_together(world):
@@ -244,7 +244,7 @@ async def test_all_manifests_at_one_position_are_fetched_and_owed_together(world
     del world.remote[ids[0]]
     await world.repairer.look(1)
     assert world.storage.survivors() == set(ids[1:])
-    assert (world.repairer.missing, world.repairer.held_through) == (1, 0)
+    assert (world.repairer.missing, world.repairer.repaired_through) == (1, 0)
 
 
 @pytest.mark.parametrize("was_owed", [False, True])
@@ -259,7 +259,7 @@ async def test_content_that_moves_beyond_the_horizon_is_held_before_the_marker_a
         world.add(data)
     world.publish(world.published.pop()[1])
     await world.repairer.look(horizon)
-    assert chunk_id in world.storage.survivors() and world.repairer.held_through == world.applied
+    assert chunk_id in world.storage.survivors() and world.repairer.repaired_through == world.applied
 
 
 async def test_the_marker_waits_while_the_end_of_a_full_walk_is_out_of_reach(world, monkeypatch):
@@ -268,9 +268,9 @@ async def test_the_marker_waits_while_the_end_of_a_full_walk_is_out_of_reach(wor
     for _ in range(4):
         world.publish_small()
     await world.repairer.look(1)
-    assert (world.repairer.held_through, world.repairer.held_placement) == (0, 0)
+    assert (world.repairer.repaired_through, world.repairer.repaired_placement) == (0, 0)
     await world.repairer.look(1)
-    assert (world.repairer.held_through, world.repairer.held_placement) == (4, 1)
+    assert (world.repairer.repaired_through, world.repairer.repaired_placement) == (4, 1)
 
 
 async def test_owed_manifests_are_bounded(world, monkeypatch):
@@ -281,7 +281,7 @@ async def test_owed_manifests_are_bounded(world, monkeypatch):
     assert 10 <= world.repairer.missing <= 10 + repairer_module.PAGE
     world.remote.update(kept)
     await world.repairer.look(world.applied)
-    assert world.storage.survivors() == lost and world.repairer.held_through == 200
+    assert world.storage.survivors() == lost and world.repairer.repaired_through == 200
 
 
 async def test_it_runs_by_itself_and_when_kicked(tmp_path, nursery):
@@ -294,7 +294,7 @@ async def test_it_runs_by_itself_and_when_kicked(tmp_path, nursery):
     second = world.publish_small()
     world.repairer.kick()
     await until(lambda: set(second) <= world.storage.survivors())
-    await until(lambda: world.repairer.held_through == 2)
+    await until(lambda: world.repairer.repaired_through == 2)
 
 
 async def test_what_is_missing_is_tried_again_without_being_asked(tmp_path, nursery):
@@ -335,10 +335,10 @@ async def test_a_damaged_copy_is_replaced_as_soon_as_somebody_has_another(world)
     damage(world, chunk_id)
     assert world.repairer.missing == 1
     await world.repairer.look(world.applied)
-    assert (world.repairer.missing, world.repairer.held_through) == (1, 0), "and a restart does not forget it"
+    assert (world.repairer.missing, world.repairer.repaired_through) == (1, 0), "and a restart does not forget it"
     world.remote[chunk_id] = data
     await world.repairer.look(world.applied)
-    assert (world.repairer.missing, world.repairer.held_through) == (0, 2)
+    assert (world.repairer.missing, world.repairer.repaired_through) == (0, 2)
     assert await world.local_chunks.read(chunk_id) == data and chunk_id in world.storage.survivors()
 
 
@@ -364,7 +364,7 @@ async def test_more_damage_than_is_remembered_is_found_by_the_walk(world, monkey
 async def test_what_is_gone_unnoticed_is_found_when_all_is_checked(world, nursery):
     ids = [world.publish_small()[0] for _ in range(3)]
     await nursery.start(world.repairer.run)
-    await until(lambda: world.repairer.held_through == 3)
+    await until(lambda: world.repairer.repaired_through == 3)
     del world.storage.chunks[ids[1]]
     await world.repairer.check_all()
     assert world.local_chunks.find(ids[1]) is not None and world.repairer.missing == 0
@@ -374,7 +374,7 @@ async def test_a_full_disk_holds_back_the_marker(world):
     world.storage.before_append = lambda: (_ for _ in ()).throw(OSError(28, "No space left on device"))
     world.publish_small(3)
     await world.repairer.look(world.applied)
-    assert world.repairer.held_through == 0 and world.repairer.missing == 3
+    assert world.repairer.repaired_through == 0 and world.repairer.missing == 3
 
 
 @pytest.mark.parametrize("damage", [b"", b"junk", b"RMFTHELD" + b"\0" * 22, None])
@@ -402,7 +402,7 @@ async def test_what_is_being_fetched_counts_as_lacking_and_not_as_missing(world,
     assert (world.repairer.lacking, world.repairer.missing) == (9, 0)
     go.set()
     await until(lambda: set(ids) <= world.storage.survivors())
-    await until(lambda: world.repairer.held_through == 1)
+    await until(lambda: world.repairer.repaired_through == 1)
     assert world.repairer.lacking == 0
 
 
@@ -426,4 +426,4 @@ async def test_after_a_loss_everything_is_looked_for_again(world, when):
     if when == "before a start":
         world.repairer = world.make()
     await world.repairer.look(world.applied)
-    assert world.storage.find(ids[1]) and Marker(world.path).index == world.repairer.held_through == world.applied
+    assert world.storage.find(ids[1]) and Marker(world.path).index == world.repairer.repaired_through == world.applied

@@ -17,7 +17,7 @@ from raftmft.cluster import bulk, bulk_server, hello, links, replicator
 from raftmft.cluster.bulk import ByteBudget, PutRefused
 from raftmft.cluster.fetcher import ChunkUnavailable
 from raftmft.cluster.hello import PeerUnreachable
-from raftmft.cluster.replicator import UNREACHABLE_DEADLINE_S, Alone, NotEnoughHolders
+from raftmft.cluster.replicator import UNREACHABLE_DEADLINE_S, NotEnoughHolders, ShortageTimer
 from raftmft.wire import peer
 from tests.sim.steady import GUARD_S, NEVER_S, steady_clock, within  # noqa: F401
 from tests.tiers import scaled
@@ -39,8 +39,8 @@ async def test_a_put_leaves_need_durable_copies_and_the_rest_follow(tmp_path):
         n1, n2, n3 = cluster.nodes.values()
         chunks = [chunk(size) for size in (1, 17, 4096, 65_536, 65_537, MIB, peer.MAX_BULK_BODY)]
         for chunk_id, data in chunks:
-            held_by = await put(n1, data)
-            assert held_by and all(chunk_id in cluster.nodes[m].storage.survivors() for m in held_by)
+            stored_by = await put(n1, data)
+            assert stored_by and all(chunk_id in cluster.nodes[m].storage.survivors() for m in stored_by)
         for chunk_id, data in chunks:
             await until(lambda i=chunk_id: i in n2.storage.survivors() and i in n3.storage.survivors())
             assert n2.storage.chunks[chunk_id][1] == data
@@ -199,7 +199,7 @@ async def test_silent_members_are_no_quorum_though_their_links_are_still_kept(tm
 
 
 def test_a_pause_of_ones_own_is_not_the_silence_of_others():
-    alone = Alone(100.0)
+    alone = ShortageTimer(100.0)
     assert alone.look(100.25, True) == 0.25
     assert alone.look(160.0, True) == 0.25 + replicator.MAX_LOOK_S < UNREACHABLE_DEADLINE_S
     assert alone.look(160.1, False) == 0

@@ -243,7 +243,7 @@ def test_a_held_temporary_file_goes_with_its_refused_rename(r):
     r.ok(ScreenedPublish(r.ann, upload, content(6), r.placement, "d", c.Attrs(), 0, False, Verdict()))
     r.ok(c.SetStat(r.ann, path("f/a.part"), CHMOD))
     assert r.code(r.move("f/a.part", "f/a")) == Code.EXISTS
-    assert r.machine.inspection.held.is_empty() and r.stored("folder f") == (1, 5)
+    assert r.machine.inspection.pending.is_empty() and r.stored("folder f") == (1, 5)
 
 
 @pytest.mark.parametrize("is_doubt", [False, True])

@@ -83,7 +83,7 @@ def test_no_new_name_leads_round_it(w):
 
 
 def test_a_held_file_is_kept_unseen_takes_times_and_a_name_and_is_an_event_when_released(w):
-    good, held = rule(w, hold=True), w.machine.inspection.held
+    good, held = rule(w, hold=True), w.machine.inspection.pending
     rule(w, "tell", "upload")
     number = hold(w, "a.part")
     w.ok(c.SetStat(w.ann, path("a.part"), c.Attrs(atime=7, mtime=7)))
@@ -121,13 +121,13 @@ def test_an_fsync_an_append_and_one_too_many_are_not_held(w, monkeypatch):
     w.put(w.ann, "a")
     rule(w, hold=True)
     assert w.refused(close(w, "a", truncate=False)) == w.refused(close(w, "b", goes_on=True)) == Code.UNINSPECTED
-    monkeypatch.setattr("raftmft.core.inspection.verdicts.MAX_HELD", 1)
+    monkeypatch.setattr("raftmft.core.inspection.verdicts.MAX_PENDING", 1)
     hold(w, "a")
     assert w.stat("a")["size"] == 10 and w.refused(close(w, "c")) == Code.UNINSPECTED
 
 
 def test_what_cannot_go_where_its_verdict_says_stays_held(w):
-    good, held = rule(w, hold=True, quarantine="gone"), w.machine.inspection.held
+    good, held = rule(w, hold=True, quarantine="gone"), w.machine.inspection.pending
     first, second, third = (hold(w, name) for name in "abc")
     w.ok(c.UserSet("ann", quota_bytes=50))
     for verdict, why in ((BAD, "quarantine"), (good, "quota")):

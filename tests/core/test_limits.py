@@ -25,7 +25,7 @@ def login(w, user="ann", address=HERE):
 @pytest.mark.parametrize("limit", [change("set group all", max_sessions=2), c.ConfigSet("limit.sessions", "2")])
 def test_sessions_are_counted_over_users_and_members(w, limit):
     w.ok(limit)
-    assert w.refused(login(w)) == Code.LIMIT and w.machine.sessions.crowd("ann")[1] == {"id-n1", "id-n2"}
+    assert w.refused(login(w)) == Code.LIMIT and w.machine.sessions.reached_limit("ann")[1] == {"id-n1", "id-n2"}
     assert w.do("set user bob", enabled=False) == {"sessions": [w.bob]}
     w.ok(login(w))
 

@@ -86,7 +86,7 @@ class Play:
             c.Mkdir(self.w.ann, directory), c.SetStat(self.w.ann, name, c.Attrs(mode=0o600)))))
 
     def judge(self):
-        held = self.dice.choice(self.w.machine.inspection.held.page(100)).id
+        held = self.dice.choice(self.w.machine.inspection.pending.page(100)).id
         self._do(self.dice.choice((HeldVerdict(held, self._verdict()), HeldDecide(held, self._flag()))))
 
     def act(self):

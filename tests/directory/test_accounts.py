@@ -119,7 +119,7 @@ async def test_groups_and_keys_follow_and_no_cache_brings_old_ones_back(site: Si
 async def test_a_local_user_is_not_taken_over_even_if_added_during_the_login(site: Site, slapd: Slapd) -> None:
     slapd.person("anna", sshPublicKey=KEY)
     offer = await site.one.offered("anna", blob(KEY), ADDRESS)
-    vouched = await site.one.directories.vouch("anna", b"right", ADDRESS)
+    vouched = await site.one.directories.authenticate("anna", b"right", ADDRESS)
     site.ok(c.UserAdd("anna", hash_password("local")))
     before = site.account("anna")
     with pytest.raises(Rejected):

@@ -54,9 +54,9 @@ def test_certificates_are_told_renewed_and_revoked(cluster: Cluster) -> None:
     wait_for("the others to shut it out", lambda: all(
         next(m for m in cluster.status(name)["members"] if m["name"] == third)["state"] != "alive"
         for name in (leader, other)))
-    shut_out = time.monotonic()
+    denial_reason = time.monotonic()
     wait_for("it to know that it is alone", lambda: cluster.status(third)["verdict"] == "no-quorum")
-    tiers.assert_within(time.monotonic() - shut_out, 10, "the revoked member reports no quorum")
+    tiers.assert_within(time.monotonic() - denial_reason, 10, "the revoked member reports no quorum")
     print(f"no quorum and not alive after {time.monotonic() - began:.1f} s")
     for name in (leader, other):
         assert "no longer listed" in (cluster.folder / f"{name}.log").read_text(), "people can read why"

@@ -71,22 +71,22 @@ def test_a_fourth_member_gets_its_share_of_old_files_and_more_by_more_weight(hos
     content = os.urandom(40 * MIB)
     put(first, "old", content)
 
-    def held_by(name: str) -> int:
+    def stored_by(name: str) -> int:
         holders = chunks(hosts.json(first, "file", "show", "/ann/old"))
         assert len(holders) == 40
         return sum(name in who for who in holders) if all(len(who) == 3 for who in holders) else 0
 
-    wait_for("all copies", lambda: held_by("n1") == 40)
+    wait_for("all copies", lambda: stored_by("n1") == 40)
     fourth = hosts.join("n4", hosts.token(first), "--zone", "rack-1")
     hosts.start(fourth)
     hosts.settle(*three, fourth)
     assert {m["name"]: m["zone"] for m in hosts.members(first)} == {
         "n1": "rack-1", "n2": "rack-2", "n3": "rack-3", "n4": "rack-1"}
-    share = wait_for("its share", lambda: held_by("n4"))
+    share = wait_for("its share", lambda: stored_by("n4"))
     # Of its zone's copies it has half, give or take six deviations.
-    assert 1 <= share <= 39 and held_by("n1") == 40 - share and held_by("n2") == held_by("n3") == 40
+    assert 1 <= share <= 39 and stored_by("n1") == 40 - share and stored_by("n2") == stored_by("n3") == 40
     done = hosts.run("member", "set-weight", "n4", "2000", "--data-dir", str(first.data_dir))
     assert done.returncode == 0, done.stderr
-    more = wait_for("more by more weight", lambda: (now := held_by("n4")) > share and now, 60)
-    assert held_by("n1") == 40 - more
+    more = wait_for("more by more weight", lambda: (now := stored_by("n4")) > share and now, 60)
+    assert stored_by("n1") == 40 - more
     assert get(fourth, "old") == content

@@ -7,7 +7,7 @@ from dataclasses import asdict
 import pytest
 import trio
 
-from raftmft.cluster.discovery import TROUBLE, Discovery, DiscoveryReply
+from raftmft.cluster.discovery import DISCOVERY_ERRORS, Discovery, DiscoveryReply
 from raftmft.errors import ConfigError
 from raftmft.node.auto.enrollment import enter, why_not_found
 from raftmft.node.auto.environment import read
@@ -41,7 +41,7 @@ async def test_only_the_same_secret_gets_an_answer_however_it_was_saved(nursery,
     async def serve():
         for _ in range(2):
             await trio.lowlevel.wait_readable(listening)
-            with suppress(*TROUBLE):
+            with suppress(*DISCOVERY_ERRORS):
                 await door.answer(standing, listening.accept()[0])
 
     with socket.create_server(("127.0.0.1", 0)) as listening:

@@ -20,7 +20,7 @@ PLACE = Location("w-000001.seg", 128, 1)
 class Member:
     """Its own links and repairer."""
 
-    held_through = 1
+    repaired_through = 1
 
     def __init__(self, name, members, replicas):
         self.name, self.members, self.index = name, members, ChunkTable()

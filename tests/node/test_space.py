@@ -51,7 +51,7 @@ def test_a_disk_fills_up_and_is_freed_and_each_change_is_logged_once(
 def test_a_sync_that_takes_long_is_a_stall(monkeypatch: pytest.MonkeyPatch) -> None:
     disk = Told(monkeypatch)
     disk.syncing = space.STALLED_S
-    assert disk.look() is Disk.STALLED and disk.has_room()
+    assert disk.look() is Disk.STALLED and disk.has_space()
     disk.syncing = 0.1
     assert disk.look() is Disk.FINE
 

@@ -22,7 +22,7 @@ from raftmft.node.host.datadir import DataDir, Seed
 from raftmft.node.host.settings import Settings
 from raftmft.node.host.spare import Other
 from raftmft.node.members.admitting import Admitting
-from raftmft.node.offline.rejoin import Ticket, read_ticket, rejoin_cluster, write_ticket
+from raftmft.node.offline.rejoin import RejoinRecord, read_record, rejoin_cluster, write_record
 from raftmft.wire import joining
 from tests.node.test_renewal import CLUSTER, KEY, World, now_ms
 from tests.sim.steady import GUARD_S, steady_clock  # noqa: F401
@@ -43,7 +43,7 @@ class Returning(World):
         (self.data_dir.path / "raft" / "journal.00000001").write_bytes(b"damaged")
         (self.data_dir.chunks / "kept.seg").write_bytes(b"content")
 
-    async def begin(self, port: int) -> Ticket:
+    async def begin(self, port: int) -> RejoinRecord:
         await self.make()
         for member in "ab":
             await self.epoch.value(c.MemberBoot(member, b"n", "1", 2))
@@ -51,8 +51,8 @@ class Returning(World):
         specs = tuple(c.MemberSpec(name, name, "127.0.0.1", port, 1, 1, issued.fingerprint)
                       for name, issued in self.issued.items())
         self.data_dir.write_seed(Seed("files", CLUSTER, "b", specs, 3, "ssh-ed25519 AAAA", "00", "00"))
-        ticket = write_ticket(self.data_dir, DAMAGE)
-        assert ticket is not None and ticket == read_ticket(self.data_dir)
+        ticket = write_record(self.data_dir, DAMAGE)
+        assert ticket is not None and ticket == read_record(self.data_dir)
         return ticket
 
     def ids(self) -> set[str]:
@@ -60,7 +60,7 @@ class Returning(World):
 
 
 @asynccontextmanager
-async def returning(tmp_path: Path) -> AsyncIterator[tuple[Returning, Ticket]]:
+async def returning(tmp_path: Path) -> AsyncIterator[tuple[Returning, RejoinRecord]]:
     world = Returning(tmp_path)
     async with world.door() as address:
         with trio.fail_after(GUARD_S):
@@ -75,7 +75,7 @@ async def test_a_damaged_member_comes_back_as_another_one_with_its_content(tmp_p
         assert world.ids() == {"a", seed.me} and seed.me.startswith("b~") and not seed.founder
         pair = certs.load_member(data_dir.certificates)
         assert world.state.machine.certificates.listed()[pair.fingerprint] == seed.me
-        assert KeyRing.load(data_dir.cluster_key).present(FIRST) == KEY and read_ticket(data_dir) is None
+        assert KeyRing.load(data_dir.cluster_key).present(FIRST) == KEY and read_record(data_dir) is None
         assert (data_dir.chunks / "kept.seg").read_bytes() == b"content"
         assert [file.read_bytes() for file in data_dir.damaged.iterdir()] == [b"damaged"]
         assert not list(data_dir.journal.parent.iterdir())
@@ -91,10 +91,10 @@ async def test_the_same_ticket_gives_the_same_member(tmp_path: Path) -> None:
 
 async def test_a_ticket_that_a_power_cut_brought_back_is_over(tmp_path: Path) -> None:
     async with returning(tmp_path) as (world, ticket):
-        whole = world.data_dir.return_ticket.read_bytes()
+        whole = world.data_dir.rejoin_record.read_bytes()
         await rejoin_cluster(world.data_dir, SETTINGS, ticket)
-        world.data_dir.return_ticket.write_bytes(whole)
-        assert read_ticket(world.data_dir) is None and not world.data_dir.return_ticket.exists()
+        world.data_dir.rejoin_record.write_bytes(whole)
+        assert read_record(world.data_dir) is None and not world.data_dir.rejoin_record.exists()
 
 
 @pytest.mark.parametrize("how", ["removed", "revoked"])
@@ -124,7 +124,7 @@ def test_who_knows_nobody_has_no_ticket(tmp_path: Path) -> None:
     world = Returning(tmp_path)
     spec = c.MemberSpec("b", "b", "127.0.0.1", 1, 1, 1, world.issued["b"].fingerprint)
     world.data_dir.write_seed(Seed("files", CLUSTER, "b", (spec,), 3, "ssh-ed25519 AAAA", "00", "00"))
-    assert write_ticket(world.data_dir, DAMAGE) is None and read_ticket(world.data_dir) is None
+    assert write_record(world.data_dir, DAMAGE) is None and read_record(world.data_dir) is None
 
 
 Change = Callable[[World, joining.ReturnRequest, bytes, bytes], joining.ReturnRequest]

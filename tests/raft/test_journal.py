@@ -466,14 +466,14 @@ def test_a_full_disk_is_waited_for_and_leaves_nothing_of_what_it_refused() -> No
     save(journal)
     file, asked = disk.last("j"), list[bool]()
 
-    def await_room(refused: bool) -> bool:
+    def await_space(refused: bool) -> bool:
         asked.append(refused)
         if refused:
             assert bytes(file.content) == file.durable, "half of a batch is left"
             file.fail_append = len(asked) < 5
         return True
 
-    journal.await_room = await_room
+    journal.await_space = await_space
     file.fail_append = True
     journal.add(b"second", 2, 1)
     save(journal)

@@ -238,7 +238,7 @@ class NameChanges:
         if is_target_published:
             raise Refuse(Code.EXISTS, "an unfinished upload cannot take the place of a file; finish or remove it first")
         if not command.replace:
-            self._uploads.check_unheld(*target)
+            self._uploads.check_not_pending(*target)
         partial = self._partials.get(principal.uid, *source)
         if partial is not None and partial.upload in uploads:
             self._partials.move(principal.uid, *source, *target)
@@ -283,7 +283,7 @@ class NameChanges:
     def _check_free(self, resolved: Resolved) -> None:
         if resolved.kind is not None:
             raise Refuse(Code.EXISTS, f"{text_of(resolved.name)} exists")
-        self._uploads.check_unheld(resolved.parent, resolved.name)
+        self._uploads.check_not_pending(resolved.parent, resolved.name)
 
     def _place_of_file(self, principal: Principal, command: SetStat) -> Place:
         """Returns the current location of an open file. For a removed file, this is the path by which it was opened, if

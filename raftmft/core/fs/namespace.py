@@ -251,7 +251,7 @@ class Namespace:
         terms = self.profiles.catalog.terms(FOLDER, name)
         return Quota(terms.get("quota_bytes", 0), terms.get("max_files", 0), *used)
 
-    def room_at(self, session: int, path: Path) -> tuple[Quota, bool] | Rejection:
+    def quota_at(self, session: int, path: Path) -> tuple[Quota, bool] | Rejection:
         """Returns the quota that applies at a path, and whether the path is read-only for the session (statvfs)."""
         def ask() -> tuple[Quota, bool]:
             principal = session_of(self._state, session)

@@ -278,7 +278,7 @@ class Uploads:
                 "SELECT 1 FROM held WHERE parent = ? AND name = ?", (parent, name)).fetchone() is not None:
             raise Refuse(Code.CONFLICT, f"{text_of(name)} waits for its inspection; try again later")
 
-    def check_unheld(self, parent: int, name: bytes) -> None:
+    def check_not_pending(self, parent: int, name: bytes) -> None:
         """Checks that an unpublished name is not reserved. Raises Refuse(EXISTS) if an exclusive create has reserved
         it, or Refuse(CONFLICT) if a pending file has.
         """

@@ -85,7 +85,7 @@ class Sessions:
         """Returns the number of live sessions that a user has on all members."""
         return int(self._state.db.execute("SELECT count(*) FROM sessions WHERE uid = ?", (uid,)).fetchone()[0])
 
-    def crowd(self, user: str) -> tuple[str, set[str]]:
+    def reached_limit(self, user: str) -> tuple[str, set[str]]:
         """Returns a message for the session limit that the user has reached, and the members with sessions under it.
 
         The message is "" if the user may start another session.
@@ -147,9 +147,9 @@ class Sessions:
             raise Refuse(Code.DISABLED, "the user is disabled")
         if credential != command.credential:
             raise Refuse(Code.STALE_CREDENTIAL, "the user's password or keys changed meanwhile; log in again")
-        if why := self._profiles.of(command.user).shut_out(command.address, state.now_ms):
+        if why := self._profiles.of(command.user).denial_reason(command.address, state.now_ms):
             raise Refuse(Code.PERMISSION, why)
-        if why := self.crowd(command.user)[0]:
+        if why := self.reached_limit(command.user)[0]:
             raise Refuse(Code.LIMIT, why)
         return uid, bool(read_only)
 

@@ -32,10 +32,10 @@ class Guards:
     def __init__(self, state: State, namespace: Namespace, uploads: Uploads, inspection: Inspection,
                  inner: Handlers) -> None:
         self._state, self._namespace, self._uploads, self._inspection = state, namespace, uploads, inspection
-        self._scope, self._held, self._inner = inspection.scope, inspection.held, dict(inner)
+        self._scope, self._held, self._inner = inspection.scope, inspection.pending, dict(inner)
         self._moves = Moves(state, namespace)
         self.handlers: Handlers = {
-            Rename: self._rename, ScreenedRename: self._screened, Link: self._link, Symlink: self._symlink,
+            Rename: self._rename, ScreenedRename: self._inspected, Link: self._link, Symlink: self._symlink,
             SetStat: self._setstat, Remove: self._remove, Rmdir: self._rmdir}
 
     def case_of_rename(self, command: Rename) -> Case | None:
@@ -45,7 +45,7 @@ class Guards:
         except Refuse:
             return None
 
-    def _screened(self, command: ScreenedRename) -> Value:
+    def _inspected(self, command: ScreenedRename) -> Value:
         return self._rename(Rename(command.session, command.source, command.target, command.replace), command)
 
     def _rename(self, command: Rename, screened: ScreenedRename | None = None) -> Value:
@@ -53,7 +53,8 @@ class Guards:
             return self._inner[Rename](command)
         principal, source, target = self._ends(command)
         if (row := self._held.own(principal.user, command.source, follow=False)) is not None and source.kind is None:
-            return self._rename_held(row, principal, source._replace(inode=row.id, kind=FILE), target, command.replace)
+            return self._rename_pending(row, principal, source._replace(inode=row.id, kind=FILE), target,
+                                        command.replace)
         self._moves.check(principal, source, target, replace=command.replace)
         for resolved in (source, target):
             self._uploads.check_settled(resolved.parent, resolved.name)
@@ -73,17 +74,17 @@ class Guards:
             self._inspection.accept(principal, case)
         return self._inner[Rename](command)
 
-    def _rename_held(self, row: PendingFile, principal: Principal, source: Resolved, target: Resolved,
+    def _rename_pending(self, row: PendingFile, principal: Principal, source: Resolved, target: Resolved,
                      replace: bool) -> Value:
         self._moves.check(principal, source, target, replace=replace)
         if replace and (target.parent, target.name) == (row.parent, row.name):
             return {}
         if target.kind is not None and not replace:
             raise Refuse(Code.EXISTS, f"{text_of(target.name)} exists")
-        self._uploads.check_unheld(target.parent, target.name)
+        self._uploads.check_not_pending(target.parent, target.name)
         if source.rule != target.rule:
             self._moves.carry(principal, source, target)
-        self._inspection.record(principal, self._inspection.case_of_held(row), "renamed while held",
+        self._inspection.record(principal, self._inspection.case_of_pending(row), "renamed while held",
                                 path_text(target.path))
         self._state.db.execute("UPDATE held SET parent = ?, name = ? WHERE id = ?",
                                (target.parent, target.name, row.id))
@@ -118,7 +119,7 @@ class Guards:
         if command.attrs.size not in (None, row.size):
             raise Refuse(Code.INVALID, "a size is changed by opening the file to write")
         self._held.set(row.id, ctime=self._state.now_s, **columns)
-        self._inspection.record(principal, self._inspection.case_of_held(row), "attributes set while held")
+        self._inspection.record(principal, self._inspection.case_of_pending(row), "attributes set while held")
         return {}
 
     def _remove(self, command: Remove) -> Value:

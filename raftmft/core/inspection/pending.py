@@ -22,7 +22,7 @@ from raftmft.core.manifest import Manifest
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
 
-MAX_HELD = 10_000
+MAX_PENDING = 10_000
 """The maximum number of pending files. When it is reached, clients must wait for their verdicts."""
 _SELECT = ("SELECT id, parent, name, session, member, address, gid, user, passed, since_ms, error, uid, mode, atime, "
            "mtime, size, depth, ids, digest FROM held JOIN inodes USING (id)")

@@ -22,7 +22,7 @@ from raftmft.core.identity.access.fields import FOLDER
 from raftmft.core.identity.access.permissions import Principal, writer
 from raftmft.core.identity.access.rights import WRITE
 from raftmft.core.inspection.commands import HeldDecide, HeldVerdict, ScreenedPublish
-from raftmft.core.inspection.pending import MAX_HELD, PendingFile, PendingFiles
+from raftmft.core.inspection.pending import MAX_PENDING, PendingFile, PendingFiles
 from raftmft.core.inspection.scope import Case, Scope
 from raftmft.core.names import MAX_NAME_BYTES, bytes_of, text_of
 from raftmft.core.outcome import Code
@@ -49,8 +49,8 @@ class Inspection:
         self._state, self._namespace, self._partials, self._uploads = state, namespace, partials, uploads
         self._publisher, self._publish, self._registry, self._audit = publisher, publish, registry, audit
         self._settings = settings
-        self.scope, self.held = Scope(state, namespace, registry), PendingFiles(state, settings, namespace)
-        self.handlers: Handlers = {Publish: self._plain, ScreenedPublish: self._screened,
+        self.scope, self.pending = Scope(state, namespace, registry), PendingFiles(state, settings, namespace)
+        self.handlers: Handlers = {Publish: self._plain, ScreenedPublish: self._inspected,
                                              HeldVerdict: self._judged, HeldDecide: self._decided}
 
     # --- cases, for the node -------------------------------------------------------------------------------------
@@ -66,12 +66,12 @@ class Inspection:
             return None
         return self._awaited(command, upload, case) if case.rules else None
 
-    def case_of_held(self, row: PendingFile) -> Case:
+    def case_of_pending(self, row: PendingFile) -> Case:
         """Returns the case of a pending file under the current rules, without those that have already accepted it."""
         content = row.publish.manifest
-        if self.held.is_orphan(row):
+        if self.pending.is_orphan(row):
             return Case([], {"path": text_of(row.name), "file": "", "folder": "", "digest": row.digest}, content)
-        with self.held.as_uploader(row):
+        with self.pending.as_uploader(row):
             return self.scope.of_upload(row.principal, row.upload, content, row.digest).without(json.loads(row.passed))
 
     def _look(self, command: Publish) -> tuple[Principal, Upload, Case]:
@@ -85,7 +85,7 @@ class Inspection:
         Only completely new content can be left pending, because an fsync or an in-place change depends on the currently
         published version.
         """
-        if command.goes_on or (upload.file and not upload.truncate) or self.held.count() >= MAX_HELD:
+        if command.goes_on or (upload.file and not upload.truncate) or self.pending.count() >= MAX_PENDING:
             return case
         return case._replace(rules=[rule for rule in case.rules if not rule.spec.get("hold")])
 
@@ -95,7 +95,7 @@ class Inspection:
             raise uninspected()
         return self._publish(command)
 
-    def _screened(self, screened: ScreenedPublish) -> Value:
+    def _inspected(self, screened: ScreenedPublish) -> Value:
         command = Publish(screened.session, screened.upload, screened.manifest, screened.placement, screened.digest,
                           screened.attrs, screened.base, screened.goes_on)
         (principal, upload, case), verdict = self._look(command), screened.verdict
@@ -114,7 +114,7 @@ class Inspection:
         parent, name = self._namespace.where(upload.file, upload.parent, upload.name) or (upload.parent, upload.name)
         self._end(upload)
         self._namespace.quota(principal, self._namespace.tree_of(parent)).check(command.manifest.size)
-        self.held.add(principal, (parent, name), upload.mode, command, verdict.passed)
+        self.pending.add(principal, (parent, name), upload.mode, command, verdict.passed)
         self._namespace.fresh.published(principal, self._state.index, name, WRITE)
         self.record(principal, case, f"held as {self._state.index} for {', '.join(rule.name for rule in left.rules)}")
         return {}
@@ -130,8 +130,8 @@ class Inspection:
         published or quarantined.
         """
         row, verdict = self._known(command.held), command.verdict
-        case, error = self.case_of_held(row), ""
-        if self.held.is_orphan(row):
+        case, error = self.case_of_pending(row), ""
+        if self.pending.is_orphan(row):
             self.drop(row, "dropped: its user or folder was removed")
         elif verdict.is_doubt:
             error = verdict.text
@@ -141,7 +141,7 @@ class Inspection:
             try:
                 with self._attempt(keep=True):
                     if verdict.rule:
-                        self.held.drop(row)
+                        self.pending.drop(row)
                         self._quarantine(row.principal, case, verdict)
                     else:
                         self.accept(row.principal, case)
@@ -158,31 +158,31 @@ class Inspection:
         self._audit.admin(f"inspection {'release' if command.release else 'drop'} {row.id}", actor=command.actor)
         if not command.release:
             self.drop(row, f"dropped by {command.actor}")
-        elif self.held.is_orphan(row):
+        elif self.pending.is_orphan(row):
             raise Refuse(Code.CONFLICT, "its user or folder was removed; drop it")
         else:
-            self.record(row.principal, self.case_of_held(row), f"released without a verdict by {command.actor}")
+            self.record(row.principal, self.case_of_pending(row), f"released without a verdict by {command.actor}")
             self._release(row)
         return {"id": row.id}
 
     def check_release(self, number: int) -> None:
         """Raises Refuse if the pending file could not currently be published. Changes nothing."""
         with self._attempt(keep=False):
-            self.held.drop(row := self._known(number))
+            self.pending.drop(row := self._known(number))
             self._publisher.write(row.publish, row.principal, row.upload)
 
     def drop(self, row: PendingFile, why: str) -> None:
         """Deletes a pending file, and records the reason in the audit log."""
-        self.record(row.principal, self.case_of_held(row), why)
-        self.held.drop(row)
+        self.record(row.principal, self.case_of_pending(row), why)
+        self.pending.drop(row)
 
     def _release(self, row: PendingFile) -> None:
-        with self.held.as_uploader(row):
-            self.held.drop(row)
+        with self.pending.as_uploader(row):
+            self.pending.drop(row)
             self._publisher.finish(row.publish, row.principal, row.upload, row.id)
 
     def _known(self, number: int) -> PendingFile:
-        if (row := self.held.get(number)) is None:
+        if (row := self.pending.get(number)) is None:
             raise Refuse(Code.NOT_FOUND, f"no file is held as {number}; see raftmft inspection list")
         return row
 
@@ -231,7 +231,7 @@ class Inspection:
         except Refuse as refusal:
             raise Refuse(Code.CONFLICT, f"the quarantine does not take it: {refusal.rejection.text}") from None
         self._partials.drop_all(parent=root, name=name)
-        namespace.add_name(root, name, self.held.add_inode(root, 0, FILE_MODE, case.content, case.facts["digest"]),
+        namespace.add_name(root, name, self.pending.add_inode(root, 0, FILE_MODE, case.content, case.facts["digest"]),
                            FILE)
         namespace.changed(root)
         self.record(principal, case, f"quarantined by {verdict.text}", f"/:{folder}/{text_of(name)}")

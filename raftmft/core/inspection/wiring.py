@@ -21,6 +21,6 @@ class InspectionDomain:
         self.verdicts = Inspection(state, settings, fs.namespace, fs.partials, fs.uploads, fs.publisher, inner[Publish],
                                    rules.registry, audit)
         self.guards = Guards(state, fs.namespace, fs.uploads, self.verdicts, inner)
-        self.verdicts.held.on_drop = rules.events.held_file_left
-        identity.users.on_remove = self.verdicts.held.removing_user
+        self.verdicts.pending.on_drop = rules.events.pending_file_left
+        identity.users.on_remove = self.verdicts.pending.removing_user
         self.handlers = combine(self.verdicts, self.guards)

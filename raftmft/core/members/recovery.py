@@ -46,7 +46,7 @@ class ClusterRecovery:
             raise Refuse(Code.INVALID, "a certificate has an end")
         before = settings.cluster_id
         gone = self._members.give_up_all_but(spec.id, f"cluster {command.how}")
-        self._members.stand_alone(spec, command.not_after_ms)
+        self._members.make_sole_member(spec, command.not_after_ms)
         self._state.db.execute("DELETE FROM tokens")
         self._state.db.execute("DELETE FROM outcomes")
         values: dict[str, str | bytes] = {

@@ -238,7 +238,7 @@ class Members:
             self._state.db.execute("DELETE FROM members WHERE id = ?", (row.id,))
         return gone
 
-    def stand_alone(self, spec: MemberSpec, not_after_ms: int) -> None:
+    def make_sole_member(self, spec: MemberSpec, not_after_ms: int) -> None:
         """Sets up `spec` as the only member. An existing member starts a new epoch and becomes a storing voter."""
         present = self.get(spec.id)
         if present is None:

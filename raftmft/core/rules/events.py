@@ -202,7 +202,7 @@ class Events:
             self._drop(event)
         return events
 
-    def held_file_left(self, session: int) -> None:
+    def pending_file_left(self, session: int) -> None:
         """Unblocks the events that were waiting for a file of this session that has stopped being pending."""
         if self._is_ordered:
             self._order.update_all(session)

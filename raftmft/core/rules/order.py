@@ -33,7 +33,7 @@ class SessionOrder:
                    (session, rule))
         first = db.execute(f"SELECT id, member, sequence, tree FROM events INDEXED BY events_in_order WHERE {_WAITING} "
                            "AND blocked = 1 ORDER BY sequence, id LIMIT 1", (session, rule)).fetchone()
-        if first is not None and self._held_before(session, *first[2:]) is None:
+        if first is not None and self._pending_before(session, *first[2:]) is None:
             db.execute("UPDATE events SET blocked = 0 WHERE id = ?", first[:1])
             self._stirred.add((first[1], rule))
 
@@ -52,7 +52,7 @@ class SessionOrder:
             first = db.execute(f"SELECT id, sequence, tree FROM events INDEXED BY events_in_order WHERE {_WAITING} "
                                "AND blocked = ? ORDER BY sequence, id LIMIT 1", (session, rule, blocked)).fetchone()
             if first is not None:
-                name = self._held_before(session, *first[1:]) if blocked else None
+                name = self._pending_before(session, *first[1:]) if blocked else None
                 return f"event {first[0]}" if name is None else f"the inspection of {text_of(name)}"
         return ""
 
@@ -63,7 +63,7 @@ class SessionOrder:
             "(sequence, id) < (?, ?)", (session, rule, sequence, number)).fetchone()
         return int(row[0] or 0)
 
-    def _held_before(self, session: int, sequence: int, tree: int) -> bytes | None:
+    def _pending_before(self, session: int, sequence: int, tree: int) -> bytes | None:
         row = self._state.db.execute("SELECT name FROM held JOIN inodes USING (id) WHERE session = ? AND id < ? AND "
                                      "uid = ? ORDER BY id LIMIT 1", (session, sequence, tree)).fetchone()
         return None if row is None else bytes(row[0])

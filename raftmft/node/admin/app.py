@@ -74,7 +74,7 @@ def admin_api(node: NodeContext) -> tuple[list[Operation], list[Route]]:
         *BansApi(state, epoch).operations(),
         *ConfigApi(state, epoch).operations(),
         *HostKeysApi(epoch, node.host_keys, node.worker_settings.settled).operations(),
-        *FilesApi(state, epoch, node.placing, node.holders.who_holds, node.fetcher.read).operations(),
+        *FilesApi(state, epoch, node.placing, node.locator.who_holds, node.fetcher.read).operations(),
         *RetentionApi(state, epoch, reuse).operations(),
         *ImpactApi(state, epoch, node.view.facts).operations(),
         *CheckApi(epoch, node.survey, node.view.members, lambda: machine.namespace.all_chunk_totals()[0]).operations(),

@@ -62,7 +62,7 @@ class NodeContext(Protocol):
     renewal: Renewal
     audit_service: AuditService
     handover: Handover
-    holders: ChunkLocator
+    locator: ChunkLocator
     scrubber: Scrubber
     scrubs: Scrubs
     survey: Survey

@@ -197,9 +197,9 @@ class ImpactApi:
         name, inspection = call.query["name"], self._machine.inspection
         data.require_rule(self._machine, name)
         spec, sizes = self._machine.rules.all[name].spec, []
-        for position, number in enumerate(inspection.held.owners(), 1):
-            row = inspection.held.get(number)
-            if row is not None and any(rule.name == name for rule in inspection.case_of_held(row).rules):
+        for position, number in enumerate(inspection.pending.owners(), 1):
+            row = inspection.pending.get(number)
+            if row is not None and any(rule.name == name for rule in inspection.case_of_pending(row).rules):
                 sizes.append(row.size)
             if position % PENDING_FILES_PER_TURN == 0:
                 await trio.lowlevel.checkpoint()

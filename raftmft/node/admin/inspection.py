@@ -37,7 +37,7 @@ class InspectionApi:
 
     async def _list(self, call: Call) -> Any:
         await self._epoch.barrier()
-        held = self._inspection.held
+        held = self._inspection.pending
         return {"held": [self._shown(row) for row in held.page(call.query.get("limit", 100))], "total": held.count()}
 
     async def _decide(self, release: bool, call: Call) -> Any:
@@ -47,6 +47,6 @@ class InspectionApi:
         return await self._epoch.value(HeldDecide(call.body["id"], release, call.actor))
 
     def _shown(self, row: PendingFile) -> dict[str, Any]:
-        case = self._inspection.case_of_held(row)
+        case = self._inspection.case_of_pending(row)
         return {"id": row.id, "user": row.user, "file": case.facts["file"] or case.facts["path"], "size": row.size,
                 "since": iso(row.since_ms), "rules": [rule.name for rule in case.rules], "error": row.error}

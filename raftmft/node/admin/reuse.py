@@ -38,7 +38,7 @@ class ReuseChecks:
 
     async def release(self, number: int) -> None:
         """Checks the content of a file that is pending inspection."""
-        if (row := self._machine.inspection.held.get(number)) is not None:
+        if (row := self._machine.inspection.pending.get(number)) is not None:
             await self._presence.require(row.publish.manifest, f"pending file {number}")
 
     async def retry(self, events: Sequence[Event]) -> tuple[tuple[int, ...], list[Unavailable]]:

@@ -21,7 +21,7 @@ import trio
 
 from raftmft.cluster.accepting import accept
 from raftmft.cluster.certificates import write_file
-from raftmft.cluster.discovery import TROUBLE, DiscoveryReply
+from raftmft.cluster.discovery import DISCOVERY_ERRORS, DiscoveryReply
 from raftmft.cluster.limited_log import LimitedLog
 from raftmft.cluster.listener import MAX_HANDSHAKES, open_port
 from raftmft.errors import ConfigError, RaftmftError
@@ -53,7 +53,7 @@ def enter(auto: Auto, data_dir: DataDir) -> None:
     with data_dir.replacing_member() as clear:
         if not settings.exists() or settings.read_bytes() != render(auto.settings).encode():  # The disk may be full.
             write_file(settings, render(auto.settings).encode())
-        if not data_dir.seed.exists() and not data_dir.return_ticket.exists():
+        if not data_dir.seed.exists() and not data_dir.rejoin_record.exists():
             check_host(auto.settings, data_dir)
             _become_member(auto, data_dir, clear)
 
@@ -119,7 +119,7 @@ async def _ask_all(auto: Auto) -> tuple[str, list[DiscoveryReply | str]]:
             answers.append(standing := await auto.discovery.ask(host, auto.settings.peer_port))
             if standing.token:
                 return standing.token, []
-        except TROUBLE as error:
+        except DISCOVERY_ERRORS as error:
             answers.append(f"{host} {error if isinstance(error, FrameError) else 'does not answer'}")
     return "", answers
 
@@ -131,7 +131,7 @@ async def _answer(auto: Auto, me: DiscoveryReply, listening: socket.socket, nurs
         return me
 
     async def one(connection: socket.socket) -> None:
-        with connection, suppress(*TROUBLE):
+        with connection, suppress(*DISCOVERY_ERRORS):
             await auto.discovery.answer(standing, connection)
         slots.release()
 

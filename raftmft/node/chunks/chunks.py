@@ -73,10 +73,10 @@ class Chunks:
 
     def __init__(self, me: str, storage: SegmentStore, replicator: Replicator, fetcher: Fetcher, repairer: Repairer,
                  members: Callable[[], placement.Members], replicas: Callable[[], int],
-                 coverage: Coverage, write_quorum: Callable[[], int], hits: Deduplicator, in_use: InUse,
+                 coverage: Coverage, write_quorum: Callable[[], int], deduplicator: Deduplicator, in_use: InUse,
                  disk_bytes: Callable[[], tuple[int, int]] = lambda: (0, 0), presence: Presence | None = None) -> None:
         self._presence = presence
-        self._write_quorum, self._hits, self.in_use = write_quorum, hits, in_use
+        self._write_quorum, self._deduplicator, self.in_use = write_quorum, deduplicator, in_use
         self._me, self._storage, self._coverage, self.disk_bytes = me, storage, coverage, disk_bytes
         self._replicator, self._fetcher, self._repairer = replicator, fetcher, repairer
         self._members, self._replicas = members, replicas
@@ -223,10 +223,10 @@ class Chunks:
         chunk_id, upload, members = _id(request.id), self._live(worker, request.upload), self._members()
         self.in_use.stores(request.upload, chunk_id)
         if upload.uid is None:
-            upload.uid = await self._hits.begin(request.upload)
+            upload.uid = await self._deduplicator.begin(request.upload)
         owners = placement.owners(chunk_id, members, min(self._replicas(), len(members)))
         with self._under_way(upload):
-            return await self._hits.hit(upload.uid, chunk_id, owners, self._quorum(upload))
+            return await self._deduplicator.hit(upload.uid, chunk_id, owners, self._quorum(upload))
 
     def _live(self, worker: Worker, number: int) -> Upload:
         upload = self._uploads.get(number)

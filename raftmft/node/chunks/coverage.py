@@ -99,8 +99,8 @@ class Coverage:
         limit = trio.CapacityLimiter(MAX_COPIES)
         failures: list[RaftmftError] = []
         async with trio.open_nursery() as nursery:
-            for chunk_id, held_by in holders.items():
-                if len(held_by) < quorum:
+            for chunk_id, stored_by in holders.items():
+                if len(stored_by) < quorum:
                     await limit.acquire_on_behalf_of(chunk_id)
                     if failures:
                         limit.release_on_behalf_of(chunk_id)

@@ -72,7 +72,7 @@ class Deduplicator:
         held: set[str] = set()
         async with trio.open_nursery() as nursery:
             async def ask(member: str) -> None:
-                if await self._is_held(member, chunk_id):
+                if await self._is_stored(member, chunk_id):
                     held.add(member)
                     if len(held) >= quorum:
                         nursery.cancel_scope.cancel()
@@ -82,7 +82,7 @@ class Deduplicator:
         self.counts["hits" if len(held) >= quorum else "lacking"] += 1
         return len(held) >= quorum
 
-    async def _is_held(self, member: str, chunk_id: bytes) -> bool:
+    async def _is_stored(self, member: str, chunk_id: bytes) -> bool:
         try:
             answer = (await self._touch([chunk_id]) if member == self._me else await self._links.request(
                 member, OPERATION, {"ids": [chunk_id]}, timeout_s=ASK_LIMIT_S))

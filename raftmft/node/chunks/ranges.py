@@ -49,7 +49,7 @@ class Ranges:
                  is_any_named: Callable[[set[bytes]], Awaitable[bool]]) -> None:
         self._me, self._links, self._index, self._repairer = me, links, index, repairer
         self._placed, self._is_any_named = placed, is_any_named
-        self._was_here = repairer.held_through > 0  # otherwise the repairer walks through all files anyway
+        self._was_here = repairer.repaired_through > 0  # otherwise the repairer walks through all files anyway
         links.handle(OPERATION, self._answer)
 
     async def run(self) -> None:

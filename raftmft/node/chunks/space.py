@@ -123,12 +123,12 @@ class DiskSpace:
         """Returns the metrics of the last measurement."""
         now, used = self.now, self._usage()
         return {"disk_free_bytes": now.free, "disk_size_bytes": now.size, "disk_room_bytes": now.room,
-                "disk_full": not self.disk.has_room, "chunk_bytes": used.live,
+                "disk_full": not self.disk.has_space, "chunk_bytes": used.live,
                 "reclaimable_bytes": used.reclaimable}
 
-    def has_room(self) -> bool:
+    def has_space(self) -> bool:
         """Returns whether this member accepts new content."""
-        return self.disk.has_room
+        return self.disk.has_space
 
     def answers(self) -> bool:
         """Returns whether writes currently reach the disk promptly."""
@@ -137,7 +137,7 @@ class DiskSpace:
     def takes(self, member: str) -> bool:
         """Returns whether a member accepts new content, according to its last report."""
         load = self._load_of(member)
-        return load is None or load.disk.has_room
+        return load is None or load.disk.has_space
 
     def volume(self, members: Iterable[str], replicas: int) -> tuple[int, int]:
         """Returns the total and the remaining capacity of these members, in bytes of files."""
@@ -155,7 +155,7 @@ class DiskSpace:
         if self._syncing_s() >= STALLED_S:
             return Disk.STALLED
         least = LEAST_ROOM_BYTES
-        if not self.has_room():
+        if not self.has_space():
             least += min(now.size // RESUME_SHARE, MOST_RESUME_BYTES)
         if now.room < least or self.counts_as_full:
             return Disk.FULL
@@ -163,9 +163,9 @@ class DiskSpace:
 
     def _log_change(self, before: Disk) -> None:
         text, more = describe_disk(self._name, self.disk, self.now.percent), fields(file=self._directory)
-        if not self.disk.has_room:
+        if not self.disk.has_space:
             log.error("%s; free space there or add members", text, extra=more)
-        elif not before.has_room:
+        elif not before.has_space:
             log.warning("%s: disk accepts new content again, it is %d %% full",
                         self._name, self.now.percent, extra=more)
         elif before is Disk.STALLED:

@@ -69,11 +69,11 @@ class Directories:
 
     def account(self, user: str) -> str:
         """Returns the account for a login name: the exact match, or otherwise the lower-case name for a directory."""
-        if self._state.machine.users.get(user) is None and self.speak_for(name := account_name(user)):
+        if self._state.machine.users.get(user) is None and self.is_responsible_for(name := account_name(user)):
             return name
         return user
 
-    def speak_for(self, user: str) -> bool:
+    def is_responsible_for(self, user: str) -> bool:
         """Whether a directory is responsible for this account, which need not exist yet."""
         if self._state.machine.users.get(user) is not None:
             return bool(self.owner(user))
@@ -88,7 +88,7 @@ class Directories:
         """Whether the account's directory was removed."""
         return bool(owner := self.owner(user)) and not self._state.machine.catalog.has(DIRECTORY, owner)
 
-    async def vouch(self, user: str, password: bytes | None, address: str) -> Vouched:
+    async def authenticate(self, user: str, password: bytes | None, address: str) -> Vouched:
         """Asks the responsible directories about a user, and changes nothing. Raises NotApplied if that fails."""
         if self.is_orphan(user):
             return Vouched(REMOVED)

@@ -45,7 +45,7 @@ async def revoked_among(directories: Directories, users: Iterable[str]) -> dict[
         if not directory or directory in unavailable:
             continue
         try:
-            entry = (await directories.vouch(user, None, "")).entry
+            entry = (await directories.authenticate(user, None, "")).entry
         except RaftmftError:
             unavailable.add(directory)
             continue

@@ -149,7 +149,7 @@ class DataDir:
         return self.keys / "spare"
 
     @property
-    def return_ticket(self) -> Path:
+    def rejoin_record(self) -> Path:
         """Exists while this member is rejoining the cluster after damage (offline/rejoin.py)."""
         return self.keys / "return"
 

@@ -91,10 +91,10 @@ def rule_removal(view: StateView, name: str, triggers: list[str], is_enabled: bo
 
 def pending_file_drop(machine: Machine, number: int) -> Impact:
     """Previews deleting a file that waits for inspection. Raises Refuse if there is none with this id."""
-    row = machine.inspection.held.get(number)
+    row = machine.inspection.pending.get(number)
     if row is None:
         raise Refuse(Code.NOT_FOUND, f"there is no pending file {number}; see raftmft inspection list")
-    facts = machine.inspection.case_of_held(row).facts
+    facts = machine.inspection.case_of_pending(row).facts
     impact = Impact()
     impact.lose("held_files", Amount(1, row.size))
     impact.lines.append(f"The file is {facts['file'] or facts['path']}. Its uploader, {row.user}, is not notified.")

@@ -45,9 +45,9 @@ class Faults:
     or None if it is.
     """
 
-    def __init__(self, me: str, links: PeerLinks, facts: Callable[[], Facts], harms: Mapping[str, Harm],
+    def __init__(self, me: str, links: PeerLinks, facts: Callable[[], Facts], injectors: Mapping[str, Harm],
                  not_ready: Callable[[], str | None]) -> None:
-        self._me, self._links, self._facts, self._harms, self._not_ready = me, links, facts, harms, not_ready
+        self._me, self._links, self._facts, self._injectors, self._not_ready = me, links, facts, injectors, not_ready
         self._present = ""
         self._order, self._orders = trio.open_memory_channel[float](1)
         links.handle(BEGIN, self._begin)
@@ -58,7 +58,7 @@ class Faults:
         async for seconds in self._orders:
             await trio.sleep(ANSWER_LEAVES_S)
             log.warning("drill: %s", self._present)
-            await self._harms[self._present](seconds)
+            await self._injectors[self._present](seconds)
             log.warning("drill: %s is over", self._present)
             self._present = ""
 
@@ -77,11 +77,11 @@ class Faults:
                            self._links.request(member, STANDING, timeout_s=ANSWER_LIMIT_S)))
 
     async def _standing(self, _: str, __: dict[str, Any]) -> dict[str, Any]:
-        return {"fault": self._present, "not_ready": self._not_ready() or "", "kinds": list(self._harms)}
+        return {"fault": self._present, "not_ready": self._not_ready() or "", "kinds": list(self._injectors)}
 
     async def _begin(self, _: str, order: dict[str, Any]) -> str:
         kind, seconds = order["kind"], max(0, min(MAX_SECONDS, int(order["seconds"])))
-        if kind not in self._harms:
+        if kind not in self._injectors:
             return "this fault is only available in clusters started by raftmft dev"
         if self._present:
             return "it is already in a drill"

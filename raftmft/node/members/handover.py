@@ -121,6 +121,6 @@ class Handover:
         repairer = self._repairer
         repairer.kick()
         is_stuck = 0 < repairer.lacking <= repairer.given_up
-        return {"placement": repairer.held_placement, "through": repairer.held_through, "missing": repairer.missing,
-                "nowhere": is_stuck, "chunks": repairer.lacking,
+        return {"placement": repairer.repaired_placement, "through": repairer.repaired_through,
+                "missing": repairer.missing, "nowhere": is_stuck, "chunks": repairer.lacking,
                 "bytes": repairer.shortfall.bytes + repairer.missing * CHUNK_SIZE}

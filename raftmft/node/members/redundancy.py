@@ -25,7 +25,7 @@ def why_needed(facts: Facts, member: str) -> str:
         return "no other member accepts sessions"
     storing = sum(m.stores for m in facts.members)
     wanted = min(write_quorum(min(facts.replicas, storing)), least_holders(storing, len(facts.voters)))
-    if sum(m.stores and facts.load_of(m).disk.has_room for m in others) < wanted:
+    if sum(m.stores and facts.load_of(m).disk.has_space for m in others) < wanted:
         return "too few other members could store uploads"
     away = storing - sum(m.stores for m in others)
     return "some files may have no copy on the other members" if away >= facts.replicas else ""

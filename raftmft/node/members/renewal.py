@@ -90,13 +90,13 @@ class Renewal:
         """
         while self.warn_if_expired():
             try:
-                await self._renew_by_door(cluster_id, addresses())
+                await self._renew_by_join_server(cluster_id, addresses())
                 return
             except (RaftmftError, OSError) as error:
                 log.error("cannot renew the expired certificate yet: %s", error)
             await trio.sleep(RETRY_S)
 
-    async def _renew_by_door(self, cluster_id: str, addresses: Sequence[str]) -> None:
+    async def _renew_by_join_server(self, cluster_id: str, addresses: Sequence[str]) -> None:
         old, key = load_member(self._files), make_key()
         public_key = public_key_of(key)
         authority = fingerprint_of_pem(self._files.authority.read_bytes())

@@ -81,7 +81,7 @@ def describe(facts: Facts) -> dict[str, Any]:
     replicas = max(1, min(facts.replicas, len(storing)))
     quorum = replicas // 2 + 1
     here = [m for m in storing if m not in dead]
-    roomy = [m for m in here if _disk(facts, m).has_room]
+    roomy = [m for m in here if _disk(facts, m).has_space]
     missing = sum(_load(facts, m, "missing_chunks") for m in (roomy if len(roomy) >= replicas else here))
     # Assume the worst case: with a dead member, every chunk may have one copy fewer, although it may come back.
     under_replicated = max(missing, facts.chunk_count if dead_storing else 0)

@@ -101,14 +101,14 @@ class ClusterView:
         """Returns all storing members in the chunk's rendezvous order."""
         return placement.ranking(chunk_id, self.storing())
 
-    def takers(self, chunk_id: bytes, has_room: Callable[[str], bool]) -> tuple[str, ...]:
+    def takers(self, chunk_id: bytes, has_space: Callable[[str], bool]) -> tuple[str, ...]:
         """Returns all storing members in the order in which they are sent a chunk.
 
         The live members with space are ranked as if the others did not exist, and the others follow them. As a result,
         an owner's stand-in is the next member of its own zone.
         """
         storing = self.storing()
-        here = [member for member in storing if self.alive(member.id) and has_room(member.id)]
+        here = [member for member in storing if self.alive(member.id) and has_space(member.id)]
         if len(here) == len(storing):
             return placement.ranking(chunk_id, storing)
         away = [member for member in storing if member not in here]

@@ -37,7 +37,7 @@ from raftmft.wire.commands import decode_outcome, encode_outcome
 
 log = logging.getLogger(__name__)
 
-KNOCK_LIMIT_S = 2.0
+PROBE_LIMIT_S = 2.0
 SCRATCH = "recover.db"
 
 
@@ -155,8 +155,8 @@ class Stopped:
         # starts from. Since it is not a founder, it has no vote until its log gives it one.
         self.data_dir.write_seed(replace(self.seed, cluster_id=cluster_id, members=(spec,),
                                           founder=False))
-        offline.go_alone(self._journal, row.id, command_of(Envelope(command), time.time_ns() // 1_000_000))
-        self.data_dir.return_ticket.unlink(missing_ok=True)  # No member is left that could readmit it.
+        offline.make_sole_voter(self._journal, row.id, command_of(Envelope(command), time.time_ns() // 1_000_000))
+        self.data_dir.rejoin_record.unlink(missing_ok=True)  # No member is left that could readmit it.
         return cluster_id
 
 
@@ -187,7 +187,7 @@ def _stopped(data_dir: DataDir) -> Iterator[Stopped]:
 
 def _answers(row: MemberRow) -> bool:
     try:
-        with socket.create_connection((row.host, row.peer_port), KNOCK_LIMIT_S):
+        with socket.create_connection((row.host, row.peer_port), PROBE_LIMIT_S):
             return True
     except OSError:
         return False

@@ -71,7 +71,7 @@ _HEAD = struct.Struct(">8sII")
 
 
 @dataclass(frozen=True, slots=True)
-class Ticket:
+class RejoinRecord:
     """The old identity with its certificate and key, the new key, and the members to ask. `what` is the damage."""
 
     what: str
@@ -84,7 +84,7 @@ class Ticket:
     others: tuple[Other, ...]
 
 
-def write_ticket(data_dir: DataDir, damage: PromisesLost) -> Ticket | None:
+def write_record(data_dir: DataDir, damage: PromisesLost) -> RejoinRecord | None:
     """Writes and returns this member's ticket, or returns None if it knows no other member.
 
     Raises RaftmftError or OSError if its seed or keys are damaged too.
@@ -95,56 +95,57 @@ def write_ticket(data_dir: DataDir, damage: PromisesLost) -> Ticket | None:
         Other(spec.fingerprint, spec.host, spec.peer_port) for spec in seed.members if spec.id != seed.me)
     if not others:
         return None
-    ticket = Ticket(damage.what, seed.cluster_id, seed.me, files.authority.read_bytes(), issued.certificate, issued.key,
+    record = RejoinRecord(damage.what, seed.cluster_id, seed.me, files.authority.read_bytes(), issued.certificate,
+                          issued.key,
                     make_key(), others)
-    *values, _ = astuple(ticket)
+    *values, _ = astuple(record)
     body = msgpack.packb([*values, [list(astuple(other)) for other in others]])
-    write_file(data_dir.return_ticket, _HEAD.pack(MAGIC, VERSION, zlib.crc32(body)) + body)
-    return ticket
+    write_file(data_dir.rejoin_record, _HEAD.pack(MAGIC, VERSION, zlib.crc32(body)) + body)
+    return record
 
 
-def read_ticket(data_dir: DataDir) -> Ticket | None:
+def read_record(data_dir: DataDir) -> RejoinRecord | None:
     """Returns the ticket of an unfinished rejoin, or None.
 
     A damaged ticket is ignored, so that the node detects the original damage again.
     """
     try:
-        data = data_dir.return_ticket.read_bytes()
+        data = data_dir.rejoin_record.read_bytes()
         magic, version, checksum = _HEAD.unpack_from(data)
         if (magic, version, checksum) == (MAGIC, VERSION, zlib.crc32(data[_HEAD.size:])):
             what, cluster_id, member, authority, certificate, key, new_key, others = unpack(data[_HEAD.size:])
-            ticket = Ticket(what, cluster_id, member, authority, certificate, key, new_key,
+            record = RejoinRecord(what, cluster_id, member, authority, certificate, key, new_key,
                             tuple(Other(*other) for other in others))
             if not data_dir.seed.exists() or data_dir.certificates.key.read_bytes() != new_key:
-                return ticket
-            _remove_ticket(data_dir)  # The process was interrupted just before this last step.
+                return record
+            _remove_record(data_dir)  # The process was interrupted just before this last step.
             return None
     except FileNotFoundError:
         return None
     except (struct.error, FrameError, ValueError, TypeError):
         pass
-    log.warning("%s is damaged; it will be rewritten", data_dir.return_ticket,
-                extra=fields(file=data_dir.return_ticket))
+    log.warning("%s is damaged; it will be rewritten", data_dir.rejoin_record,
+                extra=fields(file=data_dir.rejoin_record))
     return None
 
 
-async def rejoin_cluster(data_dir: DataDir, settings: Settings, ticket: Ticket) -> None:
+async def rejoin_cluster(data_dir: DataDir, settings: Settings, record: RejoinRecord) -> None:
     """Rejoins the cluster, and returns when the directory contains a new member that is ready to run.
 
     This waits for the other members without a timeout. If it is cancelled, the next start continues. Raises
     MemberRemoved if the member is not listed any more. After another RaftmftError or an OSError, the request can be
     repeated.
     """
-    answer, authority = await _ask_all(data_dir, settings, ticket)
-    await trio.to_thread.run_sync(_write_new_member, data_dir, ticket, answer, authority)
+    answer, authority = await _ask_all(data_dir, settings, record)
+    await trio.to_thread.run_sync(_write_new_member, data_dir, record, answer, authority)
     log.info("this node has rejoined as member %s, with the same name and content; the damaged files are kept in %s, "
              "up to its size limit", answer.member, data_dir.damaged, extra=fields(member=answer.member))
 
 
-async def _ask_all(data_dir: DataDir, settings: Settings, ticket: Ticket) -> tuple[Admitted, bytes]:
-    token = JoinToken(ticket.cluster_id, fingerprint_of_pem(ticket.authority), bytes(SECRET_BYTES), 0,
-                      tuple(address_text(other.host, other.port) for other in ticket.others))
-    request = partial(_request, ticket, settings, _proof_keys(data_dir, token), {o.fingerprint for o in ticket.others})
+async def _ask_all(data_dir: DataDir, settings: Settings, record: RejoinRecord) -> tuple[Admitted, bytes]:
+    token = JoinToken(record.cluster_id, fingerprint_of_pem(record.authority), bytes(SECRET_BYTES), 0,
+                      tuple(address_text(other.host, other.port) for other in record.others))
+    request = partial(_request, record, settings, _proof_keys(data_dir, token), {o.fingerprint for o in record.others})
     logged_at = float("-inf")
     while True:
         refusals, errors = list[str](), list[str]()
@@ -161,10 +162,10 @@ async def _ask_all(data_dir: DataDir, settings: Settings, ticket: Ticket) -> tup
                 (refusals if status == joining.REFUSED else errors).append(value)
         for refusal in refusals:
             if NOT_LISTED in refusal:
-                raise MemberRemoved(f"{ticket.what}, and {NOT_LISTED}; add this host again with raftmft join "
+                raise MemberRemoved(f"{record.what}, and {NOT_LISTED}; add this host again with raftmft join "
                                     "--replace")
         if refusals and not errors:
-            raise RaftmftError(f"{ticket.what}. The other members refused to readmit this node ({refusals[0]}); add "
+            raise RaftmftError(f"{record.what}. The other members refused to readmit this node ({refusals[0]}); add "
                                "it again with raftmft join --replace")
         if trio.current_time() - logged_at >= LOG_EVERY_S:
             logged_at = trio.current_time()
@@ -180,31 +181,31 @@ def _proof_keys(data_dir: DataDir, token: JoinToken) -> list[bytes]:
         return []
 
 
-def _request(ticket: Ticket, settings: Settings, proof_keys: list[bytes], listed: set[str], leaf: bytes,
+def _request(record: RejoinRecord, settings: Settings, proof_keys: list[bytes], listed: set[str], leaf: bytes,
              proved: Callable[[bytes], bool]) -> ReturnRequest:
     asked = fingerprint(leaf)
     if asked not in listed and not any(map(proved, proof_keys)):
         raise RaftmftError("that host cannot prove that it is a current member")
-    bare = ReturnRequest(ticket.member, ticket.certificate, public_key_of(ticket.new_key), asked, settings.advertise,
+    bare = ReturnRequest(record.member, record.certificate, public_key_of(record.new_key), asked, settings.advertise,
                          settings.peer_port, settings.gossip_port, settings.sftp_port, _now_ms(), __version__,
                          features.CURRENT.newest)
-    said = joining.return_statement(ticket.cluster_id, bare)
-    return replace(bare, signature=sign(ticket.key, said), proof=sign(ticket.new_key, said))
+    said = joining.return_statement(record.cluster_id, bare)
+    return replace(bare, signature=sign(record.key, said), proof=sign(record.new_key, said))
 
 
-def _write_new_member(data_dir: DataDir, ticket: Ticket, answer: Admitted, authority: bytes) -> None:
+def _write_new_member(data_dir: DataDir, record: RejoinRecord, answer: Admitted, authority: bytes) -> None:
     """Writes the new member's files. An interruption is safe, because the ticket is removed only at the end."""
     if data_dir.journal.parent.is_dir():
-        set_aside(data_dir.damaged, *_worth_keeping(data_dir, ticket.what))
+        set_aside(data_dir.damaged, *_worth_keeping(data_dir, record.what))
     data_dir.forget_member()
-    write_member_files(data_dir.certificates, authority, Issued(answer.certificate, ticket.new_key))
+    write_member_files(data_dir.certificates, authority, Issued(answer.certificate, record.new_key))
     KeyRing.make(data_dir.cluster_key, answer.cluster_key, answer.key_name)
     data_dir.write_seed(seed_of(answer))
-    _remove_ticket(data_dir)
+    _remove_record(data_dir)
 
 
-def _remove_ticket(data_dir: DataDir) -> None:
-    data_dir.return_ticket.unlink(missing_ok=True)
+def _remove_record(data_dir: DataDir) -> None:
+    data_dir.rejoin_record.unlink(missing_ok=True)
     sync_folder(data_dir.keys)
 
 

@@ -77,11 +77,11 @@ class InspectionRunner:
 
     async def settled(self, user: str, path: Path) -> None:
         """Waits briefly for the verdict on the user's pending file, because clients reopen files right after CLOSE."""
-        if self._waiting < MAX_WAITING and self._machine.inspection.held.own(user, path):
+        if self._waiting < MAX_WAITING and self._machine.inspection.pending.own(user, path):
             self._waiting += 1
             try:
                 with trio.move_on_after(SETTLE_LIMIT_S):
-                    while self._machine.inspection.held.own(user, path):
+                    while self._machine.inspection.pending.own(user, path):
                         await trio.sleep(PAUSE_S)
             finally:
                 self._waiting -= 1
@@ -92,7 +92,7 @@ class InspectionRunner:
         async with trio.open_nursery() as nursery:
             while True:
                 self._wake = trio.Event()
-                owners, living, now = self._machine.inspection.held.owners(), self._living(), trio.current_time()
+                owners, living, now = self._machine.inspection.pending.owners(), self._living(), trio.current_time()
                 self._backoff = {number: when for number, when in self._backoff.items() if number in owners}
                 for number, member in owners.items():
                     owner = member if member in living or not living else living[number % len(living)]
@@ -105,7 +105,7 @@ class InspectionRunner:
                     await self._wake.wait()
 
     def _applied(self, entries: Sequence[Entry], _: object) -> None:
-        held = self._machine.inspection.held
+        held = self._machine.inspection.pending
         if self._backoff and any(type(entry.envelope.command) in (RuleSet, PlanStep) for entry in entries):
             self._backoff.clear()
         if held.is_stirred:
@@ -116,8 +116,8 @@ class InspectionRunner:
         inspection = self._machine.inspection
         with suppress(RaftmftError):
             await self._epoch.barrier()
-            if (row := inspection.held.get(number)) is not None:
-                case = inspection.case_of_held(row)
+            if (row := inspection.pending.get(number)) is not None:
+                case = inspection.case_of_pending(row)
                 try:  # Without an inspector, nothing reads the content, and a lost file could replace a good one.
                     await self._contents.require(case.content, f"held file {number}")
                 except RaftmftError as error:

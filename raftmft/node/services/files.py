@@ -87,7 +87,7 @@ class Files:
         own = machine.uploads.seen_at(user, request.session, path, follow=follow, among=known) if known else 0
         looked = _answer(machine.namespace.look(user, path, follow=follow))
         entry = looked["entry"]
-        if (held := machine.inspection.held.own(user, path, follow=follow)) is not None:
+        if (held := machine.inspection.pending.own(user, path, follow=follow)) is not None:
             entry = held.entry
         elif entry is None and (found := machine.tombstones.at(user, path, now_ms())) is not None:
             entry = found[0].entry
@@ -316,7 +316,7 @@ class Files:
         """Returns the space in bytes: the quota of the home or folder, or the cluster's capacity if there is none."""
         session, path = _session(worker, request.session), request.path
         await self._epoch.barrier()
-        quota, read_only = _answer(self._state.machine.namespace.room_at(session, path))
+        quota, read_only = _answer(self._state.machine.namespace.quota_at(session, path))
         total, free = self._chunks.disk_bytes()
         if quota.quota_bytes:
             total, free = quota.quota_bytes, max(0, quota.quota_bytes - quota.used_bytes)

@@ -45,7 +45,7 @@ from raftmft.node.services.failed_logins import BY_DIRECTORY, FailedLogins
 from raftmft.node.services.totp import DIGITS, Codes
 from raftmft.node.state import ReplicatedState
 from raftmft.node.tenants.proposing import arrange
-from raftmft.node.tenants.session_policy import shut_out
+from raftmft.node.tenants.session_policy import denial_reason
 from raftmft.wire.worker.logins import Verdict
 
 log = logging.getLogger(__name__)
@@ -135,7 +135,7 @@ class Logins:
     async def _proven(self, user: str, password: str, address: str) -> int:
         """Returns the user's credential number. For a wrong password, records the refusal and returns 0."""
         await self._failed_logins.delay(user, address)
-        if self.directories.speak_for(user):
+        if self.directories.is_responsible_for(user):
             return await self._proven_to_directory(user, password, address)
         host, waiting = address.rpartition(":")[0], self._waiting.total()
         if waiting >= MAX_WAITING and (self._waiting[host] or waiting >= MAX_ADDRESSES_WAITING):
@@ -157,7 +157,7 @@ class Logins:
 
     async def _proven_to_directory(self, user: str, password: str, address: str) -> int:
         typed = password.encode("utf-8", "surrogatepass")
-        vouched = await self.directories.vouch(user, typed if len(typed) <= MAX_PASSWORD_BYTES else b"", address)
+        vouched = await self.directories.authenticate(user, typed if len(typed) <= MAX_PASSWORD_BYTES else b"", address)
         credential = await self.directories.follow(user, vouched, may_add=vouched.entry.is_proven)
         row = self._state.machine.users.get(user)
         if vouched.entry.is_proven and row is not None and row.enabled:
@@ -172,8 +172,8 @@ class Logins:
         """
         await self._epoch.barrier()
         user = self.directories.account(user)
-        if self.directories.speak_for(user):
-            vouched = await self.directories.vouch(user, None, address)
+        if self.directories.is_responsible_for(user):
+            vouched = await self.directories.authenticate(user, None, address)
             if not await self.directories.follow(user, vouched, may_add=False):
                 problem = _problem(vouched) or await self._problem_of_newcomer(user, key, address, vouched)
                 return Verdict(0 if problem else NEWCOMER, False, problem)
@@ -203,7 +203,7 @@ class Logins:
             raise Rejected(Code.PERMISSION, BY_DIRECTORY + REMOVED.problem)
         if key is None:
             return credential
-        vouched = await self.directories.vouch(user, None, address)
+        vouched = await self.directories.authenticate(user, None, address)
         if problem := _problem(vouched):
             raise Rejected(Code.PERMISSION, problem)
         return await self.directories.follow(user, vouched, may_add=True)  # Login checks the key again
@@ -218,14 +218,14 @@ class Logins:
         """
         step, user = 0, self.directories.account(user)
         try:
-            if credential and self.directories.speak_for(user):
+            if credential and self.directories.is_responsible_for(user):
                 credential = await self._still_vouched(user, address, credential, key)
             if credential and self._limit_waiter is not None:
                 await self._limit_waiter(user)
             if code is not None:
                 step, method = await self.codes.check(user, address, credential, code), f"{method}+totp"
             if credential:
-                if why := shut_out(self._state.machine, user, address):
+                if why := denial_reason(self._state.machine, user, address):
                     raise Rejected(Code.PERMISSION, why)
                 if key is None:
                     credential = await self._renewed(user, address, credential, new)

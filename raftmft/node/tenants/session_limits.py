@@ -38,13 +38,13 @@ class SessionLimitWaiter:
 
     async def wait(self, user: str) -> None:
         """Returns when the user is below the limit, all counted sessions are alive, or WAIT_LIMIT_S has passed."""
-        crowd = self._machine.sessions.crowd
-        if not crowd(user)[0] or not self._waiting.available_tokens:
+        reached_limit = self._machine.sessions.reached_limit
+        if not reached_limit(user)[0] or not self._waiting.available_tokens:
             return
         alive: set[str] = set()
         with trio.move_on_after(WAIT_LIMIT_S):
             async with self._waiting:
-                while member := min(crowd(user)[1] - alive, default=""):
+                while member := min(reached_limit(user)[1] - alive, default=""):
                     if await (self._relays_live() if member == self._me else self._ask(member, relays=True)):
                         alive.add(member)
                     else:

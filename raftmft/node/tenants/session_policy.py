@@ -19,13 +19,13 @@ log = logging.getLogger(__name__)
 LOOK_EVERY_S = 1.0
 
 
-def shut_out(machine: Machine, user: str, address: str) -> str:
+def denial_reason(machine: Machine, user: str, address: str) -> str:
     """Returns why the user may not have a session now, by this host's clock, or "" if a session is allowed."""
     profile, now = machine.profiles.get(user), now_ms()
     if profile is None:
         return ""
     is_time = all(_is_within_hours(hours, now // 60_000) for hours in profile.each("hours"))
-    return profile.shut_out(address, now) if is_time else "outside the allowed hours"
+    return profile.denial_reason(address, now) if is_time else "outside the allowed hours"
 
 
 async def enforce_session_policy(machine: Machine, workers: Workers) -> None:
@@ -34,7 +34,7 @@ async def enforce_session_policy(machine: Machine, workers: Workers) -> None:
         await beat(LOOK_EVERY_S)
         due = [(session, why, worker.about(session))
                for worker in workers.live.values() for session, user in worker.sessions.items()
-               if (why := shut_out(machine, user, worker.addresses[session]))]
+               if (why := denial_reason(machine, user, worker.addresses[session]))]
         for session, why, about in due:
             log.info("ending session %d: %s", session, why, extra=fields(reason=why, **about))
             await workers.kill_session(session, why)

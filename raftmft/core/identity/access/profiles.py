@@ -47,7 +47,7 @@ class Profile:
         """Returns all values that the user and their groups set for one limit."""
         return [terms[field] for terms in (self.own, *self.groups.values()) if terms.get(field)]
 
-    def shut_out(self, address: str, now_ms: int) -> str:
+    def denial_reason(self, address: str, now_ms: int) -> str:
         """Returns why the user may not have a session from this address at this time, or "" if they may."""
         if self.own.get("expires") and now_ms >= moment_ms(self.own["expires"]):
             return "account expired"

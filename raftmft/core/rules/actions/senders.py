@@ -134,7 +134,7 @@ class Senders:
         return self._tombstones.at(principal.user, path, self._state.stamp_ms)
 
     def _is_vacant(self, resolved: Resolved) -> bool:
-        return resolved.kind is None and self._inspection.held.at(resolved.parent, resolved.name) is None
+        return resolved.kind is None and self._inspection.pending.at(resolved.parent, resolved.name) is None
 
     # --- refusals ------------------------------------------------------------------------------------------------
     def _store(self, command: Checkpoint | Publish | ScreenedPublish) -> Value:
@@ -197,7 +197,7 @@ class Senders:
         principal = writer(self._state, command.session)
         source = self._namespace.find(principal.user, command.source, follow=False)
         target = self._namespace.find(principal.user, command.target, follow=False)
-        held = self._inspection.held.own(principal.user, command.source, follow=False)
+        held = self._inspection.pending.own(principal.user, command.source, follow=False)
         file = source.inode or (held.id if held is not None else 0)
         is_final = source.rule == target.rule and not self._fresh.is_temporary(target.name)
         is_unlisted = (not source.rights & RENAME and _is_derived(source.name, target.name)

@@ -82,7 +82,7 @@ class Targets:
 
     def add_name(self, parent: int, name: bytes, inode: int, kind: int) -> None:
         """Gives an inode a free name. Raises Refuse if an upload or a pending file has reserved it."""
-        self._uploads.check_unheld(parent, name)
+        self._uploads.check_not_pending(parent, name)
         self._partials.drop_all(parent=parent, name=name)
         self._namespace.add_name(parent, name, inode, kind)
         self._namespace.changed(parent)
