@@ -5,6 +5,7 @@ from __future__ import annotations
 import compileall
 import os
 import subprocess
+import sys
 from contextlib import chdir
 from pathlib import Path
 from unittest.mock import patch
@@ -15,6 +16,8 @@ RELEASED = "f2deae8"
 """Version 0.1.0."""
 RELEASED_0_2 = "c2b6931"
 """Version 0.2.0, which reports itself as 0.1.0."""
+LIBRARIES = Path(sys.prefix) / "released"
+"""The release of asyncssh that those versions need. scripts/setup installs it."""
 _GIT = ("git", "-C", Path(__file__).parents[2])
 
 
@@ -37,5 +40,5 @@ def start_released(cluster: Cluster, commit: str = RELEASED) -> None:
     (program := cluster.folder.with_name("released")).mkdir()
     unpack(commit, program)
     compileall.compile_dir(program, quiet=1)
-    with chdir(program), patch.dict(os.environ, PYTHONPATH=str(program)):
+    with chdir(program), patch.dict(os.environ, PYTHONPATH=f"{program}{os.pathsep}{LIBRARIES}"):
         cluster.start()

@@ -18,6 +18,9 @@ WINDOW_BYTES = MAX_WINDOW_BYTES
 PIECE_BYTES = 32 << 10
 EARLY_BYTES = 64 << 10
 """The most that a client may send before it has requested a subsystem."""
+_NO_ENVIRONMENT: dict[str, Any] = {name: value for name, value in (("accept_env", ()), ("set_env", {}))
+                                   if name in inspect.signature(asyncssh.SSHServerChannel.__init__).parameters}
+"""The arguments that a channel requires from asyncssh 2.24.2 on."""
 
 
 def assert_patched_names() -> None:
@@ -43,7 +46,9 @@ class WindowedChannel(asyncssh.SSHServerChannel[bytes]):
         Its window may be smaller than requested, and counts against the worker's budget until the channel is closed.
         """
         window = min(window, budget.window_bytes())
-        channel = cls(connection, loop, False, False, False, 0, 0, None, errors, window, max_pktsize)
+        channel = cls(connection, loop, allow_pty=False, line_editor=False, line_echo=False, line_history=0,
+                      max_line_length=0, encoding=None, errors=errors, window=window, max_pktsize=max_pktsize,
+                      **_NO_ENVIRONMENT)
         channel._budget = budget
         budget.windows_bytes += window
         return channel

@@ -29,6 +29,8 @@ class PacketCipher(ABC):
     """The number of header bytes that count when a packet is padded to whole blocks."""
     opened: bytes | None = None
     """The decrypted packet that asyncssh is about to request."""
+    length_unauthenticated = False
+    """If set, asyncssh discards input after a bad packet. That defends CBC ciphers, which are not offered."""
 
     def length(self, header: memoryview) -> int:
         """Returns the length of the next packet. It may be called repeatedly until that packet is decrypted."""
