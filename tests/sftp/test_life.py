@@ -154,6 +154,17 @@ def test_drain_does_not_cut_a_batch_between_two_files(clocked_node: FakeNode) ->
     assert clocked_node.content("first") == clocked_node.content("second") == b""
 
 
+def test_an_internal_error_that_ends_a_session_is_logged(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
+    node = FakeNode(tmp_path, changes="from raftmft.protocols.ssh import server; "
+                                      "server.Server.session_requested = lambda self: 1 / 0")
+    try:
+        assert node.sftp("ls", check=False).returncode != 0
+        wait_for("the session's end", lambda: node.ended)
+        assert "a session ended because of an internal error (ZeroDivisionError" in capfd.readouterr().err
+    finally:
+        node.close()
+
+
 def test_the_load_is_told(node: FakeNode, tmp_path: Path) -> None:
     data = random_file(tmp_path / "s", 100_000)
     node.sftp(f"put {tmp_path}/s load\nget load {tmp_path}/b\n")

@@ -36,6 +36,7 @@ from raftmft.protocols.ssh.scp.transfer import Scp
 from raftmft.protocols.ssh.sftp.engine import Engine
 from raftmft.protocols.ssh.sftp.operations import Operations
 from raftmft.protocols.ssh.subsystem import Serving, SftpChannel
+from raftmft.text.display import clipped
 from raftmft.text.wording import reworded
 from raftmft.wire.worker.logins import Proof, Verdict
 
@@ -168,6 +169,10 @@ class Server(asyncssh.SSHServer):
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Reports refused keys to the node, or ends the session if there is one."""
+        # asyncssh closes a connection on any unexpected exception, and logs that only at the debug level.
+        if self.session is not None and exc is not None and not isinstance(exc, asyncssh.Error | OSError):
+            log.error("a session ended because of an internal error (%s); please report this",
+                      clipped(f"{type(exc).__name__}: {exc}"), extra=fields(**self.session.about))
         if self._connection is not None:
             self._connection.is_clear.set()
             if self.session is None:
@@ -179,7 +184,7 @@ class Server(asyncssh.SSHServer):
     def begin_auth(self, username: str) -> bool:
         """Requires authentication of every user. The exchange starts over when the user name changes."""
         self.interactive = KeyboardInteractive(functools.partial(self._check_password, username),
-                                            functools.partial(self._log_in, username))
+                                               functools.partial(self._log_in, username))
         return True
 
     def password_auth_supported(self) -> bool:
