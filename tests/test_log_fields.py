@@ -12,6 +12,9 @@ from pathlib import Path
 
 from raftmft.logs.lines import MAX_USER_CHARS, fields
 from raftmft.node import oplog
+from raftmft.wire.worker.logins import EndSession
+from raftmft.wire.worker.names import Rename
+from raftmft.wire.worker.uploads import EndUpload
 from tests.test_architecture import assert_no_violations, modules
 
 LEVELS = {"debug", "info", "warning", "error", "exception", "critical", "log", "say"}
@@ -100,9 +103,11 @@ def test_there_are_calls_to_read_and_both_ways_of_naming_are_seen() -> None:
 
 
 def test_operation_lines_use_the_same_names() -> None:
-    args = {"op": "a.1", "session": 4, "upload": 9, "path": [b"x"], "target": [b"y"], "reason": "closed"}
-    found = oplog._fields(args, ("ann", "192.0.2.1:7"), {}, 12, "ok", 3.0)
-    assert set(found) - NAMES == {"path", "target", "outcome", "ms"}
+    requests = Rename(4, (b"x",), (b"y",), False), EndUpload(4, 9, (b"x",), False), EndSession(4, "closed")
+    found = {name for request in requests
+             for name in oplog._fields(request, "a.1", ("ann", "192.0.2.1:7"), None, 12, "ok", 3.0)}
+    assert {"op", "session", "upload", "reason"} <= found
+    assert found - NAMES == {"path", "target", "outcome", "ms"}
 
 
 def test_what_is_not_known_is_left_out_and_strangers_names_are_bounded() -> None:

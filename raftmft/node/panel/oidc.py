@@ -80,10 +80,10 @@ class Oidc:
         try:
             with self._attempts.one(Call({}, {}, {}, ANONYMOUS, request)) as address:
                 response = await self._finish(request, address)
-        except RaftmftError as trouble:
-            self._failures.say("single sign-on failed: %s", trouble)
+        except RaftmftError as failure:
+            self._failures.say("single sign-on failed: %s", failure)
             # Pass a code instead of the message, so that a crafted link cannot put arbitrary text on the page.
-            response = RedirectResponse(f"/#/cluster?refused={getattr(trouble, 'code', Code.INVALID)}", 303)
+            response = RedirectResponse(f"/#/cluster?refused={getattr(failure, 'code', Code.INVALID)}", 303)
         response.delete_cookie(self._cookie, secure=self._tickets.is_secure, httponly=True)
         return response
 
