@@ -8,7 +8,7 @@ from typing import Any
 import asyncssh
 import pytest
 
-from raftmft.protocols.ssh.channel import PIECE_BYTES, WindowedChannel
+from raftmft.protocols.ssh.channel import BINARY_CHANNEL, PIECE_BYTES, WindowedChannel
 from tests import tiers
 
 WINDOW = 256 << 10
@@ -55,8 +55,8 @@ async def send(channel: type[Any], piece_bytes: int, total_bytes: int = SENT) ->
             return False
 
         def session_requested(self) -> Any:
-            return channel(self.connection, asyncio.get_running_loop(), False, False, False, 0, 0, None, "strict",
-                           WINDOW, 32 << 10), reader
+            return channel(self.connection, asyncio.get_running_loop(), errors="strict", window=WINDOW,
+                           max_pktsize=32 << 10, **BINARY_CHANNEL), reader
 
     acceptor = await asyncssh.listen("127.0.0.1", 0, server_factory=Server, line_editor=False, encoding=None,
                                      server_host_keys=[asyncssh.generate_private_key("ssh-ed25519")])

@@ -178,12 +178,13 @@ def test_names_are_not_tried_without_an_end(node: FakeNode) -> None:
         for number in range(500):
             made[0].send_packet(MSG_USERAUTH_REQUEST, String(f"user{number}"), String("ssh-connection"),
                                 String("publickey"), Boolean(False), String("ssh-ed25519"), String(key))
+            if number < 8:  # a request that the next one follows immediately may be dropped before the node is asked
+                await asked(node, "auth.key", before + 1 + number)
         with pytest.raises(CONNECTION_ENDED):
             await asyncio.wait_for(task, 60)
     with node.disconnects("Too many authentication failures"):
         asyncio.run(main())
-    wait_for("the questions", lambda: len(node.ops("auth.key")) - before > 6)  # they go another way than the end
-    assert len(node.ops("auth.key")) - before <= MAX_LOGIN_REQUESTS
+    assert 8 < len(node.ops("auth.key")) - before <= MAX_LOGIN_REQUESTS
     node.open_gate("auth.key")
 
 

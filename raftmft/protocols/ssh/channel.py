@@ -18,9 +18,11 @@ WINDOW_BYTES = MAX_WINDOW_BYTES
 PIECE_BYTES = 32 << 10
 EARLY_BYTES = 64 << 10
 """The most that a client may send before it has requested a subsystem."""
-_NO_ENVIRONMENT: dict[str, Any] = {name: value for name, value in (("accept_env", ()), ("set_env", {}))
-                                   if name in inspect.signature(asyncssh.SSHServerChannel.__init__).parameters}
-"""The arguments that a channel requires from asyncssh 2.24.2 on."""
+BINARY_CHANNEL: dict[str, Any] = {"allow_pty": False, "line_editor": False, "line_echo": False, "line_history": 0,
+                                  "max_line_length": 0, "encoding": None}
+"""The arguments for a channel without a terminal or an environment."""
+if "accept_env" in inspect.signature(asyncssh.SSHServerChannel.__init__).parameters:  # from asyncssh 2.24.2 on
+    BINARY_CHANNEL |= {"accept_env": (), "set_env": {}}
 
 
 def assert_patched_names() -> None:
@@ -46,9 +48,7 @@ class WindowedChannel(asyncssh.SSHServerChannel[bytes]):
         Its window may be smaller than requested, and counts against the worker's budget until the channel is closed.
         """
         window = min(window, budget.window_bytes())
-        channel = cls(connection, loop, allow_pty=False, line_editor=False, line_echo=False, line_history=0,
-                      max_line_length=0, encoding=None, errors=errors, window=window, max_pktsize=max_pktsize,
-                      **_NO_ENVIRONMENT)
+        channel = cls(connection, loop, errors=errors, window=window, max_pktsize=max_pktsize, **BINARY_CHANNEL)
         channel._budget = budget
         budget.windows_bytes += window
         return channel
