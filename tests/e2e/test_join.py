@@ -90,7 +90,7 @@ def test_a_forged_an_expired_and_a_foreign_token_are_told_apart(hosts: Hosts, fi
     wait_for("the token to expire", lambda: "has expired" in expired())
     foreign = encode_token(JoinToken(good.cluster_id, "00" * 32, good.secret, good.expires_ms, good.addresses))
     assert "different cluster" in refused(hosts.run_join("c", foreign))
-    assert "cut off" in refused(hosts.run_join("c", encode_token(good)[:-5]))
+    assert "truncated" in refused(hosts.run_join("c", encode_token(good)[:-5]))
     assert not (hosts.folder / "c").exists()
 
 

@@ -40,7 +40,7 @@ def test_files_are_restored_archived_while_nobody_is_there_and_protected(cluster
     assert b"2s to /:vault" in cluster.run("retention", "list").stdout and run("hold list")[0]["path"] == "/:kept/d"
     tried = cluster.sftp(three, f"-rm vault/y\n-put {new} vault/d/x\n-rmdir kept/d\nget vault/d/x {got}\n")
     assert tried.stderr.count(b"Permission denied") == 3 and got.read_bytes() == old.read_bytes()
-    assert b"takes two keepers" in cluster.run("retention", "remove", "/:vault", check=False).stderr
+    assert b"requires two keepers" in cluster.run("retention", "remove", "/:vault", check=False).stderr
 
     assert both("hold release case") == both("retention remove /:vault") == [False, True]
     run("retention remove /:kept")

@@ -43,14 +43,14 @@ class Echo:
 
     about: dict[str, Any] = {}
 
-    def at_once(self, request: p.Request) -> Buffers | None:
+    def try_serve(self, request: p.Request) -> Buffers | None:
         if isinstance(request, p.Write) and not len(request.data) % 3:
             return [p.ok_reply(request.id)]
         if isinstance(request, p.Read) and not request.offset % 3:
             return self._reply(request)
         return None
 
-    def aside(self, request: p.Request) -> tuple[Coroutine[Any, Any, Buffers], Callable[[], None]] | None:
+    def background_work(self, request: p.Request) -> tuple[Coroutine[Any, Any, Buffers], Callable[[], None]] | None:
         return (self.serve(request), lambda: None) if isinstance(request, x.CheckFile) else None
 
     async def serve(self, request: p.Request) -> Buffers:

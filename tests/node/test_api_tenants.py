@@ -93,13 +93,13 @@ async def test_the_difference_is_told_in_words(tmp_path):
 
 
 @pytest.mark.parametrize(("text", "says"), [
-    ("user: {}", "no section 'user'"), ("users: [a]", "users must consist"), ("users: {a/b: }", "user name has"),
+    ("user: {}", "no section 'user'"), ("users: [a]", "users must consist"), ("users: {a/b: }", "user name must have"),
     ("users: {a: {networks: }}", "is empty"),
-    ("users: {a: {quota: 1}}", "known are"), ("users: {a: {password: x}}", "--password-stdin"),
+    ("users: {a: {quota: 1}}", "the fields are"), ("users: {a: {password: x}}", "--password-stdin"),
     ("users: {a: {password_hash: secret}}", "password_hash"), ("users: {a: {groups: [x]}}", "group x would not exist"),
     ("users: {a: {enabled: maybe}}", "true or false"), ("users: {a: {expires: 03/04/2031}}", "can be"),
     ("users: {a: {hours: 8-9 Europe/Bonn}}", "no time zone"), ("users: {a: {networks: x.example}}", "host names"),
-    ("users: {a: {grants: [{folder: f, rights: fly}]}}", "no right"), ("options: {replicas: 99}", "must be"),
+    ("users: {a: {grants: [{folder: f, rights: fly}]}}", "not a right"), ("options: {replicas: 99}", "must be"),
     ("users: {a: {grants: [{folder: f, rights: all, at: /..}]}}", "'..'"), ("users: {a: {max_files: -1}}", "whole")])
 async def test_a_wrong_document_gets_one_line_and_changes_nothing(tmp_path, text, says):
     world, client = cluster(tmp_path)

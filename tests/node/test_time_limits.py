@@ -250,7 +250,7 @@ async def test_space_is_back_on_every_member_within_two_minutes(
             await cluster.start(nursery)
             client = chunk_cluster.Client(cluster.members[0], "ann")
             await client.log_in()
-            upload = (await client.begin(b"file"))["upload"]
+            upload = (await client.begin(b"file")).upload
             await client.publish(upload, b"".join([await client.store(upload, number) for number in range(2)]))
             apply_everywhere()
             await trio.sleep(1)
@@ -262,7 +262,7 @@ async def test_space_is_back_on_every_member_within_two_minutes(
             if how == "removed":
                 await client.remove(b"file")
             else:
-                await client.publish((await client.begin(b"file"))["upload"], b"")
+                await client.publish((await client.begin(b"file")).upload, b"")
             apply_everywhere()
             assert await seconds_until(lambda: all(store.usage().on_disk < 64 << 10 for store in stores), 1) <= 120
             nursery.cancel_scope.cancel()

@@ -18,7 +18,7 @@ from tests.sftp.fake_node import CONNECTION_ENDED, FakeNode, wait_for
 from tests.sftp.raw_client import RawSftp
 
 PASSWORD = {"password": "anna-secret", "client_keys": None, "preferred_auth": "password"}
-"""By the method of that name; test_dialogue.py has keyboard-interactive."""
+"""By the method of that name; test_keyboard_interactive.py has keyboard-interactive."""
 
 
 def test_the_names_that_are_overridden_exist(monkeypatch: pytest.MonkeyPatch) -> None:
