@@ -163,7 +163,7 @@ class Worker:
         now = time.monotonic()
         if now - self._full_logged_s > FULL_LOG_EVERY_S:
             self._full_logged_s = now
-            log.warning("refused %s: this worker has few open files left (raise ulimit -n or LimitNOFILE=)",
+            log.warning("refused %s: this worker is running out of file descriptors (raise ulimit -n or LimitNOFILE=)",
                         client.address, extra=fields(address=client.address))
         self._connections.spawn(self._turn_away(connection))
         return True
