@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
+import socket
 import subprocess
 
 import pytest
@@ -13,6 +14,12 @@ from tests.e2e.harness import Cluster, wait_for
 
 def records(cluster: Cluster, kind: str, node: str) -> list[dict]:
     return [record for record in cluster.audit(node=node) if record["kind"] == kind]
+
+
+def is_listening(address: str) -> bool:
+    host, port = address.rsplit(":", 1)
+    with socket.socket() as probe:
+        return probe.connect_ex((host, int(port))) == 0
 
 
 @pytest.mark.timings({"node.members.leader.SILENT_FOR_S": 1.0})
@@ -29,7 +36,7 @@ def test_logins_succeed_right_after_the_node_returns(cluster: Cluster, outage: s
         if outage == "kill":
             cluster.kill(name)
             cluster.restart(name)
-            wait_for("the SFTP port", lambda: b"refused" not in cluster.sftp(name, "ls\n", check=False).stderr)
+            wait_for("the SFTP port", lambda: is_listening(cluster.node(name)["sftp"]))
         # These wait in the backlog of the paused node, and reach it before it learns that it has expired.
         clients = [subprocess.Popen(cluster.sftp_command(name), stdin=subprocess.PIPE, stdout=subprocess.DEVNULL,
                                     stderr=subprocess.PIPE) for _ in range(3)]
