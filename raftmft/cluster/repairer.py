@@ -166,7 +166,7 @@ class Repairer:
         self._slices = TimeSlices()
         self.repaired = 0
         self.shortfall = RepairBacklog(manifests_since, owned, stores,
-                                   lambda chunk_id: local_chunks.find(chunk_id) is not None, fetcher.read)
+                                       lambda chunk_id: local_chunks.find(chunk_id) is not None, fetcher.read)
         """The chunks that the walk still has to fetch. They are counted only while the backlog's `run` is running."""
         self._last_copies = None if copies is None else LastCopyRepair(
             manifests_since, lambda chunk_id: owned(chunk_id) and local_chunks.find(chunk_id) is None, fetcher.read,

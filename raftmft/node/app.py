@@ -287,7 +287,7 @@ class Node:
         self.reads = Reads(self.state, self.epoch, self.me)
         self.inspection_runner = InspectionRunner(self.me, self.state, self.epoch, self.vault, self.contents,
                                                   self.settings,
-                                 lambda: [m.id for m in self.view.storing() if self.view.alive(m.id)])
+                                                  lambda: [m.id for m in self.view.storing() if self.view.alive(m.id)])
         self.files = Files(self.state, self.epoch, self.chunks, self.reads, self.inspection_runner)
         self.bandwidth = Bandwidth(self.me, self.links, self.driver,
                                    lambda user: self.state.machine.profiles.rates(user),
@@ -321,7 +321,7 @@ class Node:
         self.admin_tls = AdminTls(self.settings, self.data_dir, self.listeners.admin.getsockname()[0],
                                   self.keys.authority_key)
         self.audit_service = AuditService(self.state, self.epoch, self.fetcher.read, self.contents, self.vault,
-                           lambda: self.driver.status().role == "leader")
+                                          lambda: self.driver.status().role == "leader")
         self.inviting = Inviting(self.seed, self.data_dir.certificates, self.epoch, self.view, self.keys.present)
         self.faults = Faults(self.me, self.links, self.view.facts, fault_injectors(self), self.not_ready)
         self.doctor = Doctor(self.me, self.settings, self.data_dir, self.view, self.links, self.gossip, self._dial,

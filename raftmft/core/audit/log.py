@@ -139,7 +139,7 @@ class AuditLog:
         `limit` matching records, still oldest first.
         """
         wanted = AuditQuery(user, kind, rooted(path), after=after_index, since=since_ms or 0,
-                        until=END if until_ms is None else until_ms)
+                            until=END if until_ms is None else until_ms)
         return self.page(wanted, limit, newest=newest)[0]
 
     def search(self, *, user: str | None = None, kind: str | None = None, contains: str | None = None,

@@ -142,7 +142,7 @@ class Publisher:
             raise Refuse(Code.CONFLICT, f"{text_of(upload.name)} was changed by another session meanwhile")
         self._namespace.quota(principal, place.tree).check(manifest.size - old_size)
         self._namespace.gate.replacing(file, goes_on=is_synced or (is_own and not old_size),
-                                          finisher=principal.uid if is_own else 0, author=principal.uid)
+                                       finisher=principal.uid if is_own else 0, author=principal.uid)
         columns = columns_of(command.attrs)
         if not is_new and not place.rights & ATTRIBUTES:
             columns.pop("mode", None)

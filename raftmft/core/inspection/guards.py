@@ -75,7 +75,7 @@ class Guards:
         return self._inner[Rename](command)
 
     def _rename_pending(self, row: PendingFile, principal: Principal, source: Resolved, target: Resolved,
-                     replace: bool) -> Value:
+                        replace: bool) -> Value:
         self._moves.check(principal, source, target, replace=replace)
         if replace and (target.parent, target.name) == (row.parent, row.name):
             return {}

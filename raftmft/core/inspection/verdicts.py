@@ -51,7 +51,7 @@ class Inspection:
         self._settings = settings
         self.scope, self.pending = Scope(state, namespace, registry), PendingFiles(state, settings, namespace)
         self.handlers: Handlers = {Publish: self._plain, ScreenedPublish: self._inspected,
-                                             HeldVerdict: self._judged, HeldDecide: self._decided}
+                                   HeldVerdict: self._judged, HeldDecide: self._decided}
 
     # --- cases, for the node -------------------------------------------------------------------------------------
     def case_of_publish(self, command: Publish) -> Case | None:

@@ -61,7 +61,8 @@ class Triggers:
         elif not self._fresh.is_on and trigger == UPLOAD and path.endswith(LEVEL_5_SUFFIXES):
             return "", {}
         facts = self._registry.facts(user=record["user"] or "", address=record["address"], path=path,
-                                 size=record["size"] or 0, file="" if before or not path else record["target"] or "")
+                                     size=record["size"] or 0,
+                                     file="" if before or not path else record["target"] or "")
         return trigger, {**facts, "before": before, "digest": record["digest"] or "", "member": record["member"] or "",
                          "detail": "" if path else record["target"] or record["outcome"]}
 

@@ -142,7 +142,7 @@ async def _send_request(supervisor: trio.SocketStream, request: dict[str, Any], 
 
 
 async def _communicate(supervisor: trio.SocketStream, request: dict[str, Any], stdin: AsyncIterable[bytes] | None,
-                  sink: Sink | None) -> Ran:
+                       sink: Sink | None) -> Ran:
     program = request["args"][0]
     output, errors, end = bytearray(), bytearray(), bytearray()
 

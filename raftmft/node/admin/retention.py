@@ -112,8 +112,8 @@ class RetentionApi:
     async def _kept(self, what: str, call: Call) -> Any:
         await self._epoch.barrier()
         found = self._retention.trash_store.kept(call.query["path"], trash=what == "trash",
-                                             after=call.query.get("after", 0),
-                                             limit=call.query.get("limit", MAX_LISTED))
+                                                 after=call.query.get("after", 0),
+                                                 limit=call.query.get("limit", MAX_LISTED))
         if isinstance(found, Rejection):
             raise Rejected(found.code, found.text)
         return {what: [{**{key: row[key] for key in KEPT if key in row}, "index": row["at"],

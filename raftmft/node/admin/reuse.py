@@ -57,7 +57,7 @@ class ReuseChecks:
         """The requested version, or else the one that was removed or replaced last; None if it is not kept."""
         candidates, after = [], -1 << 63
         while page := self._machine.retention.trash_store.kept(command.path, trash=False, after=after,
-                                                           limit=MAX_CANDIDATES):
+                                                               limit=MAX_CANDIDATES):
             if isinstance(page, Rejection):
                 return None
             candidates += [(row["at"], row["version"]) for row in page if command.version in (0, row["version"])]

@@ -84,7 +84,7 @@ class AdminTls:
         if settings.admin_certificate:
             try:
                 self._install(Issued(_read(folder / settings.admin_certificate),
-                                  _read(folder / (settings.admin_key or settings.admin_certificate))))
+                                     _read(folder / (settings.admin_key or settings.admin_certificate))))
                 self._uses_site_certificate = True
             except (ConfigError, *_UNUSABLE) as error:
                 problem = f"admin_certificate or admin_key: {error}"

@@ -61,12 +61,14 @@ MAX_LINGERING = 16
 The others are closed immediately, and a TCP reset may discard their message.
 """
 TOO_MANY = "too many clients are logging in: try again in a moment"
-_CLOSE_MESSAGES = {"banned": "closing connections from banned addresses, most recently from %s",
-        "proxy": "the trusted load balancer at %s sent no valid PROXY header: %s",
-        "rate": "refusing connections that exceed login.rate_per_address, most recently from %s",
-        "dropped": "too many clients have not logged in yet (login.max_startups); dropped a connection from %s",
-        "files": "this process is running out of file descriptors (raise ulimit -n or LimitNOFILE=); refused %s",
-        "slow": "the connection from %s timed out before a worker accepted it"}
+_CLOSE_MESSAGES = {
+    "banned": "closing connections from banned addresses, most recently from %s",
+    "proxy": "the trusted load balancer at %s sent no valid PROXY header: %s",
+    "rate": "refusing connections that exceed login.rate_per_address, most recently from %s",
+    "dropped": "too many clients have not logged in yet (login.max_startups); dropped a connection from %s",
+    "files": "this process is running out of file descriptors (raise ulimit -n or LimitNOFILE=); refused %s",
+    "slow": "the connection from %s timed out before a worker accepted it",
+}
 
 
 class ClientListener:

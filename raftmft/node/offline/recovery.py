@@ -154,7 +154,7 @@ class Stopped:
         # The cluster id is written first. From then on, the node has no link to a former member, whatever state it
         # starts from. Since it is not a founder, it has no vote until its log gives it one.
         self.data_dir.write_seed(replace(self.seed, cluster_id=cluster_id, members=(spec,),
-                                          founder=False))
+                                         founder=False))
         offline.make_sole_voter(self._journal, row.id, command_of(Envelope(command), time.time_ns() // 1_000_000))
         self.data_dir.rejoin_record.unlink(missing_ok=True)  # No member is left that could readmit it.
         return cluster_id

@@ -97,7 +97,7 @@ def write_record(data_dir: DataDir, damage: PromisesLost) -> RejoinRecord | None
         return None
     record = RejoinRecord(damage.what, seed.cluster_id, seed.me, files.authority.read_bytes(), issued.certificate,
                           issued.key,
-                    make_key(), others)
+                          make_key(), others)
     *values, _ = astuple(record)
     body = msgpack.packb([*values, [list(astuple(other)) for other in others]])
     write_file(data_dir.rejoin_record, _HEAD.pack(MAGIC, VERSION, zlib.crc32(body)) + body)
@@ -115,7 +115,7 @@ def read_record(data_dir: DataDir) -> RejoinRecord | None:
         if (magic, version, checksum) == (MAGIC, VERSION, zlib.crc32(data[_HEAD.size:])):
             what, cluster_id, member, authority, certificate, key, new_key, others = unpack(data[_HEAD.size:])
             record = RejoinRecord(what, cluster_id, member, authority, certificate, key, new_key,
-                            tuple(Other(*other) for other in others))
+                                  tuple(Other(*other) for other in others))
             if not data_dir.seed.exists() or data_dir.certificates.key.read_bytes() != new_key:
                 return record
             _remove_record(data_dir)  # The process was interrupted just before this last step.

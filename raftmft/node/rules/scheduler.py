@@ -66,7 +66,7 @@ class RuleScheduler:
             gone = {member for member, silent_s in self._dead().items() if silent_s >= DEAD_AFTER_S}
             news += [*self._runs(now), *self._deaths(gone)]
             await self._reassign_events(gone | {member for member, silent_s in status.contacts.items()
-                                          if silent_s >= CUT_OFF_AFTER_S})
+                                                if silent_s >= CUT_OFF_AFTER_S})
         for one in news:
             if machine.events.mark(one.rule, one.subject) != one.mark:
                 await self._epoch.execute(one)

@@ -38,7 +38,7 @@ def log_mismatch(address: str, version: str, kexinit: bytes, kinds: Iterable[str
     remedy = next(ways(kex, keys, ciphers, macs, tuple(kinds), present), "")
     advice = f"to allow it, run: {remedy}" if remedy else "no setting would allow it"
     _log.say("a client at %s (%s) has no algorithms in common with this server; %s. It offers %s", address,
-              clipped(version, 64), advice, clipped(offered, MAX_CHARS), extra=fields(address=address))
+             clipped(version, 64), advice, clipped(offered, MAX_CHARS), extra=fields(address=address))
 
 
 def ways(kex: list[str], keys: list[str], ciphers: list[str], macs: list[str], kinds: tuple[str, ...],

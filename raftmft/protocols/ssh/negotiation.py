@@ -72,8 +72,8 @@ class NegotiatingConnection(TolerantConnection):
 
     def _log_mismatch(self) -> None:
         mismatch.log_mismatch(self.address, self.get_extra_info("client_version"), self._client_kexinit,
-                      {pair.key_algorithm.decode() for pair in self._server_host_keys.values()},
-                      [name.decode() for name in self._sig_algs])
+                              {pair.key_algorithm.decode() for pair in self._server_host_keys.values()},
+                              [name.decode() for name in self._sig_algs])
 
     @property
     def signature_algorithms(self) -> frozenset[bytes]:

@@ -205,7 +205,7 @@ class FileActions:
 
     def _facts_at(self, event: Event, file: str) -> Facts:
         return {**event.facts, **self._registry.facts(user=event.facts["user"], address=event.facts["address"],
-                                                  size=event.size, path="/" + file.split("/", 2)[-1], file=file)}
+                                                      size=event.size, path="/" + file.split("/", 2)[-1], file=file)}
 
     def _record(self, event: Event, kind: str, file: str, target: str | None = None) -> Facts:
         """Audits the action, and returns the facts of the event that it causes."""

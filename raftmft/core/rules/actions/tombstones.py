@@ -73,7 +73,7 @@ class Tombstones:
         except Refuse:
             return None
         tombstone = self._one("parent = :parent AND name = :name", now=now_ms, uid=self._namespace.view(user).uid,
-                            parent=resolved.parent, name=resolved.name)
+                              parent=resolved.parent, name=resolved.name)
         return (tombstone, resolved) if tombstone is not None and resolved.rights & WRITE else None
 
     def of_file(self, uid: int, file: int) -> Tombstone | None:
