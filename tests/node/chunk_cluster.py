@@ -220,7 +220,6 @@ class Member:
             placement=lambda: self.machine.settings.placement)
         replicas, quorum = self.cluster.replicas, self.cluster.quorum
         coverage = Coverage(
-            # type: ignore[arg-type]
             self.name, self, self.local_chunks, self.fetcher, self, self._storing, lambda: replicas,
             lambda: self.machine.settings.placement, lambda: quorum)
         hits = Deduplicator(self.name, self, self.local_chunks, self.fetcher.read, self.state)  # type: ignore[arg-type]
@@ -228,7 +227,6 @@ class Member:
         holders = ChunkLocator(self.name, self, self._is_here)
         self.presence = Presence(self._is_here, self._others, lambda _: True, holders.who_holds, self.fetcher.read)
         self.chunks = Chunks(
-            # type: ignore[arg-type]
             self.name, self.disk, self, self.fetcher, self.repairer, self._storing, lambda: replicas,
             coverage, lambda: quorum, hits, in_use)
         self.reads = Reads(self.state, self, self.name)  # type: ignore[arg-type]
@@ -236,7 +234,6 @@ class Member:
         self.surplus = Surplus(self.name, self, self.local_chunks, self.disk, self.machine.path, self._placed,
                                hits.shares,  # type: ignore[arg-type]
                                self.fetcher.read)
-        # type: ignore[arg-type]
         self.sweeper = Sweeper(self.name, self.state, self, self, self.local_chunks, self.disk, in_use, self.surplus,
                                self.fetcher.read)
         self.worker = SimpleNamespace(name="w", sessions={}, addresses={})

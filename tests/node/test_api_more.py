@@ -68,7 +68,6 @@ class Files:
             return index[chunk_id]
 
         placing = Placing(MEMBERS, [StorageMember(member, 100) for member in storing], replicas, frozenset(full))
-        # type: ignore[arg-type]
         self.client = Client(FilesApi(world.state, world, lambda: placing, who, read).operations())
 
     async def show(self, path: str = "/ann/f", **query: Any) -> Any:
