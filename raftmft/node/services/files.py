@@ -9,14 +9,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
-from operator import itemgetter
-from typing import Any
+from typing import Any, TypeVar
 
 import trio
 
 from raftmft.core import commands as c
 from raftmft.core.fs import downloads
-from raftmft.core.fs.namespace import ROW, Entry
 from raftmft.core.identity.access.rights import READ
 from raftmft.core.inspection.commands import ScreenedPublish, ScreenedRename
 from raftmft.core.manifest import Manifest
@@ -34,10 +32,9 @@ from raftmft.node.services.reads import End, Reads
 from raftmft.node.services.takeovers import Takeovers
 from raftmft.node.state import ReplicatedState
 from raftmft.node.workers.workers import Worker
-from raftmft.wire.worker import names, reads, uploads
+from raftmft.wire.worker import answers, names, reads, uploads
 from raftmft.wire.worker.routing import handles
 
-MAX_NAMES_A_PAGE = 1000
 PUBLISH_LIMIT_S = 4.5
 MAX_PLACEMENTS = 8
 """How often to try a publish or checkpoint if the membership keeps changing, before it fails."""
@@ -50,7 +47,7 @@ UMASK = 0o022
 """Applied to the mode of new files and directories, like sshd's usual umask. OpenSSH's sftp requests 0777 for every
 directory, and the Node.js client ssh2 requests 0666 for every file. A mode that is set later is not masked.
 """
-_row_of = itemgetter(*ROW)
+_Value = TypeVar("_Value")
 
 
 class Files:
@@ -63,6 +60,9 @@ class Files:
         self._state, self._epoch, self._chunks, self._reads = state, epoch, chunks, read_service
         self._takeovers = Takeovers(chunks.worker_of)
         self._digests = Digests()
+        machine = state.machine
+        self._answers = answers.Answers(
+            machine.namespace, machine.uploads, machine.inspection.pending, machine.tombstones)
         self._released: Batcher[c.EndUpload] = Batcher(
             self._end_all, delay_s=RELEASE_DELAY_S, most_at_once=RELEASES_AT_ONCE, most_waiting=MAX_RELEASED)
         state.subscribe(self._takeovers.applied)
@@ -80,31 +80,16 @@ class Files:
 
     @handles
     async def _stat(self, worker: Worker, request: names.Stat) -> names.Found:
-        user, path, follow = _user(worker, request.session), request.path, request.follow
+        user = _user(worker, request.session)
         await self._epoch.barrier()
-        machine = self._state.machine
-        known = request.own
-        own = machine.uploads.seen_at(user, request.session, path, follow=follow, among=known) if known else 0
-        looked = _answer(machine.namespace.look(user, path, follow=follow))
-        entry = looked["entry"]
-        if (held := machine.inspection.pending.own(user, path, follow=follow)) is not None:
-            entry = held.entry
-        elif entry is None and (found := machine.tombstones.at(user, path, now_ms())) is not None:
-            entry = found[0].entry
-        return names.Found(tuple(looked["path"]), None if entry is None else _entry(entry), own)
+        return _answer(self._answers.stat(user, request, now_ms()))
 
     @handles
     async def _list(self, worker: Worker, request: names.ListDirectory) -> names.Page:
-        user, path, after = _user(worker, request.session), request.path, request.after
-        if after is None:
+        user = _user(worker, request.session)
+        if request.after is None:
             await self._epoch.barrier()  # later pages rely on the barrier of the first
-        limit = max(1, min(request.limit, MAX_NAMES_A_PAGE))  # SQLite treats a negative limit as unlimited
-        machine = self._state.machine
-        rows = _answer(machine.namespace.rows(user, path, after, limit + 1))
-        own = machine.uploads.seen_in(user, request.session, path) if request.own else []
-        dots = _answer(machine.namespace.dots(user, path)) if after is None else []
-        return names.Page([*map(_row_of, dots), *rows[:limit]], len(rows) > limit,
-                          [(name, upload) for name, upload in own])
+        return _answer(self._answers.page(user, request))
 
     @handles
     async def _open(self, worker: Worker, request: reads.OpenFile) -> reads.Opened:
@@ -112,11 +97,10 @@ class Files:
         await self._settled(worker, request)
         with in_use.asking():
             value = await self._open_version(worker, request)
-            file, version, content = value["file"], value["version"], _content(value)
+            file, version, content = value["file"], value["version"], answers.content_of(value)
             in_use.opened(session, value["open"], file, version, content)
-        return reads.Opened(
-            value["open"], file, version, _entry(value["attrs"]), content, self._chunks.locate(content.id_list()),
-            value["digest"], self._digests.known(file, version), bool(value.get("checksum_only")))
+        return answers.opened(value["open"], value, content, self._chunks.locate(content.id_list()),
+                              self._digests.known(file, version))
 
     async def _open_version(self, worker: Worker, request: reads.OpenFile) -> dict[str, Any]:
         """Opens a version. A sender may also open its recent upload for a checksum only.
@@ -140,7 +124,7 @@ class Files:
             value = await self._epoch.value(c.BeginUpload(
                 _session(worker, request.session), request.path, create=request.create, truncate=request.truncate,
                 exclusive=request.exclusive, append=request.append, mode=_mode_of_new(request.mode)))
-            content = _content(value)
+            content = answers.content_of(value)
             is_old = bool(content.ids) and (value["partial"] or value["version"] < value["placement"])
             self._chunks.begin(value["upload"], worker, 0 if is_old else value["placement"], content)
         base = uploads.Base(value["version"], content, self._chunks.locate(content.id_list()))
@@ -360,16 +344,6 @@ def _mode_of_new(mode: int | None) -> int | None:
     return None if mode is None else mode & ~UMASK
 
 
-def _entry(entry: Entry) -> names.Entry:
-    return names.Entry(entry["id"], entry["version"], entry["kind"], entry["size"], entry["uid"], entry["gid"],
-                       entry["mode"], entry["atime"], entry["mtime"], entry["nlink"], entry.get("target", b""))
-
-
-def _content(value: dict[str, Any]) -> Manifest:
-    """Returns the manifest in a result of the state machine."""
-    return Manifest(value["size"], value["depth"], value["ids"])
-
-
 def _valid(manifest: Manifest) -> Manifest:
     problem = manifest.problem()
     if problem:
@@ -383,7 +357,7 @@ def _unless_refused(value: dict[str, Any]) -> dict[str, Any]:
     return value
 
 
-def _answer(value: Any) -> Any:
+def _answer(value: _Value | Rejection) -> _Value:
     if isinstance(value, Rejection):
         raise Rejected(value.code, value.text)
     return value

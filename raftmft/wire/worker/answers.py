@@ -1,0 +1,75 @@
+"""Computes the replies to read-only requests from the replicated state, for the node and for its workers.
+
+Nothing here waits or changes the state. The caller ensures that the state is recent enough: the node passes a read
+barrier, and a worker checks the node's lease.
+"""
+
+from __future__ import annotations
+
+from operator import itemgetter
+from typing import Any
+
+from raftmft.core.fs.namespace import ROW, Entry, Namespace
+from raftmft.core.fs.uploads import Uploads
+from raftmft.core.inspection.pending import PendingFiles
+from raftmft.core.manifest import Manifest
+from raftmft.core.outcome import Rejection
+from raftmft.core.rules.actions.tombstones import Tombstones
+from raftmft.wire.worker import names, reads
+from raftmft.wire.worker.chunks import Place
+
+MAX_NAMES_A_PAGE = 1000
+_row_of = itemgetter(*ROW)
+
+
+class Answers:
+    """Answers lookups and listings. `user` is always the user of the request's session."""
+
+    def __init__(self, namespace: Namespace, uploads: Uploads, pending: PendingFiles, tombstones: Tombstones) -> None:
+        self._namespace, self._uploads, self._pending, self._tombstones = namespace, uploads, pending, tombstones
+
+    def stat(self, user: str, request: names.Stat, now_ms: int) -> names.Found | Rejection:
+        """Returns what the session sees at a path, including its own upload, pending file or tombstone."""
+        path, follow = request.path, request.follow
+        looked = self._namespace.look(user, path, follow=follow)
+        if isinstance(looked, Rejection):
+            return looked
+        own = self._uploads.seen_at(user, request.session, path, follow=follow, among=request.own) if request.own else 0
+        entry = looked["entry"]
+        if (pending := self._pending.own(user, path, follow=follow)) is not None:
+            entry = pending.entry
+        elif entry is None and (found := self._tombstones.at(user, path, now_ms)) is not None:
+            entry = found[0].entry
+        return names.Found(tuple(looked["path"]), None if entry is None else entry_of(entry), own)
+
+    def page(self, user: str, request: names.ListDirectory) -> names.Page | Rejection:
+        """Returns one page of a directory."""
+        path, after = request.path, request.after
+        limit = max(1, min(request.limit, MAX_NAMES_A_PAGE))  # SQLite treats a negative limit as unlimited
+        rows = self._namespace.rows(user, path, after, limit + 1)
+        if isinstance(rows, Rejection):
+            return rows
+        dots = self._namespace.dots(user, path) if after is None else []
+        if isinstance(dots, Rejection):
+            return dots
+        own = self._uploads.seen_in(user, request.session, path) if request.own else []
+        return names.Page([*map(_row_of, dots), *rows[:limit]], len(rows) > limit,
+                          [(name, upload) for name, upload in own])
+
+
+def opened(number: int, value: dict[str, Any], content: Manifest, places: list[Place | None],
+           digests: dict[str, str]) -> reads.Opened:
+    """Returns the reply to an open. `value` has the format of OpenRead's value."""
+    return reads.Opened(number, value["file"], value["version"], entry_of(value["attrs"]), content, places,
+                        value["digest"], digests, bool(value.get("checksum_only")))
+
+
+def content_of(value: dict[str, Any]) -> Manifest:
+    """Returns the manifest in a result of the state machine."""
+    return Manifest(value["size"], value["depth"], value["ids"])
+
+
+def entry_of(entry: Entry) -> names.Entry:
+    """Converts an entry of the state machine to the form in which workers get it."""
+    return names.Entry(entry["id"], entry["version"], entry["kind"], entry["size"], entry["uid"], entry["gid"],
+                       entry["mode"], entry["atime"], entry["mtime"], entry["nlink"], entry.get("target", b""))
