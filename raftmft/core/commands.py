@@ -15,6 +15,7 @@ from raftmft.core.command import MemberSpec as MemberSpec
 from raftmft.core.command import Path as Path
 from raftmft.core.command import Verdict as Verdict
 from raftmft.core.command import by_wire_number
+from raftmft.core.fs import commands as _file_commands
 from raftmft.core.fs.commands import *
 from raftmft.core.identity.admins.commands import *
 from raftmft.core.identity.commands import *
@@ -28,3 +29,5 @@ from raftmft.core.rules.commands import *
 
 COMMANDS: dict[int, type[Command]] = by_wire_number(globals().values())
 """All commands by their wire numbers."""
+FILE_COMMANDS = frozenset(kind for kind in COMMANDS.values() if kind.__module__ == _file_commands.__name__)
+"""The commands with which sessions read and change files. They are by far the most frequent ones."""

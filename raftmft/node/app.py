@@ -44,7 +44,7 @@ from raftmft.cluster.renewing import settle
 from raftmft.cluster.repairer import Marker, Repairer
 from raftmft.cluster.replicator import Replicator
 from raftmft.coordination.swim import Load
-from raftmft.core.commands import ConfigSet
+from raftmft.core.commands import ConfigSet, ExpireMember
 from raftmft.core.features import SECOND
 from raftmft.core.identity.commands import Arrange, PlanStep
 from raftmft.core.machine.state_machine import Entry
@@ -71,7 +71,7 @@ from raftmft.node.chunks.space import DiskSpace, GrowthRate
 from raftmft.node.chunks.standins import StandIns
 from raftmft.node.chunks.surplus import Surplus
 from raftmft.node.chunks.survey import Survey
-from raftmft.node.chunks.sweep import Sweeper, contents_of
+from raftmft.node.chunks.sweep import CONTENT_COMMANDS, Sweeper, contents_of
 from raftmft.node.directory.revocations import end_revoked_sessions
 from raftmft.node.doctor.doctor import Doctor
 from raftmft.node.epoch import Epoch
@@ -241,7 +241,7 @@ class Node:
         self.presence = Presence(lambda chunk_id: self.local_chunks.find(chunk_id) is not None,
                                  lambda: {m.id: m.name for m in self.view.members() if m.id != self.me},
                                  self.view.alive, self.locator.who_holds, self.fetcher.read)
-        self.state.subscribe(self._applied)
+        self.state.subscribe(self._applied, (*CONTENT_COMMANDS, ConfigSet, Arrange, PlanStep))
         self.deduplicator = Deduplicator(self.me, self.links, self.local_chunks, self.fetcher.read, self.state)
         self.forwarding = Forwarding(self.me, self.pool.chain, lambda member: self.view.member(member) is not None)
         self.bulk = BulkServer(self.local_chunks, on_damaged=self.repairer.damaged, other=self._part_of_snapshot,
@@ -264,7 +264,7 @@ class Node:
     def _make_service(self) -> None:
         self.epoch = Epoch(self.driver, self.me, lambda: self.state.machine.settings.level,
                            lambda: self.state.machine.members.epoch(self.me))
-        self.state.subscribe(self.epoch.applied)
+        self.state.subscribe(self.epoch.applied, [ExpireMember])
         self.admitting = Admitting(self.state, self.epoch, self.data_dir.certificates,
                                    self.keys.present, now_ms, self._is_dead)
         self.renewal = Renewal(self.seed.cluster_id, self.me, self.data_dir.certificates, self.state, self.epoch,
@@ -292,7 +292,7 @@ class Node:
         self.bandwidth = Bandwidth(self.me, self.links, self.driver,
                                    lambda user: self.state.machine.profiles.rates(user),
                                    lambda: self.workers.live.values())
-        self.state.subscribe(self.bandwidth.changed)
+        self.state.subscribe(self.bandwidth.changed, Bandwidth.COMMANDS)
         self.dispatch = Dispatch(self.epoch, self.logins, self.files, self.chunks, self.bandwidth, self._greet,
                                  lambda: self.worker_settings.settled())
         self.workers = Workers(self.settings.worker_count, self.dispatch.handle, self._worker_gone,
@@ -307,7 +307,7 @@ class Node:
         self.evictions = Evictions(self.workers, self.client_listener.cut)
         self.worker_settings = WorkerSettings(self.state, self.keys.host_keys, self.vault.content_keys, self.workers)
         self.host_keys = HostKeys(self.state, self.epoch, self.keys, self.driver, now_ms)
-        self.state.subscribe(self.evictions.applied)
+        self.state.subscribe(self.evictions.applied, Evictions.COMMANDS)
         self.state.on_installed(self._installed)
         bootstrap = bootstrap_command(self.seed) if self.seed.founder else None
         self.duties = LeaderDuties(self.driver, self.state, bootstrap, self.view.dead, self.me)

@@ -7,15 +7,13 @@ The task uses the monotonic clock, and proposes nothing while no home or folder 
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import closing
 
 import trio
 
 from raftmft.core.identity.commands import PlanStep
 from raftmft.core.machine.database import open_reader
-from raftmft.core.machine.state_machine import Entry
-from raftmft.core.outcome import Outcome
 from raftmft.core.retention import eviction
 from raftmft.core.retention.commands import HoldAdd, HoldRelease, RetentionSet, RetentionStep, RetentionTick, TrashEvict
 from raftmft.core.retention.expiry import FILES_AT_ONCE
@@ -44,7 +42,7 @@ class RetentionDuty:
         self._retention, self._epoch, self._leads = state.machine.retention, epoch, leads
         self._path, self._evicted_s = state.machine.path, -EVICT_EVERY_S
         self._changed = trio.Event()
-        state.subscribe(self._applied)
+        state.subscribe(lambda *_: self._wake(), _CHANGES)
         state.on_installed(self._wake)
 
     async def run(self) -> None:
@@ -82,10 +80,6 @@ class RetentionDuty:
         versions = [version for version, _ in await trio.to_thread.run_sync(choose)]
         for at in range(0, len(versions), FILES_AT_ONCE):
             await self._epoch.execute(TrashEvict(tree, tuple(versions[at : at + FILES_AT_ONCE])))
-
-    def _applied(self, entries: Sequence[Entry], _: Sequence[Outcome]) -> None:
-        if any(isinstance(entry.envelope.command, _CHANGES) for entry in entries):
-            self._wake()
 
     def _wake(self) -> None:
         self._changed.set()

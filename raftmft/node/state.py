@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import logging
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 
 from raftmft.cluster.certificates import write_file
+from raftmft.core.command import Command
 from raftmft.core.machine.database import check_format
 from raftmft.core.machine.state_machine import Entry, Machine, discard
 from raftmft.core.manifest import Manifest
@@ -33,7 +34,7 @@ class ReplicatedState:
 
     def __init__(self, machine: Machine) -> None:
         self.machine = machine
-        self._subscribers: list[Subscriber] = []
+        self._subscribers: list[tuple[Subscriber, frozenset[type[Command]] | None]] = []
         self._on_installed: list[Callable[[], None]] = []
 
     @property
@@ -44,8 +45,13 @@ class ReplicatedState:
     def apply_batch(self, entries: Sequence[Entry]) -> list[Outcome]:
         """Applies committed entries in one transaction."""
         outcomes = self.machine.apply_batch(entries)
-        for subscriber in self._subscribers:
-            subscriber(entries, outcomes)
+        present = {type(entry.envelope.command) for entry in entries}
+        for subscriber, kinds in self._subscribers:
+            if kinds is None or present <= kinds:
+                subscriber(entries, outcomes)
+            elif present & kinds:
+                wanted = [at for at, entry in enumerate(entries) if type(entry.envelope.command) in kinds]
+                subscriber([entries[at] for at in wanted], [outcomes[at] for at in wanted])
         return outcomes
 
     def copy_to(self, path: str) -> int:
@@ -70,9 +76,13 @@ class ReplicatedState:
         """See ContentIndex.manifests_since."""
         return self.machine.browser.contents.manifests_since(after, limit)
 
-    def subscribe(self, subscriber: Subscriber) -> None:
-        """Registers a callback for every batch that is applied from now on."""
-        self._subscribers.append(subscriber)
+    def subscribe(self, subscriber: Subscriber, kinds: Iterable[type[Command]] | None = None) -> None:
+        """Registers a callback for the batches that are applied from now on. Callbacks run in the order of subscribing.
+
+        With `kinds`, it gets only the entries with these types of command, whatever their outcomes, and is not called
+        for a batch that has none. Without, it runs after every batch on every node, so it must be cheap.
+        """
+        self._subscribers.append((subscriber, None if kinds is None else frozenset(kinds)))
 
 
 def open_journal(data_dir: DataDir) -> Journal:

@@ -124,7 +124,7 @@ class Node:
         assert (self.session, self.world.begin(self.session, "up")["upload"]) == (SESSION, UPLOAD), "as the seeds say"
         self.commands = 0
         self.in_use = InUse(lambda upload: True, lambda file, version: True, None)  # type: ignore[arg-type]
-        state: Any = SimpleNamespace(machine=self.world.machine, subscribe=lambda _: None)
+        state: Any = SimpleNamespace(machine=self.world.machine, subscribe=lambda *_: None)
         me: Any = self
         self.files = Files(state, me, me, me)
         alone: Any = SimpleNamespace(on_message=lambda *_: None, status=lambda: SimpleNamespace(leader=None))

@@ -94,7 +94,7 @@ class Node:
         self.held: list[str] = []
         self.worker = SimpleNamespace(name=name, sessions={})
         self.servers: set[Any] = set()
-        state = SimpleNamespace(machine=cluster.world.machine, subscribe=lambda _: None)
+        state = SimpleNamespace(machine=cluster.world.machine, subscribe=lambda *_: None)
         epoch = _Epoch(cluster)
         self.files = Files(state, epoch, _Chunks(self), _Reads(epoch))  # type: ignore[arg-type]
         self._routes = Routes(self.files)

@@ -18,7 +18,7 @@ import os
 import socket
 import ssl
 import termios
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 
@@ -31,7 +31,6 @@ from raftmft.core.audit.commands import SyslogSent, SyslogSet
 from raftmft.core.audit.formats import cef_line, json_line, syslog_frame
 from raftmft.core.audit.log import AuditLog
 from raftmft.core.identity.commands import PlanStep
-from raftmft.core.machine.state_machine import Entry
 from raftmft.errors import ConfigError, RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.audit.reading import AuditReader
@@ -84,7 +83,7 @@ class Sender:
                  leads: Callable[[], bool]) -> None:
         self._machine, self._epoch, self._reader, self._vault, self._leads = state.machine, epoch, reader, vault, leads
         self._setting = trio.CancelScope()
-        state.subscribe(self._applied)
+        state.subscribe(lambda *_: self._setting.cancel(), (SyslogSet, PlanStep))
         state.on_installed(lambda: self._setting.cancel())
 
     async def run(self) -> None:
@@ -93,10 +92,6 @@ class Sender:
             with trio.CancelScope() as self._setting:
                 await self._serve()
                 await trio.sleep_forever()
-
-    def _applied(self, entries: Sequence[Entry], _: object) -> None:
-        if any(type(entry.envelope.command) in (SyslogSet, PlanStep) for entry in entries):
-            self._setting.cancel()
 
     async def _serve(self) -> None:
         retry_s = FIRST_RETRY_S

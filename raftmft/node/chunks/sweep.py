@@ -79,6 +79,8 @@ _FREES_NOTHING = (c.NoOp, c.Login, c.LoginRefused, c.OpenRead, c.RecordOpens, c.
                   SyslogSent)
 _CONTENT_FIELDS = {kind: [name for name, hint in kind.__annotations__.items() if hint.startswith("Manifest")]
                    for kind in c.COMMANDS.values()}
+CONTENT_COMMANDS = frozenset(kind for kind, names in _CONTENT_FIELDS.items() if names)
+"""The commands for which `contents_of` can return something."""
 
 ReadIndex = Callable[[bytes], Awaitable[bytes | bytearray]]
 
@@ -129,7 +131,9 @@ class Sweeper:
         """Totals since this node started."""
         self.last_error = ""
         """Why the last pass failed, or "" if it succeeded."""
-        state.subscribe(self._applied)
+        state.subscribe(self._record_references, CONTENT_COMMANDS)
+        state.subscribe(lambda *_: self._changed.set(), set(c.COMMANDS.values()).difference(_FREES_NOTHING))
+        state.subscribe(self._notice_expiry)
         state.on_installed(self._installed)
         links.handle(OPERATION, self._answer)
 
@@ -314,15 +318,15 @@ class Sweeper:
         return pack_keys(list(await self._in_use.among(keys)))
 
     # --- state changes ------------------------------------------------------------------------------------------------
-    def _applied(self, entries: Sequence[Entry], _: Sequence[Outcome]) -> None:
+    def _record_references(self, entries: Sequence[Entry], _: Sequence[Outcome]) -> None:
         if self._names is not None:
             self._names.applied(entries)
-        if not self._changed.is_set():
-            expired = self._state.machine.partials.expired
-            if expired != self._expired or any(
-                    type(entry.envelope.command) not in _FREES_NOTHING for entry in entries):
-                self._expired = expired
-                self._changed.set()
+
+    def _notice_expiry(self, *_: object) -> None:
+        expired = self._state.machine.partials.expired
+        if expired != self._expired:
+            self._expired = expired
+            self._changed.set()
 
     def _installed(self) -> None:
         if self._names is not None:

@@ -54,7 +54,7 @@ class ClusterKeys:
         self._host_keys: tuple[object, Mapping[str, bytes]] = None, {}
         links.handle(OFFER, self._offered)
         links.handle(GET, self._asked)
-        state.subscribe(self._applied)
+        state.subscribe(self._applied, (KeyRotate, Refound))
         state.on_installed(self._installed)
         self._switch()
 

@@ -73,7 +73,8 @@ class Roster:
         """Simulates a partition in a drill: all peer ports are reported as 0, which cannot be reached."""
         self._rows: tuple[MemberRow, ...] | None = None
         self._contacts = self._gather()
-        state.subscribe(self._applied)
+        state.subscribe(self._end_introduction)
+        state.subscribe(self._applied, (*_CHANGES, c.MemberBoot))
         state.on_installed(self._installed)
 
     # --- the replicated list ------------------------------------------------------------------------------------------
@@ -192,13 +193,16 @@ class Roster:
                 known[fingerprint] = replace(found[member], fingerprint=fingerprint)
         return known
 
-    def _applied(self, entries: Sequence[Entry], _: Sequence[Outcome]) -> None:
-        caught_up = 0 < self._introduced[0] <= self._state.applied
-        if caught_up:
+    def _end_introduction(self, *_: object) -> None:
+        """Drops the introduced contacts once this member's own list is at least as recent."""
+        if 0 < self._introduced[0] <= self._state.applied:
             self._introduced = (0, ())
-        if caught_up or any(type(entry.envelope.command) in _CHANGES for entry in entries):
             self._changed()
-        elif any(type(entry.envelope.command) is c.MemberBoot for entry in entries):
+
+    def _applied(self, entries: Sequence[Entry], _: Sequence[Outcome]) -> None:
+        if any(type(entry.envelope.command) in _CHANGES for entry in entries):
+            self._changed()
+        else:
             self._rows = None  # the member's version may have changed, but the contacts have not
 
     def _installed(self) -> None:

@@ -40,7 +40,7 @@ class Delivery:
         self._slots = trio.CapacityLimiter(MAX_RUNNING)
         self._changed_rules: set[str] = set()
         self._wake = trio.Event()
-        state.subscribe(lambda *_: self._applied())
+        state.subscribe(self._applied)
         state.on_installed(lambda: self._wake.set())
 
     async def run(self) -> None:
@@ -61,7 +61,7 @@ class Delivery:
                 with trio.move_on_at(all_at if rules and self._me in events.owners() else float("inf")):
                     await self._wake.wait()
 
-    def _applied(self) -> None:
+    def _applied(self, *_: object) -> None:
         stirred = self._machine.events.stirred
         while stirred:
             member, rule = stirred.pop()

@@ -10,7 +10,7 @@ from __future__ import annotations
 import logging
 import math
 import secrets
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
 from functools import partial
 
@@ -21,7 +21,6 @@ from raftmft.core.commands import Path
 from raftmft.core.identity.commands import PlanStep
 from raftmft.core.inspection.commands import HeldVerdict
 from raftmft.core.inspection.scope import Case
-from raftmft.core.machine.state_machine import Entry
 from raftmft.core.rules.commands import RuleSet
 from raftmft.core.rules.registry import Rule
 from raftmft.core.rules.triggers import INSPECT
@@ -61,6 +60,7 @@ class InspectionRunner:
         self._running: set[int] = set()
         self._backoff: dict[int, tuple[int, float]] = {}  # (failures, time of the next attempt)
         self._wake = trio.Event()
+        state.subscribe(lambda *_: self._backoff.clear(), (RuleSet, PlanStep))
         state.subscribe(self._applied)
         state.on_installed(lambda: self._wake.set())
 
@@ -104,10 +104,8 @@ class InspectionRunner:
                 with trio.move_on_after(LOOK_EVERY_S if owners else math.inf):
                     await self._wake.wait()
 
-    def _applied(self, entries: Sequence[Entry], _: object) -> None:
+    def _applied(self, *_: object) -> None:
         held = self._machine.inspection.pending
-        if self._backoff and any(type(entry.envelope.command) in (RuleSet, PlanStep) for entry in entries):
-            self._backoff.clear()
         if held.is_stirred:
             held.is_stirred = False
             self._wake.set()

@@ -17,6 +17,7 @@ import trio
 
 from raftmft.cluster.links import PeerLinks
 from raftmft.coordination.bandwidth import LEASE_S, Buckets, round_s
+from raftmft.core import commands as c
 from raftmft.errors import RaftmftError
 from raftmft.node.workers.workers import Worker
 from raftmft.raft.driver import RaftDriver
@@ -93,6 +94,9 @@ class Lessor:
 
 class Bandwidth:
     """Runs on every node. Keep `run` running, and call `changed` whenever limits may have changed."""
+
+    COMMANDS = frozenset(c.COMMANDS.values()) - c.FILE_COMMANDS - {c.NoOp}
+    """The commands that may change a limit, or the sessions to which it applies."""
 
     def __init__(self, me: str, links: PeerLinks, driver: RaftDriver, rates: Rates,
                  workers: Callable[[], Iterable[Worker]]) -> None:

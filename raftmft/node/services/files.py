@@ -65,7 +65,7 @@ class Files:
             machine.namespace, machine.uploads, machine.inspection.pending, machine.tombstones)
         self._released: Batcher[c.EndUpload] = Batcher(
             self._end_all, delay_s=RELEASE_DELAY_S, most_at_once=RELEASES_AT_ONCE, most_waiting=MAX_RELEASED)
-        state.subscribe(self._takeovers.applied)
+        state.subscribe(self._takeovers.applied, [c.BeginUpload])
 
     async def run(self) -> None:
         """Records reads, ends released uploads, and notifies workers of takeovers, until cancelled."""

@@ -143,7 +143,7 @@ class PlanFinisher:
     def __init__(self, state: ReplicatedState, epoch: Epoch, leads: Callable[[], bool]) -> None:
         self._state, self._epoch, self._leads = state, epoch, leads
         self._progress = trio.Event()
-        state.subscribe(self._applied)
+        state.subscribe(lambda *_: self._progress.set(), (PlanStart, PlanStep))
         state.on_installed(lambda: self._progress.set())
 
     async def run(self) -> None:
@@ -159,7 +159,3 @@ class PlanFinisher:
                     await _finish(self._epoch, plan)
                 except (Rejected, OutcomeUnknown) as error:
                     log.warning("a large change could not be finished: %s", error)
-
-    def _applied(self, entries: Sequence[Entry], _: Sequence[Outcome]) -> None:
-        if any(type(entry.envelope.command) in (PlanStart, PlanStep) for entry in entries):
-            self._progress.set()

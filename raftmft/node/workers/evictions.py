@@ -31,6 +31,9 @@ class Evictions:
     `cut` closes the connections from a network that the listener has accepted or is relaying.
     """
 
+    COMMANDS = (Arrange, BanAdd, PlanStep, SessionKill, UserRemove, UserSet)
+    """The commands that `applied` needs."""
+
     def __init__(self, workers: Workers, cut: Callable[[Network], None]) -> None:
         self._workers, self._cut = workers, cut
         self._users: set[str] = set()

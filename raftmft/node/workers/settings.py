@@ -45,7 +45,7 @@ class WorkerSettings:
         self._version = 0
         self._changed = trio.Event()
         self._sending = trio.Lock()
-        state.subscribe(self._applied)
+        state.subscribe(self._applied, _CHANGES)
         state.on_installed(self._change)
 
     def greet(self, worker: Worker) -> Settings:
@@ -82,9 +82,8 @@ class WorkerSettings:
             self._changed = trio.Event()
             await self.settled()
 
-    def _applied(self, entries: Sequence[Entry], outcomes: Sequence[Outcome]) -> None:
-        if any(outcome.ok and isinstance(entry.envelope.command, _CHANGES)
-               for entry, outcome in zip(entries, outcomes, strict=True)):
+    def _applied(self, _: Sequence[Entry], outcomes: Sequence[Outcome]) -> None:
+        if any(outcome.ok for outcome in outcomes):
             self._change()
 
     def _change(self) -> None:

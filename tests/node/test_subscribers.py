@@ -1,0 +1,30 @@
+"""Subscribers of the replicated state get exactly the entries that they asked for."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from raftmft.core.commands import BanRemove, Command, Envelope, Mkdir, NoOp
+from raftmft.core.machine.state_machine import Entry, Machine
+from raftmft.node.state import ReplicatedState
+from raftmft.wire.commands import decode_outcome, encode_outcome
+
+
+def test_a_subscriber_gets_the_entries_of_its_types_with_their_outcomes(tmp_path: Path) -> None:
+    state = ReplicatedState(Machine(str(tmp_path / "s"), encode_outcome=encode_outcome, decode_outcome=decode_outcome))
+    calls: list[tuple[str, list[int], list[int]]] = []
+
+    def subscribe(name: str, kinds: list[type[Command]] | None) -> None:
+        state.subscribe(lambda entries, outcomes: calls.append(
+            (name, [entry.index for entry in entries], [outcome.index for outcome in outcomes])), kinds)
+
+    def apply(*commands: Command) -> None:
+        state.apply_batch([Entry(state.applied + at, 0, Envelope(one)) for at, one in enumerate(commands, 1)])
+
+    subscribe("mkdir", [Mkdir])
+    subscribe("all", None)
+    subscribe("ban", [BanRemove])
+    apply(Mkdir(1, (b"a",)), NoOp(), Mkdir(1, (b"b",)))
+    apply(BanRemove("10.0.0.0/8"))
+    state.machine.close()
+    assert calls == [("mkdir", [1, 3], [1, 3]), ("all", [1, 2, 3], [1, 2, 3]), ("all", [4], [4]), ("ban", [4], [4])]
