@@ -119,6 +119,7 @@ from raftmft.node.tenants.session_policy import enforce_session_policy
 from raftmft.node.workers.evictions import Evictions
 from raftmft.node.workers.settings import WorkerSettings
 from raftmft.node.workers.workers import Worker, Workers
+from raftmft.polling import Poller
 from raftmft.raft.driver import RaftDriver
 from raftmft.raft.replica import Replica
 from raftmft.raft.snapshots import SnapshotFolder
@@ -157,6 +158,7 @@ class Node:
         # All files are opened, and their versions are checked, before the clean-stop marker is removed.
         self.ring = KeyRing.load(data_dir.cluster_key)
         self.had_crashed = data_dir.started_mark.exists() and not data_dir.clean_mark.exists()
+        self.poller = Poller()
         self._make_store()
         try:
             self._make_raft()
@@ -178,7 +180,7 @@ class Node:
         self.replica = Replica(self.me, founders, journal, self.state, snapshots=self.snapshots.held)
         self.replica.compaction.fit(self.space.now.size)
         self.driver = RaftDriver(self.replica, lambda member, body: self.links.send(member, RAFT, body),
-                                 lambda: self.links.together)
+                                 lambda: self.links.together, self.poller)
 
     def _make_store(self) -> None:
         # The timestamp makes this process's segment names differ from those of earlier processes.

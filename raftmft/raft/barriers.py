@@ -33,24 +33,25 @@ class Barriers:
     """The waiting reads of this member."""
 
     def __init__(self) -> None:
-        self._waiting: list[Waiter] = []
+        self.waiting: list[Waiter] = []
+        """The reads whose round has not started yet."""
 
     def __len__(self) -> int:
         """Returns the number of reads whose round has not started yet."""
-        return len(self._waiting)
+        return len(self.waiting)
 
     def add(self, notify: Callable[[], None]) -> Waiter:
         """Adds a read to the next round. `notify` is called when it may proceed. Raises NotApplied above MAX_WAITERS.
         """
-        if len(self._waiting) >= MAX_WAITERS:
+        if len(self.waiting) >= MAX_WAITERS:
             raise NotApplied(f"{MAX_WAITERS} reads are already waiting: try again later")
         waiter = Waiter(notify)
-        self._waiting.append(waiter)
+        self.waiting.append(waiter)
         return waiter
 
     def begin(self) -> list[Waiter]:
         """Starts a round and returns the reads that it serves, if any. Only one round may run at a time."""
-        round_, self._waiting = [waiter for waiter in self._waiting if not waiter.gone], []
+        round_, self.waiting = [waiter for waiter in self.waiting if not waiter.gone], []
         return round_
 
     def passed(self, round_: list[Waiter], index: int) -> None:
@@ -61,4 +62,4 @@ class Barriers:
 
     def failed(self, round_: list[Waiter]) -> None:
         """Moves the reads of a failed round to the next round."""
-        self._waiting += round_
+        self.waiting += round_

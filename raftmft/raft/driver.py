@@ -7,7 +7,8 @@ and during a sync.
 
 An iteration of trio's event loop costs as much as a round, and a timeout costs more. A message is therefore handled in
 the call that delivers it, the end of a sync is handled where it is detected, and a single timer serves all deadlines.
-Only proposals wait for the next iteration, so that those of one iteration share a round.
+The messages, proposals and reads of one batch of the poller (polling.py) share the round that runs after that batch.
+A proposal from a task waits for the next iteration, so that those of one iteration share a round too.
 
 After a failed write, fsync or apply, the driver raises and acknowledges nothing further. The node must then stop.
 """
@@ -24,13 +25,15 @@ import trio
 
 from raftmft.core.commands import Envelope, NoOp
 from raftmft.core.outcome import Code, Outcome, Rejection
-from raftmft.errors import NoQuorum, NotApplied, OutcomeUnknown
+from raftmft.errors import NoQuorum, NotApplied, OutcomeUnknown, RaftmftError
+from raftmft.polling import Poller
 from raftmft.raft import patches
 from raftmft.raft.barriers import PAUSE_S, ROUND_S, Barriers, Waiter
+from raftmft.raft.callbacks import Callbacks, Reply
 from raftmft.raft.compaction import Compaction
 from raftmft.raft.engine import LEADER
 from raftmft.raft.messages import MAX_PAYLOAD_BYTES
-from raftmft.raft.proposals import Proposal, Stage
+from raftmft.raft.proposals import Proposal
 from raftmft.raft.replica import RaftStatus, Replica, Work
 from raftmft.raft.syncing import SyncThread
 from raftmft.raft.transport import Outgoing
@@ -43,26 +46,34 @@ T = TypeVar("T")
 
 HAND_OVER_AGAIN_S = 0.1
 """A leadership transfer that has had no effect after this time is repeated, possibly to another follower."""
+MAX_PASSES = 8
+"""How often one `flush` continues with work that its callbacks have added, before it lets other tasks run."""
 
 
 class RaftDriver:
     """Runs one member's Raft as a trio task.
 
     `send(member, body)` queues a message on the control link without blocking, and returns False if the message will
-    certainly not be sent. Messages that are sent inside `together()` may share one write.
+    certainly not be sent. Messages that are sent inside `together()` may share one write. `poller` should be the
+    one whose callbacks call this driver.
     """
 
     def __init__(self, replica: Replica, send: Callable[[str, bytes], bool],
-                 together: Callable[[], AbstractContextManager[object]] = nullcontext) -> None:
+                 together: Callable[[], AbstractContextManager[object]] = nullcontext,
+                 poller: Poller | None = None) -> None:
         self._replica, self._send, self._together = replica, send, together
+        self._poller = poller or Poller()
         self._wake, self._timed_wake = trio.Event(), trio.Event()
         self._fatal: BaseException | None = None
         self._stopped = False
         self._thread: SyncThread | None = None  # set while `run` is running
         self._syncing: Work | None = None
         self._is_round_due = False
+        self._is_flush_due = False
+        self._is_flushing = False
+        self._callbacks = Callbacks()
         self._barriers, self._timed_barriers = Barriers(), Barriers()
-        self._deadlines: dict[trio.Event, float] = {}
+        self._deadlines: dict[Waiter, tuple[float, Callable[[int | RaftmftError], None]]] = {}
         self._asked_for: list[Waiter] = []
         self._ask_again_at = 0.0
         self._last_leader: str | None = None
@@ -76,40 +87,68 @@ class RaftDriver:
         NotApplied if the proposal never left this member's queue, otherwise with OutcomeUnknown.
         """
         thread = self._thread = SyncThread()
+        watch = self._poller.watch(thread.fileno(), partial(self._end_sync, thread), after_batch=self.flush)
         try:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._follow_clock, thread)
-                nursery.start_soon(self._follow_syncs, thread)
+                nursery.start_soon(watch.wait)
                 nursery.start_soon(self._run_timed_barriers)
                 task_status.started()
                 while self._fatal is None:
                     await self._wake.wait()
                     self._wake = trio.Event()
-                    self._go_on(is_round_due=True)
+                    self._is_round_due = self._is_flush_due = True
+                    self.flush()
                 nursery.cancel_scope.cancel()
         finally:
             self._stopped, self._thread = True, None
-            for is_over in self._deadlines:
-                is_over.set()
+            watch.stop()
+            for waiter in list(self._deadlines):
+                self._end_read(waiter)
+            self._callbacks.run()
             await self._finish_sync(thread)
             thread.close()
             try:
                 self._replica.close()
             except Exception as error:  # the journal's last write failed, but no message depended on it
                 self._fatal = self._fatal or error
+            self._callbacks.run()
         if self._fatal is not None:
             raise self._fatal
 
     # --- public interface ------------------------------------------------------------------------------------------
     def receive(self, member_id: str, body: bytes) -> None:
         """Handles one Raft message from a peer. Never raises. Messages after a fatal error are ignored."""
-        if self._fatal is None and not self._stopped:
-            self._guard(partial(self._receive, member_id, body))
+        if self._fatal is not None or self._stopped:
+            return
+        try:
+            self._is_round_due |= self._replica.receive(member_id, body)
+        except Exception as error:
+            self._stop(error)
+        self._is_flush_due = True
+        if not self._poller.in_batch and not self._wake.is_set():
+            self.flush()
 
-    def _receive(self, member_id: str, body: bytes) -> None:
-        is_round_due = self._replica.receive(member_id, body)
-        if not self._wake.is_set():
-            self._go_on(is_round_due=is_round_due)
+    def flush(self) -> None:
+        """Runs the round that is due, applies entries, serves reads, and calls the callbacks. Never raises.
+
+        What has to wait for a sync in progress continues when that has finished. In a callback, this does nothing,
+        because the `flush` that runs the callback continues afterward.
+        """
+        if self._is_flushing or not self._is_flush_due:
+            return
+        self._is_flushing = True
+        try:
+            for _ in range(MAX_PASSES):
+                self._is_flush_due = False
+                self._go_on()
+                if self._callbacks.due:
+                    self._callbacks.run()
+                if not self._is_flush_due:
+                    return
+            self._wake.set()
+        finally:
+            self._is_flushing = False
 
     def peer_connected(self, member_id: str) -> None:
         """Records that a control link to the member was established."""
@@ -150,7 +189,7 @@ class RaftDriver:
 
     @property
     def waiting_reads(self) -> int:
-        """The number of callers that are waiting in `barrier`."""
+        """The number of callers that are waiting for a read barrier."""
         return len(self._deadlines)
 
     def want_members(self, listed: Collection[str], ready: Collection[str]) -> None:
@@ -158,35 +197,48 @@ class RaftDriver:
         self._replica.want_members(listed, ready)
         self._wake.set()
 
-    async def propose(self, envelope: Envelope, *, timeout_s: float) -> Outcome:
-        """Proposes the command and returns its outcome once it is durable on a majority and applied locally.
+    def submit(self, envelope: Envelope, timeout_s: float,
+               done: Callable[[Outcome | RaftmftError], None]) -> Proposal | None:
+        """Proposes the command, and calls `done` exactly once, possibly before returning. Never raises.
 
-        Raises NotApplied (NoQuorum after `timeout_s`) if the command will certainly never be applied, and
-        OutcomeUnknown if it may be. A command that is too large yields a rejection with index 0. After cancellation,
-        the outcome is unknown.
+        `done` receives the outcome once the command is durable on a majority and applied locally. It receives
+        NotApplied (NoQuorum after `timeout_s`) if the command will certainly never be applied, and OutcomeUnknown if it
+        may be. A command that is too large yields a rejection with index 0. `done` may call the driver, and its
+        exceptions are logged. Returns the proposal for `withdraw`, or None if it was refused immediately.
         """
+        due = self._callbacks.due
         try:
             payload = encode_envelope(envelope)
+            assert len(payload) <= MAX_PAYLOAD_BYTES, "encode_envelope keeps a lower limit"
+            if self._stopped or self._fatal is not None:
+                raise NotApplied("this node is stopping")
+            proposal: Proposal = Proposal(payload, patches.monotonic() + timeout_s,
+                                          lambda: due.append((done, proposal.error or proposal.outcome)), envelope)
+            self._replica.propose(proposal)
         except FrameError as error:
-            return Outcome(0, rejection=Rejection(Code.INVALID, str(error)))
-        assert len(payload) <= MAX_PAYLOAD_BYTES, "encode_envelope keeps a lower limit"
-        if self._stopped or self._fatal is not None:
-            raise NotApplied("this node is stopping")
-        task = trio.lowlevel.current_task()
-        proposal = Proposal(payload, patches.monotonic() + timeout_s, partial(trio.lowlevel.reschedule, task),
-                            envelope)
-        self._replica.propose(proposal)
-        self._wake.set()
+            self._refuse(done, Outcome(0, rejection=Rejection(Code.INVALID, str(error))))
+            return None
+        except NotApplied as error:
+            self._refuse(done, error)
+            return None
+        self._is_round_due = self._is_flush_due = True
+        if not self._poller.in_batch and not self._is_flushing:
+            self._wake.set()
+        return proposal
 
-        def withdraw(_: Callable[[], None]) -> trio.lowlevel.Abort:
+    def withdraw(self, proposal: Proposal | None) -> None:
+        """Abandons a proposal, whose outcome is then unknown. Its callback is called only if it had already ended."""
+        if proposal is not None:
             self._replica.table.withdraw(proposal)
-            return trio.lowlevel.Abort.SUCCEEDED
 
-        await trio.lowlevel.wait_task_rescheduled(withdraw)
-        if proposal.error is not None:
-            raise proposal.error
-        assert proposal.outcome is not None and proposal.stage == Stage.DONE
-        return proposal.outcome
+    def _refuse(self, done: Callable[[T], None], result: T) -> None:
+        self._callbacks.due.append((done, result))
+        self._callbacks.run()
+
+    async def propose(self, envelope: Envelope, *, timeout_s: float) -> Outcome:
+        """Returns or raises the result of `submit`. After cancellation, the outcome is unknown."""
+        reply: Reply[Outcome] = Reply()
+        return await reply.wait(partial(self.withdraw, self.submit(envelope, timeout_s, reply.set)))
 
     async def hand_over(self, to: str | None = None) -> None:
         """Transfers leadership to a follower (`to`, if given), and returns when this member is not the leader.
@@ -199,37 +251,46 @@ class RaftDriver:
             self._wake.set()
             await trio.sleep(HAND_OVER_AGAIN_S)
 
-    async def barrier(self, *, timeout_s: float, timed: bool = False) -> int:
-        """Waits until the local state includes everything that was acknowledged anywhere before the call, and returns
-        that index. With `timed`, the state also has the cluster's current time.
+    def read_then(self, timeout_s: float, done: Callable[[int | RaftmftError], None], *,
+                  timed: bool = False) -> Waiter | None:
+        """Calls `done` with an index once the local state includes everything that was acknowledged anywhere before
+        this call. With `timed`, the state also has the cluster's current time. Never raises.
 
         One round serves all callers that arrived before it began. A round is a request to the leader (readindex.py) or,
-        with `timed`, a no-op entry. Raises NoQuorum after `timeout_s`.
+        with `timed`, a no-op entry. `done` is called as in `submit`: with NoQuorum after `timeout_s`, and with
+        NotApplied if the node is stopping or too many reads are waiting. Returns the read for `withdraw_read`.
         """
-        if self._stopped or self._fatal is not None:
-            raise NotApplied("this node is stopping")
-        await trio.lowlevel.checkpoint_if_cancelled()
-        is_over = trio.Event()
-        waiter = (self._timed_barriers if timed else self._barriers).add(is_over.set)
-        self._deadlines[is_over] = patches.monotonic() + timeout_s
         try:
-            if timed:
-                self._timed_wake.set()
-            elif not self._asked_for:
-                self._guard(self._serve_reads)
-            if not waiter.index:
-                await is_over.wait()
-        finally:
+            if self._stopped or self._fatal is not None:
+                raise NotApplied("this node is stopping")
+            waiter: Waiter = (self._timed_barriers if timed else self._barriers).add(lambda: self._end_read(waiter))
+        except NotApplied as error:
+            self._refuse(done, error)
+            return None
+        self._deadlines[waiter] = (patches.monotonic() + timeout_s, done)
+        if timed:
+            self._timed_wake.set()
+        elif not self._asked_for:
+            self._is_flush_due = True
+            if not self._poller.in_batch:
+                self.flush()
+        return waiter
+
+    def withdraw_read(self, waiter: Waiter | None) -> None:
+        """Abandons a read. Its callback is called only if it had already ended."""
+        if waiter is not None:
             waiter.gone = True
-            del self._deadlines[is_over]
-        if not waiter.index:
-            raise NoQuorum("no quorum: no majority confirmed the read in time")
-        return waiter.index
+            self._deadlines.pop(waiter, None)
+
+    async def barrier(self, *, timeout_s: float, timed: bool = False) -> int:
+        """Returns or raises the result of `read_then`."""
+        await trio.lowlevel.checkpoint_if_cancelled()
+        reply: Reply[int] = Reply()
+        return await reply.wait(partial(self.withdraw_read, self.read_then(timeout_s, reply.set, timed=timed)))
 
     # --- the loop ----------------------------------------------------------------------------------------------------
-    def _go_on(self, *, is_round_due: bool) -> None:
+    def _go_on(self) -> None:
         """Does all work that is possible now. The rest waits for the end of the sync or the next loop iteration."""
-        self._is_round_due |= is_round_due
         if self._thread is None or self._fatal is not None:
             return
         replica = self._replica
@@ -255,29 +316,32 @@ class RaftDriver:
         if replica.wants_tick():
             self._wake.set()
 
-    async def _follow_syncs(self, thread: SyncThread) -> None:
-        while self._fatal is None:
-            await self._end_sync(thread)
-            self._go_on(is_round_due=self._replica.engine.state() == LEADER or self._replica.wants_tick())
-
-    async def _end_sync(self, thread: SyncThread) -> None:
-        """Waits until the next batch is durable, and sends the messages that depended on it."""
+    def _end_sync(self, thread: SyncThread) -> None:
+        """Sends the messages that depended on the batch that the thread has just made durable."""
+        replica, work, self._syncing = self._replica, self._syncing, None
         try:
-            thread.check()
-            await thread.wait()
+            thread.finish()
+            if self._fatal is None and work is not None and work.batch is not None:
+                replica.persisted(work.batch)
+                self._release(work.late)
         except Exception as error:
             self._stop(error)
-        work, self._syncing = self._syncing, None
-        if work is not None and work.batch is not None:
-            self._guard(partial(self._replica.persisted, work.batch))
-            self._guard(partial(self._release, work.late))
+        self._is_round_due |= replica.engine.state() == LEADER or replica.wants_tick()
+        self._is_flush_due = True
 
     async def _finish_sync(self, thread: SyncThread) -> None:
         # Shielded, because the journal is unusable unless a batch that was taken reaches the disk.
         while self._syncing is not None:
             with trio.CancelScope(shield=True, deadline=trio.current_time() + self._replica.engine.timing.tick_s):
-                await self._end_sync(thread)
+                await trio.lowlevel.wait_readable(thread.fileno())
+                self._end_sync(thread)
+            try:
+                thread.check()
+            except RaftmftError as error:
+                self._stop(error)
+                self._syncing = None
             self._expire()
+            self._callbacks.run()
 
     async def _follow_clock(self, thread: SyncThread) -> None:
         replica, tick_s = self._replica, self._replica.engine.timing.tick_s
@@ -287,7 +351,8 @@ class RaftDriver:
             if replica.persisting_s >= tick_s:  # during a slow sync, continue the work that needs no disk
                 self._guard(thread.check)
                 self._guard(lambda: self._release(replica.beat()))
-            self._go_on(is_round_due=True)
+            self._is_round_due = self._is_flush_due = True
+            self.flush()
 
     def _release(self, box: list[Outgoing]) -> None:
         if box:
@@ -299,9 +364,8 @@ class RaftDriver:
     def _expire(self) -> None:
         now = patches.monotonic()
         self._replica.table.expire(now)
-        for is_over, deadline in self._deadlines.items():
-            if deadline <= now:
-                is_over.set()
+        for waiter in [waiter for waiter, (deadline, _) in self._deadlines.items() if deadline <= now]:
+            self._end_read(waiter)
         if self._asked_for and now >= self._ask_again_at:
             self._replica.reads.forget()
             self._told(0)
@@ -324,12 +388,19 @@ class RaftDriver:
     # --- read barriers -----------------------------------------------------------------------------------------------
     def _serve_reads(self) -> None:
         """Starts a round for the waiting reads, unless one is in progress, and sends the messages that need no sync."""
-        if not self._asked_for and self._barriers and (now := patches.monotonic()) >= self._ask_again_at:
+        if not self._asked_for and self._barriers.waiting and (now := patches.monotonic()) >= self._ask_again_at:
             self._asked_for = self._barriers.begin()
             if self._asked_for:
                 self._ask_again_at = now + ROUND_S
                 self._replica.reads.ask(self._told)
         self._release(self._replica.hurry())
+
+    def _end_read(self, waiter: Waiter) -> None:
+        """Makes the read's callback due, with its index or, if it has none, with NoQuorum."""
+        waiter.gone = True
+        if waiting := self._deadlines.pop(waiter, None):
+            result = waiter.index or NoQuorum("no quorum: no majority confirmed the read in time")
+            self._callbacks.due.append((waiting[1], result))
 
     def _told(self, index: int) -> None:
         """Receives the result of ReadIndex.ask."""
@@ -349,6 +420,7 @@ class RaftDriver:
             while round_ := barriers.begin():
                 if index := await self._pass_log():
                     barriers.passed(round_, index)
+                    self._callbacks.run()
                 else:
                     barriers.failed(round_)
                     await trio.sleep(PAUSE_S)

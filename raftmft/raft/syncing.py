@@ -15,8 +15,6 @@ import sys
 import threading
 from collections.abc import Callable
 
-import trio
-
 from raftmft.errors import RaftmftError
 
 ONE = (1).to_bytes(8, sys.byteorder)
@@ -36,23 +34,23 @@ class SyncThread:
         self._thread.start()
 
     def begin(self, step: Callable[[], object]) -> None:
-        """Starts `step` in the thread. It cannot be cancelled. `wait` must have finished for the previous step."""
+        """Starts `step` in the thread. It cannot be cancelled. `finish` must have been called for the previous step."""
         assert not self._running, "one step at a time"
         self._step, self._running = step, True
         os.write(self._begin, ONE)
 
     def check(self) -> None:
-        """Raises RaftmftError if the thread has died. Its step may not have finished, and `wait` would never return."""
+        """Raises RaftmftError if the thread has died. The end of its step would then never be reported."""
         if not self._thread.is_alive():
             self._running = False
             raise RaftmftError("the journal's sync thread has died")
 
-    async def wait(self) -> None:
-        """Waits for the current step, or for the next one if none is running, and raises the step's exception, if any.
+    def fileno(self) -> int:
+        """Returns the descriptor that is readable once the step has ended."""
+        return self._done
 
-        After cancellation, `wait` must be called again for that step.
-        """
-        await trio.lowlevel.wait_readable(self._done)
+    def finish(self) -> None:
+        """Takes the step's result after `fileno` has become readable, and raises the step's exception, if any."""
         os.read(self._done, len(ONE))
         self._running = False
         error, self._error = self._error, None
@@ -60,7 +58,7 @@ class SyncThread:
             raise error
 
     def close(self) -> None:
-        """Stops the thread and closes its descriptors. Idempotent. Does nothing if a step has not been waited for,
+        """Stops the thread and closes its descriptors. Idempotent. Does nothing if a step is not finished,
         because that step may be blocked on the disk. The exit of the process then cleans up.
         """
         if self._begin < 0 or self._running:

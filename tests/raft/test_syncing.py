@@ -15,9 +15,14 @@ from raftmft.errors import RaftmftError
 from raftmft.raft.syncing import SyncThread
 
 
+async def wait(thread: SyncThread) -> None:
+    await trio.lowlevel.wait_readable(thread.fileno())
+    thread.finish()
+
+
 async def run(thread: SyncThread, step: Callable[[], object]) -> None:
     thread.begin(step)
-    await thread.wait()
+    await wait(thread)
 
 
 async def test_the_loop_goes_on_while_a_step_blocks() -> None:
@@ -51,7 +56,7 @@ async def test_a_wait_that_was_cancelled_can_be_taken_up_again() -> None:
         assert first.cancelled_caught
         gate.set()
         with trio.fail_after(60):
-            await thread.wait()
+            await wait(thread)
     finally:
         gate.set()
         thread.close()

@@ -6,6 +6,7 @@ in the loop. Tasks are scheduled in the same order in every run.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Iterator
 from random import Random
 from typing import Any
@@ -18,20 +19,27 @@ from raftmft.raft import driver, patches
 
 
 class InlineSyncs:
-    """A SyncThread without a thread: a step runs when it is waited for."""
+    """A SyncThread without a thread: a step runs when its end is handled."""
 
     def __init__(self) -> None:
-        self._begin, self._steps = trio.open_memory_channel[Callable[[], object]](1)
+        self._done = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
+        self._steps: list[Callable[[], object]] = []
 
     def begin(self, step: Callable[[], object]) -> None:
-        self._begin.send_nowait(step)
+        self._steps.append(step)
+        os.eventfd_write(self._done, 1)
 
-    async def wait(self) -> None:
-        (await self._steps.receive())()
+    def fileno(self) -> int:
+        return self._done
+
+    def finish(self) -> None:
+        os.eventfd_read(self._done)
+        self._steps.pop()()
 
     def check(self) -> None: ...
 
-    def close(self) -> None: ...
+    def close(self) -> None:
+        os.close(self._done)
 
 
 async def _run_inline(work: Callable[..., Any], *args: Any, **_: Any) -> Any:
