@@ -22,6 +22,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from raftmft.core.audit import tables as audit
+from raftmft.core.command import EIGHTH as EIGHTH
 from raftmft.core.command import FIFTH as FIFTH
 from raftmft.core.command import FIRST as FIRST
 from raftmft.core.command import FOURTH as FOURTH
@@ -101,6 +102,7 @@ LEVELS: tuple[Level, ...] = (
     _collect(FIFTH, "rules and events, inspection of uploads, retention, evidence"),
     _collect(SIXTH, "temporary names, complete downloads, events in order, results of actions"),
     _collect(SEVENTH, "safer trash and expiry, large changes in steps, per-user subdirectories, directory limits"),
+    _collect(EIGHTH, "small uploads in one log entry, read leases"),
 )
 CURRENT = Features(LEVELS)
 """The levels that this program supports."""

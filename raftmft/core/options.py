@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.features import FIFTH, FIRST, FOURTH, SECOND, SEVENTH, SIXTH, THIRD
+from raftmft.core.features import EIGHTH, FIFTH, FIRST, FOURTH, SECOND, SEVENTH, SIXTH, THIRD
 from raftmft.core.identity.credentials.host_keys import (
     ALGORITHMS_KEY,
     MODERN,
@@ -132,6 +132,8 @@ SESSIONS_KEY, UPLOAD_KEY, DOWNLOAD_KEY = "limit.sessions", "limit.upload_rate", 
 BAN_AFTER_KEY, WINDOW_KEY, BAN_KEY, ALWAYS_KEY = "guess.ban_after", "guess.window_s", "guess.ban_s", "guess.always"
 ENCRYPTION_KEY, ON, OFF = "content.encryption", "on", "off"
 OPENS_KEY, RELAXED, OPENS_SINCE = "audit.opens", "relaxed", "opens_since"
+INLINE_KEY = "upload.inline"
+READS_KEY, LEASED = "reads.mode", "leased"
 
 OPTIONS: dict[str, Option] = {option.key: option for option in (
     Option("replicas", "int", "", f"a whole number, 1 to {MAX_REPLICAS}",
@@ -214,6 +216,14 @@ OPTIONS: dict[str, Option] = {option.key: option for option in (
            "maximum number of directories and links in a home or folder that has no limit of its own; 0 means no "
            "limit, and is the default in clusters that had users before feature level 7", _whole(0, MAX_DIRECTORIES),
            level=SEVENTH),
+    Option(INLINE_KEY, "word", ON, "on or off",
+           "whether a file of up to 64 KiB is uploaded as a single Raft log entry, which is about three times as fast; "
+           "an exclusive create then does not notice another session's plain open that is under a second old; off is "
+           "the default in clusters that had users before feature level 8", _one_of(ON, OFF), level=EIGHTH),
+    Option(READS_KEY, "word", "strict", "strict or leased",
+           "how a node ensures that a read is current: with strict, it asks the leader each time; with leased, it "
+           "answers locally under a lease, which is faster but relies on clocks and lets a failed node briefly delay "
+           "writes", _one_of("strict", LEASED), level=EIGHTH),
 )}
 
 
@@ -237,6 +247,16 @@ class Options:
     def opens_are_relaxed(self) -> bool:
         """Whether opens for reading are audited after the response instead of before it."""
         return bool(self.get(OPENS_KEY) == RELAXED)
+
+    @property
+    def uploads_are_inline(self) -> bool:
+        """Whether a small upload may be a single log entry (fs/inline_uploads.py)."""
+        return self._settings.level >= EIGHTH and self.get(INLINE_KEY) == ON
+
+    @property
+    def reads_are_leased(self) -> bool:
+        """Whether members answer reads under a lease instead of asking the leader."""
+        return bool(self.get(READS_KEY) == LEASED)
 
     @property
     def opens_since(self) -> int:

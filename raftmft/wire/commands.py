@@ -21,7 +21,7 @@ from typing import Any
 import msgpack
 
 from raftmft.core.command import Verdict
-from raftmft.core.commands import COMMANDS, Attrs, Command, CommandId, Envelope, MemberSpec
+from raftmft.core.commands import COMMANDS, Attrs, Command, CommandId, Envelope, MemberSpec, UploadTarget
 from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.wire.frames import FrameError, unpack
@@ -31,7 +31,7 @@ MAX_COMMAND = 480 * 1024
 """The maximum size of an encoded envelope in bytes. The Raft engine stalls on commands close to its batch size."""
 MAX_OUTCOME_DEPTH = 16
 _INT_MIN, _MAX_INT = -(1 << 63), (1 << 63) - 1
-_NESTED = (Attrs, CommandId, Manifest, Verdict, MemberSpec)
+_NESTED = (Attrs, CommandId, Manifest, Verdict, MemberSpec, UploadTarget)
 
 # A codec is a pair of functions that convert to and from msgpack types. Both raise FrameError for a wrong type.
 _Convert = Callable[[Any], Any]

@@ -43,8 +43,10 @@ JUNK = st.recursive(st.none() | st.booleans() | st.integers(-9, 50) | st.floats(
 
 
 MANIFEST, ATTRS = Manifest(1, 0, b"i" * 32), c.Attrs(1, 2, None, 4, 5, 6)
+TARGET = c.UploadTarget(1, b"a", 2, 3, 0o644, "/a", "/:in/a")
 SPEC = c.MemberSpec("id", "n1", "host", 1, 2, 3, "ff", "standby", 7)
 FULL: dict[type[c.Command], c.Command] = {type(x): x for x in (
+    c.PutFile(1, TARGET, MANIFEST, b"x", "d", ATTRS, True), c.RegisterUpload(1, TARGET, True),
     c.AdminAdd("ann", "admin", "root"),
     c.AdminSet("ann", "viewer", False, "root"),
     c.AdminRemove("ann", "root"),

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import field
+from dataclasses import dataclass, field
 
-from raftmft.core.command import FIRST, SIXTH, Attrs, Command, Path, command
+from raftmft.core.command import EIGHTH, FIRST, SIXTH, Attrs, Command, Path, command
 from raftmft.core.manifest import Manifest
 
 
@@ -117,6 +117,55 @@ class EndUpload(Command):
     session: int
     upload: int
     keep: bool = True
+
+
+@dataclass(frozen=True, slots=True)
+class UploadTarget:
+    """What an inline upload was bound to when it was opened (inline_uploads.py).
+
+    That is the name `name` in the directory `parent` or, if `file` is not 0, that file, whose version was `base`.
+    `mode` has no type bits. `path` and `label` are the path and the path in a shared folder, for the audit log.
+    """
+
+    parent: int
+    name: bytes
+    file: int
+    base: int
+    mode: int
+    path: str
+    label: str | None
+
+
+@command(190, EIGHTH)
+class PutFile(Command):
+    """Records the open of an inline upload and publishes it, like BeginUpload followed by Publish.
+
+    `stored` is the file's only chunk in its stored form, and is empty for an empty file. The state machine does not
+    keep it; the members that own the chunk store it when they apply the entry.
+
+    Value: {}, or with `goes_on` that of Publish and "is_live", which tells whether the upload stays live. Its ID is
+    then the new version.
+    """
+
+    session: int
+    target: UploadTarget
+    manifest: Manifest
+    stored: bytes
+    digest: str
+    attrs: Attrs
+    goes_on: bool = False
+
+
+@command(191, EIGHTH)
+class RegisterUpload(Command):
+    """Turns an inline upload into a live one. Value: {"upload": its ID, "file": int, "placement": int}.
+
+    With `is_synced`, the upload has published the version `target.base` with PutFile, and continues from it.
+    """
+
+    session: int
+    target: UploadTarget
+    is_synced: bool = False
 
 
 @command(40, FIRST)

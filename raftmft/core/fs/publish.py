@@ -132,9 +132,10 @@ class Publisher:
         manifest, state = command.manifest, self._state
         old_size, old_version, mode, atime, maker = state.db.execute(
             "SELECT size, version, mode, atime, gid FROM inodes WHERE id = ?", (file,)).fetchone()
-        # After an fsync, an upload continues with the file that it has created, which still counts as new.
-        is_new = upload.file > upload.id and old_version == upload.base and maker == principal.uid
-        fresh, is_synced = self._namespace.fresh, upload.id < upload.base == old_version
+        # After an fsync, an upload continues with the file that it has created, which still counts as new. An inline
+        # upload has the same ID as the file and the version that it has published.
+        is_new = upload.file >= upload.id and old_version == upload.base and maker == principal.uid
+        fresh, is_synced = self._namespace.fresh, upload.id <= upload.base == old_version
         is_own = fresh.may_rewrite(principal.uid, file, name, place.rights, is_being_written=True)
         is_new = is_new or (is_synced and fresh.may_continue(principal.uid, file, place.rights))
         need(place.rights, WRITE if is_new or is_own else OVERWRITE)

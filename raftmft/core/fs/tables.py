@@ -7,7 +7,7 @@ be valid text. A partial upload never has the same name as a published entry.
 
 from __future__ import annotations
 
-from raftmft.core.command import FIRST, SECOND, SEVENTH, SIXTH
+from raftmft.core.command import EIGHTH, FIRST, SECOND, SEVENTH, SIXTH
 from raftmft.core.layout import Layout, Table
 
 
@@ -97,6 +97,11 @@ _LEVEL_7 = (
     "INSERT INTO settings SELECT 'default.quota.max_directories', '0' WHERE EXISTS (SELECT 1 FROM users)",
 )
 
+_LEVEL_8 = (
+    # Inline uploads change what an exclusive create notices, so an existing cluster has to opt in.
+    "INSERT INTO settings SELECT 'default.upload.inline', 'off' WHERE EXISTS (SELECT 1 FROM users)",
+)
+
 LAYOUTS = {
     FIRST: Layout(_LEVEL_1, [
         Table("opens", "session, id", 16), Table("inodes", "id", 17), Table("dentries", "parent, name", 18),
@@ -105,4 +110,5 @@ LAYOUTS = {
     SECOND: Layout(_LEVEL_2),
     SIXTH: Layout(_LEVEL_6, [Table("fresh", "file", 1), Table("downloads", "version, user", 3)]),
     SEVENTH: Layout(_LEVEL_7, [Table("directory_counts", "tree", 4), Table("directory_scan", "inode", 5)]),
+    EIGHTH: Layout(_LEVEL_8),
 }

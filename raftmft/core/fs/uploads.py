@@ -18,14 +18,14 @@ the name is published, at OPEN or at CLOSE, or if the same session is already wr
 
 from __future__ import annotations
 
-from collections.abc import Container
+from collections.abc import Callable, Container
 from typing import Any, NamedTuple
 
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Handlers, Path
 from raftmft.core.features import FIFTH, SECOND
 from raftmft.core.fs.commands import BeginUpload, Checkpoint, EndUpload
-from raftmft.core.fs.namespace import FILE, FILE_MODE, LINK, PERMISSION_BITS, S_IFREG, Namespace, not_found
+from raftmft.core.fs.namespace import FILE, FILE_MODE, LINK, PERMISSION_BITS, S_IFREG, Namespace, Resolved, not_found
 from raftmft.core.fs.partials import Partials
 from raftmft.core.identity.access.permissions import Principal, session_of, writer
 from raftmft.core.identity.access.rights import OVERWRITE, READ, WRITE, need
@@ -65,10 +65,13 @@ class Uploads:
                  audit: AuditWriter) -> None:
         self._state, self._settings, self._namespace = state, settings, namespace
         self._partials, self._audit = partials, audit
+        self._transient: Upload | None = None
         self.handlers: Handlers = {BeginUpload: self.begin, Checkpoint: self.checkpoint, EndUpload: self.end}
 
     def get(self, upload: int) -> Upload | None:
         """Returns a live upload, or None if it has ended or was revoked."""
+        if self._transient is not None and self._transient.id == upload:
+            return self._transient
         row = self._state.db.execute(f"SELECT {_COLUMNS} FROM uploads WHERE id = ?", (upload,)).fetchone()
         return None if row is None else Upload._make(row)
 
@@ -102,9 +105,11 @@ class Uploads:
         if problem is not None:
             raise Refuse(Code.INVALID, problem)
 
-    # --- apply ---------------------------------------------------------------------------------------------------
-    def begin(self, command: BeginUpload) -> dict[str, Any]:
-        """Begins an upload that overwrites a published file, resumes a partial upload, or creates a new file."""
+    def check_open(self, command: BeginUpload) -> tuple[Principal, Resolved, bool]:
+        """Checks the path, the rights and the quota of an open for writing, and changes nothing. Raises Refuse.
+
+        Returns the user, where the path leads, and whether the file there is a fresh upload that the user may rewrite.
+        """
         principal = writer(self._state, command.session)
         path = command.path
         if not path:
@@ -124,10 +129,20 @@ class Uploads:
             raise Refuse(Code.EXISTS, f"{text_of(resolved.name)} exists")
         if resolved.kind not in (FILE, None):
             raise Refuse(Code.IS_A_DIRECTORY, f"{text_of(resolved.name)} is a directory")
-        (count,) = self._state.db.execute(
-            "SELECT count(*) FROM uploads WHERE session = ?", (principal.session,)).fetchone()
+        return principal, resolved, is_own
+
+    def check_count(self, session: int) -> None:
+        """Raises Refuse(LIMIT) unless the session may have another live upload."""
+        (count,) = self._state.db.execute("SELECT count(*) FROM uploads WHERE session = ?", (session,)).fetchone()
         if count >= MAX_UPLOADS_PER_SESSION:
             raise Refuse(Code.LIMIT, f"a session has at most {MAX_UPLOADS_PER_SESSION} files open to write")
+
+    # --- apply ---------------------------------------------------------------------------------------------------
+    def begin(self, command: BeginUpload) -> dict[str, Any]:
+        """Begins an upload that overwrites a published file, resumes a partial upload, or creates a new file."""
+        principal, resolved, is_own = self.check_open(command)
+        self.check_count(principal.session)
+        profile = self._namespace.profiles.of(principal.user)
         value = (self._begin_new(command, principal, resolved.parent, resolved.name) if resolved.kind is None
                  else self._begin_overwrite(command, principal, resolved.parent, resolved.name, resolved.inode, is_own))
         self._audit.record("open", user=principal.user, path=path_text(resolved.path), member=principal.member,
@@ -177,10 +192,8 @@ class Uploads:
                 content: Manifest, file: int = 0, base: int = 0, digest: str = "",
                 is_partial: bool = False) -> dict[str, Any]:
         upload = self._state.index
-        self._state.db.execute(
-            "INSERT INTO uploads VALUES (?,?,?,?,?,?,?,?,?,?,?)",
-            (upload, principal.session, principal.uid, parent, name, file, base, int(command.truncate),
-             int(command.create and command.exclusive), int(command.append), mode))
+        self.add(Upload(upload, principal.session, principal.uid, parent, name, file, base, int(command.truncate),
+                        int(command.create and command.exclusive), int(command.append), mode))
         return {"upload": upload, "file": file, "version": base, "size": content.size, "depth": content.depth,
                 "ids": content.ids, "partial": is_partial, "digest": digest,
                 "placement": self._settings.placement, "mode": mode | S_IFREG}
@@ -350,13 +363,29 @@ class Uploads:
             member=principal.member, address=principal.address, session=principal.session, size=size,
             outcome="kept" if keep else "dropped")
 
+    def add(self, upload: Upload) -> None:
+        """Makes an upload live."""
+        self._state.db.execute("INSERT INTO uploads VALUES (?,?,?,?,?,?,?,?,?,?,?)", upload)
+
+    def while_live(self, upload: Upload, work: Callable[[], dict[str, Any]]) -> dict[str, Any]:
+        """Returns `work()`, during which `get` and `live` find an upload that has no row. This saves the statements
+        that would insert, read and delete the row of an upload that begins and ends in one entry.
+        """
+        self._transient = upload
+        try:
+            return work()
+        finally:
+            self._transient = None
+
     def go_on(self, upload: Upload, file: int, version: int) -> None:
         """Makes an upload that was just published live again, with the published version as its base."""
-        row = upload._replace(file=file, base=version, truncate=0, exclusive=0)
-        self._state.db.execute("INSERT INTO uploads VALUES (?,?,?,?,?,?,?,?,?,?,?)", row)
+        self.add(upload._replace(file=file, base=version, truncate=0, exclusive=0))
 
     def forget(self, upload: int) -> None:
         """Deletes an upload's row and its sources, so that it is not live."""
+        if self._transient is not None and self._transient.id == upload:
+            self._transient = None
+            return
         db = self._state.db
         db.execute("DELETE FROM uploads WHERE id = ?", (upload,))
         db.execute("DELETE FROM sources WHERE upload = ?", (upload,))

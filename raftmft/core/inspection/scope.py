@@ -64,6 +64,10 @@ class Scope:
         found = {rule.name: rule for one in {facts["name"], *names} for rule in self._matching({**facts, "name": one})}
         return Case([found[one] for one in sorted(found)], facts, content)
 
+    def may_apply(self, principal: Principal, target: Resolved) -> bool:
+        """Returns whether a rule matches an upload to this name for some size of the file."""
+        return self.is_on and bool(self.of_symlink(principal, target))
+
     def of_move(self, principal: Principal, source: Resolved, target: Resolved) -> Case:
         """Returns the case of a rename or hard link: the rules that match the new name but not the old one."""
         version, content, digest = self._namespace.content(source.inode) or (0, Manifest(0), "")

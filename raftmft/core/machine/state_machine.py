@@ -23,7 +23,9 @@ from raftmft.core.audit.commands import AuditPack
 from raftmft.core.audit.log import AuditLog, AuditWriter
 from raftmft.core.command import Command, Envelope, Handlers
 from raftmft.core.features import Features
+from raftmft.core.fs.commands import Publish
 from raftmft.core.fs.home_content import HomeContent
+from raftmft.core.fs.inline_uploads import InlineUploads
 from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.identity.access.profiles import Profiles
@@ -124,6 +126,9 @@ class Machine:
         handlers |= actions.handlers
         handlers |= rules.with_move_budget(handlers)
         handlers |= identity.with_subdirectories(handlers, self.retention.trash_store)
+        self.inline_uploads = InlineUploads(context, fs, handlers[Publish], lambda: bool(rules.registry.all),
+                                            inspection.verdicts.scope.may_apply)
+        handlers |= self.inline_uploads.handlers
 
         self.namespace = fs.namespace
         self.browser = fs.browser

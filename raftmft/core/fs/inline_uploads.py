@@ -1,0 +1,140 @@
+"""Inline uploads: a small file whose open, content and publication are one log entry. Requires feature level 8.
+
+Nothing is committed when an inline upload is opened. `prepare` only checks the open against the current state, and
+returns the *target* to which BeginUpload would have bound it. The worker keeps the bytes in memory, and PutFile then
+records the open and publishes the content through the same handlers as any other upload. If the file grows, stays open
+for too long or is used in any other way, RegisterUpload makes it a live upload with the same target.
+
+Until one of these is applied, other sessions cannot know of the upload. That is why an exclusive create does not notice
+it (docs/contract.md). Wherever else a live upload has an effect, the open is not inline:
+
+- A partial upload at the name would have to be dropped or resumed.
+- Rules and retention treat a file that is being overwritten differently, for example by not expiring it.
+- Inspection reads the content from the chunk store before the file is published.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, NamedTuple
+
+from raftmft.core.command import Handler, Handlers, Path
+from raftmft.core.fs.commands import BeginUpload, Publish, PutFile, RegisterUpload, UploadTarget
+from raftmft.core.fs.namespace import FILE_MODE, PERMISSION_BITS, Resolved
+from raftmft.core.fs.uploads import Upload
+from raftmft.core.fs.wiring import FsDomain
+from raftmft.core.identity.access.permissions import Principal, session_of
+from raftmft.core.manifest import ENCRYPTION_BYTES
+from raftmft.core.names import path_text
+from raftmft.core.outcome import Code
+from raftmft.core.state import Refuse
+from raftmft.core.wiring import Context
+
+MAX_INLINE_BYTES = 64 << 10
+"""The size of the largest inline file. Every member writes it to its Raft log, whether or not it owns the chunk."""
+
+
+class Prepared(NamedTuple):
+    """An open that may be inline. `max_size` is the user's limit on the size of a file in bytes, or 0 for no limit."""
+
+    target: UploadTarget
+    max_size: int
+
+
+class InlineUploads:
+    """Checks opens, and applies PutFile and RegisterUpload.
+
+    `publish` is the outermost handler of Publish. `has_rules` returns whether any rule exists, and `is_inspected`
+    whether an upload to a name may have to be inspected.
+    """
+
+    def __init__(self, context: Context, fs: FsDomain, publish: Handler, has_rules: Callable[[], bool],
+                 is_inspected: Callable[[Principal, Resolved], bool]) -> None:
+        self._state, self._settings, self._options, self._audit = context
+        self._namespace, self._uploads, self._partials = fs.namespace, fs.uploads, fs.partials
+        self._publish, self._has_rules, self._is_inspected = publish, has_rules, is_inspected
+        self.handlers: Handlers = {PutFile: self._put, RegisterUpload: self._register}
+
+    def prepare(self, session: int, path: Path, *, truncate: bool, mode: int | None) -> Prepared | None:
+        """Checks an open with CREAT, and changes nothing. `mode` is that of a new file.
+
+        Returns None if the open needs BeginUpload, which includes every open that would be refused.
+        """
+        if not self._options.uploads_are_inline:
+            return None
+        try:
+            principal, resolved, _ = self._uploads.check_open(BeginUpload(session, path, truncate=truncate))
+        except Refuse:
+            return None
+        if self._is_inspected(principal, resolved):
+            return None
+        if resolved.inode:
+            if not truncate or self._is_watched(resolved.inode):
+                return None
+            mode, base = self._state.db.execute(
+                "SELECT mode, version FROM inodes WHERE id = ?", (resolved.inode,)).fetchone()
+        else:
+            # Without TRUNC, the open may be an attempt to resume a file that a rule has taken (rules/actions).
+            may_resume = not truncate and self._has_rules()
+            if may_resume or self._partials.get(principal.uid, resolved.parent, resolved.name) is not None:
+                return None
+            base = 0
+        profile = self._namespace.profiles.of(principal.user)
+        target = UploadTarget(resolved.parent, resolved.name, resolved.inode, base,
+                              FILE_MODE if mode is None else mode & PERMISSION_BITS, path_text(resolved.path),
+                              profile.view.label(resolved.path))
+        return Prepared(target, profile.max_upload_bytes)
+
+    def _is_watched(self, file: int) -> bool:
+        """Returns whether rules or retention may need to know that the file is open for writing."""
+        return self._has_rules() or self._namespace.gate.policies.over(file) is not None
+
+    # --- apply ---------------------------------------------------------------------------------------------------
+    def _put(self, command: PutFile) -> dict[str, Any]:
+        """Publishes the file. A refusal leaves no trace, because the worker then registers the upload and publishes it
+        in the ordinary way, which records and reports the refusal.
+        """
+        size = command.manifest.size
+        if size > MAX_INLINE_BYTES or len(command.stored) not in (size, size + ENCRYPTION_BYTES):
+            raise Refuse(Code.INVALID, "the content of an inline upload has the wrong length")
+        upload = self._opened(command.session, command.target)
+        publish = Publish(command.session, upload.id, command.manifest, self._settings.placement, command.digest,
+                          command.attrs, goes_on=command.goes_on and self._is_watched(upload.file or upload.parent))
+        try:
+            value = self._uploads.while_live(upload, lambda: self._publish(publish))
+        except Refuse as refusal:
+            raise Refuse(refusal.rejection.code, refusal.rejection.text) from None
+        if not command.goes_on:
+            return {}
+        if publish.goes_on:
+            return value | {"is_live": True}
+        (mode,) = self._state.db.execute("SELECT mode FROM inodes WHERE id = ?", (value["file"],)).fetchone()
+        return value | {"mode": mode, "is_live": False}
+
+    def _register(self, command: RegisterUpload) -> dict[str, Any]:
+        """Makes the upload live. Its rights were checked at its open, and are checked again when it is published."""
+        self._uploads.check_count(command.session)
+        if command.is_synced:
+            upload = self._bound(session_of(self._state, command.session), command.target)
+            upload = upload._replace(id=upload.base, truncate=0)
+            if self._uploads.is_live(upload.id):
+                raise Refuse(Code.INVALID, "the upload is already live")
+        else:
+            upload = self._opened(command.session, command.target)
+        self._uploads.add(upload)
+        return {"upload": upload.id, "file": upload.file, "placement": self._settings.placement}
+
+    def _opened(self, session: int, target: UploadTarget) -> Upload:
+        """Records the open in the audit log, and returns the upload, which is not live yet."""
+        principal = session_of(self._state, session)
+        self._audit.record("open", user=principal.user, path=target.path, member=principal.member,
+                           address=principal.address, session=session, size=0, outcome="ok, to write",
+                           target=target.label)
+        return self._bound(principal, target)
+
+    def _bound(self, principal: Principal, target: UploadTarget) -> Upload:
+        file, place = target.file, (target.parent, target.name)
+        if file and self._has_rules() and self._namespace.where(file, *place) != place:
+            file = 0  # a rule that was added since the open may have taken the file; see Uploads.detach
+        return Upload(self._state.index, principal.session, principal.uid, *place, file, target.base, truncate=1,
+                      exclusive=0, append=0, mode=target.mode & PERMISSION_BITS)
