@@ -81,7 +81,7 @@ class ReadFile:
             self._bytes += end - offset
             self._ranges.add(offset, end)
             self._read_s = time.monotonic()
-            if offset == self._next:  # a sequential reader will need the next chunk
+            if offset == self._next and self.size > CHUNK_SIZE:  # a sequential reader will need the next chunk
                 self.content.ahead((end - 1) // CHUNK_SIZE + 1)
             self._next = end
         elif offset == self.size:

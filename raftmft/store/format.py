@@ -175,7 +175,7 @@ class RecordCodec:
         return Record(chunk_id, offset + RECORD_HEADER, length, synced)
 
 
-def header_matches(record: bytes, chunk_id: bytes, length: int) -> bool:
+def header_matches(record: bytes | bytearray, chunk_id: bytes, length: int) -> bool:
     """Whether `record` begins with a header for this chunk. The CRC is not checked, because the caller knows the
     expected values and hashes the data.
     """

@@ -22,6 +22,7 @@ MAX_ONE_READ = 128 << 10
 """Up to this size, header and data are read together, because copying the data is cheaper than a second system call."""
 LARGEST_RECORD = format.RECORD_HEADER + format.MAX_CHUNK
 FIRST_OFFSET = format.SEGMENT_HEADER + format.RECORD_HEADER
+_RWF_NOWAIT = 8  # `os` lacks the name if Python was built against an old C library
 
 
 class _File:
@@ -34,7 +35,7 @@ class _File:
 
 
 class SegmentReader:
-    """Reads chunks at their locations. All methods may be called from any thread, and block on the disk."""
+    """Reads chunks at their locations. All methods may be called from any thread. Most block on the disk."""
 
     def __init__(self, directory: str | os.PathLike[str], *, open_segments_max: int | None = None) -> None:
         self._directory = os.fspath(directory)
@@ -67,6 +68,29 @@ class SegmentReader:
         if chunk_id is not None and blake3(data).digest() != chunk_id:
             raise ChunkCorrupt(f"{_at(location)} does not match the hash of chunk {chunk_id.hex()[:16]}")
         return data
+
+    def read_cached(self, location: Place, chunk_id: bytes) -> memoryview | None:
+        """Like `read` for a chunk of up to MAX_ONE_READ bytes, but never waits, so an event loop may call it.
+
+        Returns None unless the segment is open and the page cache has an intact copy. `read` then finds the reason.
+        """
+        length = location.length
+        if not (0 < length <= MAX_ONE_READ and location.offset >= FIRST_OFFSET and self._lock.acquire(blocking=False)):
+            return None
+        try:  # the lock keeps the descriptor open
+            file = self._files.get(location.segment)
+            if file is None:
+                return None
+            self._files.move_to_end(location.segment)
+            record = bytearray(format.RECORD_HEADER + length)
+            size = os.preadv(file.fd, [record], location.offset - format.RECORD_HEADER, _RWF_NOWAIT)
+        except (OSError, NotImplementedError):  # some file systems, such as tmpfs, do not support the flag
+            return None
+        finally:
+            self._lock.release()
+        data = memoryview(record)[format.RECORD_HEADER:size]
+        is_intact = format.header_matches(record, chunk_id, length) and blake3(data).digest() == chunk_id
+        return data if is_intact else None
 
     def read_into(self, location: Place, chunk_id: bytes, room: memoryview) -> memoryview:
         """Like `read`, but reads into `room`, a buffer of LARGEST_RECORD bytes. Reusing it invalidates the result."""

@@ -136,3 +136,32 @@ def test_neither_way_to_read_a_record_gives_out_what_is_damaged(tmp_path, length
     with pytest.raises(ChunkCorrupt):
         reader.read(where, wanted[0])
     reader.close()
+
+
+def test_a_cached_read_returns_only_an_intact_chunk_and_never_waits(tmp_path, monkeypatch):
+    writer = make(tmp_path, 1 << 20)
+    (chunk_id, data), (large_id, large) = chunk(1, 900), chunk(2, MAX_ONE_READ + 1)
+    place, large_place = writer.append(chunk_id, data), writer.append(large_id, large)
+    writer.close()
+    preadv, in_cache = os.preadv, [True]
+
+    def without_waiting(fd, buffers, offset, flags):  # not every file system supports the flag
+        assert flags == 8
+        if not in_cache[0]:
+            raise BlockingIOError
+        return preadv(fd, buffers, offset)
+
+    monkeypatch.setattr(os, "preadv", without_waiting)
+    reader = SegmentReader(tmp_path)
+    assert reader.read_cached(place, chunk_id) is None, "opening the segment may wait"
+    reader.read(place, chunk_id)
+    assert reader.read_cached(place, chunk_id) == data
+    assert reader.read_cached(large_place, large_id) is None
+    assert reader.read_cached(place, large_id) is None
+    in_cache[0] = False
+    assert reader.read_cached(place, chunk_id) is None
+    in_cache[0] = True
+    with open(tmp_path / place.segment, "r+b") as segment:
+        os.pwrite(segment.fileno(), bytes([data[5] ^ 1]), place.offset + 5)
+    assert reader.read_cached(place, chunk_id) is None
+    reader.close()

@@ -40,4 +40,6 @@ class Ranges:
     def largest(self, count: int) -> tuple[Range, ...]:
         """Returns the `count` longest ranges, in ascending order of offset."""
         ranges = zip(self._bounds[::2], self._bounds[1::2], strict=True)
+        if len(self._bounds) <= 2 * count:
+            return tuple(ranges)
         return tuple(sorted(sorted(ranges, key=lambda one: one[0] - one[1])[:count]))

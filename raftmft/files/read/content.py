@@ -12,7 +12,7 @@ import threading
 from collections import OrderedDict
 from concurrent.futures import ThreadPoolExecutor
 
-from raftmft.core.manifest import CHUNK_SIZE, ID_SIZE, IDS_PER_INDEX, Manifest, chunk_count
+from raftmft.core.manifest import CHUNK_SIZE, ID_SIZE, IDS_PER_INDEX, Manifest, chunk_count, index_count
 from raftmft.errors import RaftmftError
 from raftmft.files.node_link import NodeLink
 from raftmft.files.read.chunk_memory import ChunkMemory
@@ -85,6 +85,14 @@ class ChunkReader:
             await self._link.request(AwaitSettings())
             return await self._load(chunk_id, None, length)
 
+    def try_content(self, chunk_id: bytes, length: int, place: Location) -> Bytes | None:
+        """Like `content` for a small chunk in the page cache. Returns None if that would need waiting, or fails."""
+        stored = self._segments.read_cached(place, chunk_id)
+        try:
+            return None if stored is None else self._keys.decrypt(stored, length)
+        except RaftmftError:
+            return None  # `content` waits for a missing key, and reports other errors
+
     async def _load(self, chunk_id: bytes, place: Location | None, length: int | None) -> Bytes:
         loop = asyncio.get_running_loop()
         for _ in range(ATTEMPTS):
@@ -135,7 +143,7 @@ class Content:
         self._reader = reader
         self._ids = manifest.id_list()
         known, self._indexed = places or [], manifest.indexed
-        self._index_ids = len(self._ids) - (chunk_count(manifest.size) - self._indexed)
+        self._index_ids = index_count(self._indexed)
         self._places: dict[int, Location | None] = dict(enumerate(known[self._index_ids :], self._indexed))
         self._index_places = known[: self._index_ids]
         self._index: tuple[int, bytes] = (-1, b"")  # up to 1 MiB; one is enough for sequential reading
@@ -148,8 +156,13 @@ class Content:
         return min(CHUNK_SIZE, self.manifest.size - slot * CHUNK_SIZE)
 
     def peek(self, slot: int) -> Bytes | None:
-        """Returns the slot's chunk if it is in memory."""
-        return self._chunks.get(slot)
+        """Returns the slot's chunk if it is in memory, or is small and can be read without waiting."""
+        data = self._chunks.get(slot)
+        if data is None and not self._indexed and slot not in self._coming and (place := self._places.get(slot)):
+            data = self._reader.try_content(self._ids[slot], self.length_of(slot), place)
+            if data is not None and not self._is_closed:
+                self._keep(slot, data)
+        return data
 
     async def chunk(self, slot: int) -> Bytes:
         """Returns the slot's verified chunk. Raises RaftmftError if it cannot be read.
@@ -205,7 +218,7 @@ class Content:
     def close(self) -> None:
         """Discards all chunks and cancels the reads in progress."""
         self._is_closed = True
-        for slot in [*self._chunks, _INDEX]:
+        for slot in [*self._chunks, _INDEX] if self._indexed else self._chunks:
             self._reader.cache.drop(self, slot)
         self._chunks.clear()
         self._index = (-1, b"")
