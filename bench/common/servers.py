@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
+import compileall
 import getpass
 import os
 import shutil
 import socket
 import subprocess
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, chdir, contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
+from unittest.mock import patch
 
+from tests.e2e import released
 from tests.e2e.harness import Cluster, wait_for
 
+CHECKOUT = Path(__file__).parents[2]
 GLUSTER_HOST = "127.0.0.77"
 """GlusterFS does not accept bricks on 127.0.0.1."""
 GLUSTERD = f"""
@@ -76,17 +80,45 @@ class Sshd:
 
 
 @contextmanager
-def raftmft(folder: Path, nodes: int) -> Iterator[Server]:
-    """Runs a cluster with default settings. This host's cores are divided among the nodes' workers."""
+def dev_cluster(folder: Path, nodes: int, *, release: str = "", settings: Sequence[str] = (),
+                search_path: Sequence[Path] = ()) -> Iterator[Cluster]:
+    """Runs a cluster of this checkout, or of the commit `release`. This host's cores are divided among the workers.
+
+    `settings` are cluster options as KEY=VALUE. `search_path` is added to the PYTHONPATH of the cluster's processes.
+    """
     cluster = Cluster(folder, nodes, "--workers", str(max(1, len(os.sched_getaffinity(0)) // nodes)))
+    program = CHECKOUT
+    if release:
+        if not released.is_in_history(release):
+            raise SystemExit(f"the commit {release} is not in this clone; fetch the full history")
+        (program := folder.with_name(f"{folder.name}-program")).mkdir()
+        released.unpack(release, program)
+        compileall.compile_dir(program, quiet=1)
+        search_path = [*search_path, released.LIBRARIES]
     try:
-        about = cluster.start().about
+        with chdir(program), patch.dict(os.environ, PYTHONPATH=os.pathsep.join(map(str, [program, *search_path]))):
+            cluster.start()
+        for setting in settings:
+            cluster.run("config", "set", *setting.split("=", 1))
         cluster.settle()
-        yield Server("demo", about["users"][0]["key"], about["known_hosts"],
-                     [int(node["sftp"].rsplit(":", 1)[1]) for node in about["nodes"]], "/",
-                     [node["pid"] for node in about["nodes"]])
+        yield cluster
     finally:
         cluster.stop()
+
+
+def server_of(cluster: Cluster) -> Server:
+    """Describes a running cluster. The leader comes last, so that a single session uses a follower, as most do."""
+    about, leader = cluster.about, cluster.leader()
+    nodes = sorted(about["nodes"], key=lambda node: node["name"] == leader)
+    return Server("demo", about["users"][0]["key"], about["known_hosts"],
+                  [int(node["sftp"].rsplit(":", 1)[1]) for node in nodes], "/", [node["pid"] for node in nodes])
+
+
+@contextmanager
+def raftmft(folder: Path, nodes: int) -> Iterator[Server]:
+    """Runs a cluster of this checkout with default settings."""
+    with dev_cluster(folder, nodes) as cluster:
+        yield server_of(cluster)
 
 
 @contextmanager

@@ -1,0 +1,54 @@
+"""Reads what the kernel has counted for the processes of a server. A process that has exited counts as zero."""
+
+from __future__ import annotations
+
+import time
+from contextlib import suppress
+from pathlib import Path
+
+
+def family(pid: int) -> list[int]:
+    """Returns the process and all its descendants, the process first."""
+    found = [pid]
+    for children in _of_threads(pid, "children"):
+        for child in children.split():
+            found += family(int(child))
+    return found
+
+
+def cpu_ms(pid: int) -> float:
+    """Returns the CPU time of all threads of one process, without its children."""
+    try:
+        return time.clock_gettime_ns((~pid << 3) | 2) / 1e6  # the clock that clock_getcpuclockid(3) returns
+    except OSError:
+        return 0.0
+
+
+def sleeps(pid: int) -> int:
+    """Returns the voluntary context switches of the running threads of one process."""
+    return sum(int(status.split("\nvoluntary_ctxt_switches:")[1].split()[0]) for status in _of_threads(pid, "status"))
+
+
+def main_thread_writes(pid: int) -> int:
+    """Returns how often the main thread has called write(2) and its variants, which do not include send(2)."""
+    try:
+        return int(Path(f"/proc/{pid}/task/{pid}/io").read_text().split("syscw:")[1].split()[0])
+    except OSError:
+        return 0
+
+
+def command_line(pid: int) -> str:
+    """Returns the arguments of a process, separated by spaces."""
+    try:
+        return Path(f"/proc/{pid}/cmdline").read_text().replace("\0", " ")
+    except OSError:
+        return ""
+
+
+def _of_threads(pid: int, name: str) -> list[str]:
+    found = []
+    with suppress(OSError):
+        for thread in Path(f"/proc/{pid}/task").iterdir():
+            with suppress(OSError):
+                found.append((thread / name).read_text())
+    return found
