@@ -115,13 +115,14 @@ class Watch:
             await self._stopped.wait()
         except trio.Cancelled:
             self.stop()
-            raise
+            if self._error is None:
+                raise
         if self._error is not None:
             raise self._error
 
     def stop(self, error: Exception | None = None) -> None:
-        """Ends all callbacks at once, even within a batch. `wait` raises the first `error` that was given."""
-        self._error = self._error or error
+        """Ends all callbacks at once, even within a batch. `wait` raises the last `error` that was given."""
+        self._error = error or self._error
         if not self.is_stopped:
             self.pause()
             self.is_stopped = True

@@ -9,6 +9,8 @@ are combined into one write per member. Data that the kernel does not accept is 
 whose queue exceeds MAX_BUFFER_BYTES is dropped, because Raft and requests tolerate lost messages and memory must stay
 bounded.
 
+Messages are received in callbacks of the poller (polling.py), so a message costs no task switch.
+
 Both sides send pings, and a link that is silent for SILENCE_LIMIT_S is dropped. If this process was itself paused, the
 peer gets more time, because its pings may be waiting unread in the socket.
 
@@ -26,7 +28,8 @@ from __future__ import annotations
 import logging
 import random
 from collections import Counter, deque
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
 from typing import Any
 
 import trio
@@ -44,6 +47,7 @@ from raftmft.cluster.hello import (
 from raftmft.cluster.tls import RETIRE_BYTES, TlsStream
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
+from raftmft.polling import Poller
 from raftmft.text.addresses import address_text
 from raftmft.wakeups import beat, next_beat
 from raftmft.wire import peer
@@ -55,7 +59,6 @@ HEARD_WITHIN_S = 3 * PING_PERIOD_S
 """A member that has been silent for this long counts as unreachable, although its link may stay open."""
 MAX_BUFFER_BYTES = 64 << 20
 MAX_WRITE_BYTES = 1 << 20
-READ_BYTES = 256 << 10
 BACKOFF_MIN_S = 0.05
 MEMBERS_PERIOD_S = 0.5
 MAX_REQUESTS = 64
@@ -100,7 +103,8 @@ class PeerLinks:
                  on_up: Callable[[str], None] = lambda member: None,
                  on_down: Callable[[str], None] = lambda member: None,
                  dial_all: Callable[[], bool] = lambda: False,
-                 on_removed: Callable[[], object] = lambda: None) -> None:
+                 on_removed: Callable[[], object] = lambda: None, poller: Poller | None = None) -> None:
+        self._poller = poller or Poller()
         self._me, self._addresses, self._directory = me, addresses, directory
         self._on_up, self._on_down, self._dial_all, self._on_removed = on_up, on_down, dial_all, on_removed
         self._links: dict[str, _Link] = {}
@@ -147,7 +151,7 @@ class PeerLinks:
         if link is None:
             return False
         if self.together.links is None:
-            return link.send(peer.encode_control(kind, body))
+            return link.add(peer.encode_control(kind, body)) and link.flush()
         self.together.links[link] = None
         return link.add(peer.encode_control(kind, body))
 
@@ -319,10 +323,8 @@ class PeerLinks:
         """Runs one of a link's tasks. Connection and protocol errors end only the link."""
         try:
             await part()
-            reason = "the peer closed it"
         except (trio.BrokenResourceError, trio.ClosedResourceError, FrameError) as error:
-            reason = str(error)
-        self._drop(link, reason)
+            self._drop(link, str(error))
 
     def _drop(self, link: _Link, reason: str) -> None:
         if link.down:
@@ -346,29 +348,38 @@ class PeerLinks:
             self._on_down(link.member)
 
     async def _read(self, link: _Link, nursery: trio.Nursery) -> None:
-        reader = FrameReader(peer.MAX_CONTROL)
-        buffer = memoryview(bytearray(READ_BYTES))
+        """Has the link's messages handled as they arrive, and raises the error that ends that."""
         if link.older is not None:
             await link.older.is_read.wait()
-        while count := await link.stream.receive_into(buffer):
-            link.heard_at = trio.current_time()
-            if link.heir is not None:
-                link.heir.heard_at = link.heard_at
-            for value in reader.feed(buffer[:count]):
-                kind, body = peer.decode_control(value)
-                callback = self._callbacks.get(kind)
-                if callback is not None:
-                    callback(link.member, body)
-                elif kind == peer.ASK:
-                    self._take_request(link, body, nursery)
-                elif kind == peer.ANSWER:
-                    self._take_answer(link, body)
-                elif kind == peer.LAST:
-                    link.is_read.set()
-                elif kind != peer.PING:
-                    self.counts["unknown_kind"] += 1
-                if link.down:
-                    return
+        receive = partial(self._receive, link, FrameReader(peer.MAX_CONTROL), nursery)
+        watch = link.stream.watch(self._poller, receive)
+        try:
+            receive()  # messages may have arrived together with the greeting
+            await watch.wait()
+        finally:
+            watch.stop()
+
+    def _receive(self, link: _Link, reader: FrameReader, nursery: trio.Nursery) -> None:
+        data = link.stream.receive_now()
+        if not data:
+            return
+        link.heard_at = link.clock.current_time()
+        if link.heir is not None:
+            link.heir.heard_at = link.heard_at
+        for value in reader.feed(data):
+            kind, body = peer.decode_control(value)
+            if kind in self._callbacks:
+                self._callbacks[kind](link.member, body)
+            elif kind == peer.ASK:
+                self._take_request(link, body, nursery)
+            elif kind == peer.ANSWER:
+                self._take_answer(link, body)
+            elif kind == peer.LAST:
+                link.is_read.set()
+            elif kind != peer.PING:
+                self.counts["unknown_kind"] += 1
+            if link.down:
+                return
 
     def _take_answer(self, link: _Link, body: bytes) -> None:
         seq, status, value = peer.decode_answer(body)
@@ -429,7 +440,8 @@ class _Link:
         self.member, self.stream, self.is_in_turn = member, stream, is_in_turn
         self.fingerprint = stream.peer_fingerprint()
         self.scope = trio.CancelScope()
-        self.opened_at = self.heard_at = trio.current_time()
+        self.clock = trio.lowlevel.current_clock()
+        self.opened_at = self.heard_at = self.clock.current_time()
         self.down = self._failing = False
         self.requests = 0
         self.expects_until = float("-inf")  # a connection that arrives before this time is the link's successor
@@ -453,13 +465,11 @@ class _Link:
     def flush(self) -> bool:
         """Sends the queued frames immediately if possible, and otherwise wakes the writer."""
         try:
-            if self.stream.idle and not self._wake.is_set():
-                for data in self._batch():
-                    self.stream.send_now(data)
+            if self.stream.idle and self.stream.send_now(self._batch()) and not self._queue:
+                return True
         except (trio.BrokenResourceError, trio.ClosedResourceError):
             return self._fail()
-        if self._queue or not self.stream.idle:
-            self._wake.set()
+        self._wake.set()
         return True
 
     def add(self, frame: bytes) -> bool:
@@ -483,17 +493,23 @@ class _Link:
         while True:
             await self._wake.wait()
             while self._queue or not self.stream.idle:
-                await self.stream.send_all(*self._batch())
+                await self.stream.send_all(self._batch())
             self._wake = trio.Event()
 
-    def _batch(self) -> Iterable[bytes]:
+    def _batch(self) -> bytes:
+        """Takes up to MAX_WRITE_BYTES of whole frames from the queue, or one larger frame."""
+        if self._queued_bytes <= MAX_WRITE_BYTES:
+            data = b"".join(self._queue)
+            self._queue.clear()
+            self._queued_bytes = 0
+            return data
         batch: list[bytes] = []
         size = 0
         while self._queue and (not batch or size + len(self._queue[0]) <= MAX_WRITE_BYTES):
             batch.append(self._queue.popleft())
             size += len(batch[-1])
         self._queued_bytes -= size
-        return (b"".join(batch),) if batch else ()
+        return b"".join(batch)
 
     async def watch(self) -> None:
         """Sends pings, and breaks the link if nothing has been received for SILENCE_LIMIT_S."""

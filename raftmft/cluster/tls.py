@@ -21,9 +21,12 @@ from contextlib import suppress
 import trio
 
 from raftmft.cluster.certificates import fingerprint
+from raftmft.polling import Callback, Poller, Watch
 
 PIECE_BYTES = 1 << 20
 """The amount of plaintext that is encrypted before it is passed to the socket."""
+RECORD_BYTES = 16 << 10
+"""The most plaintext that one TLS record carries."""
 HANDSHAKE_BUFFER_BYTES = 16 << 10
 """The size of the receive buffer until `tune` is called. It is small so that unauthenticated peers cost little."""
 RETIRE_BYTES = 128 << 30
@@ -47,6 +50,7 @@ class TlsStream:
         self._unsent = memoryview(b"")
         self._sending = self._receiving = self._broken = self._closed = False
         self._is_drained = False  # the last read emptied the socket, so wait before reading again
+        self._watch: Watch | None = None
         self.moved_bytes = 0
 
     async def handshake(self, timeout_s: float) -> None:
@@ -126,18 +130,19 @@ class TlsStream:
             if not whole:
                 self._broken = True
 
-    def send_now(self, data: Buffer) -> None:
-        """Sends as much as the kernel accepts without waiting. The stream must be `idle`.
+    def send_now(self, data: Buffer) -> bool:
+        """Sends as much as the kernel accepts without waiting, and returns whether that was all. Requires `idle`.
 
         The rest is sent by the next `send_all`, and `idle` is False until then.
         """
-        self._check_usable()
-        if not self.idle:
+        if self._closed or self._broken or self._sending or self._unsent:
+            self._check_usable()
             raise trio.BusyResourceError("this stream is not idle")
-        offset = 0
-        while offset < len(data):
-            offset += self._encrypt(memoryview(data)[offset:])
+        view = memoryview(data)
+        while view:
+            view = view[self._encrypt(view):]
         self._flush_now()
+        return not self._unsent
 
     def try_send(self, data: Buffer) -> bool:
         """Like `send_now`, but sends nothing and returns False unless `idle`. The next `send_all` raises any error."""
@@ -166,6 +171,46 @@ class TlsStream:
         finally:
             self._receiving = False
 
+    def watch(self, poller: Poller, on_readable: Callback) -> Watch:
+        """Has the poller call `on_readable`, which must call `receive_now`. Closing the stream stops the watch.
+
+        Data that an earlier receive left in the buffers causes no callback, so call `receive_now` once at the start.
+        """
+        self._check_usable()
+        self._watch = poller.watch(self._sock.fileno(), on_readable)
+        return self._watch
+
+    def receive_now(self) -> bytes:
+        """Reads the socket once without waiting, and returns all buffered plaintext, which may be none.
+
+        Raises BrokenResourceError if the peer has closed and nothing is left.
+        """
+        is_at_end = False
+        try:
+            count = self._sock.recv_into(self._ciphertext)
+            self._incoming.write(self._ciphertext[:count])
+            is_at_end = not count
+        except BlockingIOError:
+            pass
+        except OSError as error:
+            raise self._failed(error) from None
+        pieces = []
+        try:
+            while self._incoming.pending or self._tls.pending():
+                if not (piece := self._tls.read(RECORD_BYTES)):
+                    is_at_end = True
+                    break
+                pieces.append(piece)
+        except ssl.SSLWantReadError:
+            pass
+        except ssl.SSLError as error:
+            raise self._bad_input(error) from None
+        if is_at_end and not pieces:
+            raise trio.BrokenResourceError("the peer closed it")
+        data = b"".join(pieces)
+        self.moved_bytes += len(data)
+        return data
+
     async def receive_exactly_into(self, view: memoryview) -> bool:
         """Fills `view` and returns True, or returns False if the peer closes before the first byte.
 
@@ -189,6 +234,8 @@ class TlsStream:
         """
         if not self._closed:
             self._closed = True
+            if self._watch is not None and not self._watch.is_stopped:
+                self._watch.stop(trio.ClosedResourceError("this stream was closed"))
             if self._sock.fileno() >= 0:
                 trio.lowlevel.notify_closing(self._sock)
             self._sock.close()
@@ -225,8 +272,7 @@ class TlsStream:
             self.moved_bytes += offset
             return offset or None
         except ssl.SSLError as error:
-            self._broken = True
-            raise trio.BrokenResourceError(f"bad TLS from the peer: {_reason(error)}") from None
+            raise self._bad_input(error) from None
         self.moved_bytes += offset
         return offset
 
@@ -276,6 +322,10 @@ class TlsStream:
             return
         except OSError as error:
             raise self._failed(error) from None
+
+    def _bad_input(self, error: ssl.SSLError) -> Exception:
+        self._broken = True
+        return trio.BrokenResourceError(f"bad TLS from the peer: {_reason(error)}")
 
     def _failed(self, error: OSError) -> Exception:
         if self._closed:

@@ -206,7 +206,8 @@ class Node:
         self.view.listen_to(self.gossip, self._load, lambda member: self.links.hears(member))
         self.links = PeerLinks(me, self.roster.peer_addresses, self.roster.directory,
                                on_up=self._link_up, on_down=self._link_down,
-                               dial_all=lambda: self.address.is_stale(), on_removed=self.removed.set)
+                               dial_all=lambda: self.address.is_stale(), on_removed=self.removed.set,
+                               poller=self.poller)
         self.links.on_message(RAFT, self.driver.receive)
         self.links.on_message(GOSSIP, self.gossip.came_by_link)
         self.links.on_message(INTRODUCTION, self.roster.introduced)

@@ -11,7 +11,7 @@ from typing import Any
 
 import msgpack
 
-_LENGTH = struct.Struct(">I")
+LENGTH = struct.Struct(">I")
 MAX_FRAME = 8 << 20
 NONSENSE = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError)
 """The exceptions that a request handler may raise for malformed arguments, as int(infinity) does. The request is
@@ -26,7 +26,7 @@ class FrameError(ValueError):
 def encode(value: Any) -> bytes:
     """Returns the frame for `value`. Tuples become lists. Raises TypeError for a type that msgpack does not support."""
     body = msgpack.packb(value, use_bin_type=True)
-    return _LENGTH.pack(len(body)) + body
+    return LENGTH.pack(len(body)) + body
 
 
 def unpack(body: bytes | memoryview, max_bytes: int = MAX_FRAME) -> Any:
@@ -53,21 +53,22 @@ class FrameReader:
     def feed(self, data: bytes | bytearray | memoryview) -> list[Any]:
         """Adds bytes and returns the values that are now complete. Raises FrameError."""
         buffer = self._buffer
-        buffer += data
-        values, offset = [], 0
-        view = memoryview(buffer)
-        try:
-            while len(buffer) - offset >= 4:
-                (length,) = _LENGTH.unpack_from(buffer, offset)
+        if buffer:  # usually, the data begins with a frame and need not be copied
+            buffer += data
+            data = buffer
+        values, offset, size = [], 0, len(data)
+        with memoryview(data) as view:
+            while size - offset >= 4:
+                (length,) = LENGTH.unpack_from(view, offset)
                 if length > self._max_frame:
                     raise FrameError(f"a frame of {length} bytes is over the limit of {self._max_frame}")
                 end = offset + 4 + length
-                if len(buffer) < end:
+                if size < end:
                     break
                 values.append(unpack(view[offset + 4 : end]))
                 offset = end
-        finally:
-            view.release()
-        if offset:
+        if data is buffer:
             del buffer[:offset]
+        elif offset < size:
+            buffer += data[offset:]
         return values

@@ -50,6 +50,9 @@ PING, ASK, ANSWER, LAST = "ping", "ask", "answer", "last"
 OK, FAILED, BUSY = "ok", "failed", "busy"
 
 BULK_PREFIX = struct.Struct(">II")
+_SMALL_BYTES = 64 << 10
+_SMALL_PACKER = msgpack.Packer()
+"""Creating a packer takes longer than packing a small message. Large ones get their own, as its buffer only grows."""
 
 
 Chain = tuple[tuple[bytes, bytes], ...]
@@ -170,6 +173,9 @@ def decode_welcome(value: Any) -> Welcome:
 
 def encode_control(kind: str, body: bytes | bytearray | memoryview) -> bytes:
     """Returns the frame of a control message. Raises ValueError above MAX_CONTROL, as the peer would drop the link."""
+    if len(body) <= _SMALL_BYTES:
+        packed: bytes = _SMALL_PACKER.pack((kind, body))
+        return frames.LENGTH.pack(len(packed)) + packed
     if len(body) > MAX_CONTROL - 64:
         raise ValueError(f"a control message of {len(body)} bytes is over the limit of {MAX_CONTROL - 64}")
     return frames.encode([kind, body])
@@ -179,7 +185,10 @@ def decode_control(value: Any) -> tuple[str, bytes]:
     """Decodes a control message into (kind, body)."""
     if type(value) is not list or len(value) != 2 or type(value[1]) is not bytes:
         raise FrameError("a control message must be [kind, body]")
-    return _text(value[0], MAX_KIND), value[1]
+    kind, body = value
+    if type(kind) is not str or not 0 < len(kind) <= MAX_KIND:
+        raise FrameError("a string of the wrong type or length")
+    return kind, body
 
 
 def encode_ask(seq: int, op: str, args: dict[str, Any]) -> bytes:

@@ -371,6 +371,18 @@ async def test_a_link_that_was_succeeded_ends_when_all_answers_have_come(tmp_pat
         assert n1.events == [("up", "n2")] and n2.events == [("up", "n1")]
 
 
+async def test_messages_that_arrive_with_the_hello_are_handled_without_further_data(tmp_path, monkeypatch):
+    async with cluster_of(tmp_path, "n1", "n2") as cluster:
+        n1, n2 = cluster.nodes.values()
+        got, encode_hello, body = record(n1), peer.encode_hello, bytes(2000)
+        monkeypatch.setattr(n2.links, "_addresses", dict)  # so that it does not dial again
+        monkeypatch.setattr(peer, "encode_hello", lambda said: encode_hello(said) + peer.encode_control("raft", body))
+        stream = await hello.dial(n2.me, "n1", n1.address, peer.CONTROL, lambda: cluster.directory)
+        await until(lambda: got)
+        assert got == [("n2", body)]
+        stream.close()
+
+
 async def test_a_successor_is_read_when_the_old_link_has_said_its_last_word(tmp_path):
     async with cluster_of(tmp_path, "n1", "n2") as cluster:
         n1, n2 = cluster.nodes.values()

@@ -58,7 +58,7 @@ def run(data: bytes) -> None:
     elif choice == 1:
         trio.run(_node_hears, _messages(body))
     elif choice == 2:
-        asyncio.run(_worker_hears(frames._LENGTH.pack(len(body)) + body))
+        asyncio.run(_worker_hears(frames.LENGTH.pack(len(body)) + body))
     else:
         refused(lambda: handover.decode(body), FrameError)
 
@@ -75,7 +75,7 @@ def _messages(body: bytes) -> list[bytes]:
             edges.append(len(body))
             break
         edges.append(values.tell())
-    return [frames._LENGTH.pack(b - a) + body[a:b] for a, b in zip(edges, edges[1:], strict=False)]
+    return [frames.LENGTH.pack(b - a) + body[a:b] for a, b in zip(edges, edges[1:], strict=False)]
 
 
 def _stream(data: bytes) -> None:
