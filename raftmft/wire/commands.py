@@ -5,18 +5,22 @@ An envelope is the msgpack array [VERSION, kind, id, acked_below, fields]. `kind
 also arrays of their fields. Both encoding and decoding check every value against its field's annotation, because a
 command that members cannot decode must never reach the log. An outcome is [VERSION, index, value, nil or [code, text]].
 
-The codecs are built once, from the annotations of the classes. A command that needs another field is a new command at a
-higher feature level (core/features.py).
+The codec of a class is built from its annotations when it is first used. Every member decodes every entry, so one loop
+checks all fields of a value, and only nested values cost further calls. A command that needs another field is a new
+command at a higher feature level (core/features.py).
 """
 
 from __future__ import annotations
 
 import dataclasses
-import operator
-import types
+import threading
 import typing
-from collections.abc import Callable
-from typing import Any
+from collections.abc import Callable, Iterable
+from functools import cache
+from itertools import repeat
+from operator import attrgetter
+from types import NoneType, UnionType
+from typing import Any, NamedTuple
 
 import msgpack
 
@@ -32,19 +36,40 @@ MAX_COMMAND = 480 * 1024
 MAX_OUTCOME_DEPTH = 16
 _INT_MIN, _MAX_INT = -(1 << 63), (1 << 63) - 1
 _NESTED = (Attrs, CommandId, Manifest, Verdict, MemberSpec, UploadTarget)
+_PLAIN = frozenset({NoneType, bool, str, bytes})
+_NO_INTEGER = "a field that must be a 64-bit integer is none"
+_CODES: dict[str, Code] = {str(code): code for code in Code}
+_KINDS: dict[type[Command], int] = {cls: kind for kind, cls in COMMANDS.items()}
 
-# A codec is a pair of functions that convert to and from msgpack types. Both raise FrameError for a wrong type.
 _Convert = Callable[[Any], Any]
-_Codec = tuple[_Convert, _Convert]
+"""Converts a value to or from msgpack types. Raises FrameError if any part of it has the wrong type."""
+
+
+class _Field(NamedTuple):
+    """What a field accepts in one direction. `name` is for error messages, and scalars need no `convert`."""
+
+    name: str
+    kinds: frozenset[type]
+    convert: _Convert | None
+
+
+class _Packers(threading.local):
+    """One packer for each thread, because creating a packer takes longer than packing a command."""
+
+    def __init__(self) -> None:
+        self.pack: Callable[[Any], bytes] = msgpack.Packer(use_bin_type=True).pack
+
+
+_PACKERS = _Packers()
 
 
 def encode_envelope(envelope: Envelope) -> bytes:
     """Encodes an envelope. Raises FrameError if a field has the wrong type or the result exceeds MAX_COMMAND."""
-    kind = _KINDS.get(type(envelope.command))
-    if kind is None:
-        raise FrameError(f"{type(envelope.command).__name__} is no command")
-    identity = None if envelope.id is None else _ID[0](envelope.id)
-    body = _pack([VERSION, kind, identity, _int(envelope.acked_below), _CODECS[kind][0](envelope.command)])
+    cls = type(envelope.command)
+    if cls not in _KINDS:
+        raise FrameError(f"{cls.__name__} is no command")
+    identity, acked_below = _convert((envelope.id, envelope.acked_below), _HEADER_TO_WIRE)
+    body = _pack([VERSION, _KINDS[cls], identity, acked_below, _encoder(cls)(envelope.command)])
     if len(body) > MAX_COMMAND:
         raise FrameError(f"a command of {len(body)} bytes is over the limit of {MAX_COMMAND}")
     return body
@@ -55,14 +80,13 @@ def decode_envelope(body: bytes | memoryview) -> Envelope:
     if len(body) > MAX_COMMAND:
         raise FrameError(f"a command of {len(body)} bytes is over the limit of {MAX_COMMAND}")
     match unpack(body):
-        case [int(version), kind, identity, acked_below, fields] if type(version) is int:
+        case [version, kind, identity, acked_below, fields] if type(version) is int:
             if version != VERSION:
                 raise FrameError(f"a command of format {version}; this program reads format {VERSION}")
-            codec = _CODECS.get(_int(kind))
-            if codec is None:
+            kind, identity, acked_below = _convert((kind, identity, acked_below), _HEADER_FROM_WIRE)
+            if kind not in COMMANDS:
                 raise FrameError(f"no command has the number {kind}")
-            decoded = None if identity is None else _ID[1](identity)
-            return Envelope(codec[1](fields), decoded, _int(acked_below))
+            return Envelope(_decoder(COMMANDS[kind])(fields), identity, acked_below)
         case _:
             raise FrameError("a command of no known shape")
 
@@ -70,7 +94,7 @@ def decode_envelope(body: bytes | memoryview) -> Envelope:
 def encode_outcome(outcome: Outcome) -> bytes:
     """Encodes an outcome. Raises FrameError unless its value maps strings to plain msgpack types."""
     rejection = outcome.rejection
-    refused = None if rejection is None else [str(rejection.code), _str(rejection.text)]
+    refused = None if rejection is None else _convert((str(rejection.code), rejection.text), [_field(str, False)] * 2)
     if type(outcome.value) is not dict:
         raise FrameError("an outcome's value must be a map")
     _check_value(outcome.value)
@@ -99,7 +123,7 @@ def _rejection(value: Any) -> Rejection:
 
 def _pack(value: Any) -> bytes:
     try:
-        return msgpack.packb(value, use_bin_type=True)
+        return _PACKERS.pack(value)
     except (TypeError, ValueError, OverflowError) as error:  # UnicodeEncodeError is a ValueError
         raise FrameError(f"not encodable as msgpack ({type(error).__name__})") from None
 
@@ -118,113 +142,100 @@ def _check_value(value: Any, depth: int = 0) -> None:
         if kind in _PLAIN:
             continue
         if kind is int:
-            _int(item)
+            if not _INT_MIN <= item <= _MAX_INT:
+                raise FrameError(_NO_INTEGER)
         elif kind is dict or kind is list:
             _check_value(item, depth + 1)
         else:
             raise FrameError(f"an outcome's value holds a {kind.__name__}")
 
 
-# --- codecs of single types ------------------------------------------------------------------------------------------
 def _int(value: Any) -> int:
     if type(value) is not int or not _INT_MIN <= value <= _MAX_INT:
-        raise FrameError("a field that must be a 64-bit integer is none")
+        raise FrameError(_NO_INTEGER)
     return value
 
 
-def _exactly(kind: type) -> _Convert:
-    def check(value: Any) -> Any:
-        if type(value) is not kind:
-            raise FrameError(f"a field that must be {kind.__name__} is {type(value).__name__}")
-        return value
-    return check
+# --- conversions that are derived from annotations -------------------------------------------------------------------
+def _convert(values: Iterable[Any], fields: Iterable[_Field]) -> list[Any]:
+    """Checks and converts each value as its field describes. The caller has checked the number of values."""
+    converted = [*values]
+    for at, (name, kinds, convert) in enumerate(fields):
+        value = converted[at]
+        kind = type(value)
+        if kind not in kinds:
+            raise FrameError(f"a field that must be {name} is {kind.__name__}")
+        if kind is int:
+            if not _INT_MIN <= value <= _MAX_INT:
+                raise FrameError(_NO_INTEGER)
+        elif convert is not None and value is not None:
+            converted[at] = convert(value)
+    return converted
 
 
-_str = _exactly(str)
-_PLAIN = frozenset({type(None), bool, str, bytes})
-_SCALARS: dict[type, _Convert] = {int: _int, str: _str, bytes: _exactly(bytes), bool: _exactly(bool)}
-
-
-def _optional(codec: _Codec) -> _Codec:
-    def both(convert: _Convert) -> _Convert:
-        return lambda value: None if value is None else convert(value)
-    return both(codec[0]), both(codec[1])
-
-
-def _sequence(codec: _Codec) -> _Codec:
-    to_wire, from_wire = codec
-
-    def encode(value: Any) -> Any:
-        if type(value) is not tuple:
-            raise FrameError(f"a field that must be a tuple is {type(value).__name__}")
-        return [to_wire(item) for item in value]
-
-    def decode(value: Any) -> Any:
-        if type(value) is not list:
-            raise FrameError(f"a field that must be an array is {type(value).__name__}")
-        return tuple([from_wire(item) for item in value])
-    return encode, decode
-
-
-def _fixed(codecs: list[_Codec]) -> _Codec:
-    count = len(codecs)
-
-    def encode(value: Any) -> Any:
-        if type(value) is not tuple or len(value) != count:
-            raise FrameError(f"a field that must be a tuple of {count} is none")
-        return [codec[0](item) for codec, item in zip(codecs, value, strict=True)]
-
-    def decode(value: Any) -> Any:
-        if type(value) is not list or len(value) != count:
-            raise FrameError(f"a field that must be an array of {count} is none")
-        return tuple([codec[1](item) for codec, item in zip(codecs, value, strict=True)])
-    return encode, decode
-
-
-def _record(cls: Any) -> _Codec:
-    """Returns a codec that represents a dataclass as the array of its fields."""
-    names = [field.name for field in dataclasses.fields(cls)]
-    hints = typing.get_type_hints(cls)
-    codecs = [_codec(hints[name]) for name in names]
-    encoders = [codec[0] for codec in codecs]
-    decoders = [codec[1] for codec in codecs]
-    count = len(names)
-    take: Callable[[Any], tuple[Any, ...]] = operator.attrgetter(*names) if count > 1 else _single(names[0])
-
-    def encode(value: Any) -> Any:
-        if type(value) is not cls:
-            raise FrameError(f"a field that must be {cls.__name__} is {type(value).__name__}")
-        return [encoder(item) for encoder, item in zip(encoders, take(value), strict=True)]
-
-    def decode(value: Any) -> Any:
-        if type(value) is not list or len(value) != count:
-            raise FrameError(f"{cls.__name__} must be an array of {count} fields")
-        return cls(*[decoder(item) for decoder, item in zip(decoders, value, strict=True)])
-    return encode, decode
-
-
-def _single(name: str) -> Callable[[Any], tuple[Any, ...]]:
-    """Returns a getter for one attribute as a 1-tuple. operator.attrgetter returns tuples only for several names."""
-    return lambda value: (getattr(value, name),)
-
-
-def _codec(hint: Any) -> _Codec:
-    """Returns the codec for an annotation. Raises TypeError, at import time, if a command uses an unsupported type."""
-    if hint in _SCALARS:
-        return _SCALARS[hint], _SCALARS[hint]
+@cache
+def _field(hint: Any, decodes: bool) -> _Field:
+    """Describes an annotation for one direction. Raises TypeError if a command uses an unsupported type."""
+    if hint in (int, str, bytes, bool):
+        return _Field(hint.__name__, frozenset({hint}), None)
+    origin, arguments = typing.get_origin(hint), typing.get_args(hint)
+    if origin in (UnionType, typing.Union) and NoneType in arguments and len(arguments) == 2:
+        present = _field(next(argument for argument in arguments if argument is not NoneType), decodes)
+        return present._replace(kinds=present.kinds | {NoneType})
     if hint in _NESTED:
-        return _record(hint)
-    arguments = typing.get_args(hint)
-    if typing.get_origin(hint) is tuple:
-        if len(arguments) == 2 and arguments[1] is Ellipsis:
-            return _sequence(_codec(arguments[0]))
-        return _fixed([_codec(argument) for argument in arguments])
-    if typing.get_origin(hint) in (types.UnionType, typing.Union) and type(None) in arguments and len(arguments) == 2:
-        return _optional(_codec(next(argument for argument in arguments if argument is not type(None))))
-    raise TypeError(f"no codec for the annotation {hint!r}")
+        kind, convert = hint, _decoder(hint) if decodes else _encoder(hint)
+    elif origin is tuple and arguments[1:] == (...,):
+        kind, convert = tuple, _sequence(_field(arguments[0], decodes))
+    elif origin is tuple:
+        kind, convert = tuple, _fixed([_field(argument, decodes) for argument in arguments])
+    else:
+        raise TypeError(f"no codec for the annotation {hint!r}")
+    return _Field("an array", frozenset({list}), convert) if decodes else _Field(
+        kind.__name__, frozenset({kind}), convert)
 
 
-_CODES: dict[str, Code] = {str(code): code for code in Code}
-_KINDS: dict[type[Command], int] = {cls: kind for kind, cls in COMMANDS.items()}
-_CODECS: dict[int, _Codec] = {kind: _record(cls) for kind, cls in COMMANDS.items()}
-_ID: _Codec = _record(CommandId)
+# These two serve both directions, because msgpack packs a tuple like a list.
+def _sequence(item: _Field) -> _Convert:
+    return lambda values: tuple(_convert(values, repeat(item, len(values))))
+
+
+def _fixed(fields: list[_Field]) -> _Convert:
+    length = len(fields)
+
+    def convert(values: Any) -> tuple[Any, ...]:
+        if len(values) != length:
+            raise FrameError(f"a field that must have {length} items has {len(values)}")
+        return tuple(_convert(values, fields))
+    return convert
+
+
+def _fields(cls: Any, *, decodes: bool) -> dict[str, _Field]:
+    hints = typing.get_type_hints(cls)
+    return {field.name: _field(hints[field.name], decodes) for field in dataclasses.fields(cls)}
+
+
+@cache
+def _encoder(cls: Any) -> _Convert:
+    """Returns the function that converts an instance of a dataclass to the array of its fields."""
+    fields = _fields(cls, decodes=False)
+    checks = list(fields.values())
+    # With a single name, attrgetter does not return a tuple.
+    values_of = attrgetter(*fields) if len(fields) > 1 else lambda record: [getattr(record, name) for name in fields]
+    return lambda record: _convert(values_of(record), checks)
+
+
+@cache
+def _decoder(cls: Any) -> _Convert:
+    """Returns the function that converts an array of fields to an instance of a dataclass."""
+    checks = list(_fields(cls, decodes=True).values())
+    length = len(checks)
+
+    def decode(values: Any) -> Any:
+        if type(values) is not list or len(values) != length:
+            raise FrameError(f"{cls.__name__} must be an array of {length} fields")
+        return cls(*_convert(values, checks))
+    return decode
+
+
+_HEADER_TO_WIRE = [_field(hint, False) for hint in (CommandId | None, int)]
+_HEADER_FROM_WIRE = [_field(hint, True) for hint in (int, CommandId | None, int)]
