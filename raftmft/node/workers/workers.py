@@ -134,9 +134,10 @@ class Workers:
     """Keeps `count` workers running. `live` contains those that have sent their Hello."""
 
     def __init__(self, count: int, handler: Handler, on_gone: Callable[[Worker], Awaitable[None]],
-                 name_of: Callable[[int], str], options: tuple[str, ...] = (), log_fd: int | None = None) -> None:
+                 name_of: Callable[[int], str], options: tuple[str, ...] = (), log_fd: int | None = None,
+                 inherited_fds: tuple[int, ...] = ()) -> None:
         self._count, self._handler, self._on_gone, self._name_of = count, handler, on_gone, name_of
-        self._options, self._log_fd = options, log_fd
+        self._options, self._log_fd, self._inherited_fds = options, log_fd, inherited_fds
         self._started: set[Worker] = set()
         self._stopping = False
         self._starts = 0
@@ -248,7 +249,7 @@ class Workers:
             process = subprocess.Popen(
                 python_command(*_WARNINGS, "-m", "raftmft.worker.main", "--link-fd", str(link_there.fileno()),
                                "--handover-fd", str(handover_there.fileno()), *self._options),
-                pass_fds=(link_there.fileno(), handover_there.fileno()), stdin=subprocess.DEVNULL,
+                pass_fds=(link_there.fileno(), handover_there.fileno(), *self._inherited_fds), stdin=subprocess.DEVNULL,
                 stderr=self._log_fd, env={**_ALLOCATOR, **os.environ})
         except BaseException:
             link_here.close()

@@ -37,6 +37,8 @@ class Greeting:
     window_chunks: int
     banner_version: str
     traces_endpoint: str = ""
+    board_fd: int = -1
+    """The inherited descriptor of the node's board (board.py), or -1 if there is none."""
 
 
 @message("hello")
