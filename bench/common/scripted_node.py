@@ -22,7 +22,8 @@ from blake3 import blake3
 from raftmft.core import commands as c
 from raftmft.core.manifest import CHUNK_SIZE, IDS_PER_INDEX, INLINE_IDS, Manifest
 from raftmft.node import process
-from raftmft.node.app import WINDOW_CHUNKS, Node
+from raftmft.node.app import Node
+from raftmft.node.components import WINDOW_CHUNKS
 from raftmft.node.errors import value_of
 from raftmft.raft import compaction, journal
 from raftmft.raft.journal import Batch

@@ -96,7 +96,8 @@ class Fetcher:
         transfer = self._under_way[chunk_id] = _Transfer()
         try:
             async with self._limit:
-                return await self._local_chunks.add(chunk_id, await self._ask_all(chunk_id))
+                data = self._local_chunks.from_log(chunk_id) or await self._ask_all(chunk_id)
+                return await self._local_chunks.add(chunk_id, data)
         except ChunkUnavailable as error:
             transfer.failure = str(error)
             raise

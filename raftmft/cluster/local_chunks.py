@@ -77,6 +77,8 @@ class LocalChunks:
         self._wake = trio.Event()
         self._broken = ""
         self.condemned: set[bytes] = set()
+        self.from_log: Callable[[bytes], bytes | None] = lambda chunk_id: None
+        """Returns a chunk that is in this member's Raft log but not in its store (node/chunks/logged.py)."""
         self._sync_began = float("inf")
         self.syncs = 0
         self.damaged = 0
@@ -167,7 +169,7 @@ class LocalChunks:
                 if self._storage.find(chunk_id) == place:  # otherwise it was moved in the meantime
                     self.drop(chunk_id, place)
                     raise
-        return None
+        return self.from_log(chunk_id)
 
     def drop(self, chunk_id: bytes, place: Place) -> None:
         """Drops the damaged copy at `place`."""

@@ -19,6 +19,10 @@ Copies that were found to be damaged are fetched first. If no member can supply 
 now, so the walk starts over and only what a manifest references is owed. A full walk also runs once per scrub round,
 because nothing else would notice a copy that has disappeared.
 
+The chunks of inline uploads are stored when their entries are applied (node/chunks/logged.py). Once a walk has reached
+the last reference after all other content, passes therefore only sync and advance the marker, until other content
+arrives.
+
 A huge file that grows or is partly overwritten keeps nearly all of its index chunks. Index chunks that reference no
 missing chunk are remembered and skipped, until the placement changes or a copy is dropped.
 """
@@ -32,6 +36,7 @@ from collections.abc import Callable, Sequence
 from itertools import groupby
 from operator import itemgetter
 from pathlib import Path
+from typing import Protocol
 from zlib import crc32
 
 import trio
@@ -127,6 +132,16 @@ class Marker:
         return 0, 0
 
 
+class Logged(Protocol):
+    """What the repairer needs to know about the chunks that arrive in the log (node/chunks/logged.py)."""
+
+    last_gap: int
+    """The index of the latest entry whose content this member may own without having stored it at that moment."""
+
+    async def sync(self) -> None:
+        """Makes the chunks durable that were stored when their entries were applied."""
+
+
 class Repairer:
     """Fetches missing chunks. `run` must be running.
 
@@ -136,6 +151,7 @@ class Repairer:
     - `stores()` returns whether this member stores chunks at all.
     - `copies` is passed to LastCopyRepair, which is skipped without it.
     - `is_busy()` returns whether clients need the disks and the network.
+    - Without `logged`, every reference is checked.
     """
 
     def __init__(self, manifests_since: ManifestsSince, owned: Callable[[bytes], bool], applied: Callable[[], int],
@@ -143,7 +159,7 @@ class Repairer:
                  placement: Callable[[], int] = lambda: 0,
                  stores: Callable[[], bool] = lambda: True, copies: Copies | None = None,
                  is_busy: Callable[[], bool] = lambda: False, period_s: float = PERIOD_S, settle_s: float = SETTLE_S,
-                 retry_s: float = RETRY_S) -> None:
+                 retry_s: float = RETRY_S, logged: Logged | None = None) -> None:
         self._manifests_since, self._owned = manifests_since, owned
         self._applied, self._placement = applied, placement
         self._local_chunks, self._fetcher, self._marker = local_chunks, fetcher, marker
@@ -156,6 +172,8 @@ class Repairer:
         self._is_from_start = self._is_looking = False
         self._must_reach_end = True
         """Whether content that is missing on this node may have moved beyond the horizon."""
+        self._logged, self._walked_gap = logged, -1
+        """`_walked_gap` is the latest `last_gap` after which a walk has reached the last reference."""
         self._unsynced: list[Place] = []
         self._asked: list[trio.Event] = []
         self._whole: dict[bytes, None] = {}
@@ -288,6 +306,7 @@ class Repairer:
             self.shortfall.begin(self._position, horizon)
         if not self._position and self._last_copies is not None and self._stores():
             await self._last_copies.run(horizon)
+        gap = self._skip_logged(horizon)
         while self._position < horizon and len(self._owed) < MAX_OWED:
             page = [found for found in self._manifests_since(self._position, PAGE) if found[0] <= horizon]
             await self._settle_page(page)
@@ -295,6 +314,8 @@ class Repairer:
                 self._position = horizon
         if self._must_reach_end:
             await self._walk_to_end()
+        if gap <= horizon and not self._must_reach_end and not self._owed:
+            self._walked_gap = gap
         self.shortfall.reach(self._position + 1)
         if self._position >= horizon:
             for chunk_id in nowhere:
@@ -302,6 +323,8 @@ class Repairer:
         if not self._owed:
             self._nowhere.clear()
         await self._sync()
+        if self._logged is not None:
+            await self._logged.sync()
         through = min(self._owed) - 1 if self._owed else self._position
         # If the placement changed during the pass, its earlier part is invalid and the marker must not advance.
         is_valid = self._placement() == placement and (bool(self._owed) or not self._must_reach_end)
@@ -314,6 +337,17 @@ class Repairer:
         self.caught_up = self.caught_up or self._position >= horizon
         for over in asked:
             over.set()
+
+    def _skip_logged(self, horizon: int) -> int:
+        """Moves to the horizon if all content since the last complete walk came in the log. Returns `last_gap`."""
+        if self._logged is None:
+            return horizon + 1
+        gap = self._logged.last_gap
+        if gap != self._walked_gap:
+            self._must_reach_end |= gap <= horizon
+        elif not self._must_reach_end and not self._owed:
+            self._position = max(self._position, horizon)
+        return gap
 
     async def _walk_to_end(self) -> None:
         """Continues until a page has been the last one at the moment when it was read."""

@@ -1,1 +1,1 @@
-"""The node process (trio). app.py connects its components, and DESIGN.md explains them."""
+"""The node process (trio). components.py connects its components, and DESIGN.md explains them."""

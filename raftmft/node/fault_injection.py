@@ -20,7 +20,7 @@ from raftmft.node.members.roster import Roster
 
 
 class FaultTarget(NodeContext, Protocol):
-    """The parts of a node (app.py) that faults act on."""
+    """The parts of a node (components.py) that faults act on."""
 
     stop: trio.Event
     starts_again: bool

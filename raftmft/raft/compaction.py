@@ -72,6 +72,8 @@ class Compaction:
         self._indexes = [snapshot.index for snapshot in snapshots]
         self._log_bytes = journal.bytes_written
         self._share_bytes = 1 << 62
+        self.droppable: Callable[[], int] = lambda: machine.applied
+        """Returns the index up to which the log may be dropped. Entries can have content that no snapshot contains."""
         if snapshots:
             self._offer(snapshots[-1])
 
@@ -111,7 +113,7 @@ class Compaction:
         self._log_bytes = self._journal.bytes_written
         self._offer(snapshot)
         if len(self._indexes) > 1:
-            self._journal.compact(self._indexes[0], min(KEEP_BYTES, self._share_bytes))
+            self._journal.compact(min(self._indexes[0], self.droppable()), min(KEEP_BYTES, self._share_bytes))
 
     def install(self, snapshot: SnapshotPoint, load: Callable[[], None]) -> bool:
         """Installs an offered snapshot that was fetched to this disk. `load` loads it into the state machine.

@@ -62,12 +62,15 @@ class Snapshotter:
 
     `scratch` is the path of the state file, and the prefix of temporary files. A failure to create or fetch a snapshot
     is logged and retried. An error while the state is being replaced stops the driver, and with it the node.
+
+    `sync_effects` makes durable whatever the applied entries have written outside the state. It is awaited before a
+    snapshot is written or installed, because the entries before a snapshot are never applied again.
     """
 
     def __init__(self, driver: RaftDriver, folder: SnapshotFolder, machine: CopyableMachine, scratch: str,
-                 fetch: Fetch) -> None:
+                 fetch: Fetch, sync_effects: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint) -> None:
         self._driver, self._folder, self._machine = driver, folder, machine
-        self._scratch, self._fetch = scratch, fetch
+        self._scratch, self._fetch, self._sync_effects = scratch, fetch, sync_effects
         self._threads = trio.CapacityLimiter(1)
         self._making = trio.Lock()
 
@@ -95,6 +98,7 @@ class Snapshotter:
     async def _make(self, path: str) -> Snapshot | None:
         try:
             index = await self._in_thread(partial(self._machine.copy_to, path))
+            await self._sync_effects()
             point = self._driver.compaction.point(index)
             if point is None:
                 return None  # another member's snapshot was installed in the meantime
@@ -133,6 +137,7 @@ class Snapshotter:
                 self._folder.discard(snapshot)
                 self._clear("incoming")
                 raise
+            await self._sync_effects()
         except ProgramTooOld:
             raise  # a retry cannot help, so the node stops
         except (OSError, RaftmftError, FrameError) as error:

@@ -46,7 +46,7 @@ MIB = 1 << 20
 
 
 class Node:
-    """The parts of a node that decide about leadership, quorum and sessions, wired as in node/app.py."""
+    """The parts of a node that decide about leadership, quorum and sessions, wired as in components.py."""
 
     def __init__(self, cluster: Cluster, me: str) -> None:
         self.cluster, self.me = cluster, me

@@ -45,7 +45,7 @@ from raftmft.store.disk import SegmentStore
 
 
 class NodeContext(Protocol):
-    """The parts of a node (node/app.py) that the admin API uses."""
+    """The parts of a node (node/components.py) that the admin API uses."""
 
     data_dir: DataDir
     seed: Seed

@@ -70,6 +70,11 @@ class Coverage:
         await self._ensure_all(list(dict.fromkeys(manifest.data_ids())), storing, replicas, replicas)
         return epoch
 
+    async def ensure_chunks(self, ids: Sequence[bytes]) -> None:
+        """Like `ensure`, for distinct data chunks."""
+        replicas = self._replicas()
+        await self._ensure_all(ids, self._storing(), replicas, replicas)
+
     async def put(self, chunk_id: bytes, data: bytes, *, is_index: bool) -> None:
         """Stores a new chunk durably on a write quorum of its current owners or stand-ins. Raises RaftmftError."""
         storing, replicas = self._storing(), self._replicas()

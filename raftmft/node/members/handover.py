@@ -7,6 +7,7 @@ answers.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
@@ -90,8 +91,7 @@ class Handover:
 
         async def ask(member: str, name: str) -> None:
             try:
-                standing = (self._standing() if member == self._me else
-                            await self._links.request(member, STANDING, timeout_s=ANSWER_LIMIT_S))
+                standing = await self._standing_of(member)
                 if standing["placement"] < placement or standing["through"] < index or standing["missing"]:
                     # Version 0.1.0 reports only the three fields above.
                     is_stuck = bool(standing.get("nowhere"))
@@ -105,6 +105,29 @@ class Handover:
                 if row.stores:
                     nursery.start_soon(ask, row.id, row.name)
         return sorted(lacking, key=lambda one: one.name)
+
+    async def markers(self, placement: int) -> dict[str, int]:
+        """Returns, for each storing member that answers, the Raft index through which it durably stores its share under
+        this placement epoch.
+        """
+        markers: dict[str, int] = {}
+
+        async def ask(member: str) -> None:
+            with suppress(PeerUnreachable, RequestFailed, RequestLost, KeyError, TypeError):
+                standing = await self._standing_of(member)
+                if standing["placement"] == placement and type(standing["through"]) is int:
+                    markers[member] = standing["through"]
+
+        async with trio.open_nursery() as nursery:
+            for row in self._roster.rows():
+                if row.stores:
+                    nursery.start_soon(ask, row.id)
+        return markers
+
+    async def _standing_of(self, member: str) -> Any:
+        if member == self._me:
+            return self._standing()
+        return await self._links.request(member, STANDING, timeout_s=ANSWER_LIMIT_S)
 
     async def _asked_to_hand_over(self, _: str, args: dict[str, Any]) -> dict[str, Any]:
         to = args.get("to")

@@ -1,0 +1,153 @@
+"""Stores the chunks that arrive in the Raft log, as the content of inline uploads (core/fs/inline_uploads.py).
+
+When an inline upload is acknowledged, its chunk is durable in the journals of a majority, but possibly in no chunk
+store. Two rules ensure that it never exists only in a log entry that is about to be dropped:
+
+1. An owner appends the chunk to its store when it applies the entry, without syncing. It syncs the store before it
+   writes or installs a snapshot. After a crash, the entries since the snapshot are applied again, and append it again.
+2. On any other member, and on an owner that cannot write to its store, the chunk is *unconfirmed*. The journal is not
+   compacted beyond the entry until a write quorum stores the chunk (confirmation.py). Meanwhile, this member reads it
+   from its journal if necessary, because the owners may not have applied the entry yet.
+
+The list of unconfirmed chunks is only in memory. After a restart, it is rebuilt from the journal.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Sequence
+
+from blake3 import blake3
+
+from raftmft.cluster.local_chunks import LocalChunks, Place, Storage
+from raftmft.core.fs.commands import PutFile
+from raftmft.core.machine.state_machine import Entry
+from raftmft.core.outcome import Outcome
+from raftmft.errors import RaftmftError
+from raftmft.logs.lines import fields
+from raftmft.node.chunks.sweep import CONTENT_COMMANDS
+from raftmft.node.state import ReplicatedState
+from raftmft.raft import stamped
+from raftmft.raft.journal import Journal
+
+log = logging.getLogger(__name__)
+
+MAX_UNCONFIRMED = 50_000
+"""Limits the list of unconfirmed chunks. Further ones are found by reading the journal when the list has shrunk."""
+RECALL_ENTRIES = 256
+"""The number of entries that `recall` reads at a time."""
+
+
+class LoggedChunks:
+    """The chunks in this member's log. `owns` returns whether this member is an owner of a chunk."""
+
+    def __init__(self, state: ReplicatedState, journal: Journal, storage: Storage, local_chunks: LocalChunks,
+                 owns: Callable[[bytes], bool]) -> None:
+        self._state, self._journal, self._storage, self._local_chunks = state, journal, storage, local_chunks
+        self._owns = owns
+        self._unsynced: dict[str, Place] = {}
+        """For each segment, the last chunk in it that has to be synced."""
+        self.unconfirmed: dict[bytes, int] = {}
+        """The unconfirmed chunks, each with the index of the latest entry that contains it."""
+        self.recall_from: int | None = max(journal.base_index, 0) + 1
+        """The index from which the journal may contain unconfirmed chunks that are not listed, or None."""
+        self.last_gap = state.applied
+        """The index of the latest entry whose content this member may own without having stored it at that moment."""
+        state.subscribe(self._applied, [PutFile])
+        state.subscribe(self._applied_other, set(CONTENT_COMMANDS) - {PutFile})
+        state.on_installed(self._installed)
+        local_chunks.from_log = self.read
+
+    def droppable(self) -> int:
+        """Returns the index up to which the journal may be compacted."""
+        return min([self.recall_from or self._state.applied + 1, *self.unconfirmed.values()]) - 1
+
+    def is_here(self, chunk_id: bytes) -> bool:
+        """Returns whether this member can supply the chunk, from its store or from its log."""
+        return chunk_id in self.unconfirmed or self._local_chunks.find(chunk_id) is not None
+
+    def read(self, chunk_id: bytes) -> bytes | None:
+        """Returns an unconfirmed chunk, or None for any other. Raises CorruptFile if the journal cannot be read."""
+        index = self.unconfirmed.get(chunk_id)
+        if index is None:
+            return None
+        command = stamped.envelope_of(self._journal.slice(index, index)[0][0]).command
+        assert isinstance(command, PutFile)
+        return command.stored
+
+    def store(self, chunk_id: bytes, data: bytes) -> bool:
+        """Appends a chunk to the store unless it is there, and returns whether it is now. `sync` makes it durable."""
+        place = self._local_chunks.find(chunk_id)
+        if place is None:
+            try:
+                place = self._storage.append(chunk_id, data)
+            except (RaftmftError, OSError) as error:  # the disk's state is reported by space.py
+                log.debug("chunk %s stays in the Raft log: %s", chunk_id.hex()[:16], error,
+                          extra=fields(chunk=chunk_id))
+                return False
+        last = self._unsynced.get(place.segment)
+        if last is None or last.offset < place.offset:
+            self._unsynced[place.segment] = place
+        return True
+
+    async def sync(self) -> None:
+        """Makes the chunks that were stored before the call durable. Raises RaftmftError if the disk has failed."""
+        places = list(self._unsynced.values())
+        await self._local_chunks.durable(*places)
+        for place in places:
+            if self._unsynced.get(place.segment) is place:
+                del self._unsynced[place.segment]
+
+    def skip_recall(self, through: int) -> None:
+        """Records that all chunks up to this index are stored by all their owners."""
+        if self.recall_from is not None:
+            self.recall_from = max(self.recall_from, through + 1)
+
+    def recall(self) -> bool:
+        """Lists the unconfirmed chunks of the next entries from `recall_from`. Returns whether it can continue now.
+
+        Raises CorruptFile if the journal cannot be read.
+        """
+        first, applied = self.recall_from, self._state.applied
+        if first is None or first > applied:
+            self.recall_from = None
+            return False
+        if len(self.unconfirmed) >= MAX_UNCONFIRMED:
+            return False
+        entries = self._journal.slice(first, min(applied, first + RECALL_ENTRIES - 1))
+        for entry in stamped.decoded(entries):
+            command = entry.envelope.command
+            if type(command) is PutFile and _is_intact(command) and not self._local_chunks.find(command.manifest.ids):
+                chunk_id = command.manifest.ids
+                self.unconfirmed[chunk_id] = max(entry.index, self.unconfirmed.get(chunk_id, 0))
+        self.recall_from = entries[-1][1] + 1
+        return True
+
+    def _applied(self, entries: Sequence[Entry], outcomes: Sequence[Outcome]) -> None:
+        for entry, outcome in zip(entries, outcomes, strict=True):
+            command = entry.envelope.command
+            assert isinstance(command, PutFile)
+            if outcome.rejection is not None or not _is_intact(command):
+                continue
+            chunk_id = command.manifest.ids
+            if self._owns(chunk_id):
+                if self.store(chunk_id, command.stored):
+                    continue
+                self.last_gap = entry.index
+            if len(self.unconfirmed) < MAX_UNCONFIRMED:
+                self.unconfirmed[chunk_id] = entry.index
+            elif self.recall_from is None:
+                self.recall_from = entry.index
+
+    def _applied_other(self, entries: Sequence[Entry], _: Sequence[Outcome]) -> None:
+        self.last_gap = max(self.last_gap, entries[-1].index)
+
+    def _installed(self) -> None:
+        """Forgets the previous log. The leader had compacted those entries, so it had confirmed their chunks."""
+        self.unconfirmed.clear()
+        self.recall_from, self.last_gap = None, self._state.applied
+
+
+def _is_intact(command: PutFile) -> bool:
+    """Returns whether the command has a chunk that matches its id. An empty file has none."""
+    return blake3(command.stored).digest() == command.manifest.ids

@@ -1,0 +1,478 @@
+"""Creates the components of a node. Each may depend on those before it.
+
+ 1. The locked data directory, keys, settings       no other process can use the files
+ 2. The chunk store                                 peers can store and fetch chunks
+ 3. State machine, journal, replica, driver         Raft can vote and apply, but nothing is served yet
+ 4. Peer links, the peer listener, gossip           other members see this node, and it can win an election
+ 5. The leader's duties, this member's epoch        commands can be proposed
+ 6. Workers, the client listener                    clients are served
+ 7. The admin API and the panel                     available from step 4, so that administrators can watch the start
+"""
+
+from __future__ import annotations
+
+import errno
+import logging
+import secrets
+import socket
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+import trio
+
+from raftmft import __version__
+from raftmft.cluster import hello
+from raftmft.cluster.bulk import BulkPool
+from raftmft.cluster.bulk_server import BulkServer
+from raftmft.cluster.certificates import CLUSTER_KEY_SIZE, load_member
+from raftmft.cluster.discovery import Discovery
+from raftmft.cluster.fetcher import Fetcher
+from raftmft.cluster.forwarding import Forwarding
+from raftmft.cluster.gossip import Gossip
+from raftmft.cluster.joining import JoinServer
+from raftmft.cluster.keyring import KeyRing
+from raftmft.cluster.links import PeerLinks
+from raftmft.cluster.listener import PeerListener
+from raftmft.cluster.local_chunks import LocalChunks
+from raftmft.cluster.relay import PrefaceGuard, RelayServer, relay
+from raftmft.cluster.renewing import settle
+from raftmft.cluster.repairer import Marker, Repairer
+from raftmft.cluster.replicator import Replicator
+from raftmft.coordination.swim import Load
+from raftmft.core.commands import ConfigSet, ExpireMember
+from raftmft.core.features import SECOND
+from raftmft.core.identity.commands import Arrange, PlanStep
+from raftmft.core.machine.state_machine import Entry
+from raftmft.core.options import REPAIR_KEY, SCRUB_KEY
+from raftmft.core.outcome import Outcome
+from raftmft.errors import PromisesLost, RaftmftError
+from raftmft.logs.lines import fields
+from raftmft.node.admin.tls import AdminTls
+from raftmft.node.audit.service import AuditService
+from raftmft.node.chunks.chunks import Chunks
+from raftmft.node.chunks.confirmation import Confirmation
+from raftmft.node.chunks.contents import Contents
+from raftmft.node.chunks.coverage import Coverage
+from raftmft.node.chunks.dedup import Deduplicator
+from raftmft.node.chunks.health import Placing
+from raftmft.node.chunks.inuse import InUse
+from raftmft.node.chunks.locator import ChunkLocator
+from raftmft.node.chunks.logged import LoggedChunks
+from raftmft.node.chunks.presence import Presence
+from raftmft.node.chunks.ranges import Ranges
+from raftmft.node.chunks.reclaimer import Reclaimer
+from raftmft.node.chunks.references import files_of, is_any_named
+from raftmft.node.chunks.scrubber import Scrubber
+from raftmft.node.chunks.scrubs import Scrubs
+from raftmft.node.chunks.space import DiskSpace
+from raftmft.node.chunks.standins import StandIns
+from raftmft.node.chunks.surplus import Surplus
+from raftmft.node.chunks.survey import Survey
+from raftmft.node.chunks.sweep import CONTENT_COMMANDS, Sweeper
+from raftmft.node.doctor.doctor import Doctor
+from raftmft.node.epoch import Epoch
+from raftmft.node.fault_injection import fault_injectors
+from raftmft.node.host.clock import now_ms
+from raftmft.node.host.datadir import DataDir
+from raftmft.node.host.full_disk import FullDiskWait
+from raftmft.node.host.settings import Settings
+from raftmft.node.host.sockets import Listeners
+from raftmft.node.host.spare import SpareUpdater
+from raftmft.node.keys.clusterkeys import ClusterKeys
+from raftmft.node.keys.hostkeys import HostKeys
+from raftmft.node.keys.vault import Vault
+from raftmft.node.listener.client_listener import ClientListener
+from raftmft.node.listener.policy import ReplicatedPolicy
+from raftmft.node.members.address import Address
+from raftmft.node.members.admitting import Admitting
+from raftmft.node.members.divergence import Divergence
+from raftmft.node.members.faults import Faults
+from raftmft.node.members.handover import Handover
+from raftmft.node.members.inviting import Inviting
+from raftmft.node.members.leader import LeaderDuties
+from raftmft.node.members.quorum import QuorumWatch
+from raftmft.node.members.redundancy import RedundancyCheck
+from raftmft.node.members.renewal import Renewal
+from raftmft.node.members.roster import INTRODUCTION, Roster
+from raftmft.node.members.view import ClusterView
+from raftmft.node.offline.bootstrap import bootstrap_command
+from raftmft.node.panel.port import AdminPort
+from raftmft.node.rules.attempt import Services as ActionServices
+from raftmft.node.rules.delivery import Delivery
+from raftmft.node.rules.inspection import InspectionRunner
+from raftmft.node.rules.scheduler import RuleScheduler
+from raftmft.node.services.bandwidth import Bandwidth
+from raftmft.node.services.dispatch import Dispatch
+from raftmft.node.services.files import Files
+from raftmft.node.services.logins import Logins
+from raftmft.node.services.reads import Reads
+from raftmft.node.state import open_journal, open_state
+from raftmft.node.tenants.session_limits import SessionLimitWaiter
+from raftmft.node.workers.evictions import Evictions
+from raftmft.node.workers.settings import WorkerSettings
+from raftmft.node.workers.workers import Worker, Workers
+from raftmft.polling import Poller
+from raftmft.raft.driver import RaftDriver
+from raftmft.raft.replica import Replica
+from raftmft.raft.snapshots import SnapshotFolder
+from raftmft.raft.snapshotter import Snapshotter
+from raftmft.store.disk import SegmentStore
+from raftmft.store.errors import StoreBroken
+from raftmft.wire.joining import JOIN, RENEW, RETURN, Admitted
+from raftmft.wire.preface import Preface
+from raftmft.wire.worker.control import Greeting
+
+log = logging.getLogger(__name__)
+
+WINDOW_CHUNKS = 8
+RAFT, GOSSIP = "raft", "gossip"
+
+
+class Components:
+    """The components of a node, and the callbacks between them. `Node` (app.py) runs them."""
+
+    def __init__(self, data_dir: DataDir, settings: Settings, listeners: Listeners, log_fd: int | None = None,
+                 secret: Discovery | None = None) -> None:
+        self._secret, self.starts_again = secret, False
+        self.data_dir, self.settings, self.listeners, self._log_fd = data_dir, settings, listeners, log_fd
+        self.stop, self.removed, self.serving = trio.Event(), trio.Event(), trio.Event()
+        self.drain_s = float(settings.drain_timeout_s)
+        seed = self.seed = data_dir.read_seed()
+        self.me = seed.me
+        self.measured, self._was_ready = Load(), False
+        settle(data_dir.certificates)
+        load_member(data_dir.certificates)
+        # All files are opened, and their versions are checked, before the clean-stop marker is removed.
+        self.ring = KeyRing.load(data_dir.cluster_key)
+        self.had_crashed = data_dir.started_mark.exists() and not data_dir.clean_mark.exists()
+        self.poller = Poller()
+        self._make_store()
+        try:
+            self._make_raft()
+        except PromisesLost:  # The process continues, and rejoins as a new member (process.py).
+            self.storage.close()
+            raise
+        self._make_links()
+        self._make_service()
+
+    # --- creating ---------------------------------------------------------------------------------
+    def _make_raft(self) -> None:
+        journal = open_journal(self.data_dir)
+        self.snapshots = SnapshotFolder(str(self.data_dir.snapshots))
+        self.snapshots.drop_beyond(journal.last_index)
+        self.state = open_state(self.data_dir, journal, self.snapshots)
+        founders = [m.id for m in self.seed.members] if self.seed.founder else []
+        self.full_disk = FullDiskWait(self.data_dir.path, lambda: self.driver.has_failed)
+        journal.await_space = self.full_disk.wait
+        self.replica = Replica(self.me, founders, journal, self.state, snapshots=self.snapshots.held)
+        self.replica.compaction.fit(self.space.now.size)
+        self.driver = RaftDriver(self.replica, lambda member, body: self.links.send(member, RAFT, body),
+                                 lambda: self.links.together, self.poller)
+
+    def _make_store(self) -> None:
+        # The timestamp makes this process's segment names differ from those of earlier processes.
+        self.run_name = f"{time.time_ns():x}"
+        self.repair_mark = Marker(self.data_dir.repair_mark)
+        self.storage = SegmentStore(self.data_dir.chunks, f"node{self.run_name}", self.settings.segment_bytes,
+                                    on_lost=self.repair_mark.reset)
+        self.local_chunks = LocalChunks(self.storage)
+        self.space = DiskSpace(self.settings.name, self.storage.directory, self.settings.segment_bytes,
+                               lambda member: self.gossip.load_of(member),
+                               lambda: max(self.local_chunks.syncing_s, self.replica.persisting_s),
+                               lambda: self.storage.space.last)
+
+    def _make_links(self) -> None:
+        files = self.data_dir.certificates
+        placeholder_key = secrets.token_bytes(CLUSTER_KEY_SIZE)  # until ClusterKeys sets the current key
+        self.roster = Roster(self.seed, self.state, self._members_changed, now_ms)
+        me = hello.LocalIdentity.load(self.me, self.seed.cluster_id, files, self.roster.endorsed)
+        self.view = ClusterView(self.seed, self.state, self.driver, self.roster)
+        self.gossip = Gossip(self.me, (self.settings.listen, self.settings.gossip_port), placeholder_key,
+                             self.roster.gossip_addresses,
+                             by_link=lambda member, datagram: self.links.send(member, GOSSIP, datagram))
+        self.view.listen_to(self.gossip, self._load, lambda member: self.links.hears(member))
+        self.links = PeerLinks(me, self.roster.peer_addresses, self.roster.directory,
+                               on_up=self._link_up, on_down=self._link_down,
+                               dial_all=lambda: self.address.is_stale(), on_removed=self.removed.set,
+                               poller=self.poller)
+        self.links.on_message(RAFT, self.driver.receive)
+        self.links.on_message(GOSSIP, self.gossip.came_by_link)
+        self.links.on_message(INTRODUCTION, self.roster.introduced)
+        self.spare = SpareUpdater(self.data_dir, self.roster.others)
+        self.divergence = Divergence(self.me, self.state, self.driver, self.links)
+        self.locator = ChunkLocator(self.me, self.links, lambda chunk_id: self.local_chunks.find(chunk_id) is not None)
+        self._dial = lambda member: hello.dial(
+            me, member, self.roster.peer_addresses()[member], "bulk", self.roster.directory)
+        self.pool = BulkPool(self._dial)
+        self.replicator = Replicator(self.me, self.pool.chain, self.view.alive, self.links.hears,
+                                     lambda chunk_id: self.view.takers(chunk_id, self.space.takes), self.space.takes)
+        self.fetcher = Fetcher(self.me, self.pool.get, self.local_chunks, self.view.alive, self.view.places,
+                               has_space=self.space.has_space)
+        self.logged = LoggedChunks(self.state, self.replica.journal, self.storage, self.local_chunks, self.view.owns)
+        self.replica.compaction.droppable = self.logged.droppable
+        self.repairer = Repairer(self.state.manifests_since, self.view.owns,
+                                 lambda: self.state.applied, self.local_chunks, self.fetcher, self.repair_mark,
+                                 placement=self.placement,
+                                 stores=lambda: any(member.id == self.me for member in self.view.storing()),
+                                 copies=self._copies_elsewhere, is_busy=self.view.is_busy, logged=self.logged)
+        self.scrubber = Scrubber(self.storage, self.local_chunks, self.repairer, self.data_dir.scrub_mark,
+                                 lambda: self.state.machine.options.get(SCRUB_KEY), now_ms,
+                                 lambda ids: files_of(ids, self.state, self.fetcher.read))
+        self.ranges = Ranges(self.me, self.links, self.storage.index, self.repairer, self.view.placed,
+                             lambda ids: is_any_named(ids, self.state, self.fetcher.read))
+        self.stand_ins = StandIns(
+            self.me, self.view.storing, self.view.replicas, self.view.dead,
+            lambda: self.state.machine.options.get(REPAIR_KEY) if self.state.machine.settings.level >= SECOND else 0,
+            self.state.manifests_since, lambda: self.state.applied, self.local_chunks, self.fetcher,
+            self._copies_elsewhere, self.view.is_busy)
+        self.scrubs = Scrubs(self.me, self.links, self.scrubber)
+        self.survey = Survey(self.me, self.links, self.state, self.repairer, self.placing, self.locator.who_holds,
+                             self.fetcher.read, self.logged.is_here)
+        self.coverage = Coverage(self.me, self.links, self.local_chunks, self.fetcher, self.replicator,
+                                 self.view.storing, self.view.replicas, self.placement, self.view.write_quorum)
+        self.presence = Presence(self.logged.is_here,
+                                 lambda: {m.id: m.name for m in self.view.members() if m.id != self.me},
+                                 self.view.alive, self.locator.who_holds, self.fetcher.read)
+        self.state.subscribe(self._applied, (*CONTENT_COMMANDS, ConfigSet, Arrange, PlanStep))
+        self.deduplicator = Deduplicator(self.me, self.links, self.local_chunks, self.fetcher.read, self.state)
+        self.forwarding = Forwarding(self.me, self.pool.chain, lambda member: self.view.member(member) is not None)
+        self.bulk = BulkServer(self.local_chunks, on_damaged=self.repairer.damaged, other=self._part_of_snapshot,
+                               shares=self.deduplicator.shares, forwarding=self.forwarding)
+        self.snapshotter = Snapshotter(self.driver, self.snapshots, self.state, str(self.data_dir.state),
+                                       self.pool.get, self.logged.sync)
+        self.prefaces = PrefaceGuard(placeholder_key, self.me)
+        self.keys = ClusterKeys(
+            self.ring, self.seed, self.state, self.links,
+            (self.gossip.rekey, self.prefaces.rekey), leads=lambda: self.driver.status().role == "leader",
+            execute=lambda command: self.epoch.execute(command))
+        join_server = JoinServer(self.seed.cluster_id, files,
+                                 {JOIN: self._admit, RENEW: self._renew, RETURN: self._take_back}, self.keys.present)
+        self.contexts = (me.server, me.client, join_server.context)
+        self.listener = PeerListener(me, self.roster.directory, on_control=self.links.serve, on_bulk=self.bulk.serve,
+                                     on_relay=RelayServer(self.prefaces, self._relayed).take, join_server=join_server,
+                                     on_secret=None if self._secret is None else partial(
+                                         self._secret.answer, lambda: self.inviting.standing()))
+
+    def _make_service(self) -> None:
+        self.epoch = Epoch(self.driver, self.me, lambda: self.state.machine.settings.level,
+                           lambda: self.state.machine.members.epoch(self.me))
+        self.state.subscribe(self.epoch.applied, [ExpireMember])
+        self.admitting = Admitting(self.state, self.epoch, self.data_dir.certificates,
+                                   self.keys.present, now_ms, self._is_dead)
+        self.renewal = Renewal(self.seed.cluster_id, self.me, self.data_dir.certificates, self.state, self.epoch,
+                               self.keys.authority_key, self.contexts, now_ms)
+        self.address = Address(self.settings, self.roster, self.epoch, lambda: self.state.machine.settings.level)
+        self.logins = Logins(self.state, self.epoch, self.me, self.keys.present,
+                             lambda user: self.limit_waiter.wait(user))
+        in_use = InUse(self.state.machine.uploads.is_live, self.state.machine.namespace.is_current, self.fetcher.read)
+        self.chunks = Chunks(self.me, self.storage, self.replicator, self.fetcher, self.repairer, self.view.storing,
+                             self.view.replicas, self.coverage, self.view.write_quorum, self.deduplicator, in_use,
+                             lambda: self.space.volume([m.id for m in self.view.storing()], self.view.replicas()),
+                             self.presence)
+        surplus = Surplus(self.me, self.links, self.local_chunks, self.storage, self.state.machine.path,
+                          self.view.placed, self.deduplicator.shares, self.fetcher.read, lambda: not self._is_joined())
+        self.sweeper = Sweeper(self.me, self.state, self.epoch, self.links, self.local_chunks, self.storage, in_use,
+                               surplus, self.fetcher.read)
+        self.vault = Vault(self.state, self.epoch, self.keys.present)
+        self.contents = Contents(self.me, self.state.machine, self.epoch, self.fetcher, self.coverage, in_use,
+                                 self.vault.content_keys, self.presence)
+        self.reads = Reads(self.state, self.epoch, self.me)
+        self.inspection_runner = InspectionRunner(self.me, self.state, self.epoch, self.vault, self.contents,
+                                                  self.settings,
+                                                  lambda: [m.id for m in self.view.storing() if self.view.alive(m.id)])
+        self.files = Files(self.state, self.epoch, self.chunks, self.reads, self.inspection_runner)
+        self.bandwidth = Bandwidth(self.me, self.links, self.driver,
+                                   lambda user: self.state.machine.profiles.rates(user),
+                                   lambda: self.workers.live.values())
+        self.state.subscribe(self.bandwidth.changed, Bandwidth.COMMANDS)
+        self.dispatch = Dispatch(self.epoch, self.logins, self.files, self.chunks, self.bandwidth, self._greet,
+                                 lambda: self.worker_settings.settled())
+        self.workers = Workers(self.settings.worker_count, self.dispatch.handle, self._worker_gone,
+                               lambda start: f"worker{self.run_name}x{start}",
+                               ("--log-level", self.settings.log_level, "--log-format", self.settings.log_format),
+                               self._log_fd)
+        self.client_listener = ClientListener(self.me, self.workers, ReplicatedPolicy(self.state), self.view.choose,
+                                              self._relay, can_serve=lambda: self.epoch.is_valid)
+        self.limit_waiter = SessionLimitWaiter(self.me, self.state.machine, self.links, self.epoch, self.workers,
+                                               self.client_listener.origins.of, self._is_dead)
+        self.redundancy = RedundancyCheck(self.me, self.links, self.view.facts, self.client_listener.lasting_relays)
+        self.evictions = Evictions(self.workers, self.client_listener.cut)
+        self.worker_settings = WorkerSettings(self.state, self.keys.host_keys, self.vault.content_keys, self.workers)
+        self.host_keys = HostKeys(self.state, self.epoch, self.keys, self.driver, now_ms)
+        self.state.subscribe(self.evictions.applied, Evictions.COMMANDS)
+        self.state.on_installed(self._installed)
+        bootstrap = bootstrap_command(self.seed) if self.seed.founder else None
+        self.duties = LeaderDuties(self.driver, self.state, bootstrap, self.view.dead, self.me)
+        self.handover = Handover(self.me, self.links, self.driver, self.roster, self.repairer,
+                                 self.view.states)
+        self.confirmation = Confirmation(
+            self.me, self.logged, lambda: self.state.applied, self.view.placed, self.handover.markers,
+            lambda chunk_id: self.view.takers(chunk_id, self.space.takes), self.coverage.ensure_chunks)
+        # If this node's disk does not respond, its clients are better served by another member.
+        self.watch = QuorumWatch(self.epoch, lambda: self.view.has_quorum() and self.space.answers(),
+                                 self.workers.kill_all_sessions)
+        self.reclaimer = Reclaimer(self.storage, lambda: list(self.workers.live.values()), self.chunks.uploads_of,
+                                   lambda: self.measured.bytes_per_s, self.repairer.damaged)
+        self.admin_tls = AdminTls(self.settings, self.data_dir, self.listeners.admin.getsockname()[0],
+                                  self.keys.authority_key)
+        self.audit_service = AuditService(self.state, self.epoch, self.fetcher.read, self.contents, self.vault,
+                                          lambda: self.driver.status().role == "leader")
+        self.inviting = Inviting(self.seed, self.data_dir.certificates, self.epoch, self.view, self.keys.present)
+        self.faults = Faults(self.me, self.links, self.view.facts, fault_injectors(self), self.not_ready)
+        self.doctor = Doctor(self.me, self.settings, self.data_dir, self.view, self.links, self.gossip, self._dial,
+                             self.had_crashed, lambda: self.admin_tls.end_s)
+        self.delivery = Delivery(self.me, self.state, ActionServices(
+            self.state.machine, self.epoch, self.vault, self.contents, self.inspection_runner, self.settings,
+            lambda: self.space.volume([member.id for member in self.view.storing()], self.view.replicas())))
+        self.rule_scheduler = RuleScheduler(self.state.machine, self.epoch, self.driver, self.view.dead, lambda: {
+            f"the certificate of {self.settings.name}'s admin port": self.admin_tls.end_s,
+            "the certificate of the cluster's authority": self.admin_tls.authority_end_s})
+        self.admin_port = AdminPort(self, self.listeners)
+
+    def _load(self) -> Load:
+        """Returns this node's load, combining the periodic measurements with current values."""
+        return replace(
+            self.measured, sessions=sum(w.load for w in self.workers.live.values()), applied_index=self.state.applied,
+            missing_chunks=self.repairer.lacking + self.replicator.owed,
+            mode="draining" if self.stop.is_set() else self.measured.mode,
+            has_quorum=self.serving.is_set() and bool(self.workers.live) and self.view.has_quorum()
+            and self.epoch.is_valid and self._is_joined())
+
+    def _mode(self) -> str:
+        mine = self.roster.mine()
+        return mine.mode if mine is not None else self.seed.member(self.me).mode
+
+    def _is_joined(self) -> bool:
+        mine = self.roster.mine()
+        return mine is not None and bool(mine.joined)
+
+    def _applied(self, _: Sequence[Entry], __: Sequence[Outcome]) -> None:
+        self.repairer.kick()  # Checks that this member has received its copies.
+        self.reclaimer.stored()
+
+    def _installed(self) -> None:
+        """Ends this node's sessions after a snapshot was installed, because its components missed those entries."""
+        self.repairer.kick()
+        if self.epoch.begun.is_set():
+            self.epoch.over.set()
+
+    # --- callbacks for the components -------------------------------------------------------------
+    def placement(self) -> int:
+        """Returns the current placement epoch."""
+        return self.state.machine.settings.placement
+
+    async def _copies_elsewhere(self, ids: list[bytes]) -> list[int]:
+        return await self.locator.copies(ids, [m.id for m in self.view.storing()
+                                               if m.id != self.me and self.view.alive(m.id)])
+
+    def placing(self) -> Placing:
+        """Returns the inputs that currently determine the owners of chunks."""
+        storing = self.view.storing()
+        return Placing(self.view.members(), storing, self.view.replicas(),
+                       frozenset(member.id for member in storing if not self.space.takes(member.id)))
+
+    def _link_up(self, member: str) -> None:
+        self.driver.peer_connected(member)
+        self.links.send(member, INTRODUCTION, self.roster.introduction())
+        self.divergence.link_up(member)
+
+    def _members_changed(self, gone: set[str]) -> None:
+        """Reacts to a change of the members or their addresses, and disconnects those that have lost access."""
+        self.links.refresh()
+        self.listener.recheck()
+        self.spare.kick()
+        for member in gone:
+            self.pool.cut_off(member)
+        self.repairer.kick()
+        if self.roster.is_removed:
+            self.removed.set()
+
+    def _link_down(self, member: str) -> None:
+        self.driver.peer_disconnected(member)
+        self.pool.cut_off(member)  # Otherwise, pending requests would wait for a stopped process.
+
+    async def _part_of_snapshot(self, wanted: bytes) -> bytes | None:
+        return await trio.to_thread.run_sync(self.snapshots.find, wanted)
+
+    def _is_dead(self, member: str) -> bool:
+        return self.view.states().get(member, "dead") == "dead" and not self.links.hears(member)
+
+    async def _admit(self, table: dict[str, Any]) -> Admitted:
+        return await self.admitting.join(table)
+
+    async def _renew(self, table: dict[str, Any]) -> Admitted:
+        return await self.admitting.renew(table)
+
+    async def _take_back(self, table: dict[str, Any]) -> Admitted:
+        return await self.admitting.take_back(table)
+
+    def _greet(self, worker: Worker) -> Greeting:
+        return Greeting(self.settings.name, self.worker_settings.greet(worker), str(self.data_dir.chunks), worker.name,
+                        self.settings.segment_bytes, WINDOW_CHUNKS, f"raftmft_{__version__}",
+                        self.settings.traces_endpoint)
+
+    async def _worker_gone(self, worker: Worker) -> None:
+        await self.dispatch.worker_gone(worker)
+        try:
+            losses = self.repair_mark.losses
+            await trio.to_thread.run_sync(self.storage.index.adopt_all, worker.name)
+            if self.repair_mark.losses != losses:
+                self.repairer.kick()
+        except (RaftmftError, OSError) as error:
+            if isinstance(error, OSError) and error.errno == errno.EIO:
+                raise StoreBroken(f"{self.storage.directory}: the data of worker {worker.number} cannot be synced "
+                                  f"({error.strerror}); check the disk, then restart the node") from error
+            # The next start scans these segments again. Acknowledged chunks are already in the index.
+            log.error("the segments of worker %d could not be finalized: %s", worker.number, error,
+                      extra=fields(worker=worker.number))
+
+    async def _relay(self, connection: socket.socket, address: str, target: str,
+                     left_s: Callable[[], float]) -> None:
+        host, port = self.roster.peer_addresses()[target]
+        client_host, client_port = address.rsplit(":", 1)
+        await relay(connection, host, port, lambda: self.prefaces.make(
+            target, client_host.strip("[]"), int(client_port), left_s()), fields(member=target, address=address))
+
+    async def _relayed(self, sock: socket.socket, preface: Preface) -> None:
+        await self.client_listener.arrived(sock, (preface.address, preface.port), preface.limit_ms / 1000,
+                                           preface.source)
+
+    def not_wanted(self) -> str | None:
+        """Returns why load balancers should not send clients here, or None if they should.
+
+        An election is not a reason, because it would take all members out of rotation at the same time.
+        """
+        if self.stop.is_set():
+            return "this node is stopping"
+        if self._mode() in ("draining", "leaving"):
+            return f"this member is {self._mode()}"
+        if not self.serving.is_set() or not self.workers.live:
+            return "this node is starting"
+        if not self.epoch.is_valid:
+            return "this node was declared dead and is rejoining its cluster"
+        return "no quorum" if self.watch.has_given_up else None
+
+    def not_ready(self) -> str | None:
+        """Returns why this node is not ready, or None if it serves clients and stores all chunks that it should."""
+        if self.stop.is_set():
+            return "this node is stopping"
+        if not self.serving.is_set():
+            return "this node has not joined its cluster yet"
+        if not self.view.has_quorum():
+            return "no quorum"
+        if self.epoch.over.is_set():
+            return "this node was declared dead and is rejoining its cluster"
+        if not self.workers.live:
+            return "no worker is running yet"
+        # If all members are alive, do not wait for chunks that none of them stores. `status` reports those.
+        lost = self.repairer.given_up if set(self.view.states().values()) <= {"alive"} else 0
+        if self.replica.can_apply() or self.repairer.missing > lost or not self.repairer.caught_up:
+            return "this node is still catching up"
+        # Only until it is first ready, so that finishing an upgrade does not take all members out of rotation.
+        if not self._was_ready and (self.duties.level_due() or self.keys.needs_vault()):
+            return "the cluster is still setting up its feature level and keys"
+        self._was_ready = True
+        return None
