@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections import OrderedDict
 from collections.abc import Awaitable, Callable
 from typing import TypeVar, cast
 
@@ -44,8 +45,10 @@ class Link(asyncio.Protocol):
         self._reader = frames.FrameReader()
         self._next_id = 0
         self._waiting: dict[int, asyncio.Future[wire.Success]] = {}
-        self._slots = asyncio.Semaphore(MAX_REQUESTS)
-        self._writable = asyncio.Event()
+        self._unsent: OrderedDict[int, bytes] = OrderedDict()
+        """The frames of those waiting requests that cannot be sent yet, oldest first. There is one for each caller."""
+        self._writable: asyncio.WriteTransport | None = None
+        """The transport, while the node is reading."""
         self._served: set[asyncio.Task[None]] = set()
         self._is_lost = False
         self.on_notification: Callable[[Message], None] = lambda message: None
@@ -57,19 +60,29 @@ class Link(asyncio.Protocol):
         Raises Refused, NoQuorum (the request certainly had no effect), OutcomeUnknown or RaftmftError as the node
         reports, and LinkLost if the node is gone.
         """
-        async with self._slots:
-            await self._writable.wait()
-            if self._is_lost or self._transport is None:
-                raise LinkLost("this node is shutting down: outcome unknown")
-            self._next_id += 1
-            number = self._next_id
-            answer: asyncio.Future[wire.Success] = asyncio.get_running_loop().create_future()
-            self._waiting[number] = answer
-            try:
-                self._transport.write(wire.request(number, message, operation_id, traces.carried({})))
-                return (await answer).value(message)
-            finally:
-                self._waiting.pop(number, None)
+        if self._is_lost:
+            raise LinkLost("this node is shutting down: outcome unknown")
+        number = self._next_id = self._next_id + 1
+        frame = wire.request(number, message, operation_id, None if traces.tracer is None else traces.carried({}))
+        answer: asyncio.Future[wire.Success] = asyncio.get_running_loop().create_future()
+        self._waiting[number] = answer
+        try:
+            if self._writable is not None and not self._unsent and len(self._waiting) <= MAX_REQUESTS:
+                self._writable.write(frame)
+            else:
+                self._unsent[number] = frame
+            return (await answer).value(message)
+        finally:
+            del self._waiting[number]
+            if self._unsent:
+                self._unsent.pop(number, None)
+                self._send_unsent()
+
+    def _send_unsent(self) -> None:
+        while self._unsent and self._writable is not None and len(self._waiting) - len(self._unsent) < MAX_REQUESTS:
+            number, frame = self._unsent.popitem(last=False)
+            if not self._waiting[number].cancelled():
+                self._writable.write(frame)
 
     def notify(self, message: Notification) -> None:
         """Sends a notification, which is lost if the node is gone.
@@ -83,16 +96,16 @@ class Link(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Called when the link is established."""
         self._transport = cast(asyncio.WriteTransport, transport)  # uvloop's transports do not inherit from it
-        self._writable.set()
+        self.resume_writing()
 
     def pause_writing(self) -> None:
         """Makes new requests wait while the node is not reading."""
-        self._writable.clear()
+        self._writable = None
 
     def resume_writing(self) -> None:
         """Lets requests continue when the node is reading again."""
-        if not self._is_lost:
-            self._writable.set()
+        self._writable = None if self._is_lost else self._transport
+        self._send_unsent()
 
     def data_received(self, data: bytes) -> None:
         """Delivers replies and serves the node's requests. Invalid data ends the link."""
@@ -112,7 +125,7 @@ class Link(asyncio.Protocol):
         if self._is_lost:
             return
         self._is_lost = True
-        self._writable.set()
+        self._writable = None
         for answer in self._waiting.values():
             if not answer.done():
                 answer.set_exception(LinkLost("this node went down: outcome unknown"))
