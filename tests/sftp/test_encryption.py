@@ -13,6 +13,7 @@ import asyncssh
 import pytest
 from asyncssh.encryption import GCMEncryption, get_encryption
 
+from raftmft.protocols.ssh import umac
 from raftmft.protocols.ssh.ciphers import in_place_of
 from tests.sftp.fake_node import CONNECTION_ENDED, FakeNode
 from tests.sftp.raw_client import RawSftp
@@ -20,12 +21,13 @@ from tests.sftp.raw_client import RawSftp
 GCM, CTR = "aes128-gcm@openssh.com", "aes128-ctr"
 CONTENT = Random(7).randbytes(3_000_001)
 every_kind = pytest.mark.parametrize("name, mac", [
-    (GCM, "hmac-sha2-256"), (CTR, "hmac-sha2-256-etm@openssh.com"), ("aes256-ctr", "hmac-sha2-512")])
+    (GCM, "hmac-sha2-256"), (CTR, "hmac-sha2-256-etm@openssh.com"), ("aes256-ctr", "hmac-sha2-512"),
+    *([(CTR, umac.NAME)] if umac.IS_AVAILABLE else [])])
 
 
 @every_kind
 def test_the_cipher_is_asyncsshs(name: str, mac: str) -> None:
-    key, mac_key = os.urandom(int(name[3:6]) // 8), os.urandom(32)
+    key, mac_key = os.urandom(int(name[3:6]) // 8), os.urandom(umac.KEY_BYTES if mac == umac.NAME else 32)
     iv = os.urandom(4 if name == GCM else 8) + b"\xff" * 7 + b"\xfe"  # its counter passes zero
     theirs, *stock = (get_encryption(name.encode(), key, iv, mac.encode(), mac_key, "etm" in mac) for _ in range(3))
     ours, opener = map(in_place_of, stock)

@@ -3,6 +3,9 @@
 asyncssh 2.24 restores the whole window whenever one piece is read, although the rest is still in memory. A client that
 sends faster than its uploads are stored could therefore queue megabytes at each pause, without limit. This channel
 counts the waiting bytes against the window.
+
+asyncssh also copies data five times if it has to wait for the client's window, which is the normal case in a download,
+and then sends each packet with its own system call. This channel sends views of the waiting data.
 """
 
 from __future__ import annotations
@@ -11,6 +14,8 @@ import inspect
 from typing import Any
 
 import asyncssh
+from asyncssh.constants import MSG_CHANNEL_EXTENDED_DATA
+from asyncssh.packet import String, UInt32
 
 from raftmft.files.write.buffers import MAX_WINDOW_BYTES, WorkerBudget
 
@@ -30,13 +35,20 @@ def assert_patched_names() -> None:
     source = inspect.getsource(asyncssh.channel)
     for line in ("self._recv_buf.append((data, datatype))", "self._deliver_data(*self._recv_buf.pop(0))",
                  "if self._recv_window < self._init_recv_window / 2:",
-                 "self._recv_paused: Union[bool, str] = 'starting'"):
+                 "self._recv_paused: Union[bool, str] = 'starting'",
+                 "self._session.data_received(decoded_data, datatype)", "self._send_window += adjust",
+                 "while self._send_buf and self._send_window:", "self._send_buf_len -= len(data)"):
         assert line in source, f"asyncssh's channel has changed: {line}"
 
 
 class WindowedChannel(asyncssh.SSHServerChannel[bytes]):
     """A channel that buffers at most `window` bytes for its session."""
 
+    has_more_input = False
+    """Whether the connection has received more than the data that is being delivered."""
+    _conn: Any
+    _send_buf: list[tuple[Any, asyncssh.DataType]]
+    _session: Any
     _waiting_bytes = 0
     _budget: WorkerBudget | None = None
 
@@ -86,23 +98,60 @@ class WindowedChannel(asyncssh.SSHServerChannel[bytes]):
         finally:
             self._recv_window -= waiting
 
-    def take(self, data: memoryview) -> bool:
+    def take(self, data: memoryview, has_more_input: bool) -> bool:
         """Accepts data as asyncssh would. Returns False, and changes nothing, if the client may not send it."""
-        if self._recv_state != "open" or len(data) > self._recv_window:
+        size = len(data)
+        window = self._recv_window - size
+        if self._recv_state != "open" or window < 0:
             return False
-        self._accept_data(data)
+        self.has_more_input = has_more_input
+        is_adjustment_due = 2 * window < self._init_recv_window
+        if is_adjustment_due or self._recv_paused or self._send_state != "open" or not size or self._session is None:
+            self._accept_data(data)
+        else:
+            self._recv_window = window
+            self._session.data_received(data, None)
+        return True
+
+    def widen_window(self, size: int) -> bool:
+        """Accepts a window adjustment as asyncssh would. Returns False, and changes nothing, unless input is open."""
+        if self._recv_state != "open":
+            return False
+        self._send_window += size
+        self._flush_send_buf()
         return True
 
     def write(self, data: Any, datatype: Any = None) -> None:
-        """Sends data like asyncssh, but does not copy the part that fits into the client's window."""
-        if datatype is None and self._send_state == "open" and not self._send_buf:
-            at_once = min(len(data), self._send_window)
-            connection: Any = self._conn
-            connection.send_data(self._send_chan, memoryview(data)[:at_once], self._send_pktsize)
-            self._send_window -= at_once
-            data = data[at_once:]
-        if data:
+        """Sends data like asyncssh, but does not copy `bytes`."""
+        size = len(data)
+        if datatype is not None or self._send_state != "open" or not size:
             super().write(data, datatype)
+        elif size <= self._send_window and not self._send_buf:
+            self._send_window -= size
+            self._conn.send_data(self._send_chan, data, self._send_pktsize)
+        else:
+            self._send_buf.append((bytes(data), None))
+            self._send_buf_len += size
+            self._flush_send_buf()
+
+    def _flush_send_buf(self) -> None:
+        while self._send_buf and self._send_window:
+            data, datatype = self._send_buf[0]
+            view = memoryview(data)
+            size = min(len(view), self._send_window)
+            if datatype is not None:
+                size = min(size, self._send_pktsize)
+            if size < len(view):
+                self._send_buf[0] = view[size:], datatype
+            else:
+                del self._send_buf[0]
+            self._send_buf_len -= size
+            self._send_window -= size
+            if datatype is None:
+                self._conn.send_data(self._send_chan, view[:size], self._send_pktsize)
+            else:
+                self.send_packet(MSG_CHANNEL_EXTENDED_DATA, UInt32(datatype), String(bytes(view[:size])))
+        super()._flush_send_buf()  # it finds nothing to send, but pauses or resumes the session and sends a pending EOF
 
     def _process_exec_request(self, packet: Any) -> bool:
         """Starts a command like asyncssh, but accepts names that are not valid UTF-8."""

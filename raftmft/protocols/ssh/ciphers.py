@@ -9,16 +9,22 @@ from __future__ import annotations
 import hmac
 from abc import ABC, abstractmethod
 from collections.abc import Callable
-from typing import Any, Protocol, cast
+from typing import Any
 
 import asyncssh
 from asyncssh.encryption import BasicEncryption, ETMEncryption, GCMEncryption
 from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.ciphers import CipherContext
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.ciphers.modes import CTR
+from cryptography.hazmat.primitives.hmac import HMAC
+
+from raftmft.protocols.ssh import umac
 
 HEADER_BYTES = 4
 _CHANGED = "MAC verification failed"
+_HASHES: dict[str, hashes.HashAlgorithm] = {"sha1": hashes.SHA1(), "sha256": hashes.SHA256(), "sha512": hashes.SHA512()}
 
 
 class PacketCipher(ABC):
@@ -76,44 +82,45 @@ class _Gcm(PacketCipher):
         return self._fixed + count.to_bytes(8, "big")
 
 
-class _Stream(Protocol):
-    """The cipher object inside asyncssh's encryption."""
+class _Hmac:
+    """Computes HMAC tags with one key."""
 
-    def encrypt(self, data: bytes, /) -> bytes: ...
+    def __init__(self, key: bytes, hash_name: str) -> None:
+        self._keyed = HMAC(key, _HASHES[hash_name])
 
-    def decrypt(self, data: bytes | memoryview, /) -> bytes: ...
-
-
-class _Ctr(PacketCipher):
-    """AES-CTR with an HMAC."""
-
-    def __init__(self, stock: Any) -> None:
-        assert isinstance(stock._cipher._cipher.mode, CTR), "no other mode is offered"
-        self._stream: _Stream = stock._cipher
-        self.tag_bytes = stock._mac._hash_size
-        self._keyed = hmac.new(stock._mac._key, digestmod=stock._mac._hash_alg)
-
-    def _tag(self, seq: int, header: bytes, body: bytes | memoryview) -> bytes:
+    def tag(self, seq: int, header: bytes, body: bytes | memoryview) -> bytes:
+        """Returns the tag of a packet."""
         mac = self._keyed.copy()
         mac.update(seq.to_bytes(4, "big") + header)
         mac.update(body)
-        return mac.digest()[: self.tag_bytes]
+        return mac.finalize()
 
-    def _verify(self, tag: bytes, line: memoryview) -> None:
-        if not hmac.compare_digest(tag, line[-self.tag_bytes :]):
-            raise asyncssh.MACError(_CHANGED)
+
+class _Ctr(PacketCipher):
+    """AES-CTR with a separate MAC. In this mode, encrypting and decrypting are the same operation."""
+
+    def __init__(self, stock: Any) -> None:
+        cipher, mac = stock._cipher, stock._mac
+        assert isinstance(cipher._cipher.mode, CTR), "no other mode is offered"
+        stream: CipherContext = cipher._encryptor or cipher._decryptor or cipher._cipher.encryptor()
+        self._crypt = stream.update
+        self.tag_bytes = mac._hash_size
+        signer = umac.Umac(mac._key) if hasattr(mac, "_umac_alg") else _Hmac(mac._key, mac._hash_alg().name)
+        self._tag = signer.tag
 
 
 class _EncryptThenMac(_Ctr):
     """AES-CTR with a tag over the ciphertext (OpenSSH's PROTOCOL, section 1.5)."""
 
     def encrypt(self, seq: int, header: bytes, packet: bytes) -> tuple[bytes, ...]:
-        encrypted = self._stream.encrypt(packet)
+        encrypted = self._crypt(packet)
         return header, encrypted, self._tag(seq, header, encrypted)
 
     def open(self, seq: int, line: memoryview) -> bytes:
-        self._verify(self._tag(seq, b"", line[: -self.tag_bytes]), line)
-        return self._stream.decrypt(line[HEADER_BYTES : -self.tag_bytes])
+        tag_at = -self.tag_bytes
+        if not hmac.compare_digest(self._tag(seq, b"", line[:tag_at]), line[tag_at:]):
+            raise asyncssh.MACError(_CHANGED)
+        return self._crypt(line[HEADER_BYTES:tag_at])
 
 
 class _EncryptAndMac(_Ctr):
@@ -123,27 +130,25 @@ class _EncryptAndMac(_Ctr):
     _header = b""
 
     def length(self, header: memoryview) -> int:
-        self._header = self._header or self._stream.decrypt(header)
+        self._header = self._header or self._crypt(header)
         return int.from_bytes(self._header, "big")
 
     def encrypt(self, seq: int, header: bytes, packet: bytes) -> tuple[bytes, ...]:
-        return self._stream.encrypt(header), self._stream.encrypt(packet), self._tag(seq, header, packet)
+        return self._crypt(header), self._crypt(packet), self._tag(seq, header, packet)
 
     def open(self, seq: int, line: memoryview) -> bytes:
         header, self._header = self._header, b""
-        packet = self._stream.decrypt(line[HEADER_BYTES : -self.tag_bytes])
-        self._verify(self._tag(seq, header, packet), line)
+        packet = self._crypt(line[HEADER_BYTES : -self.tag_bytes])
+        if not hmac.compare_digest(self._tag(seq, header, packet), line[-self.tag_bytes :]):
+            raise asyncssh.MACError(_CHANGED)
         return packet
 
 
-_KINDS: dict[type, Callable[[object], PacketCipher]] = {
+REPLACEMENTS: dict[type, Callable[[object], PacketCipher]] = {
     GCMEncryption: _Gcm, ETMEncryption: _EncryptThenMac, BasicEncryption: _EncryptAndMac}
+"""The PacketCipher for each of asyncssh's classes."""
 
 
-def in_place_of(present: object) -> PacketCipher | None:
-    """Returns the PacketCipher that replaces asyncssh's cipher object.
-
-    `present` is returned unchanged if it is already a PacketCipher, or None because no keys are in use yet.
-    """
-    kind = _KINDS.get(type(present))
-    return cast("PacketCipher | None", present) if kind is None else kind(present)
+def in_place_of(stock: object) -> PacketCipher:
+    """Returns the PacketCipher that replaces asyncssh's cipher object."""
+    return REPLACEMENTS[type(stock)](stock)

@@ -4,7 +4,7 @@ asyncssh assumes that a client waits for replies and sends packets of a reasonab
 all others on its worker or exhaust its memory, in some cases before logging in. This module limits each case:
 
 - *Turns*: asyncssh processes all received data before it serves another connection, and 8 MiB of tiny packets take ten
-  seconds. Here, a connection yields to the others after TURN_S.
+  seconds. Here, a connection yields to the others whenever its input has taken TURN_S.
 - *Buffers*: input accumulates while a packet awaits its reply, and replies accumulate during a key exchange. Too much
   input pauses reading, and too many replies end the connection.
 - *Login*: a login request abandons the previous one (RFC 4252, section 5.1) without a failure that could be counted, so
@@ -41,6 +41,8 @@ LEAST_PACKET_BYTES = 1024
 MAX_PROVEN_BYTES = 8 << 10
 MAX_ASKED_BYTES = 1024
 """An upper bound for the size of two keepalive requests on the wire."""
+KEEPALIVE_PRECISION = 0.01
+"""Input restarts the keepalive timer at most once in this fraction of its interval, because timers are expensive."""
 _ACKED = struct.Struct("=120xQ")
 
 
@@ -48,7 +50,7 @@ def assert_patched_names() -> None:
     """Raises AssertionError if the asyncssh internals that this module relies on have changed."""
     connection = asyncssh.SSHServerConnection
     for name in ("_recv_data", "_recv_pkthdr", "_finish_userauth", "_keepalive_timer_callback",
-                 "_process_hostkeys_prove_00_at_openssh_dot_com_global_request"):
+                 "_reset_keepalive_timer", "_process_hostkeys_prove_00_at_openssh_dot_com_global_request"):
         assert callable(getattr(connection, name, None)), f"asyncssh has no {name}"
     source = inspect.getsource(asyncssh.connection)
     for line in ("self._inpbuf += data", "while self._inpbuf and self._recv_handler():",
@@ -70,7 +72,8 @@ class HardenedConnection(EncryptedConnection):
 
     def __init__(self, loop: asyncio.AbstractEventLoop, options: ServerOptions) -> None:
         self._pause_reasons: set[str] = set()
-        self._turn_ends: float | None = None
+        self._turn_left_s = TURN_S
+        self._turn_ends_s = self._timer_restart_due_s = 0.0
         self._login_requests = self._taken_before = 0
         super().__init__(loop, options)
 
@@ -90,33 +93,38 @@ class HardenedConnection(EncryptedConnection):
 
     def _recv_pkthdr(self) -> bool:
         """Processes the next packet, unless this connection's turn is over."""
-        now = time.monotonic()
-        if self._turn_ends is None:
-            self._turn_ends = now + TURN_S
-            self._loop.call_soon(self._next_turn)
-        elif now > self._turn_ends:
-            self.pause_for("turn")
-            return False
-        return super()._recv_pkthdr()
+        return time.monotonic() < self._turn_ends_s and super()._recv_pkthdr()
 
     def _next_turn(self) -> None:
-        self._turn_ends = None
-        if "turn" in self._pause_reasons:
-            self.resume_for("turn")
+        self._turn_left_s = TURN_S
+        self.resume_for("turn")
+        if self._transport is not None:
             self._recv_data()
 
     def _recv_data(self) -> None:
         self._keepalive_count = 0
+        # Unused time is carried over, so that a connection that sends little needs no callback to begin its next turn.
+        self._turn_ends_s = time.monotonic() + self._turn_left_s
         super()._recv_data()
+        self._turn_left_s = self._turn_ends_s - time.monotonic()
+        if self._turn_left_s <= 0 and "turn" not in self._pause_reasons:
+            self.pause_for("turn")
+            self._loop.call_soon(self._next_turn)
         if len(self._inpbuf) > MAX_UNPARSED_BYTES:
             self.pause_for("unparsed")
-        else:
+        elif self._pause_reasons:
             self.resume_for("unparsed")
         if len(self._deferred_packets) > MAX_DEFERRED:
             self._deferred_packets.clear()
             self.disconnect(asyncssh.DISC_PROTOCOL_ERROR, "Too many requests during a key exchange")
 
     # --- keepalive -------------------------------------------------------------------------------
+    def _reset_keepalive_timer(self) -> None:
+        now_s = time.monotonic()
+        if now_s >= self._timer_restart_due_s:
+            self._timer_restart_due_s = now_s + KEEPALIVE_PRECISION * self._keepalive_interval
+            super()._reset_keepalive_timer()
+
     def _keepalive_timer_callback(self) -> None:
         """Runs asyncssh's keepalive check, but also counts acknowledged data as a sign of life.
 

@@ -2,7 +2,8 @@
 
 - modern: AES-GCM, then AES-CTR for libssh2 and curl. It omits CBC, SHA-1 and chacha20, which is slow here and which
   OpenSSH's clients would prefer. curve25519-sha256 comes first, as in Dropbear's list. The client's order decides, so
-  every client that prefers the post-quantum key exchange gets it.
+  every client that prefers the post-quantum key exchange gets it. UMAC-128 is offered if the system has the Nettle
+  library. UMAC-64 is omitted because of its short tag.
 - fips: only what FIPS 140-3 allows and validated modules implement. It omits X25519, and also Ed25519, which FIPS 186-5
   includes but clients in FIPS mode refuse.
 - compat: modern plus SHA-1, for clients from before 2018 that support nothing else. It is weaker, but still omits CBC
@@ -16,8 +17,10 @@ from dataclasses import dataclass
 
 import asyncssh
 from asyncssh.kex import get_kex_algs
+from asyncssh.mac import get_mac_algs
 
 from raftmft.core.identity.credentials.host_keys import COMPAT, FIPS, MODERN, TYPES
+from raftmft.protocols.ssh import umac
 from raftmft.protocols.ssh.channel import WINDOW_BYTES
 from raftmft.wire.worker.control import Settings
 
@@ -40,6 +43,7 @@ class Algorithms:
 
 _AES = ("aes128-gcm@openssh.com", "aes256-gcm@openssh.com", "aes128-ctr", "aes192-ctr", "aes256-ctr")
 _SHA2 = ("hmac-sha2-256-etm@openssh.com", "hmac-sha2-512-etm@openssh.com", "hmac-sha2-256", "hmac-sha2-512")
+_UMAC = (umac.NAME,) if umac.IS_AVAILABLE and umac.NAME.encode() in get_mac_algs() else ()
 _X25519 = ("curve25519-sha256", "curve25519-sha256@libssh.org", "mlkem768x25519-sha256")
 # group18 is omitted because any unauthenticated client could use 54 ms of CPU time with it (CVE-2002-20001).
 _NIST = ("ecdh-sha2-nistp256", "ecdh-sha2-nistp384", "ecdh-sha2-nistp521", "diffie-hellman-group16-sha512",
@@ -49,9 +53,9 @@ _ECDSA_RSA = ("ecdsa-sha2-nistp256", "ecdsa-sha2-nistp384", "ecdsa-sha2-nistp521
               "sk-ecdsa-sha2-nistp256@openssh.com", "rsa-sha2-256", "rsa-sha2-512")
 
 PROFILES = {
-    MODERN: Algorithms(_AES, _SHA2, _X25519 + _NIST, _ED25519 + _ECDSA_RSA),
+    MODERN: Algorithms(_AES, _SHA2 + _UMAC, _X25519 + _NIST, _ED25519 + _ECDSA_RSA),
     FIPS: Algorithms(_AES, _SHA2, _NIST, _ECDSA_RSA),
-    COMPAT: Algorithms(_AES, (*_SHA2, "hmac-sha1"), (
+    COMPAT: Algorithms(_AES, (*_SHA2, *_UMAC, "hmac-sha1"), (
         *_X25519, *_NIST, "diffie-hellman-group-exchange-sha256", "diffie-hellman-group14-sha1"),
         (*_ED25519, *_ECDSA_RSA, "ssh-rsa")),
 }
