@@ -65,6 +65,8 @@ def asked(stream: bytes) -> Asked:
 class Channel:
     """An SSH channel that keeps what is sent, and stops feeding when it is told to."""
 
+    has_more_input = False
+
     def __init__(self) -> None:
         self.sent = bytearray()
         self.replies: list[tuple[int, bytes]] = []

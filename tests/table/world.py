@@ -201,6 +201,8 @@ class _Server:
 class _Channel:
     """An SSH channel without SSH: the engine's side is here, the client's side is `_Stdin` and `reader`."""
 
+    has_more_input = False
+
     def __init__(self) -> None:
         self.reader = asyncio.StreamReader(limit=1 << 24)
         self.engine: Engine | None = None

@@ -8,6 +8,9 @@ from typing import Protocol
 class Channel(Protocol):
     """The sending side and the flow control of a channel."""
 
+    has_more_input: bool
+    """Whether more input has arrived than `feed` is being given, so that replies are worth collecting."""
+
     def write(self, data: bytes) -> None:
         """Sends data, or buffers it until the window has space."""
 

@@ -3,8 +3,11 @@
 A request that needs no waiting is served as it arrives if nothing is queued before it. Other requests are queued for
 the channel's task. The only exception to strict order is check-file, which may take minutes. It starts in its turn,
 runs in the background (at most MAX_BACKGROUND at a time), and is answered when it finishes. Above MAX_QUEUED requests
-or MAX_QUEUED_BYTES, reading is paused and the SSH window (4 MiB) stops the client. Replies are collected and written
-once per iteration of the event loop. No request is served while the client is not reading.
+or MAX_QUEUED_BYTES, reading is paused and the SSH window (4 MiB) stops the client. No request is served while the
+client is not reading.
+
+A reply is written immediately if no other request has arrived. Otherwise replies are collected, up to MAX_UNSENT_BYTES
+and until the next iteration of the event loop at the latest, so that they share an SSH packet and a system call.
 
 Under a bandwidth limit (files/pacing.py), a WRITE completes when the limit allows all its bytes. The reply to a READ is
 sent in pieces, so that the client receives something even if one packet takes minutes.
@@ -20,7 +23,7 @@ import asyncio
 import logging
 import time
 from collections import deque
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from typing import TypeVar
 
 from raftmft import traces
@@ -37,7 +40,7 @@ log = logging.getLogger(__name__)
 
 MAX_QUEUED = 64
 MAX_QUEUED_BYTES = 1 << 20
-MAX_UNSENT_BYTES = 512 << 10
+MAX_UNSENT_BYTES = 128 << 10
 MAX_BACKGROUND = 4
 TURNS = 32
 """The engine yields to the event loop after this many requests."""
@@ -52,13 +55,17 @@ class Engine:
 
     def __init__(self, channel: Channel, operations: Operations, is_clear: asyncio.Event) -> None:
         self._channel, self._operations, self._clear = channel, operations, is_clear
+        self._loop = asyncio.get_running_loop()
         self._amid_reply = asyncio.Lock()
         self._packets = p.PacketReader()
-        self._queue: deque[tuple[p.Request, int]] = deque()
+        self._queue: deque[tuple[p.Request, int, bool]] = deque()
+        """Each request with its size, and whether an attempt to serve it without waiting has already failed."""
         self._queued_bytes = 0
         self._unsent: Buffers = []
         self._unsent_bytes = 0
-        self._wake = asyncio.Event()
+        self._is_flush_scheduled = False
+        self._idle: asyncio.Future[None] | None = None
+        """What the task waits for while the queue is empty."""
         self._background: set[asyncio.Task[None]] = set()
         self._may_send = asyncio.Event()
         self._may_send.set()
@@ -66,7 +73,7 @@ class Engine:
         self._exit_status = 0
         self.heard_s = time.monotonic()
         """The monotonic time at which data last arrived."""
-        self.task = asyncio.get_running_loop().create_task(self._run())
+        self.task = self._loop.create_task(self._run())
 
     # --- from the channel ------------------------------------------------------------------------
     def feed(self, data: bytes) -> None:
@@ -76,21 +83,27 @@ class Engine:
         self.heard_s = time.monotonic()
         try:
             for body in self._packets.feed(data):
-                self._accept(p.parse(body) if self._is_begun else self._begin(body), len(body))
+                self._accept(p.parse(body) if self._is_begun else self._begin(body), body.nbytes)
             if self._packets.error is not None:
                 raise self._packets.error
         except p.PacketError as error:
             log.info("ending an SFTP session after a protocol error: %s", error, extra=fields(**self._operations.about))
             self._exit_status = 1
             self.eof()
-        if not self._is_paused and (len(self._queue) > MAX_QUEUED or self._queued_bytes > MAX_QUEUED_BYTES):
+        if self._unsent:
+            if self._channel.has_more_input:
+                self._flush_soon()
+            else:
+                self._flush()
+        if self._queue and not self._is_paused and (
+                len(self._queue) > MAX_QUEUED or self._queued_bytes > MAX_QUEUED_BYTES):
             self._is_paused = True
             self._channel.pause_reading()
 
     def eof(self) -> None:
         """Called when the client has finished sending."""
         self._is_ending = True
-        self._wake.set()
+        self._wake()
 
     def lost(self) -> None:
         """Called when the channel is closed or lost."""
@@ -99,7 +112,7 @@ class Engine:
         self._cancel_background()
         self._operations.over()
         self._may_send.set()
-        self._wake.set()
+        self._wake()
 
     def pause_writing(self) -> None:
         """Called when the client has stopped reading replies."""
@@ -121,25 +134,30 @@ class Engine:
         is_next = not self._is_busy and not self._queue and self._can_send()
         if is_next and self._try(request):
             return
-        self._queue.append((request, size))
+        self._queue.append((request, size, is_next))
         self._queued_bytes += size
-        self._wake.set()
+        self._wake()
+
+    def _wake(self) -> None:
+        idle, self._idle = self._idle, None
+        if idle is not None and not idle.cancelled():
+            idle.set_result(None)
 
     def _try(self, request: p.Request) -> bool:
         """Serves a request if it needs no waiting, and returns whether it did."""
+        if type(request) is p.Init:
+            self._collect([p.version_reply(OFFERED)])
+            return True
         began_ns = 0 if traces.tracer is None else time.time_ns()
         try:
-            if isinstance(request, p.Init):
-                self._send([p.version_reply(OFFERED)])
-                return True
             reply = self._operations.try_serve(request)
-        except FILE_ERRORS as error:
-            reply = [p.status_reply(request.id, *status.status_of(error))]
+        except Exception as error:
+            reply = self._failure(request, error)
         if reply is None:
             return False
         if began_ns:
             traces.passed(_span_name(request), began_ns, **self._operations.about)
-        self._send(reply)
+        self._collect(reply)
         return True
 
     async def _run(self) -> None:
@@ -148,55 +166,62 @@ class Engine:
             if not self._queue:
                 if self._is_ending:
                     break
-                self._wake.clear()
-                await self._wake.wait()
-                continue
-            await self._until_sendable()
-            if not self._queue:
-                continue
-            request, size = self._queue.popleft()
-            self._queued_bytes -= size
-            self._is_busy = True
-            if not self._try(request) and not await self._start_in_background(request):
-                reply = await self._outcome(request, self._operations.serve(request))
-                if isinstance(reply, DataReply):
-                    await self._send_data(reply)
+                turns = 0
+                self._idle = self._loop.create_future()
+                await self._idle
+            elif not self._can_send():
+                await self._until_sendable()
+            else:
+                request, size, is_tried = self._queue.popleft()
+                self._queued_bytes -= size
+                self._is_busy = True
+                if is_tried or not self._try(request):
+                    await self._serve(request)
+                self._is_busy = False
+                if self._queue:
+                    self._flush_soon()
                 else:
-                    self._send(reply)
-            self._is_busy = False
-            turns += 1
-            if turns % TURNS == 0:
-                await asyncio.sleep(0)
-            self._resume()
+                    self._flush()
+                turns += 1
+                if turns % TURNS == 0:
+                    await asyncio.sleep(0)
+                if self._is_paused:
+                    self._resume()
         await self._end()
 
-    async def _send_data(self, reply: DataReply) -> None:
+    async def _serve(self, request: p.Request) -> None:
+        if (background_work := self._operations.background_work(request)) is not None:
+            await self._start_in_background(request, *background_work)
+            return
+        reply = await self._outcome(request, self._operations.serve(request))
+        if not isinstance(reply, DataReply):
+            self._collect(reply)
+            return
         async with self._amid_reply:
-            self._send([reply.header])
+            self._collect([reply.header])
+            self._flush_soon()
             async for piece in reply.content:
-                self._send([piece])
+                self._collect([piece])
+                self._flush_soon()
 
-    async def _start_in_background(self, request: p.Request) -> bool:
-        """Starts a slow request in the background, waiting for a free slot. Returns False for any other request."""
-        background_work = self._operations.background_work(request)
-        if background_work is None:
-            return False
-        work, release = background_work
-
+    async def _start_in_background(self, request: p.Request, work: Coroutine[object, None, Buffers],
+                                   release: Callable[[], None]) -> None:
+        """Starts a slow request in the background, waiting for a free slot."""
         async def answer() -> None:
             reply = await self._outcome(request, work)
             async with self._amid_reply:
-                self._send(reply)
+                self._collect(reply)
+                self._flush()
 
         while len(self._background) >= MAX_BACKGROUND:
             await asyncio.wait(self._background, return_when=asyncio.FIRST_COMPLETED)
-        task = asyncio.get_running_loop().create_task(answer())
+        task = self._loop.create_task(answer())
         self._background.add(task)
         task.add_done_callback(self._background.discard)
-        task.add_done_callback(lambda _: (work.close(), release()))  # also if it is cancelled before it starts
+        task.add_done_callback(lambda _: work.close())  # in case the task is cancelled before it starts
+        task.add_done_callback(lambda _: release())
         if self._is_lost:
             task.cancel()
-        return True
 
     def _cancel_background(self) -> None:
         for task in self._background:
@@ -205,13 +230,16 @@ class Engine:
     async def _outcome(self, request: p.Request, work: Coroutine[object, None, _Reply]) -> _Reply | Buffers:
         try:
             return await (work if traces.tracer is None else self._traced(request, work))
-        except FILE_ERRORS as error:
+        except Exception as error:
+            return self._failure(request, error)
+
+    def _failure(self, request: p.Request, error: Exception) -> Buffers:
+        if isinstance(error, FILE_ERRORS):
             return [p.status_reply(request.id, *status.status_of(error))]
-        except Exception:
-            # This is a bug. Log it and fail only this request, so that the session's other files are unaffected.
-            log.exception("an SFTP request %s failed", type(request).__name__, extra=fields(
-                request=type(request).__name__, op=operation_ids.present(), **self._operations.about))
-            return [p.status_reply(request.id, status.FAILURE, "internal error; see the server's log")]
+        # This is a bug. Log it and fail only this request, so that the session's other files are unaffected.
+        log.error("an SFTP request %s failed", type(request).__name__, exc_info=error, extra=fields(
+            request=type(request).__name__, op=operation_ids.present(), **self._operations.about))
+        return [p.status_reply(request.id, status.FAILURE, "internal error; see the server's log")]
 
     async def _traced(self, request: p.Request, work: Coroutine[object, None, _Reply]) -> _Reply | Buffers:
         with traces.span(_span_name(request), **self._operations.about):
@@ -231,26 +259,35 @@ class Engine:
                 self._channel.exit(self._exit_status)
 
     def _resume(self) -> None:
-        if self._is_paused and len(self._queue) <= MAX_QUEUED // 2 and self._queued_bytes <= MAX_QUEUED_BYTES // 2:
+        if len(self._queue) <= MAX_QUEUED // 2 and self._queued_bytes <= MAX_QUEUED_BYTES // 2:
             self._is_paused = False
             if not self._is_lost:
                 self._channel.resume_reading()
 
     # --- replies ---------------------------------------------------------------------------------
     def _can_send(self) -> bool:
-        return self._unsent_bytes < MAX_UNSENT_BYTES and self._may_send.is_set() and self._clear.is_set()
+        return self._may_send.is_set() and self._clear.is_set()
 
     async def _until_sendable(self) -> None:
         while not self._can_send() and not self._is_lost:
-            self._flush()
             await self._may_send.wait()
             await self._clear.wait()
 
-    def _send(self, buffers: Buffers) -> None:
-        if not self._unsent:
-            asyncio.get_running_loop().call_soon(self._flush)
+    def _collect(self, buffers: Buffers) -> None:
+        """Adds a reply to the unsent ones. The caller must call `_flush` or `_flush_soon` before it waits."""
         self._unsent += buffers
         self._unsent_bytes += sum(map(len, buffers))
+        if self._unsent_bytes >= MAX_UNSENT_BYTES:
+            self._flush()
+
+    def _flush_soon(self) -> None:
+        if self._unsent and not self._is_flush_scheduled:
+            self._is_flush_scheduled = True
+            self._loop.call_soon(self._flush_as_scheduled)
+
+    def _flush_as_scheduled(self) -> None:
+        self._is_flush_scheduled = False
+        self._flush()
 
     def _flush(self) -> None:
         if self._unsent:

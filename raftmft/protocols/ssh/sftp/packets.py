@@ -36,7 +36,9 @@ LSETSTAT = 256
 FXF_READ, FXF_WRITE, FXF_APPEND, FXF_CREAT, FXF_TRUNC, FXF_EXCL = 0x1, 0x2, 0x4, 0x8, 0x10, 0x20
 
 _READ_TAIL = struct.Struct(">QI")
-_STATUS_HEAD = _DATA_HEAD = struct.Struct(">IBII")
+_REPLY_HEAD = struct.Struct(">IBI")
+_STRING_REPLY_HEAD = struct.Struct(">IBII")
+_STATUS_HEAD = struct.Struct(">IBIII")
 
 
 class PacketError(Exception):
@@ -139,8 +141,10 @@ class PacketReader:
     """Splits a byte stream into packet bodies. Buffers at most one incomplete packet of up to MAX_PACKET bytes."""
 
     def __init__(self) -> None:
-        self._pieces: list[bytes | bytearray] = []
-        self._have = self._want = 0
+        self._pieces: list[bytearray | memoryview] = []
+        self._missing = 0
+        """How many bytes the pieces lack to form a body (if `_is_body`) or a length field. 0 between packets."""
+        self._is_body = False
         self.error: PacketError | None = None
         """Set if the input is invalid after the bodies that `feed` has returned. No further packet is returned."""
 
@@ -148,43 +152,60 @@ class PacketReader:
         """Returns the complete packet bodies, as views that stay valid. The caller must check `error` afterwards."""
         if self.error is not None:
             return []
-        if self._pieces:
-            last = self._pieces[-1]
-            if len(last) + len(data) <= JOINED_BYTES:
-                if not isinstance(last, bytearray):
-                    last = self._pieces[-1] = bytearray(last)
-                last += data
-            else:
-                self._pieces.append(data)
-            self._have += len(data)
-            if self._have < self._want:
-                return []
-            data = b"".join(self._pieces)
-            self._pieces.clear()
         bodies: list[memoryview] = []
         view, offset, end = memoryview(data), 0, len(data)
-        self._want = 4
-        while end - offset >= 4:
-            (length,) = U32.unpack_from(data, offset)
-            if not 1 <= length <= MAX_PACKET:
-                self.error = PacketError(f"invalid packet length {length}; it must be between 1 and {MAX_PACKET}")
-                return bodies
-            if end - offset - 4 < length:
-                self._want = 4 + length
+        while offset < end:
+            if not self._missing and end - offset >= 4:
+                (length,) = U32.unpack_from(view, offset)
+                if not 1 <= length <= MAX_PACKET:
+                    return self._refuse(length, bodies)
+                offset += 4
+                if offset + length <= end:
+                    bodies.append(view[offset : offset + length])
+                    offset += length
+                    continue
+                self._missing, self._is_body = length, True
+            elif not self._missing:
+                self._missing, self._is_body = 4, False
+            piece = view[offset : offset + self._missing]
+            offset += len(piece)
+            if (whole := self._collect(piece, end)) is None:
                 break
-            bodies.append(view[offset + 4 : offset + 4 + length])
-            offset += 4 + length
-        self._have = end - offset
-        if self._have:
-            self._pieces.append(bytes(data[offset:]))  # a copy, so that the rest of the buffer can be freed
+            if self._is_body:
+                bodies.append(memoryview(whole))
+                continue
+            (length,) = U32.unpack(whole)
+            if not 1 <= length <= MAX_PACKET:
+                return self._refuse(length, bodies)
+            self._missing, self._is_body = length, True
+        return bodies
+
+    def _collect(self, piece: memoryview, buffer_bytes: int) -> bytes | None:
+        """Adds a piece from a buffer of the given size. Returns the length field or the body if that completes it."""
+        pieces, size = self._pieces, len(piece)
+        self._missing -= size
+        if not self._missing:
+            self._pieces = []
+            return b"".join((*pieces, piece))
+        if size >= JOINED_BYTES and 2 * size > buffer_bytes:
+            pieces.append(piece)
+        elif pieces and isinstance(last := pieces[-1], bytearray):
+            last += piece
+        else:
+            pieces.append(bytearray(piece))  # a copy, so that the rest of the buffer can be freed
+        return None
+
+    def _refuse(self, length: int, bodies: list[memoryview]) -> list[memoryview]:
+        self.error = PacketError(f"invalid packet length {length}; it must be between 1 and {MAX_PACKET}")
         return bodies
 
 
 def parse(body: memoryview) -> Request:
     """Parses a packet body. Raises PacketError if it is too short to contain a request id."""
-    if len(body) < 5:
-        raise PacketError(f"a packet of {len(body)} bytes is too short for a request")
-    kind, number = HEAD.unpack_from(body, 0)
+    try:
+        kind, number = HEAD.unpack_from(body, 0)
+    except struct.error:
+        raise PacketError(f"a packet of {len(body)} bytes is too short for a request") from None
     try:
         return _parse(kind, number, body)
     except (struct.error, Truncated):
@@ -259,12 +280,14 @@ def ok_reply(number: int) -> bytes:
 def status_reply(number: int, code: int, text: str) -> bytes:
     """Returns a STATUS packet with one line of text."""
     line = text.encode("utf-8", "replace")[:1024]
-    return _STATUS_HEAD.pack(17 + len(line), STATUS, number, code) + pack(line) + b"\x00\x00\x00\x00"
+    size = len(line)
+    return _STATUS_HEAD.pack(17 + size, STATUS, number, code, size) + line + b"\x00\x00\x00\x00"
 
 
 def handle_reply(number: int, handle: bytes) -> bytes:
     """Returns a HANDLE packet."""
-    return packet(HEAD.pack(HANDLE, number) + pack(handle))
+    size = len(handle)
+    return _STRING_REPLY_HEAD.pack(9 + size, HANDLE, number, size) + handle
 
 
 def data_reply(number: int, parts: Sequence[bytes | bytearray | memoryview]) -> list[bytes | bytearray | memoryview]:
@@ -274,7 +297,7 @@ def data_reply(number: int, parts: Sequence[bytes | bytearray | memoryview]) -> 
 
 def data_header(number: int, size: int) -> bytes:
     """Returns the header of a DATA packet, which `size` bytes must follow."""
-    return _DATA_HEAD.pack(9 + size, DATA, number, size)
+    return _STRING_REPLY_HEAD.pack(9 + size, DATA, number, size)
 
 
 def name_reply(number: int, names: Sequence[tuple[bytes, bytes, FileAttrs]]) -> bytes:
@@ -285,4 +308,5 @@ def name_reply(number: int, names: Sequence[tuple[bytes, bytes, FileAttrs]]) -> 
 
 def attrs_reply(number: int, attrs: FileAttrs) -> bytes:
     """Returns an ATTRS packet."""
-    return packet(HEAD.pack(ATTRS, number) + encode_attrs(attrs))
+    encoded = encode_attrs(attrs)
+    return _REPLY_HEAD.pack(5 + len(encoded), ATTRS, number) + encoded
