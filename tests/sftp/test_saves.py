@@ -4,16 +4,20 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import os
 import weakref
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from raftmft.core.manifest import CHUNK_SIZE, EMPTY
 from raftmft.files.read.content import ChunkReader, Content
 from raftmft.files.write.buffers import Budget
-from raftmft.files.write.chunk_writer import ChunkWriter
+from raftmft.files.write.chunk_writer import MAX_KEPT_OFFERS, ChunkWriter
 from raftmft.files.write.saves import Saves
 from raftmft.files.write.slots import SlotTable
+from raftmft.store.contentkeys import ContentKeys
 from raftmft.wire.worker.chunks import OfferChunk, PutChunk
 
 WINDOW = 4
@@ -53,7 +57,7 @@ async def run(folder: Path) -> None:
     del last
     while owners.asked < WINDOW + 1:
         await asyncio.sleep(0)
-    await writer.identify(b"next")  # the thread that appends holds a job until it turns to the next
+    await writer.append(b"next")  # the thread that appends holds a job until it turns to the next
     gc.collect()
     assert [held() is None for held in seen] == [True] * len(seen), "bytes are kept while they are copied"
     owners.answer.set()
@@ -63,3 +67,22 @@ async def run(folder: Path) -> None:
 
 def test_what_is_being_copied_is_not_in_memory(tmp_path: Path) -> None:
     asyncio.run(asyncio.wait_for(run(tmp_path), 60))
+
+
+def test_a_bounded_number_of_offered_chunks_are_encrypted_only_once(
+        tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    keys, encrypted = ContentKeys(), []
+    keys.go_by([bytes(32)], encrypts=True)
+    encrypt = keys.encrypt
+    monkeypatch.setattr(keys, "encrypt", lambda data, room: encrypted.append(data) or encrypt(data, room))
+    contents = [os.urandom(CHUNK_SIZE) for _ in range(MAX_KEPT_OFFERS + 2)]
+
+    async def main() -> None:
+        link: Any = SlowOwners()
+        writer = ChunkWriter(link, str(tmp_path), "w", 64 << 20, lambda _: None, keys)
+        reader = ChunkReader(link, str(tmp_path), keys)
+        stored = await asyncio.gather(*(writer.offer(1, content, None, ()) for content in contents))
+        assert [encrypted.count(content) for content in contents] == [1] * MAX_KEPT_OFFERS + [2, 2]
+        for content, (chunk_id, place) in zip(contents, stored, strict=True):
+            assert bytes(await reader.content(chunk_id, CHUNK_SIZE, place)) == content
+    asyncio.run(main())

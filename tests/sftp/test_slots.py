@@ -22,8 +22,9 @@ from raftmft.core.manifest import (
     split_ids,
 )
 from raftmft.files.read.content import ChunkCache, Content
-from raftmft.files.write.buffers import Prefix, Slot
+from raftmft.files.write.buffers import SMALL_SLOT_BYTES, Prefix, Slot
 from raftmft.files.write.slots import SlotTable
+from raftmft.store.chunk_memory import CHUNK_MEMORY
 
 ZERO = blake3(bytes(CHUNK_SIZE)).digest()
 
@@ -238,3 +239,29 @@ def test_a_slot_knows_what_of_it_is_stored() -> None:
     assert slot.stable == 0 and slot.buffer == b"stoXed more"
     slot.write(13, memoryview(b"!"))
     assert slot.buffer == b"stoXed more\0\0!"
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_a_slot_never_shows_bytes_of_an_earlier_use_of_its_buffer(seed: int) -> None:
+    chance = random.Random(seed)
+    CHUNK_MEMORY.take()[:CHUNK_SIZE] = b"\xff" * CHUNK_SIZE
+    slot, expected = Slot(bytearray(), is_dirty=True), bytearray()
+    for _ in range(12):
+        position = chance.randrange(chance.choice((1000, SMALL_SLOT_BYTES, CHUNK_SIZE - 1000)))
+        expected += bytes(max(0, position - len(expected)))
+        if chance.random() < 0.4:
+            slot.fit(position)
+            del expected[position:]
+        else:
+            data = chance.randbytes(chance.randrange(1, 1000))
+            slot.write(position, memoryview(data))
+            expected[position : position + len(data)] = data
+        assert bytes(slot.buffer) == expected
+
+
+def test_only_a_large_slot_takes_a_pooled_buffer() -> None:
+    slot = Slot(bytearray(), is_dirty=True)
+    slot.write(SMALL_SLOT_BYTES - 1, memoryview(b"x"))
+    assert isinstance(slot.buffer, bytearray)
+    slot.write(SMALL_SLOT_BYTES, memoryview(b"x"))
+    assert isinstance(slot.buffer, memoryview)

@@ -8,18 +8,16 @@ chunk from a peer. A chunk with a wrong hash is never returned: it is reported t
 from __future__ import annotations
 
 import asyncio
-import threading
 from collections import OrderedDict
 from concurrent.futures import ThreadPoolExecutor
 
 from raftmft.core.manifest import CHUNK_SIZE, ID_SIZE, IDS_PER_INDEX, Manifest, chunk_count, index_count
 from raftmft.errors import RaftmftError
 from raftmft.files.node_link import NodeLink
-from raftmft.files.read.chunk_memory import ChunkMemory
+from raftmft.store.chunk_memory import CHUNK_MEMORY
 from raftmft.store.contentkeys import Bytes, ContentKeys, KeyUnknown
 from raftmft.store.errors import ChunkCorrupt
 from raftmft.store.format import Location, make_location
-from raftmft.store.reader import LARGEST_RECORD
 from raftmft.store.segments import SegmentReader
 from raftmft.wire.worker.chunks import BadChunk, FetchChunk, LocateChunks, Place
 from raftmft.wire.worker.control import AwaitSettings
@@ -67,7 +65,6 @@ class ChunkReader:
         self._link, self._keys = link, keys or ContentKeys()
         self._segments = SegmentReader(directory)
         self._threads = ThreadPoolExecutor(READ_THREADS, "read")
-        self._memory, self._of_thread = ChunkMemory(), threading.local()
         self.cache = ChunkCache()
 
     async def load(self, chunk_id: bytes, place: Location | None = None) -> bytes:
@@ -113,17 +110,13 @@ class ChunkReader:
         raise RaftmftError("a chunk of this file is damaged on this node and no intact copy was found; try again")
 
     def _read(self, place: Location, chunk_id: bytes, length: int | None) -> Bytes:
-        """Reads and decrypts a chunk. Runs in a thread, which has its own buffer for ciphertext."""
+        """Reads and decrypts a chunk. Runs in a thread."""
         if length is None:
             return self._segments.read(place, chunk_id)
         if length < CHUNK_SIZE:
             return self._keys.decrypt(self._segments.read(place, chunk_id), length)
-        if place.length == length:
-            return self._segments.read_into(place, chunk_id, self._memory.take())
-        if not hasattr(self._of_thread, "buffer"):
-            self._of_thread.buffer = memoryview(bytearray(LARGEST_RECORD))
-        stored = self._segments.read_into(place, chunk_id, self._of_thread.buffer)
-        return self._keys.decrypt(stored, length, self._memory.take())
+        stored = self._segments.read_into(place, chunk_id, CHUNK_MEMORY.take())
+        return stored if len(stored) == length else self._keys.decrypt(stored, length, CHUNK_MEMORY.take())
 
     async def locate(self, ids: list[bytes]) -> list[Location | None]:
         """Returns the location of each chunk on this node, or None where the node knows of none."""

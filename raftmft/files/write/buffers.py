@@ -13,12 +13,17 @@ from collections import OrderedDict
 from typing import Protocol
 from weakref import WeakSet
 
+from raftmft.core.manifest import CHUNK_SIZE
+from raftmft.store.chunk_memory import CHUNK_MEMORY
+
 MAX_SLOTS = 16
 """The most slots (MiB of content) that the uploads of one session keep in memory."""
 WORKER_SLOTS = 32
 """The most slots that all sessions of a worker keep in memory, except that each may always have LEAST_SLOTS."""
 LEAST_SLOTS = 2
 """One write touches at most this many slots, so a session never has to wait for another one."""
+SMALL_SLOT_BYTES = 256 << 10
+"""A slot up to this length uses only as much memory as it has bytes. A longer one uses a whole buffer of the pool."""
 MAX_ISLANDS = 256
 MAX_LISTINGS = 64
 """How many directory listings of a worker may keep unsent names (up to 500 names, or 270 KiB, each)."""
@@ -29,47 +34,61 @@ WORKER_HANDLES, LEAST_HANDLES = 16_384, 256
 WINDOWS_BYTES = 256 << 20
 """Limits the sum of the windows of a worker's channels, except that each gets at least LEAST_WINDOW_BYTES."""
 MAX_WINDOW_BYTES, LEAST_WINDOW_BYTES = 4 << 20, 128 << 10
+_ZEROS = memoryview(bytes(CHUNK_SIZE))
 
 
 class Slot:
     """The bytes of a slot in memory.
 
+    `buffer` is exactly those bytes, and is replaced when the length changes. Only bytes that this slot has written or
+    cleared are ever part of it, because the rest of a pooled buffer belongs to an earlier use.
+
     `is_dirty` is set while it has changes whose save has not begun. The first `stable` bytes are stored as the slot's
     current chunk and have not been overwritten since.
     """
 
-    __slots__ = ("buffer", "is_dirty", "stable")
+    __slots__ = ("_pooled", "buffer", "is_dirty", "stable")
 
     def __init__(self, buffer: bytearray, *, is_dirty: bool) -> None:
-        self.buffer, self.is_dirty = buffer, is_dirty
+        self.buffer: bytearray | memoryview = buffer
+        self._pooled: memoryview | None = None
+        self.is_dirty = is_dirty
         self.stable = 0 if is_dirty else len(buffer)
 
     def write(self, position: int, data: memoryview) -> None:
         """Writes bytes at a position, filling any gap before them with zeros."""
-        buffer = self.buffer
-        have = len(buffer)
-        if position == have:
-            buffer += data
-        elif position < have:
-            buffer[position : position + len(data)] = data
-            if position < self.stable:
-                self.stable = 0
-        else:
-            buffer += bytes(position - have)
-            buffer += data
+        have, end = len(self.buffer), position + len(data)
+        if end > have:
+            self._resize(end)
+        if position > have:
+            self.buffer[have:position] = _ZEROS[: position - have]
+        elif position < self.stable:
+            self.stable = 0
+        self.buffer[position:end] = data
         self.is_dirty = True
 
     def fit(self, length: int) -> None:
         """Truncates the slot, or pads it with zeros, to `length` bytes."""
         have = len(self.buffer)
         if have > length:
-            del self.buffer[length:]
+            self._resize(length)
             self.is_dirty = True
             if self.stable > length:
                 self.stable = 0
         elif have < length:
-            self.buffer += bytes(length - have)
-            self.is_dirty = True
+            self.write(length, memoryview(b""))
+
+    def _resize(self, length: int) -> None:
+        """Changes the length. The caller must overwrite all bytes that this adds."""
+        buffer = self.buffer
+        if isinstance(buffer, bytearray) and length <= max(SMALL_SLOT_BYTES, len(buffer)):
+            del buffer[length:]
+            buffer += bytes(length - len(buffer))
+            return
+        if self._pooled is None:
+            self._pooled = CHUNK_MEMORY.take()
+            self._pooled[: len(buffer)] = buffer
+        self.buffer = self._pooled[:length]
 
 
 class ChangeSignal:

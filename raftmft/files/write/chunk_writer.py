@@ -15,12 +15,15 @@ import asyncio
 import logging
 from collections.abc import Callable, Container
 from concurrent.futures import ThreadPoolExecutor
+from typing import NamedTuple
 
 from blake3 import blake3
 
-from raftmft.core.manifest import MAX_STORED
+from raftmft.core.manifest import ENCRYPTION_BYTES
 from raftmft.errors import RaftmftError
 from raftmft.files.node_link import NodeLink
+from raftmft.files.write.buffers import SMALL_SLOT_BYTES
+from raftmft.store.chunk_memory import CHUNK_MEMORY
 from raftmft.store.contentkeys import ContentKeys
 from raftmft.store.errors import StoreBroken, StoreFull
 from raftmft.store.segments import Location, SegmentWriter
@@ -30,8 +33,17 @@ log = logging.getLogger(__name__)
 
 MAX_IN_FLIGHT = 64
 """Limits the chunks of a worker that are appended but not yet acknowledged by enough other owners."""
+MAX_KEPT_OFFERS = 8
+"""How many offered chunks of a worker keep their stored form, so that a miss need not encrypt and hash them again."""
 
-Buffer = bytes | bytearray
+Buffer = bytes | bytearray | memoryview
+
+
+class Encoded(NamedTuple):
+    """A chunk that is ready to be appended: its id and its stored form."""
+
+    id: bytes
+    stored: Buffer
 
 
 class ChunkWriter:
@@ -47,21 +59,13 @@ class ChunkWriter:
         self._segments = SegmentWriter(directory, writer, segment_bytes)
         self._on_broken = on_broken
         self._appending = ThreadPoolExecutor(1, "append")
-        self._buffer = memoryview(bytearray(MAX_STORED))
+        self._kept_offers = 0
         self._syncing = ThreadPoolExecutor(1, "sync")
         self._sync_lock = asyncio.Lock()
         self._next_sync: asyncio.Task[None] | None = None
         self.in_flight = asyncio.Semaphore(MAX_IN_FLIGHT)
 
-    async def identify(self, data: Buffer, digest: blake3 | None = None) -> bytes:
-        """Returns the id that the data would currently get as a chunk, without storing it.
-
-        The data is also fed to `digest`, if given. It must not change until this returns.
-        """
-        return await asyncio.get_running_loop().run_in_executor(
-            self._appending, lambda: self._chunk(data, digest)[0])
-
-    async def append(self, data: Buffer, digest: blake3 | None = None, known: Container[bytes] = (), *,
+    async def append(self, data: Buffer | Encoded, digest: blake3 | None = None, known: Container[bytes] = (), *,
                      is_index: bool = False) -> tuple[bytes, Location | None]:
         """Appends a chunk and returns its id and location. The chunk is readable but not yet durable.
 
@@ -89,9 +93,26 @@ class ChunkWriter:
         await self._link.request(PassChunk(upload, chunk_id, stored, is_index))
         return chunk_id
 
-    async def offer(self, upload: int, chunk_id: bytes) -> bool:
-        """Returns whether the chunk need not be stored: a write quorum has it durably, and the user may learn that."""
-        return await self._link.request(OfferChunk(upload, chunk_id))
+    async def offer(self, upload: int, data: Buffer, digest: blake3 | None,
+                    known: Container[bytes]) -> tuple[bytes, Location | None]:
+        """Like `append`, but first asks the node whether the chunk is needed. If it is not, the location is None.
+
+        A chunk is not needed if a write quorum has it durably, and the user may learn that.
+        """
+        is_kept = self._kept_offers < MAX_KEPT_OFFERS
+
+        def identify() -> tuple[bytes, Buffer | Encoded]:
+            encoded = self._encode(data, digest)
+            return encoded.id, encoded if is_kept else data
+
+        self._kept_offers += is_kept
+        try:
+            chunk_id, chunk = await asyncio.get_running_loop().run_in_executor(self._appending, identify)
+            if chunk_id in known or await self._link.request(OfferChunk(upload, chunk_id)):
+                return chunk_id, None
+            return await self.append(chunk)
+        finally:
+            self._kept_offers -= is_kept
 
     async def store(self, upload: int, data: Buffer, *, is_index: bool = False) -> bytes:
         """Appends and puts a chunk, within the limit on chunks in flight, and returns its id."""
@@ -133,18 +154,22 @@ class ChunkWriter:
                 self._on_broken(str(error))
                 raise
 
-    def _append(self, data: Buffer, digest: blake3 | None, known: Container[bytes],
+    def _append(self, data: Buffer | Encoded, digest: blake3 | None, known: Container[bytes],
                 is_index: bool) -> tuple[bytes, Location | None]:
-        chunk_id, stored = self._chunk(data, digest, is_index)
+        chunk_id, stored = data if isinstance(data, Encoded) else self._encode(data, digest, is_index)
         return chunk_id, None if chunk_id in known else self._segments.append(chunk_id, stored)
 
     def _copy(self, data: Buffer, is_index: bool) -> tuple[bytes, bytes]:
-        chunk_id, stored = self._chunk(data, None, is_index)
+        chunk_id, stored = self._encode(data, None, is_index)
         return chunk_id, bytes(stored)
 
-    def _chunk(self, data: Buffer, digest: blake3 | None, is_index: bool = False) -> tuple[bytes, Buffer | memoryview]:
-        """Returns the chunk's id and its stored form, which is valid until the next call."""
+    def _encode(self, data: Buffer, digest: blake3 | None, is_index: bool = False) -> Encoded:
         if digest is not None:
             digest.update(data)
-        stored = data if is_index else self._keys.encrypt(data, self._buffer)
-        return blake3(stored).digest(), stored
+        stored = data if is_index else self._keys.encrypt(data, _room_for(data))
+        return Encoded(blake3(stored).digest(), stored)
+
+
+def _room_for(data: Buffer) -> memoryview:
+    """Returns a buffer for the ciphertext of `data`."""
+    return CHUNK_MEMORY.take() if len(data) > SMALL_SLOT_BYTES else memoryview(bytearray(len(data) + ENCRYPTION_BYTES))

@@ -174,11 +174,9 @@ class Saves:
         try:
             if not repeats.is_offered(len(data)):
                 return await writer.append(data, digest, repeats)
-            chunk_id = await writer.identify(data, digest)
-            if chunk_id in repeats:
-                return chunk_id, None
-            is_held = await writer.offer(self._upload, chunk_id)
-            repeats.answered(is_held)
-            return (chunk_id, None) if is_held else await writer.append(data)
+            chunk_id, place = await writer.offer(self._upload, data, digest, repeats)
+            if chunk_id not in repeats:
+                repeats.answered(held=place is None)
+            return chunk_id, place
         except StoreFull:
             return await writer.pass_on(self._upload, data), None

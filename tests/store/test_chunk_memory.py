@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import random
 
-from raftmft.files.read.chunk_memory import MAX_UNUSED, ChunkMemory
+from raftmft.store.chunk_memory import MAX_UNUSED, ChunkMemory
+from tests.cluster.peer_nodes import until
 
 
 def test_what_somebody_can_see_is_never_given_to_another() -> None:
@@ -22,11 +23,22 @@ def test_what_somebody_can_see_is_never_given_to_another() -> None:
     assert len(memory) < 100
 
 
-def test_what_nobody_needs_is_let_go_of() -> None:
-    memory = ChunkMemory()
+def test_only_a_bounded_number_of_unused_buffers_is_kept() -> None:
+    memory = ChunkMemory(idle_s=3600)
     held = [memory.take() for _ in range(40)]
     assert len(memory) == 40
     held.clear()
     for _ in range(40):
         memory.take()
     assert len(memory) == MAX_UNUSED
+
+
+async def test_idle_buffers_are_freed_and_used_ones_stay_intact() -> None:
+    memory = ChunkMemory(idle_s=0.01)
+    kept, *others = (memory.take() for _ in range(5))
+    kept[:4] = b"kept"
+    others.clear()
+    await until(lambda: len(memory) == 1)
+    assert kept[:4] == b"kept"
+    del kept
+    await until(lambda: len(memory) == 0)
