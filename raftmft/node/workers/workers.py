@@ -38,10 +38,11 @@ FORGOTTEN_AFTER_S = 10.0
 HANDOVER_LIMIT_S = 5.0
 _WARNINGS = ("-W", "ignore:DSA is deprecated")
 """asyncssh imports DSA, which makes cryptography print a warning on standard error, and thus in the log."""
-_ALLOCATOR = {"MALLOC_ARENA_MAX": "1", "MALLOC_MMAP_THRESHOLD_": "262144"}
-"""Makes glibc map each large buffer of a worker separately, so that freeing it returns the memory to the kernel. By
+_ALLOCATOR = {"MALLOC_ARENA_MAX": "1", "MALLOC_MMAP_THRESHOLD_": str(1 << 20), "MALLOC_TRIM_THRESHOLD_": str(8 << 20)}
+"""Makes glibc map each buffer of a megabyte separately, so that freeing it returns the memory to the kernel. By
 default, freeing the first one raises glibc's threshold, and later ones leave space in the heap that is never returned:
-at least 40 MiB in a worker with eight sessions (bench/transfer/memory.py).
+at least 40 MiB in a worker with eight sessions (bench/transfer/memory.py). Packets stay below the threshold, and the
+heap keeps some free space for them, because new pages for each packet would cost more than encrypting it.
 """
 Handler = Callable[["Worker", Message, Call], Awaitable[object]]
 
