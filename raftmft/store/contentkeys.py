@@ -6,9 +6,23 @@ below the worker (store, replication, repair, scrub, sweep) handles opaque bytes
 
     encrypted chunk    8 B name of the key | 12 B nonce | AES-256-GCM of the content, with its 16 B tag
 
-The nonce is a keyed hash of the content. Different contents therefore get different nonces, while equal contents give
-equal ciphertext under the same key and can be deduplicated. A stored chunk is encrypted if it is exactly this overhead
-longer than its length in the file.
+The nonce is a secret function of the content. Different contents therefore get different nonces, while equal contents
+give equal ciphertext under the same key and can be deduplicated. A stored chunk is encrypted if it is exactly this
+overhead longer than its length in the file.
+
+Each key has one of two nonce functions, and keeps it, so that new chunks match those that are already stored under it.
+Decryption reads the nonce from the chunk and works for both.
+
+    BLAKE3 nonce       keyed BLAKE3 of the content
+    GMAC nonce         keyed BLAKE3 of the content's 16 B GMAC, which is faster to compute than BLAKE3 of the content
+
+The GMAC nonce is a pseudorandom function of a universal hash, the construction of the synthetic IV in AES-GCM-SIV
+(RFC 8452). GMAC with a fixed IV is GHASH plus a constant. GHASH includes the length, and two different contents of at
+most 2^16 blocks have the same GHASH for at most 2^16 + 1 of its 2^128 keys. Choosing such a pair requires knowledge of
+the key. The GMAC values, which would reveal it, are never stored or sent: only the output of keyed BLAKE3 is visible,
+and that shows nothing but whether two inputs were equal. A pair of contents thus shares a nonce with a probability of
+about 2^-112 + 2^-96, compared with 2^-96 for the BLAKE3 nonce. The keys for GMAC, for each use of BLAKE3 and for
+encryption are derived separately.
 
 The node supplies the keys, which it derives from those in the vault (node/keys/vault.py). The newest key encrypts, and
 all keys decrypt. Rotating the cluster key adds a new one, and no content has to be rewritten. Index chunks contain only
@@ -22,16 +36,21 @@ from collections.abc import Sequence
 from blake3 import blake3
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers import Cipher
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.ciphers.algorithms import AES256
 from cryptography.hazmat.primitives.ciphers.modes import GCM
 
 from raftmft.core.manifest import ENCRYPTION_BYTES
 from raftmft.errors import RaftmftError
 
-Buffer = bytes | bytearray
+Buffer = bytes | bytearray | memoryview
 Bytes = bytes | memoryview
 
 NAME_SIZE, NONCE_SIZE, TAG_SIZE = 8, 12, 16
+SECRET_SIZE = 32
+WITH_GMAC_NONCES = b"\x02"
+"""Follows the SECRET_SIZE bytes of a secret whose key uses GMAC nonces."""
+_GMAC_IV = bytes(NONCE_SIZE)
 _HEAD = NAME_SIZE + NONCE_SIZE
 _CONTEXT = "raftmft 2026-12 {} of stored content v1"
 
@@ -41,16 +60,21 @@ class KeyUnknown(RaftmftError):
 
 
 class _Key:
-    """The name, nonce key and encryption key that are derived from one of the cluster's secrets."""
+    """The name, nonce keys and encryption key that are derived from one of the cluster's secrets."""
 
     def __init__(self, secret: bytes) -> None:
-        self.name = blake3(secret, derive_key_context=_CONTEXT.format("key name")).digest(NAME_SIZE)
-        self._for_nonces = blake3(secret, derive_key_context=_CONTEXT.format("nonces")).digest()
-        self._key = AES256(blake3(secret, derive_key_context=_CONTEXT.format("encryption")).digest())
+        def derived(purpose: str) -> bytes:
+            return blake3(secret[:SECRET_SIZE], derive_key_context=_CONTEXT.format(purpose)).digest()
+
+        self.name = derived("key name")[:NAME_SIZE]
+        self._key = AES256(derived("encryption"))
+        self._gmac = AESGCM(derived("GMAC")) if secret[SECRET_SIZE:] == WITH_GMAC_NONCES else None
+        self._for_nonces = derived("nonces" if self._gmac is None else "GMAC nonces")
 
     def encrypt(self, content: Buffer, room: memoryview) -> memoryview:
         end = _HEAD + len(content)
-        nonce = blake3(content, key=self._for_nonces).digest(NONCE_SIZE)
+        hashed = content if self._gmac is None else self._gmac.encrypt(_GMAC_IV, b"", content)
+        nonce = blake3(hashed, key=self._for_nonces).digest(NONCE_SIZE)
         room[:_HEAD] = self.name + nonce
         encryptor = Cipher(self._key, GCM(nonce)).encryptor()
         encryptor.update_into(content, room[_HEAD : end + TAG_SIZE])
@@ -79,11 +103,10 @@ class ContentKeys:
         self._keys = {key.name: key for key in keys}
         self._newest = keys[-1] if keys and encrypts else None
 
-    def encrypt(self, content: Buffer, room: memoryview) -> Buffer | memoryview:
+    def encrypt(self, content: Buffer, room: memoryview) -> Buffer:
         """Returns the stored form of a chunk: the ciphertext, or `content` itself if encryption is off.
 
-        The ciphertext is written to `room`, a reusable buffer of MAX_STORED bytes. Allocating a megabyte for each chunk
-        would cost three times as much as encrypting it.
+        The ciphertext is written to `room`, which must be at least ENCRYPTION_BYTES longer than the content.
         """
         newest = self._newest
         return content if newest is None else newest.encrypt(content, room)

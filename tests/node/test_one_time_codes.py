@@ -181,8 +181,9 @@ async def test_seeds_outlive_the_cluster_key_and_are_sealed_with_the_newest(
     await member.logins.codes.enable("bob", None, "root")
     row = machine.totp.get("bob")
     assert row is not None
-    first, second = (unseal(NEW, VAULT, machine.settings.sealed_vault)[at:at + 32] for at in (0, 32))
-    assert first == unseal(OLD, VAULT, stolen) and len(unseal(second, "totp bob", row.sealed[2:])) == totp.SEED_BYTES
+    first, second = (unseal(NEW, VAULT, machine.settings.sealed_vault)[at:at + 32] for at in (32, 64))
+    assert first == unseal(OLD, VAULT, stolen)[32:]  # after the marker
+    assert len(unseal(second, "totp bob", row.sealed[2:])) == totp.SEED_BYTES
     with pytest.raises(SealBroken):
         unseal(first, "totp bob", row.sealed[2:])
     member.world.ok(c.KeyRotate("k1", "k2", b"h", b"c", 0, sealed_vault=seal(OLD, VAULT, bytes(32))))

@@ -6,9 +6,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from raftmft.cluster.certificates import seal, unseal
 from raftmft.core.manifest import CHUNK_SIZE, ENCRYPTION_BYTES, MAX_STORED
 from raftmft.errors import RaftmftError
-from raftmft.store.contentkeys import ContentKeys, KeyUnknown
+from raftmft.node.keys import vault
+from raftmft.store.contentkeys import WITH_GMAC_NONCES, ContentKeys, KeyUnknown
 
 OLD, NEW = b"o" * 32, b"n" * 32
 
@@ -24,12 +26,12 @@ def keys(*secrets: bytes, encrypts: bool = True) -> Keys:
     return made
 
 
-@given(st.binary(min_size=1, max_size=5000))
-def test_what_is_stored_comes_back(content: bytes) -> None:
-    stored = keys(OLD).encrypt(content)
+@given(st.binary(min_size=1, max_size=5000), st.sampled_from((OLD, OLD + WITH_GMAC_NONCES)))
+def test_what_is_stored_comes_back(content: bytes, secret: bytes) -> None:
+    stored = keys(secret).encrypt(content)
     assert len(stored) == len(content) + ENCRYPTION_BYTES and (len(content) < 8 or content not in stored)
-    assert keys(OLD).decrypt(stored, len(content)) == content
-    assert keys(OLD).encrypt(bytearray(content)) == stored  # or equal content would be stored again
+    assert keys(OLD).decrypt(stored, len(content)) == content  # as a version without GMAC nonces reads it
+    assert keys(secret).encrypt(bytearray(content)) == stored  # or equal content would be stored again
 
 
 def test_the_largest_chunk_may_be_stored() -> None:
@@ -62,3 +64,26 @@ def test_encrypted_bytes_are_content_themselves_when_a_file_says_so() -> None:
 def test_what_is_not_whole_is_not_given_out(change) -> None:
     with pytest.raises(RaftmftError, match="manifest is damaged"):
         keys(OLD).decrypt(change(keys(OLD).encrypt(b"content")), 7)
+
+
+def test_the_nonce_functions_never_change() -> None:
+    """Otherwise, new chunks would not be deduplicated against stored ones."""
+    assert keys(OLD).encrypt(b"content")[:20].hex() == "db42f798275b6ea1368f6f81bddf823333743005"
+    assert keys(OLD + WITH_GMAC_NONCES).encrypt(b"content")[:20].hex() == "db42f798275b6ea1fde037345e43f36fa29b64ba"
+
+
+def test_a_gmac_nonce_depends_on_the_key_the_length_and_every_part_of_the_content() -> None:
+    zeros = bytes(CHUNK_SIZE)
+    contents = [zeros, zeros[1:], zeros[16:]]
+    contents += [zeros[:at] + b"x" + zeros[at + 1:] for at in (0, 70_000, CHUNK_SIZE - 1)]
+    nonces = {keys(secret + WITH_GMAC_NONCES).encrypt(content)[8:20] for secret in (OLD, NEW) for content in contents}
+    assert len(nonces) == 2 * len(contents)
+
+
+def test_only_keys_that_are_added_to_a_vault_get_gmac_nonces() -> None:
+    released = b"k" * 32
+    rotated = vault.resealed(NEW, OLD, vault.resealed(OLD, NEW, seal(OLD, vault.VAULT, released)))
+    secrets = vault.content_keys(joined := unseal(OLD, vault.VAULT, rotated))
+    assert [secret[32:] for secret in secrets] == [b"", WITH_GMAC_NONCES, WITH_GMAC_NONCES]
+    assert secrets[:1] == vault.content_keys(released)
+    assert [secrets[-1][:32]] == vault.content_keys(joined[-32:]), "a released version has the same newest key"

@@ -11,6 +11,10 @@ backup, it cannot decrypt anything that was sealed after its removal.
     vault     the concatenated keys; the last one seals new secrets
     secret    u16 key number | the result of `seal` under the secret's name (cluster/certificates.py)
 
+A key that precedes the key from which it is derived is a *marker*. It says that all later keys use GMAC nonces for
+content (store/contentkeys.py). Earlier keys keep their nonce function, so that their chunks can still be deduplicated.
+A version that does not know markers sees an ordinary key that was never the newest.
+
 The first key is created when it is first needed, or as soon as content encryption is on. A sealed secret is never
 re-encrypted, and keeps its key number.
 """
@@ -20,6 +24,7 @@ from __future__ import annotations
 import secrets
 import struct
 from collections.abc import Callable
+from itertools import pairwise
 
 from blake3 import blake3
 
@@ -28,6 +33,7 @@ from raftmft.core.commands import VaultMake
 from raftmft.core.settings import Settings
 from raftmft.node.epoch import Epoch
 from raftmft.node.state import ReplicatedState
+from raftmft.store.contentkeys import WITH_GMAC_NONCES
 
 VAULT = "vault"
 HOST_KEY = "ssh host key"
@@ -37,6 +43,7 @@ MAX_KEYS = 1000
 """Further rotations add no key, because the vault must fit into one command."""
 _NUMBER = struct.Struct(">H")
 _CONTENT_CONTEXT = "raftmft 2026-12 key of stored content v1"
+_MARKER_CONTEXT = "raftmft 2026-12 marker of keys with GMAC nonces v1"
 
 
 def resealed(old: bytes, new: bytes, sealed_vault: bytes) -> bytes:
@@ -48,13 +55,41 @@ def resealed(old: bytes, new: bytes, sealed_vault: bytes) -> bytes:
         return b""
     keys = unseal(old, VAULT, sealed_vault)
     if len(keys) < MAX_KEYS * CLUSTER_KEY_SIZE:
-        keys += secrets.token_bytes(CLUSTER_KEY_SIZE)
+        keys = _with_new_key(keys)
     return seal(new, VAULT, keys)
 
 
 def first(settings: Settings, cluster_key: bytes) -> VaultMake:
     """Returns the command that creates the vault with its first key."""
-    return VaultMake(settings.key, seal(cluster_key, VAULT, secrets.token_bytes(CLUSTER_KEY_SIZE)))
+    return VaultMake(settings.key, seal(cluster_key, VAULT, _with_new_key(b"")))
+
+
+def content_keys(joined: bytes) -> list[bytes]:
+    """Returns the secrets for ContentKeys, oldest first, given the unsealed vault."""
+    keys = _split(joined)
+    marker = _marker_position(keys)
+    return [blake3(key, derive_key_context=_CONTENT_CONTEXT).digest() + (WITH_GMAC_NONCES if number > marker else b"")
+            for number, key in enumerate(keys) if number != marker]
+
+
+def _with_new_key(joined: bytes) -> bytes:
+    """Appends a random key to the unsealed vault, preceded by a marker if the vault has none."""
+    keys, new = _split(joined), secrets.token_bytes(CLUSTER_KEY_SIZE)
+    return joined + new if _marker_position(keys) < len(keys) else joined + _marker_for(new) + new
+
+
+def _marker_for(key: bytes) -> bytes:
+    return blake3(key, derive_key_context=_MARKER_CONTEXT).digest(CLUSTER_KEY_SIZE)
+
+
+def _marker_position(keys: list[bytes]) -> int:
+    """Returns the index of the marker, or the number of keys if there is none."""
+    return next((number for number, (key, following) in enumerate(pairwise(keys))
+                 if secrets.compare_digest(key, _marker_for(following))), len(keys))
+
+
+def _split(joined: bytes) -> list[bytes]:
+    return [joined[at : at + CLUSTER_KEY_SIZE] for at in range(0, len(joined), CLUSTER_KEY_SIZE)]
 
 
 class Vault:
@@ -83,9 +118,11 @@ class Vault:
 
     def content_keys(self) -> list[bytes]:
         """Returns the keys for stored content, oldest first; none without a vault. Raises KeyMissing or SealBroken."""
-        return [blake3(key, derive_key_context=_CONTENT_CONTEXT).digest() for key in self._keys()]
+        return content_keys(self._unsealed())
 
     def _keys(self) -> list[bytes]:
+        return _split(self._unsealed())
+
+    def _unsealed(self) -> bytes:
         sealed = self._state.machine.settings.sealed_vault
-        joined = unseal(self._cluster_key(), VAULT, sealed) if sealed else b""
-        return [joined[at : at + CLUSTER_KEY_SIZE] for at in range(0, len(joined), CLUSTER_KEY_SIZE)]
+        return unseal(self._cluster_key(), VAULT, sealed) if sealed else b""
