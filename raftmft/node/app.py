@@ -53,6 +53,7 @@ class Node(Components):
             await self.stop.wait()
             await self._drain()
             nursery.cancel_scope.cancel()
+        self.board.close()
         self.storage.close()
         close_state(self.state, self.data_dir, journal_is_whole=self.replica.journal.closed_whole)
         log.info("stopped cleanly")

@@ -88,6 +88,7 @@ from raftmft.node.listener.client_listener import ClientListener
 from raftmft.node.listener.policy import ReplicatedPolicy
 from raftmft.node.members.address import Address
 from raftmft.node.members.admitting import Admitting
+from raftmft.node.members.copies import WITNESS
 from raftmft.node.members.divergence import Divergence
 from raftmft.node.members.faults import Faults
 from raftmft.node.members.handover import Handover
@@ -111,6 +112,7 @@ from raftmft.node.services.logins import Logins
 from raftmft.node.services.reads import Reads
 from raftmft.node.state import open_journal, open_state
 from raftmft.node.tenants.session_limits import SessionLimitWaiter
+from raftmft.node.workers.board import Board
 from raftmft.node.workers.evictions import Evictions
 from raftmft.node.workers.settings import WorkerSettings
 from raftmft.node.workers.workers import Worker, Workers
@@ -290,10 +292,11 @@ class Components:
         self.state.subscribe(self.bandwidth.changed, Bandwidth.COMMANDS)
         self.dispatch = Dispatch(self.epoch, self.logins, self.files, self.chunks, self.bandwidth, self._greet,
                                  lambda: self.worker_settings.settled())
+        self.board = self.replica.lease.host = Board(self.state, self._wants_lease)
         self.workers = Workers(self.settings.worker_count, self.dispatch.handle, self._worker_gone,
                                lambda start: f"worker{self.run_name}x{start}",
                                ("--log-level", self.settings.log_level, "--log-format", self.settings.log_format),
-                               self._log_fd)
+                               self._log_fd, (self.board.descriptor,))
         self.client_listener = ClientListener(self.me, self.workers, ReplicatedPolicy(self.state), self.view.choose,
                                               self._relay, can_serve=lambda: self.epoch.is_valid)
         self.limit_waiter = SessionLimitWaiter(self.me, self.state.machine, self.links, self.epoch, self.workers,
@@ -409,10 +412,14 @@ class Components:
     async def _take_back(self, table: dict[str, Any]) -> Admitted:
         return await self.admitting.take_back(table)
 
+    def _wants_lease(self) -> bool:
+        """A node that is stopping lets its read lease expire first, so that its absence delays no commit."""
+        return self.epoch.is_valid and not self.stop.is_set() and self.measured.mode != WITNESS
+
     def _greet(self, worker: Worker) -> Greeting:
         return Greeting(self.settings.name, self.worker_settings.greet(worker), str(self.data_dir.chunks), worker.name,
                         self.settings.segment_bytes, WINDOW_CHUNKS, f"raftmft_{__version__}",
-                        self.settings.traces_endpoint)
+                        self.settings.traces_endpoint, self.board.descriptor)
 
     async def _worker_gone(self, worker: Worker) -> None:
         await self.dispatch.worker_gone(worker)

@@ -59,6 +59,11 @@ class BaseEngine(SyncObj):
         """The snapshot that this member, as leader, offers to lagging followers. Its term is set when it is sent."""
         self.offered: tuple[str, SnapshotOffer] | None = None
         """The sender and the latest offer of a snapshot that this member needs and has not installed yet."""
+        self.holders: dict[str, float] = {}
+        """On a leader, the members that may hold a read lease. lease_grants.py keeps it and sets the two callbacks."""
+        self.limit_commit: Callable[[int], int] = lambda index: index
+        self.on_elected: Callable[[], None] = lambda: None
+        self._commit_before_tick = 0
         conf = SyncObjConf(
             autoTick=False, autoTickPeriod=timing.tick_s, appendEntriesUseBatch=True, commandsWaitLeader=False,
             appendEntriesPeriod=timing.heartbeat_s, raftMinTimeout=timing.election_min_s,
@@ -227,6 +232,7 @@ class BaseEngine(SyncObj):
         if self.member not in self.configuration.voters:
             self._SyncObj__raftElectionDeadline = math.inf
         before = (self.commit_index(), journal.last_index)
+        self._commit_before_tick = before[0]
         self._onTick(0.0)
         if not self._isLeader():
             return
@@ -258,6 +264,9 @@ class BaseEngine(SyncObj):
         return self._rng.uniform(self.timing.election_min_s, self.timing.election_max_s)
 
     def _SyncObj__applyLogEntries(self) -> bool:
+        # pysyncobj calls this directly after its commit rule, before it sends anything.
+        if self.holders and self.commit_index() > self._commit_before_tick:
+            self._set_commit(max(self._commit_before_tick, self.limit_commit(self.commit_index())))
         return False
 
     def _SyncObj__tryLogCompaction(self) -> None:
@@ -277,6 +286,7 @@ class BaseEngine(SyncObj):
         next_index = self.journal.last_index + 1
         others = [node.id for node in self._SyncObj__otherNodes]
         self.progress = {member: Progress(next_index) for member in [*others, *self.configuration.learners]}
+        self.on_elected()
         super()._SyncObj__onBecomeLeader()
 
     def _SyncObj__setState(self, new_state: int) -> None:

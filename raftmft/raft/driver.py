@@ -259,15 +259,26 @@ class RaftDriver:
         One round serves all callers that arrived before it began. A round is a request to the leader (readindex.py) or,
         with `timed`, a no-op entry. `done` is called as in `submit`: with NoQuorum after `timeout_s`, and with
         NotApplied if the node is stopping or too many reads are waiting. Returns the read for `withdraw_read`.
+
+        Under a read lease (leases.py), an untimed read needs no round if the log is applied. `done` may then be called
+        before this returns.
         """
+        lease = self._replica.lease
+        leased_index = lease.read_index() if lease.is_held and not timed else 0
         try:
             if self._stopped or self._fatal is not None:
                 raise NotApplied("this node is stopping")
+            if leased_index and leased_index <= self._replica.engine.applied():
+                self._callbacks.due.append((done, leased_index))
+                self._callbacks.run()
+                return None
             waiter: Waiter = (self._timed_barriers if timed else self._barriers).add(lambda: self._end_read(waiter))
         except NotApplied as error:
             self._refuse(done, error)
             return None
         self._deadlines[waiter] = (patches.monotonic() + timeout_s, done)
+        if leased_index:
+            lease.when_applied(leased_index, partial(self._barriers.passed, [waiter], leased_index))
         if timed:
             self._timed_wake.set()
         elif not self._asked_for:
@@ -348,6 +359,7 @@ class RaftDriver:
         while True:
             await beat(tick_s)
             self._expire()
+            self._guard(replica.tick_leases)
             if replica.persisting_s >= tick_s:  # during a slow sync, continue the work that needs no disk
                 self._guard(thread.check)
                 self._guard(lambda: self._release(replica.beat()))

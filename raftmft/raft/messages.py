@@ -167,8 +167,38 @@ class Confirmed:
     round: int
 
 
+@dataclass(frozen=True, slots=True)
+class LeaseCall:
+    """The leader begins a round of read leases. lease_grants.py explains this message and the next two, which are sent
+    only while `reads.mode` is leased, and therefore only at feature level 8.
+    """
+
+    term: int
+    round: int
+
+
+@dataclass(frozen=True, slots=True)
+class LeaseRequest:
+    """Confirms the term of a LeaseCall, and asks for a lease unless `nonce` is 0."""
+
+    term: int
+    round: int
+    nonce: int
+
+
+@dataclass(frozen=True, slots=True)
+class LeaseGrant:
+    """Grants a lease that ends `duration_ms` after the request with this nonce. `index` is the commit index."""
+
+    term: int
+    nonce: int
+    index: int
+    duration_ms: int
+
+
+LeaseMessage = LeaseCall | LeaseRequest | LeaseGrant
 Message = (AppendEntries | AppendReply | RequestVote | Vote | Forward | ForwardReply | TimeoutNow | PreVote
-           | PreVoteReply | SnapshotOffer | ReadIndexRequest | ReadIndexReply | Confirm | Confirmed)
+           | PreVoteReply | SnapshotOffer | ReadIndexRequest | ReadIndexReply | Confirm | Confirmed | LeaseMessage)
 
 
 def encode(message: Message) -> bytes:
@@ -207,6 +237,12 @@ def encode(message: Message) -> bytes:
         fields = [13, message.term, message.round]
     elif type(message) is Confirmed:
         fields = [14, message.term, message.round]
+    elif type(message) is LeaseCall:
+        fields = [20, message.term, message.round]
+    elif type(message) is LeaseRequest:
+        fields = [21, message.term, message.round, message.nonce]
+    elif type(message) is LeaseGrant:
+        fields = [22, message.term, message.nonce, message.index, message.duration_ms]
     else:
         assert type(message) is ForwardReply
         fields = [6, message.term, message.placed]
@@ -340,5 +376,8 @@ _DECODERS: dict[int, tuple[int, Any]] = {
     12: (2, _numbers(ReadIndexReply)),
     13: (1, _numbers(Confirm)),
     14: (1, _numbers(Confirmed)),
+    20: (1, _numbers(LeaseCall)),
+    21: (2, _numbers(LeaseRequest)),
+    22: (3, _numbers(LeaseGrant)),
 }
 """Maps each kind to the number of fields after the term and to its decoder. Kind numbers are never reused."""

@@ -32,6 +32,8 @@ from raftmft.raft.compaction import Compaction, SnapshotPoint, StateMachine
 from raftmft.raft.configuration import Configuration
 from raftmft.raft.engine import CANDIDATE, LEADER, Engine
 from raftmft.raft.journal import Batch, Journal
+from raftmft.raft.lease_grants import LeaseGrants
+from raftmft.raft.leases import Lease
 from raftmft.raft.messages import (
     MAX_BATCH_BYTES,
     MAX_BATCH_COUNT,
@@ -39,6 +41,9 @@ from raftmft.raft.messages import (
     AppendReply,
     Forward,
     ForwardReply,
+    LeaseCall,
+    LeaseMessage,
+    LeaseRequest,
     LogEntry,
     decode,
 )
@@ -79,6 +84,7 @@ class RaftStatus:
     dropped_messages: int = 0
     configuration: Configuration = Configuration()
     is_settled: bool = False
+    has_lease: bool = False
 
 
 @dataclass(slots=True)
@@ -106,6 +112,8 @@ class Replica:
         self.engine = Engine(member, list(founders), journal, timing or Timing(), rng,
                              on_append=self._take_commands, on_uncertain=self._uncertain)
         self.reads = ReadIndex(self.engine, rng.getrandbits(48))
+        self.lease = Lease(self.engine, rng)
+        self._grants = LeaseGrants(self.engine, self.lease)
         if machine.applied > journal.last_index:
             raise PromisesLost(
                 f"{journal.path} ends at entry {journal.last_index}, but the state is at entry {machine.applied}: the "
@@ -135,6 +143,8 @@ class Replica:
     def collect(self) -> Work:
         """Takes the messages and journal records that were produced since the last call."""
         outbox, engine = self.engine.outbox, self.engine
+        if self.lease.is_held:
+            self.lease.update()
         batch = self.journal.take()
         engine.taken()
         if batch is None:
@@ -147,6 +157,12 @@ class Replica:
         """Returns the messages that may be sent while a batch is being persisted. See Engine.beat."""
         self.engine.beat(patches.monotonic() - self._persisting_since)
         return self.engine.outbox.take_early()
+
+    def tick_leases(self) -> None:
+        """Renews and expires read leases. Call it about every tick_s, also during a sync, and then call `hurry`."""
+        if self.lease.is_held:
+            self.lease.update()
+        self._grants.tick()
 
     def hurry(self) -> list[Outgoing]:
         """Advances reads without waiting for a tick or a sync, and returns the messages that may be sent now."""
@@ -192,6 +208,7 @@ class Replica:
 
     def install(self, snapshot: SnapshotPoint, load: Callable[[], None]) -> bool:
         """See Compaction.install."""
+        self.lease.drop()
         if not self.compaction.install(snapshot, load):
             return False
         self._own.clear()
@@ -236,7 +253,21 @@ class Replica:
             if not self.reads.receive(member, message):
                 self._drop(member, "it confirms a term that this member leads")
             return False
+        elif isinstance(message, LeaseMessage):
+            self._on_lease_message(member, message)
+            return False
         return True
+
+    def _on_lease_message(self, member: str, message: LeaseMessage) -> None:
+        if message.term != self.engine.term():
+            return
+        if self.engine.state() == LEADER:
+            if isinstance(message, LeaseRequest):
+                self._grants.on_request(member, message)
+        elif isinstance(message, LeaseCall):
+            self.lease.on_call(member, message)
+        elif not isinstance(message, LeaseRequest):
+            self.lease.on_grant(message)
 
     def _drop(self, member: str, reason: str) -> None:
         self._dropped += 1
@@ -255,11 +286,12 @@ class Replica:
             self.member, role, engine.leader(), engine.term(), engine.commit_index(), engine.applied(),
             self.journal.last_index, engine.has_quorum(), engine.contacts(),
             {member: progress.match for member, progress in engine.progress.items()}, self._dropped,
-            engine.configuration, engine.is_settled(),
+            engine.configuration, engine.is_settled(), bool(self.lease.read_index()),
         )
 
     def close(self) -> None:
         """Fails every open proposal and closes the journal."""
+        self.lease.drop()
         self.table.stop("this node is stopping")
         self.journal.close()
 
@@ -415,6 +447,8 @@ class Replica:
                 for entry, outcome in zip(entries, results, strict=True):
                     outcomes[entry.index] = outcome
         self.engine.set_applied(log[-1][1])
+        if self.lease.is_held:
+            self.lease.update()
         if self.table.any_placed():
             for _, index, term in log:
                 self.table.applied(index, term, outcomes.get(index))

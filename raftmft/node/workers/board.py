@@ -48,10 +48,10 @@ class Board:
             return command.key == READS_KEY
         return type(command) in (c.Arrange, c.PlanStart, c.PlanStep)
 
-    def note(self, index: int, command: c.Command | None) -> None:
+    def note(self, index: int, command: c.Command) -> None:
         """See LeaseHost."""
         self._noted = index
-        if command is None or type(command) in _CHANGE_NO_ANSWER:
+        if type(command) in _CHANGE_NO_ANSWER:
             return
         if type(command) is c.PutFile and len(self._uploads) < MAX_UPLOADS:
             target = command.target
