@@ -25,7 +25,7 @@ import struct
 import threading
 from array import array
 from collections import Counter, deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import chain, repeat
 from operator import add, iadd, itemgetter
 
@@ -62,6 +62,8 @@ class ChunkTable:
         self._garbage_bytes: dict[str, int] = {}
         self._count = 0
         self._lock = threading.Lock()
+        self.on_added: Callable[[bytes, str, int, int], None] | None = None
+        """Called by `add` and `move` with the chunk's id, segment, offset and length. It must not use the table."""
 
     def __len__(self) -> int:
         """Returns the number of locations. A chunk that was stored twice counts twice."""
@@ -107,6 +109,8 @@ class ChunkTable:
             bucket += entry
             self._count += 1
             self._live[self._numbers[location.segment]] += format.record_size(location.length)
+            if self.on_added is not None:
+                self.on_added(chunk_id, location.segment, location.offset, location.length)
             return at < 0
 
     def discard(self, chunk_id: bytes, location: Place) -> bool:
@@ -140,6 +144,8 @@ class ChunkTable:
             bucket[at + _KEY:at + _ENTRY] = place
             self._live[self._numbers[old.segment]] -= format.record_size(old.length)
             self._live[self._numbers[new.segment]] += format.record_size(new.length)
+            if self.on_added is not None:
+                self.on_added(chunk_id, new.segment, new.offset, new.length)
             return True
 
     def garbage(self, segment: str) -> array[int]:
