@@ -1,8 +1,8 @@
 """The worker process: `python -m raftmft.worker.main --link-fd N --handover-fd M`. Only a node starts it.
 
 The node passes accepted connections through the hand-over socket (SEQPACKET, one file descriptor per message). After
-reopening its log file, it passes that the same way, and the file becomes the worker's standard error. All other
-messages use the link.
+reopening its log file, it passes that the same way, and the file becomes the worker's standard error. So do the
+files that the worker needs to answer opens itself (local_reads.py). All other messages use the link.
 
 A worker never outlives its node: the kernel kills it when the node's thread that started it dies, and it exits when the
 link is closed. It ignores SIGTERM, SIGINT and SIGHUP, which are meant for the node. If the disk fails, it exits
@@ -27,6 +27,8 @@ import uvloop
 
 from raftmft import traces
 from raftmft.errors import RaftmftError
+from raftmft.files.board import BoardReader
+from raftmft.files.node_link import NodeLink
 from raftmft.files.read.content import ChunkReader
 from raftmft.files.write.chunk_writer import ChunkWriter
 from raftmft.logs.lines import LineFormatter, fields, log_what_nobody_catches
@@ -43,10 +45,12 @@ from raftmft.wire.worker.chunks import TidySegment
 from raftmft.wire.worker.control import Drain, Hello, Settings
 from raftmft.wire.worker.logins import KillConnections, KillSession
 from raftmft.wire.worker.message import Message
+from raftmft.wire.worker.reports import ConfirmReports
 from raftmft.wire.worker.routing import Routes, handles
 from raftmft.wire.worker.uploads import RevokeUpload
 from raftmft.worker.connections import Connections
 from raftmft.worker.link import Link
+from raftmft.worker.local_reads import LocalReads
 from raftmft.worker.login import NodeAuthenticator
 
 log = logging.getLogger("raftmft.worker.main")
@@ -70,6 +74,7 @@ class Worker:
         self._link = Link(self._handle_request, lambda: _exit(EXIT_NODE_GONE))
         self._connections: Connections | None = None
         self._writer: ChunkWriter | None = None
+        self._local_reads: LocalReads | None = None
         self._keys = ContentKeys()
         self._banner = ""
         self._options: ServerOptions | None = None
@@ -90,8 +95,12 @@ class Worker:
             traces.start(hello.traces_endpoint, "raftmft-worker", hello.node_name)
         writer = self._writer = ChunkWriter(
             self._link, hello.store_dir, hello.writer, hello.segment_bytes, self._disk_failed, self._keys)
-        reader = ChunkReader(self._link, hello.store_dir, self._keys)
-        self._connections = Connections(self._link, writer, reader, hello.window_chunks)
+        link: NodeLink = self._link
+        if hello.board_fd >= 0 and hello.state_path:
+            link = self._local_reads = LocalReads(self._link, BoardReader(hello.board_fd), hello.state_path)
+            os.close(hello.board_fd)
+        reader = ChunkReader(link, hello.store_dir, self._keys)
+        self._connections = Connections(link, writer, reader, hello.window_chunks)
         self._link.on_notification = self._connections.pacer.receive
         self._banner = hello.banner_version
         self._use_settings(hello.settings)
@@ -139,6 +148,10 @@ class Worker:
             os.dup2(fds[0], 2)
             os.close(fds[0])
             log.info("switched to the reopened log file")
+            return
+        if isinstance(message, handover.PlacesFile | handover.ReportPipe):
+            assert self._local_reads is not None
+            self._local_reads.take_file(message, fds[0])
             return
         connection = socket.socket(fileno=fds[0])
         self._connections.handed_over += 1
@@ -214,6 +227,11 @@ class Worker:
     @handles
     async def _revoke_upload(self, connections: Connections, request: RevokeUpload) -> None:
         connections.revoked(request.upload)
+
+    @handles
+    async def _confirm_reports(self, _: Connections, request: ConfirmReports) -> None:
+        assert self._local_reads is not None
+        self._local_reads.may_open = request.may_open
 
     @handles
     async def _apply_settings(self, _: Connections, settings: Settings) -> None:

@@ -54,13 +54,14 @@ def open_state(path: str, known: Features | None = None) -> sqlite3.Connection:
     return db
 
 
-def open_reader(path: str) -> sqlite3.Connection:
+def open_reader(path: str, timeout_s: float = 5.0) -> sqlite3.Connection:
     """Opens a read-only connection for long queries in another thread. The caller must close it.
 
     After BEGIN, its first SELECT pins a consistent view. Raises CorruptFile if the file belongs to another program or
-    has an unknown format, and sqlite3.OperationalError if it does not exist.
+    has an unknown format, and sqlite3.OperationalError if it does not exist. `timeout_s` limits each wait for a lock.
     """
-    db = sqlite3.connect(f"file:{_uri_path(path)}?mode=ro", uri=True, isolation_level=None, check_same_thread=False)
+    db = sqlite3.connect(f"file:{_uri_path(path)}?mode=ro", timeout_s, uri=True, isolation_level=None,
+                         check_same_thread=False)
     try:
         application, version, _ = _identify(db)
         _check(path, application, version)

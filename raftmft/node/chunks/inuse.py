@@ -6,7 +6,8 @@ does not reference, it asks every member with live sessions about them (sweep.py
 
 A worker receives content only from its node, and reports each chunk to the node before any member stores it. The node
 therefore knows what its clients use without asking the workers. It overestimates slightly: chunks that an upload has
-overwritten count until the upload ends, or is published and continues.
+overwritten count until the upload ends, or is published and continues. The exception is a worker that answers opens
+itself, which is asked for them before each answer (node/services/local_opens.py).
 
 An upload that has ended on this node *lingers*: it counts until the replicated state no longer lists it. The node may
 have given up on its publish command, which could still be committed. That is impossible once the upload is gone from
@@ -77,6 +78,8 @@ class InUse:
         self._made: dict[Used, float] = {}  # the value is the time until which the content counts
         self._reads: dict[int, dict[int, tuple[int, int, Manifest]]] = {}
         self._asking: dict[trio.Event, None] = {}  # ordered, so that simulations are reproducible
+        self.collect_opens: Callable[[], Awaitable[None]] | None = None
+        """Reports the opens that workers have answered themselves through `opened`, or raises RaftmftError."""
 
     @contextmanager
     def asking(self) -> Iterator[None]:
@@ -158,8 +161,11 @@ class InUse:
     async def among(self, keys: set[int]) -> set[int]:
         """Returns the keys whose chunks are in use, or may be.
 
-        The caller must have passed a read barrier, so that this node has applied everything that is committed.
+        The caller must have passed a read barrier, so that this node has applied everything that is committed. Raises
+        RaftmftError if a worker does not report its opens.
         """
+        if self.collect_opens is not None:
+            await self.collect_opens()
         for request in list(self._asking):
             await request.wait()
         for upload in [upload for upload, used in self._uploads.items() if used.is_over]:

@@ -14,7 +14,6 @@ from typing import Any, TypeVar
 import trio
 
 from raftmft.core import commands as c
-from raftmft.core.fs import downloads
 from raftmft.core.identity.access.rights import READ
 from raftmft.core.inspection.commands import ScreenedPublish, ScreenedRename
 from raftmft.core.manifest import Manifest
@@ -310,10 +309,7 @@ class Files:
     async def _read_end(self, worker: Worker, request: reads.ReadEnded) -> None:
         session, number = _session(worker, request.session), request.open
         self._chunks.in_use.closed(session, number)
-        ranges = tuple((_count(start), _count(end)) for start, end in request.ranges[:downloads.MAX_REPORTED_RANGES])
-        if request.ending not in downloads.ENDINGS:
-            raise ValueError("unknown ending of a read")
-        self._reads.ended(End(session, number, _count(request.sent), _count(request.size), request.ending, ranges))
+        self._reads.ended(End.of(request, number))
 
     @handles
     async def _digest_computed(self, worker: Worker, request: reads.DigestComputed) -> None:
@@ -332,12 +328,6 @@ def _session(worker: Worker, session: int) -> int:
 
 def _user(worker: Worker, session: int) -> str:
     return worker.sessions[_session(worker, session)]
-
-
-def _count(value: int) -> int:
-    if not 0 <= value < 1 << 63:
-        raise ValueError("a number of bytes is out of range")
-    return value
 
 
 def _mode_of_new(mode: int | None) -> int | None:

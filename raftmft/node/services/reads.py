@@ -5,7 +5,7 @@ In strict mode (the default), each open is a command that is committed before th
 waits in memory to be recorded in a batch (RecordOpens). Waiting opens are recorded after RECORD_DELAY_S, when there are
 RECORDS_AT_ONCE of them, before the end of a read or session is recorded, before a command that refers to an open, and
 on a drain. While MAX_WAITING are waiting, because the Raft log is slow or unreachable, further opens are strict, so
-that none is dropped.
+that none is dropped. Opens that a worker has answered itself join the same list (local_opens.py).
 
 Only one batch is in progress at a time, and its opens stay in the list until its outcome is known. The list is thus in
 the order in which opens were answered. A batch with an unknown outcome is proposed again, and the state machine skips
@@ -15,6 +15,7 @@ the numbers that it has already recorded (core/fs/opens.py). Waiting opens are l
 from __future__ import annotations
 
 import logging
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
@@ -33,6 +34,7 @@ from raftmft.node.errors import Rejected
 from raftmft.node.services.batches import Batcher
 from raftmft.node.state import ReplicatedState
 from raftmft.wakeups import beat
+from raftmft.wire.worker.reads import ReadEnded
 
 log = logging.getLogger(__name__)
 
@@ -95,6 +97,17 @@ class End(NamedTuple):
         distinct = sum(end - start for start, end in self.ranges)
         return self.session, self.open, distinct, self.ending in (downloads.CLOSED, downloads.CHECKSUM)
 
+    @staticmethod
+    def of(report: ReadEnded, number: int) -> End:
+        """Returns the end that a worker has reported for the open with this ID. Raises ValueError if it is invalid."""
+        ranges = report.ranges[:downloads.MAX_REPORTED_RANGES]
+        counts = sum(ranges, (report.sent, report.size))
+        if min(counts) < 0 or max(counts) >= 1 << 63:
+            raise ValueError("a number of bytes is out of range")
+        if report.ending not in downloads.ENDINGS:
+            raise ValueError("unknown ending of a read")
+        return End(report.session, number, report.sent, report.size, report.ending, ranges)
+
 
 class Reads:
     """The open reads of this node. `run` must be running to record them."""
@@ -108,6 +121,13 @@ class Reads:
         self._ends: Batcher[End] = Batcher(
             self._commit_ends, delay_s=READ_END_DELAY_S, most_at_once=READ_ENDS_AT_ONCE,
             most_waiting=READ_ENDS_WAITING)
+        self.uncollected_from: Callable[[], list[int]] = list
+        """Returns, for each worker that answers opens, the oldest state that its uncollected ones can have read."""
+
+    @property
+    def is_full(self) -> bool:
+        """Whether so many opens wait to be recorded that further ones must be strict."""
+        return len(self._waiting) >= MAX_WAITING
 
     async def run(self) -> None:
         """Records opens and their ends, until cancelled."""
@@ -123,11 +143,20 @@ class Reads:
         although nothing was read.
         """
         machine = self._state.machine
-        if machine.options.opens_are_relaxed and len(self._waiting) < MAX_WAITING:
+        if machine.options.opens_are_relaxed and not self.is_full:
             await self._epoch.barrier()
             if machine.options.opens_are_relaxed:  # check again in the state that is read (core/fs/opens.py)
                 return self._answer(session, path)
         return await self._epoch.value(OpenRead(session, path))
+
+    def answered(self, session: int, user: str, address: str, file: int, version: int, path: str, size: int,
+                 digest: str, at: int) -> int:
+        """Queues an open that was answered from the state at the Raft index `at`, and returns its ID."""
+        self._last_number = max(self._last_number, self._state.machine.opens.recorded(self._member)) + 1
+        self._waiting.append(Open(self._last_number, session, user, address, file, version, path, size, digest, at))
+        if len(self._waiting) in (1, RECORDS_AT_ONCE):
+            self._wake.set()
+        return -self._last_number
 
     def ended(self, end: End) -> None:
         """Queues the end of a read for recording."""
@@ -165,13 +194,9 @@ class Reads:
         if isinstance(found, Rejection):
             raise Rejected(found.code, found.text)
         value, who, where = found
-        self._last_number = max(self._last_number, self._state.machine.opens.recorded(self._member)) + 1
-        self._waiting.append(Open(
-            self._last_number, session, who.user, who.address, value["file"], value["version"], where, value["size"],
-            value["digest"], self._state.applied))
-        if len(self._waiting) in (1, RECORDS_AT_ONCE):
-            self._wake.set()
-        return {"open": -self._last_number, **value}
+        number = self.answered(session, who.user, who.address, value["file"], value["version"], where, value["size"],
+                               value["digest"], self._state.applied)
+        return {"open": number, **value}
 
     async def _record_some(self) -> None:
         """Records the oldest batch, which may be empty. Only one task may call this at a time."""
@@ -182,7 +207,7 @@ class Reads:
                 break
             batch += 1
         taken = self._waiting[:batch]
-        oldest = self._waiting[batch].at if len(self._waiting) > batch else self._state.applied
+        oldest = min([self._state.applied, *self.uncollected_from(), *[one.at for one in self._waiting[batch:]]])
         await self._epoch.value(RecordOpens(self._member, tuple(one.fields for one in taken), oldest))
         del self._waiting[:batch]  # new opens were only appended
 

@@ -39,6 +39,8 @@ class Greeting:
     traces_endpoint: str = ""
     board_fd: int = -1
     """The inherited descriptor of the node's board (board.py), or -1 if there is none."""
+    state_path: str = ""
+    """The state's SQLite file, which the worker may read while the board says so."""
 
 
 @message("hello")

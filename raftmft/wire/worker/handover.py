@@ -26,8 +26,18 @@ class NewLogFile(Notification):
     """The descriptor is the reopened log file, which becomes the worker's standard error."""
 
 
-Handover = NewConnection | NewLogFile
-_KINDS = {kind.NAME: kind for kind in (NewConnection, NewLogFile)}
+@message("handover.places")
+class PlacesFile(Notification):
+    """The descriptor is the shared cache of chunk locations (store/shared_places.py)."""
+
+
+@message("handover.reports")
+class ReportPipe(Notification):
+    """The descriptor is the non-blocking write end of the worker's report pipe (reports.py)."""
+
+
+Handover = NewConnection | NewLogFile | PlacesFile | ReportPipe
+_KINDS = {kind.NAME: kind for kind in (NewConnection, NewLogFile, PlacesFile, ReportPipe)}
 
 
 def encode(handover: Handover) -> bytes:

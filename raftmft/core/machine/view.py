@@ -1,0 +1,90 @@
+"""A read-only view of the state file for another process, with the components that answer lookups, listings and opens.
+
+The view has its own SQLite connection. In WAL mode, a reader does not delay the writer, and one that keeps its
+transactions short does not delay checkpoints either. The view never waits for a lock, and raises an error instead.
+
+The connection can read only the tables of files and rights, and none of their credentials or sealed secrets. That
+guards against mistakes. It is no barrier for a process that is allowed to open the file.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+
+from raftmft.core.audit.log import AuditWriter
+from raftmft.core.fs.wiring import FsDomain
+from raftmft.core.identity.access.catalog import Catalog
+from raftmft.core.identity.access.fields import FOLDER, GROUP, USER
+from raftmft.core.identity.access.profiles import Profiles
+from raftmft.core.inspection.pending import PendingFiles
+from raftmft.core.machine.database import open_reader
+from raftmft.core.options import Options
+from raftmft.core.rules.actions.tombstones import Tombstones
+from raftmft.core.settings import Settings
+from raftmft.core.state import State
+from raftmft.core.wiring import Context
+
+CACHE_KIB = 2048
+_TABLES = frozenset({"clock", "dentries", "folders", "grants", "held", "inodes", "memberships", "partials", "sessions",
+                     "tombstones", "uploads", "users"})
+_FILTERED = {"settings": "key NOT LIKE 'sealed%'", "terms": f"kind IN ('{USER}', '{GROUP}', '{FOLDER}')"}
+"""Tables that have secrets in some rows. A temporary view of the same name hides each of them."""
+_HARMLESS = (sqlite3.SQLITE_SELECT, sqlite3.SQLITE_FUNCTION, sqlite3.SQLITE_TRANSACTION, sqlite3.SQLITE_RECURSIVE)
+
+
+class StateView:
+    """The view. Use its components only between `begin` and `end`. Everything can raise sqlite3.Error."""
+
+    def __init__(self, path: str) -> None:
+        """Opens the state at `path`, which needs feature level 4. Also raises CorruptFile."""
+        self._db = db = open_reader(path, timeout_s=0)
+        try:
+            db.execute(f"PRAGMA cache_size=-{CACHE_KIB}")
+            db.execute("PRAGMA temp_store=MEMORY")
+            for table, rows in _FILTERED.items():
+                db.execute(f"CREATE TEMP VIEW {table} AS SELECT * FROM main.{table} WHERE {rows}")
+            db.set_authorizer(_authorize)
+            self.state = state = State(db)
+        except BaseException:
+            db.close()
+            raise
+        self._settings, audit = Settings(state), AuditWriter(state)
+        self.options = Options(state, self._settings, audit)
+        self._profiles = Profiles(state, Catalog(state, self._settings), self.options)
+        self.fs = FsDomain(Context(state, self._settings, self.options, audit), self._profiles)
+        self.pending = PendingFiles(state, self._settings, self.fs.namespace)
+        self.tombstones = Tombstones(state, self.fs.namespace)
+
+    def begin(self) -> None:
+        """Begins a transaction. All reads until `end` see the state as of the first of them."""
+        self._db.execute("BEGIN")
+
+    def end(self) -> None:
+        """Ends the transaction."""
+        self._db.rollback()
+
+    def applied(self) -> int:
+        """Returns the Raft index of the state that the transaction sees."""
+        index: int = self._db.execute("SELECT applied FROM clock").fetchone()[0]
+        return index
+
+    def forget(self) -> None:
+        """Drops the cached options, users and rights. The caller must know when they have changed."""
+        self._settings.forget()
+        self.options.forget()
+        self._profiles.forget()
+
+    def close(self) -> None:
+        """Closes the connection."""
+        self._db.close()
+
+
+def _authorize(action: int, table: str | None, column: str | None, database: str | None, view: str | None) -> int:
+    """Decides on one part of a statement, when SQLite compiles it."""
+    if action != sqlite3.SQLITE_READ:
+        is_allowed = action in _HARMLESS
+    elif table in _FILTERED:
+        is_allowed = database == "temp" or view == table
+    else:
+        is_allowed = table in _TABLES and column != "password_hash"
+    return sqlite3.SQLITE_OK if is_allowed else sqlite3.SQLITE_DENY

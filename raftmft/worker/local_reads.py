@@ -1,0 +1,163 @@
+"""Answers lookups, listings and opens from the node's state file while the node has a read lease.
+
+`LocalReads` wraps the link, so the file layer does not know who answers. The node answers whenever the worker cannot
+be sure: without a lease, while an unapplied entry could change the answer, and after any error.
+
+An open is answered here only if `audit.opens` is relaxed and all chunks in its manifest have known locations. It is
+written to the report pipe before it is returned, with no await since the state was read. The node therefore learns of
+it even if this process is killed, and the reply to `ConfirmReports` proves that the pipe has all earlier opens.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import time
+from contextlib import suppress
+from select import PIPE_BUF
+from typing import TYPE_CHECKING, Any, cast
+
+from raftmft.core.outcome import Rejection
+from raftmft.files.board import BoardReader
+from raftmft.files.errors import Refused
+from raftmft.files.node_link import NodeLink, Reply
+from raftmft.store.shared_places import SharedPlaces
+from raftmft.wire import link as wire
+from raftmft.wire.worker.board import Record
+from raftmft.wire.worker.chunks import BadChunk
+from raftmft.wire.worker.handover import PlacesFile, ReportPipe
+from raftmft.wire.worker.logins import EndSession
+from raftmft.wire.worker.message import Notification, Request
+from raftmft.wire.worker.names import ListDirectory, SetAttrs, Stat
+from raftmft.wire.worker.reads import Opened, OpenFile, ReadEnded
+from raftmft.wire.worker.reports import FIRST_LOCAL_OPEN, CollectReports, OpenedLocally, RecordedId
+from raftmft.wire.worker.uploads import CopyData
+
+if TYPE_CHECKING:
+    from raftmft.worker.state_reader import StateReader
+
+SLICE_S = 0.005
+"""After answering for this long, the worker lets other tasks run, so that a long listing does not stall them."""
+CLOSE_UNUSED_S = 30.0
+"""How often an unused connection to the state is closed, which frees its cache and a file that was replaced."""
+_ANSWERABLE = frozenset({Stat, ListDirectory, OpenFile})
+_AFTER_REPORTS = frozenset({OpenFile, SetAttrs, EndSession})
+"""The requests that refer to earlier opens, or whose records must follow theirs."""
+
+
+class LocalReads:
+    """A NodeLink that sends only what the worker cannot answer itself."""
+
+    def __init__(self, link: NodeLink, board: BoardReader, state_path: str) -> None:
+        self._link, self._board, self._state_path = link, board, state_path
+        self._reader: StateReader | None = None
+        self._is_used, self._busy_s = False, 0.0
+        self._places: SharedPlaces | None = None
+        self._report_pipe = -1
+        self.may_open = False
+        """Whether the node accepts further local opens."""
+        self._next_open = FIRST_LOCAL_OPEN
+        self._has_uncollected = False
+
+    def take_file(self, kind: PlacesFile | ReportPipe, fd: int) -> None:
+        """Takes a descriptor that the node has passed. Local opens need both kinds."""
+        if isinstance(kind, ReportPipe):
+            self._report_pipe = fd
+            return
+        with suppress(OSError):  # without memory or a descriptor for the mapping, the node answers all opens
+            self._places = SharedPlaces(fd)
+        os.close(fd)
+
+    async def request(self, message: Request[Reply], operation_id: str = "") -> Reply:
+        """Returns the reply, normally without suspending the caller if it is computed here. Raises like the link."""
+        if self._busy_s > SLICE_S:
+            self._busy_s = 0.0
+            await asyncio.sleep(0)
+        if type(message) in _ANSWERABLE and (record := self._board.look()) is not None:
+            began_s = time.monotonic()
+            reply = self._answer(message, record, operation_id, began_s)
+            self._busy_s += time.monotonic() - began_s
+            if isinstance(reply, Rejection):
+                raise Refused(reply.code, reply.text)
+            if reply is not None:
+                return cast(Reply, reply)
+        if self._report_pipe < 0:
+            return await self._link.request(message, operation_id)
+        return await self._request_after_reports(message, operation_id)
+
+    def notify(self, message: Notification) -> None:
+        """Sends a notification. The end of a local open follows that open through the pipe."""
+        if type(message) is ReadEnded and message.open >= FIRST_LOCAL_OPEN:
+            if not self._report(message):
+                self._link.notify(CollectReports(message))
+            return
+        if type(message) is BadChunk and self._places is not None:
+            self._places.discard(message.id)
+        self._link.notify(message)
+
+    async def _request_after_reports(self, message: Request[Reply], operation_id: str) -> Reply:
+        request: Request[Any] = message
+        if type(request) is CopyData and request.open >= FIRST_LOCAL_OPEN:
+            request.open = await self._link.request(RecordedId(request.session, request.open))
+        elif type(request) in _AFTER_REPORTS and self._has_uncollected:
+            self._has_uncollected = False
+            self._link.notify(CollectReports())
+        reply = await self._link.request(message, operation_id)
+        if type(reply) is Opened and self._places is not None:
+            for chunk_id, place in zip(reply.content.id_list(), reply.places, strict=False):
+                if place is not None:
+                    self._places.put(chunk_id, *place)
+        return reply
+
+    def _answer(self, message: Request[Any], record: Record, operation_id: str, began_s: float) -> object:
+        """Returns the reply or its Rejection, or None if the node must answer."""
+        reader = self._reader or self._open_reader()
+        self._is_used = True
+        if type(message) is OpenFile:
+            return self._open(reader, message, record, operation_id, began_s)
+        return reader.answer(message, record)
+
+    def _open(self, reader: StateReader, request: OpenFile, record: Record, operation_id: str,
+              began_s: float) -> Opened | None:
+        # For a checksum, the node adds the digests that it has cached.
+        if not self.may_open or self._places is None or request.checksum:
+            return None
+        found = reader.answer(request, record)
+        if found is None:
+            return None
+        opened, resolved, at = found
+        opened.open, opened.places = self._next_open, list(map(self._places.get, opened.content.id_list()))
+        if None in opened.places or not self._report(OpenedLocally(
+                request.session, opened.open, request.path, resolved, opened.file, opened.version, opened.content,
+                opened.digest, at, operation_id, time.monotonic() - began_s)):
+            return None
+        self._next_open += 1
+        return opened
+
+    def _report(self, report: Notification) -> bool:
+        """Writes a report to the pipe, completely or not at all. Returns whether it did."""
+        frame = wire.notification(report)
+        if len(frame) > PIPE_BUF:
+            return False
+        try:
+            os.write(self._report_pipe, frame)
+        except OSError:  # the pipe is full, or the node is gone
+            return False
+        self._has_uncollected = True
+        return True
+
+    def _open_reader(self) -> StateReader:
+        # SQLite and the state machine's modules take several megabytes, which a worker without a lease never needs.
+        from raftmft.worker.state_reader import StateReader
+
+        self._reader = StateReader(self._state_path, self._board)
+        asyncio.get_running_loop().call_later(CLOSE_UNUSED_S, self._close_unused, self._reader)
+        return self._reader
+
+    def _close_unused(self, reader: StateReader) -> None:
+        if self._is_used:
+            self._is_used = False
+            asyncio.get_running_loop().call_later(CLOSE_UNUSED_S, self._close_unused, reader)
+        else:
+            reader.close()
+            self._reader = None

@@ -1,0 +1,142 @@
+"""Computes a worker's answers from the node's state file, in the steps that files/board.py prescribes.
+
+Each answer is one short read transaction. It is discarded if an entry that the node has not applied yet could change
+it. A session that has ended, or whose user is disabled, gets no answer here.
+"""
+
+from __future__ import annotations
+
+import logging
+import sqlite3
+import time
+from collections.abc import Callable
+from typing import Any, NamedTuple
+
+from raftmft.core.identity.access.permissions import reader
+from raftmft.core.machine.view import StateView
+from raftmft.core.names import path_text
+from raftmft.core.outcome import Rejection
+from raftmft.core.state import Refuse
+from raftmft.errors import RaftmftError
+from raftmft.files.board import BoardReader
+from raftmft.wire.frames import NONSENSE
+from raftmft.wire.worker import answers
+from raftmft.wire.worker.board import Record
+from raftmft.wire.worker.message import Request
+from raftmft.wire.worker.names import Found, ListDirectory, Page, Stat
+from raftmft.wire.worker.reads import Opened, OpenFile
+
+log = logging.getLogger(__name__)
+
+PAUSE_AFTER_ERROR_S = 1.0
+LOG_ERRORS_EVERY_S = 60.0
+
+
+class LocalOpen(NamedTuple):
+    """A resolved open. `opened` has neither an ID nor places yet. OpenedLocally describes the other fields."""
+
+    opened: Opened
+    resolved: str
+    at: int
+
+
+class StateReader:
+    """Opens the state when it is needed, and again after an error or when a snapshot has replaced the file."""
+
+    def __init__(self, path: str, board: BoardReader) -> None:
+        self._path, self._board = path, board
+        self._questions: _Questions | None = None
+        self._file_generation = self._configuration_generation = -1
+        self._failed_s = self._logged_s = float("-inf")
+
+    def answer(self, request: Request[Any], record: Record) -> Any:
+        """Returns the reply or its Rejection, or None if the node must answer. For OpenFile, it returns a LocalOpen.
+
+        `record` must have been read from the board after the request arrived.
+        """
+        try:
+            questions = self._questions
+            if questions is None or record.file_generation != self._file_generation:
+                if time.monotonic() - self._failed_s < PAUSE_AFTER_ERROR_S:
+                    return None
+                self.close()
+                questions = self._questions = _Questions(StateView(self._path))
+            elif record.configuration_generation != self._configuration_generation:
+                questions.view.forget()
+            self._file_generation = record.file_generation
+            self._configuration_generation = record.configuration_generation
+            questions.view.begin()
+            try:
+                reply = questions.by_kind[type(request)](request, record)
+            finally:
+                questions.view.end()
+        except Refuse:
+            return None
+        except (sqlite3.Error, RaftmftError, OSError, *NONSENSE) as error:
+            self._failed(record, error)
+            return None
+        return reply if self._board.confirms(record) else None
+
+    def close(self) -> None:
+        """Closes the state, if it is open."""
+        if self._questions is not None:
+            self._questions.view.close()
+            self._questions = None
+
+    def _failed(self, record: Record, error: Exception) -> None:
+        self.close()
+        if not self._board.confirms(record):
+            return  # errors are expected while a snapshot replaces the file
+        self._failed_s = time.monotonic()
+        if self._failed_s - self._logged_s >= LOG_ERRORS_EVERY_S:
+            self._logged_s = self._failed_s
+            log.warning("this worker could not read %s (%s: %s); the node answers its requests meanwhile", self._path,
+                        type(error).__name__, error)
+
+
+class _Questions:
+    """The requests that one view answers. Each method returns None if the node must answer, or raises Refuse."""
+
+    def __init__(self, view: StateView) -> None:
+        self.view = view
+        self._answers = answers.Answers(view.fs.namespace, view.fs.uploads, view.pending, view.tombstones)
+        self.by_kind: dict[type, Callable[[Any, Record], object]] = {
+            Stat: self._stat, ListDirectory: self._list, OpenFile: self._open}
+
+    def _stat(self, request: Stat, record: Record) -> Found | Rejection | None:
+        user, path = reader(self.view.state, request.session).user, request.path
+        found = self._answers.stat(user, request, time.time_ns() // 1_000_000)
+        if record.is_all_applied:
+            return found
+        if isinstance(found, Rejection):
+            return None
+        resolved, entry = self.view.fs.namespace.find(user, path, follow=request.follow), found.entry
+        # Any entry may expire a partial upload, a pending file or a tombstone. A drop box may hide a published file.
+        is_published = entry is not None and entry.id == resolved.inode != 0
+        if not (is_published or (entry is None and not resolved.inode)):
+            return None
+        if record.uploads and (resolved.path != path
+                               or record.may_change(resolved.name, resolved.inode, entry.nlink if entry else 0)):
+            return None
+        return found
+
+    def _list(self, request: ListDirectory, record: Record) -> Page | Rejection | None:
+        if record.uploads and request.after is None:  # later pages need not be newer than the first
+            return None
+        return self._answers.page(reader(self.view.state, request.session).user, request)
+
+    def _open(self, request: OpenFile, record: Record) -> LocalOpen | None:
+        """Leaves refusals to the node, which logs them, and knows the exceptions for a sender's own upload."""
+        view, path = self.view, request.path
+        if not view.options.opens_are_relaxed:
+            return None
+        found = view.fs.opens.look(request.session, path)
+        if isinstance(found, Rejection):
+            return None
+        value, principal, resolved = found
+        if view.pending.own(principal.user, path) is not None:
+            return None  # the node waits for the verdict
+        if record.uploads and (resolved != path_text(path)
+                               or record.may_change(path[-1], value["file"], value["attrs"]["nlink"])):
+            return None
+        return LocalOpen(answers.opened(0, value, answers.content_of(value), [], {}), resolved, view.applied())
