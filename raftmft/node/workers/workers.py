@@ -99,7 +99,7 @@ class Worker:
         self.half_open[number] = (address, deadline)
         is_taken = False
         try:
-            await self._pass(message, connection.fileno())
+            await self.pass_file(message, connection.fileno())
             is_taken = True
         finally:
             if not is_taken:
@@ -108,9 +108,9 @@ class Worker:
 
     async def write_to(self, log_fd: int) -> None:
         """Redirects the worker's log to this open file. Raises OSError if the worker is gone or unresponsive."""
-        await self._pass(handover.NewLogFile(), log_fd)
+        await self.pass_file(handover.NewLogFile(), log_fd)
 
-    async def _pass(self, message: handover.Handover, fd: int) -> None:
+    async def pass_file(self, message: handover.Handover, fd: int) -> None:
         """Sends a message with one file descriptor. If the call is cancelled, nothing was sent."""
         rights = [(socket.SOL_SOCKET, socket.SCM_RIGHTS, fd.to_bytes(4, sys.byteorder))]
         try:
