@@ -11,7 +11,7 @@ from raftmft.errors import RaftmftError
 from raftmft.files import closing
 from raftmft.files.attrs import FileAttrs
 from raftmft.files.errors import FileError, Reason, Refused
-from raftmft.files.handles import Handle, ReadFile, WriteHandle
+from raftmft.files.handles import OrdinaryHandle, ReadFile, WriteHandle
 from raftmft.files.lookup import Lookup
 from raftmft.files.paths import Path
 from raftmft.files.user_session import UserSession
@@ -47,7 +47,7 @@ class AttrSetter:
         else:
             await self._lookup.ask(SetAttrs(self._user.id, path, Attrs(**attrs.settable()), follow=False))
 
-    async def of_handle(self, handle: Handle, attrs: FileAttrs) -> None:
+    async def of_handle(self, handle: OrdinaryHandle, attrs: FileAttrs) -> None:
         """Sets the attributes of an open file or directory."""
         is_read_only = isinstance(handle, ReadFile) or (isinstance(handle, WriteHandle) and not handle.writable)
         if attrs.size is not None and is_read_only:

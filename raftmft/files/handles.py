@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
+from dataclasses import replace
 from typing import NamedTuple, TypeVar
 
 from raftmft.core.fs import downloads
+from raftmft.core.fs.commands import UploadTarget
+from raftmft.core.fs.namespace import S_IFREG
 from raftmft.core.fs.ranges import Ranges
 from raftmft.core.manifest import CHUNK_SIZE
 from raftmft.core.outcome import Code
@@ -20,6 +24,7 @@ from raftmft.files.write.buffers import Budget
 from raftmft.files.write.upload import Upload
 from raftmft.wire.worker.names import Page, Row
 from raftmft.wire.worker.reads import Opened, ReadEnded
+from raftmft.wire.worker.uploads import Published
 
 MAX_HANDLES = 4096
 """Limits the open handles of a login, over all channels. It exceeds the state machine's limit on open files."""
@@ -145,6 +150,37 @@ class WriteHandle:
         """
 
 
+class InlineHandle:
+    """A handle on an inline upload (inline.py). Once the upload is registered, `ordinary` takes its place."""
+
+    def __init__(self, target: UploadTarget, path: Path, max_size: int, *, readable: bool) -> None:
+        self.target, self.path, self.max_size, self.readable = target, path, max_size, readable
+        self.data, self.size = bytearray(), 0
+        self.attrs: dict[str, int] = {}
+        self.began_s, self.touched_s = time.monotonic(), time.time()
+        self.is_inline = True
+        """False from the moment that the upload begins to be registered, fails or ends."""
+        self.is_synced = False
+        self.lock = asyncio.Lock()
+        """Held during a request to the node, because a registration may begin at any time."""
+        self.registration: asyncio.Task[None] | None = None
+        self.ordinary: WriteHandle | None = None
+        self.failure: RaftmftError | None = None
+
+    def continue_from(self, published: Published) -> None:
+        """Binds the upload to the version that a sync has published."""
+        self.target = replace(self.target, file=published.file, base=published.version, mode=published.mode)
+        self.attrs, self.touched_s, self.is_synced = {}, published.mtime, True
+
+    def present_attrs(self, uid: int) -> FileAttrs:
+        """Returns the attributes that the writing session sees."""
+        if self.ordinary is not None:
+            return self.ordinary.upload.present_attrs(uid)
+        attrs, touched = self.attrs, int(self.touched_s)
+        return FileAttrs(self.size, uid, uid, S_IFREG | attrs.get("mode", self.target.mode),
+                         attrs.get("atime", touched), attrs.get("mtime", touched))
+
+
 DOTS = (b".", b"..")
 
 
@@ -187,20 +223,27 @@ class Directory:
             self.entries, self.has_more, self.last = dots, True, self.last_sent
 
 
-Handle = ReadFile | WriteHandle | Directory
+OrdinaryHandle = ReadFile | WriteHandle | Directory
+Handle = OrdinaryHandle | InlineHandle
 _H = TypeVar("_H", bound=Handle)
 
 
-def readable(handle: Handle) -> ReadFile | WriteHandle:
-    """Returns the handle if it can be read from. Otherwise raises FileError, with the reason that OpenSSH gives."""
+def check_readable(handle: Handle) -> None:
+    """Raises FileError, with the reason that OpenSSH gives, unless the handle can be read from."""
     if isinstance(handle, Directory):
         raise FileError(Reason.FAILED)
-    if isinstance(handle, WriteHandle) and not handle.readable:
+    if not isinstance(handle, ReadFile) and not handle.readable:
         raise FileError(Reason.NOT_FOUND)
+
+
+def readable(handle: OrdinaryHandle) -> ReadFile | WriteHandle:
+    """Returns the handle if it can be read from. Raises like `check_readable`."""
+    check_readable(handle)
+    assert not isinstance(handle, Directory)
     return handle
 
 
-def writable(handle: Handle) -> Upload:
+def writable(handle: OrdinaryHandle) -> Upload:
     """Returns the upload that a handle writes to, and marks the handle as having written. Raises like `readable`."""
     if isinstance(handle, Directory):
         raise FileError(Reason.FAILED)
@@ -232,6 +275,15 @@ class OpenHandles:
         """Forgets a handle, which must be open."""
         del self._open[handle]
         self._budget.handles -= 1
+
+    def replace(self, handle: InlineHandle, ordinary: WriteHandle) -> None:
+        """Puts an ordinary handle in the place of an inline one, which must be open."""
+        del self._open[handle]
+        self._open[ordinary] = None
+
+    def inline(self) -> list[InlineHandle]:
+        """Returns the handles of inline uploads."""
+        return [handle for handle in self._open if isinstance(handle, InlineHandle)]
 
     def remove_all(self) -> list[Handle]:
         """Forgets all handles and returns them."""

@@ -89,9 +89,8 @@ class Lookup:
         except Refused:
             return None  # the operation that follows is refused for the same reason, and reports it
 
-    async def stat(self, path: Path, *, follow: bool = True) -> FileAttrs:
-        """Returns the attributes of the session's own upload at a path, or otherwise of the published entry."""
-        answer = await self.look(path, follow=follow)
+    def attrs_in(self, answer: Found) -> FileAttrs:
+        """Returns the attributes of the session's own upload that was found, or otherwise of the published entry."""
         own = self._session.upload(answer.upload)
         if own is not None:
             return own.present_attrs(self._session.uid)

@@ -33,13 +33,16 @@ from raftmft.files.handles import (
     REPLACE,
     Directory,
     Handle,
+    InlineHandle,
     OpenHandles,
+    OrdinaryHandle,
     ReadFile,
     WriteHandle,
     WriteMode,
     readable,
     writable,
 )
+from raftmft.files.inline import InlineRegistry, InlineUploads
 from raftmft.files.limits import MAX_DATA
 from raftmft.files.lookup import Lookup, Slash
 from raftmft.files.node_link import NodeLink
@@ -75,6 +78,7 @@ class FileServices:
     pacer: Pacer
     traffic: Traffic
     window_chunks: int
+    inline: InlineRegistry
 
 
 class PacedData:
@@ -104,7 +108,8 @@ class FileSession:
         self._up, self._down = services.pacer.paces(user.id)
         self._handles = OpenHandles(user)
         self._lookup = Lookup(services.link, user)
-        self._ask, self._resolve = self._lookup.ask, self._lookup.resolve
+        self._ask = self._lookup.ask
+        self._inline = InlineUploads(services.inline, self._lookup, user, self._handles, self._new_upload)
         self._attrs = AttrSetter(self._lookup, user, self._new_upload)
         self._ids = operation_ids.OperationIds()
 
@@ -112,12 +117,16 @@ class FileSession:
     async def stat(self, path: bytes, *, follow: bool = True) -> FileAttrs:
         """Returns the attributes at a path: those of the login's own upload there, or else of what is published."""
         self._begin()
-        return await self._lookup.stat(await self._resolve(path), follow=follow)
+        resolved = await self._lookup.resolve(path)
+        if not self._inline.of_login():
+            return self._lookup.attrs_in(await self._lookup.look(resolved, follow=follow))
+        found, own = await self._inline.look(resolved, follow=follow)
+        return self._lookup.attrs_in(found) if own is None else own.present_attrs(self.user.uid)
 
     async def resolve(self, path: bytes) -> Path:
         """Returns the names of a path from the home, without "." and ".."."""
         self._begin()
-        return await self._resolve(path)
+        return await self._lookup.resolve(path)
 
     async def real_path(self, path: bytes) -> Path:
         """Like `resolve`, and follows all links. The last name need not exist."""
@@ -173,7 +182,13 @@ class FileSession:
     async def set_attrs(self, path: bytes, attrs: FileAttrs, *, follow: bool = True) -> None:
         """Sets the attributes that are not None. A new size publishes a new version of the file."""
         self._begin()
-        resolved = await self._resolve(path)
+        resolved = await self._lookup.resolve(path)
+        if self._inline.of_login():
+            with suppress(Refused):  # the request below is refused for the same reason, and reports it
+                own = (await self._inline.look(resolved, follow=follow))[1]
+                if own is not None and (follow or attrs.size is None) and self._inline.try_set_attrs(own, attrs):
+                    return
+            await self._inline.register_all()
         await (self._attrs.at_path(resolved, attrs) if follow else self._attrs.at_link(resolved, attrs))
 
     # --- directories ---------------------------------------------------------------------------------------------
@@ -221,11 +236,9 @@ class FileSession:
         """Opens one version of a file, the login's own upload to that name, or a directory."""
         return await self._open(self._open_read(path), is_upload=False)
 
-    async def open_write(self, path: bytes, how: WriteMode = REPLACE, mode: int | None = None) -> WriteHandle:
+    async def open_write(self, path: bytes, how: WriteMode = REPLACE, mode: int | None = None) -> Handle:
         """Begins an upload, or joins the one that this session has open at the path. `mode` is that of a new file."""
-        handle = await self._open(self._open_write(path, how, mode), is_upload=True)
-        assert isinstance(handle, WriteHandle)
-        return handle
+        return await self._open(self._open_write(path, how, mode), is_upload=True)
 
     async def _open(self, opening: Coroutine[object, None, Handle], *, is_upload: bool) -> Handle:
         self._begin()
@@ -250,9 +263,12 @@ class FileSession:
             return await self._lookup.open_directory(path)
         return ReadFile(self._services.link, self._services.reader, self.user.id, opened)
 
-    async def _open_write(self, raw: bytes, how: WriteMode, mode: int | None) -> WriteHandle:
-        path = await self._resolve(raw)
+    async def _open_write(self, raw: bytes, how: WriteMode, mode: int | None) -> WriteHandle | InlineHandle:
+        path = await self._lookup.resolve(raw)
         self._handles.check_limit()
+        if (inline := await self._inline.open(path, how, _permissions(mode))) is not None:
+            return inline
+        await self._inline.register_all()
         if (own := await self._lookup.own_at(path)) is not None:
             if joined := await sharing.join(self._lookup, self._handles.uploads(), own, path, how):
                 return joined
@@ -288,7 +304,7 @@ class FileSession:
     async def read(self, handle: Handle, offset: int, length: int) -> PacedData:
         """Reads at most MAX_DATA bytes. It returns fewer than that or `length` only at the end of the file."""
         self._ids.begin()
-        source, length = readable(handle), min(length, MAX_DATA)
+        source, length = readable(await self._ordinary(handle)), min(length, MAX_DATA)
         if not length:
             parts = []
         elif isinstance(source, ReadFile):
@@ -301,6 +317,13 @@ class FileSession:
         """Copies `data` into the upload. Returns False, having done nothing, if that would need waiting."""
         if self._up.is_limited:
             return False
+        if isinstance(handle, InlineHandle):
+            if self._inline.try_write(handle, offset, data):
+                self._traffic.bytes_in += len(data)
+                return True
+            if handle.ordinary is None:
+                return False
+            handle = handle.ordinary
         try:
             if not writable(handle).try_write(offset, data):
                 return False
@@ -314,7 +337,8 @@ class FileSession:
         """Copies `data` into the upload, once the bandwidth limit and the memory budget allow it."""
         self._ids.begin()
         await self.discard(len(data))
-        await writable(handle).write(offset, data)
+        if not isinstance(handle, InlineHandle) or not self._inline.try_write(handle, offset, data):
+            await writable(await self._ordinary(handle)).write(offset, data)
 
     async def discard(self, size: int) -> None:
         """Paces and counts received bytes without storing them, such as the rest of a file after a failed write."""
@@ -325,25 +349,30 @@ class FileSession:
     async def sync(self, handle: Handle) -> None:
         """Publishes what was written to an upload, and leaves it open. Does nothing for other handles."""
         self._begin()
-        if isinstance(handle, WriteHandle):
+        if isinstance(handle, InlineHandle) and await self._inline.publish(handle, goes_on=True):
+            return
+        if isinstance(handle := await self._ordinary(handle), WriteHandle):
             await sharing.sync(self._lookup, handle.upload, self._handles.writers_of(handle.upload))
 
     async def copy(self, source: Handle, offset: int, length: int, target: Handle, target_offset: int) -> None:
         """Copies a range into an upload on the server, sharing chunks where it can. `length` 0 is to the end."""
         self._begin()
-        source, upload = readable(source), writable(target)
+        source, upload = readable(await self._ordinary(source)), writable(await self._ordinary(target))
         if isinstance(source, ReadFile) and source.is_checksum_only:
             raise FileError(Reason.NOT_FOUND)
         await copying.copy(self._lookup, source, upload, copying.CopyRange(offset, length, target_offset))
 
     def attrs_of(self, handle: Handle) -> FileAttrs:
         """Returns the attributes of an open file or directory."""
+        if isinstance(handle, InlineHandle):
+            return handle.present_attrs(self.user.uid)
         return handle.upload.present_attrs(self.user.uid) if isinstance(handle, WriteHandle) else handle.attrs
 
     async def set_attrs_of(self, handle: Handle, attrs: FileAttrs) -> None:
         """Sets attributes of an open file or directory. Those of an upload are published with it."""
         self._begin()
-        await self._attrs.of_handle(handle, attrs)
+        if not isinstance(handle, InlineHandle) or not self._inline.try_set_attrs(handle, attrs):
+            await self._attrs.of_handle(await self._ordinary(handle), attrs)
 
     async def digest_path(self, path: bytes, request: DigestRequest) -> Digests:
         """Computes digests of a file. This is audited like a download."""
@@ -362,10 +391,12 @@ class FileSession:
     async def digest(self, handle: Handle, request: DigestRequest) -> Digests:
         """Computes digests of an open file. Use `pin` if the handle may be closed meanwhile."""
         self._ids.begin()
-        return await self._services.digests.compute(self.user.id, readable(handle), request)
+        return await self._services.digests.compute(self.user.id, readable(await self._ordinary(handle)), request)
 
     def pin(self, handle: Handle | None) -> Callable[[], None]:
         """Keeps an open version readable even if its handle is closed, until the returned function is called."""
+        if isinstance(handle, InlineHandle) and handle.is_inline:
+            self._inline.begin_registration(handle)  # publishing it inline would discard its bytes
         if not isinstance(handle, ReadFile):
             return lambda: None
         handle.pin()
@@ -378,6 +409,10 @@ class FileSession:
         When this returns, an upload is durable (docs/contract.md). The handle is closed even if this raises.
         """
         self._begin()
+        if isinstance(handle, InlineHandle):
+            if (ordinary := await self._commit_inline(handle)) is None:
+                return
+            handle = ordinary
         self._handles.remove(handle)
         result = FAILED
         try:
@@ -391,14 +426,27 @@ class FileSession:
         finally:
             self._count(handle, result)
 
+    async def _commit_inline(self, handle: InlineHandle) -> WriteHandle | None:
+        """Commits an inline upload, or returns the ordinary handle that has to be committed instead."""
+        result = FAILED
+        try:
+            if not await self._inline.publish(handle, goes_on=False):
+                return await self._inline.registered(handle)
+            result = OK
+            return None
+        finally:
+            if handle.ordinary is None:
+                self._handles.remove(handle)
+                self._count(handle, result)
+
     async def suspend(self, handle: Handle) -> None:
         """Ends an interrupted transfer. An upload to a new name can be resumed. Raises nothing."""
-        if upload := self._interrupt(handle, downloads.LOST):
+        if upload := await self._interrupt(handle, downloads.LOST):
             await closing.let_go(self.user, upload)
 
     async def abort(self, handle: Handle) -> None:
         """Ends a transfer that the client reports as failed. Nothing of an upload remains. Raises nothing."""
-        if upload := self._interrupt(handle, downloads.FAILED):
+        if upload := await self._interrupt(handle, downloads.FAILED):
             await closing.drop(self.user, upload)
 
     def connection_lost(self) -> None:
@@ -411,6 +459,9 @@ class FileSession:
     async def close(self) -> None:
         """Suspends everything that is still open."""
         self._ids.end()
+        for inline in self._handles.inline():
+            with suppress(RaftmftError):
+                await self._inline.registered(inline)
         uploads = self._handles.uploads()
         for handle in self._handles.remove_all():
             self._count(handle, INTERRUPTED)
@@ -426,9 +477,21 @@ class FileSession:
         self._ids.begin()
         self._traffic.operations += 1
 
-    def _interrupt(self, handle: Handle, ending: str) -> Upload | None:
+    async def _resolve(self, raw: bytes, slash: Slash = Slash.FOLLOWED) -> Path:
+        """Resolves the path of an operation for which the node must know all uploads of the login."""
+        if self._inline.of_login():
+            await self._inline.register_all()
+        return await self._lookup.resolve(raw, slash)
+
+    async def _ordinary(self, handle: Handle) -> OrdinaryHandle:
+        """Returns the handle, or for an inline upload the one that replaces it. Raises that upload's failure."""
+        return await self._inline.registered(handle) if isinstance(handle, InlineHandle) else handle
+
+    async def _interrupt(self, handle: Handle, ending: str) -> Upload | None:
         """Closes a handle without publishing. Returns its upload if no other handle writes to it."""
         self._ids.begin()
+        with suppress(RaftmftError):
+            handle = await self._ordinary(handle)
         self._handles.remove(handle)
         self._count(handle, INTERRUPTED)
         if isinstance(handle, WriteHandle) and handle.is_owner:
@@ -439,7 +502,7 @@ class FileSession:
     def _count(self, handle: Handle, result: str) -> None:
         if isinstance(handle, ReadFile):
             self._traffic.ended(False, result if handle.is_ok else FAILED, handle.began_s)
-        elif isinstance(handle, WriteHandle) and handle.is_owner:
+        elif isinstance(handle, InlineHandle) or (isinstance(handle, WriteHandle) and handle.is_owner):
             self._traffic.ended(True, result, handle.began_s)
 
 

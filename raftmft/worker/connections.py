@@ -16,6 +16,7 @@ from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
 from raftmft.files.digests import DigestService
 from raftmft.files.errors import Refused
+from raftmft.files.inline import InlineRegistry
 from raftmft.files.node_link import NodeLink
 from raftmft.files.pacing import Pacer
 from raftmft.files.read.content import ChunkReader
@@ -50,8 +51,9 @@ class Connections:
         self._tasks: set[asyncio.Task[object]] = set()
         self.traffic = Traffic()
         self.pacer = Pacer(link.notify)
+        self.inline = InlineRegistry(writer.stored_form)
         self._services = FileServices(link, writer, reader, DigestService(link, reader), self.pacer, self.traffic,
-                                      window_chunks)
+                                      window_chunks, self.inline)
         self.memory = WorkerBudget()
         self.handed_over = 0
         """The number of connections that the node has handed over. A change triggers a load report."""
@@ -148,11 +150,12 @@ class Connections:
 
     # --- in the background -----------------------------------------------------------------------
     async def tick(self) -> None:
-        """Starts checkpoints that are due and reports the load, until cancelled."""
+        """Starts registrations and checkpoints that are due and reports the load, until cancelled."""
         loop = asyncio.get_running_loop()
         reported, last_load, traffic = loop.time(), [-1], self.traffic
         while True:
             await asyncio.sleep(TICK_S)
+            self.inline.tick()
             for connection in list(self._sessions.values()):
                 if connection.session is not None:
                     for upload in connection.session.uploads():

@@ -76,6 +76,11 @@ class Checkpoints:
         if self._written_at is None and self._is_kept:
             self._written_at = time.monotonic()
 
+    def written_since(self, began_s: float) -> None:
+        """Records that the bytes so far were acknowledged to the client as early as this monotonic time."""
+        if self._written_at is not None:
+            self._written_at = began_s
+
     def stored(self) -> None:
         """Starts a checkpoint if enough chunks were acknowledged. Called after each save."""
         if self._may_run() and self._stored_prefix() - self._done >= EVERY_BYTES:

@@ -65,6 +65,10 @@ class ChunkWriter:
         self._next_sync: asyncio.Task[None] | None = None
         self.in_flight = asyncio.Semaphore(MAX_IN_FLIGHT)
 
+    def stored_form(self, data: Buffer) -> bytes:
+        """Returns a small chunk as it would be stored. It runs on the event loop."""
+        return bytes(self._keys.encrypt(data, memoryview(bytearray(len(data) + ENCRYPTION_BYTES))))
+
     async def append(self, data: Buffer | Encoded, digest: blake3 | None = None, known: Container[bytes] = (), *,
                      is_index: bool = False) -> tuple[bytes, Location | None]:
         """Appends a chunk and returns its id and location. The chunk is readable but not yet durable.

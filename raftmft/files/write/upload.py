@@ -203,6 +203,12 @@ class Upload:
         self._touched_s = time.time()
         self.checkpoints.written()
 
+    def continue_inline(self, attrs: dict[str, int], is_changed: bool, began_s: float, touched_s: float) -> None:
+        """Takes over the state of an inline upload (files/inline.py) whose bytes were just written to this one."""
+        self.attrs, self.is_changed, self._touched_s = dict(attrs), is_changed, touched_s
+        if self.size:
+            self.checkpoints.written_since(began_s)
+
     # --- sharing chunks --------------------------------------------------------------------------
     @property
     def is_empty(self) -> bool:

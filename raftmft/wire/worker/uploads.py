@@ -9,6 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from raftmft.core.command import Attrs, Path
+from raftmft.core.fs.commands import UploadTarget
 from raftmft.core.manifest import Manifest
 from raftmft.wire.worker.chunks import Place
 from raftmft.wire.worker.message import Notification, Request, message
@@ -93,6 +94,67 @@ class Publish(Request[Published | None]):
     base: int = 0
     """The version to which the upload only appended, or 0."""
     goes_on: bool = False
+
+
+@dataclass(slots=True)
+class Prepared:
+    """An open that may be inline. `max_size` is as in Begun."""
+
+    target: UploadTarget
+    max_size: int
+
+
+@message("fs.prepare")
+class PrepareUpload(Request[Prepared | None]):
+    """Checks an open with CREAT without committing anything. The reply is None if the open needs BeginUpload."""
+
+    session: int
+    path: Path
+    truncate: bool
+    mode: int | None
+
+
+@dataclass(slots=True)
+class Synced:
+    """The result of syncing an inline upload. If it `is_live`, it continues under the id `published.version`."""
+
+    published: Published
+    is_live: bool
+
+
+@message("fs.put")
+class PutFile(Request[Synced | None]):
+    """Publishes an inline upload. `stored` is its chunk in the stored form, and the reply is None unless it `goes_on`.
+
+    After a refusal, nothing has happened, and the upload can be registered.
+    """
+
+    session: int
+    path: Path
+    target: UploadTarget
+    size: int
+    stored: bytes
+    digest: str
+    attrs: Attrs
+    goes_on: bool
+
+
+@dataclass(slots=True)
+class Registered:
+    """The id of a live upload, and the published file that it changes, or 0 if the name is new."""
+
+    upload: int
+    file: int
+
+
+@message("fs.register")
+class RegisterUpload(Request[Registered]):
+    """Turns an inline upload into a live one without content. With `is_synced`, it continues from `target.base`."""
+
+    session: int
+    path: Path
+    target: UploadTarget
+    is_synced: bool
 
 
 @message("fs.end")

@@ -12,7 +12,7 @@ from typing import NamedTuple
 from raftmft.files.attrs import FileAttrs
 from raftmft.files.digests import DigestRequest
 from raftmft.files.errors import FileError, Reason
-from raftmft.files.handles import MAX_HANDLES, Handle, WriteMode, readable
+from raftmft.files.handles import MAX_HANDLES, Handle, WriteMode, check_readable
 from raftmft.files.paths import path_bytes
 from raftmft.files.session import FileSession, PacedData
 from raftmft.protocols.ssh.sftp import extended as x
@@ -158,7 +158,7 @@ class Operations:
             case x.HardLink():
                 await files.hard_link(request.source, request.target)
             case x.CopyData():
-                source = readable(self._known(request.source))
+                check_readable(source := self._known(request.source))
                 await files.copy(source, request.offset, request.length, self._known(request.target),
                                  request.target_offset)
             case x.StatVfs():

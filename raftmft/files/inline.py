@@ -1,0 +1,252 @@
+"""Inline uploads: small files that stay in the worker's memory until one request publishes them.
+
+An open that creates or truncates a file is only checked by the node (core/fs/inline_uploads.py). The handle then
+accepts contiguous writes and attributes by itself, and a commit or a sync sends the whole file to the node.
+
+Everything else first *registers* the upload, which replaces its handle with an ordinary one that has the same bytes:
+
+- a write that leaves a gap or exceeds a limit, a new size, any change after a sync, a read, a copy or a checksum;
+- any operation of the login that takes a path, except for `stat`, `set_attrs` and another inline open, because the node
+  must know the uploads that such an operation may affect;
+- an interruption, so that a partial upload remains;
+- a refusal, so that it is reported and recorded as for any other upload;
+- the age of MAX_AGE_S, so that the open is audited within one second (docs/contract.md, promise 5).
+
+A login's uploads are registered in the order in which they were opened, which decides the one that a name shows.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Collection
+from contextlib import suppress
+
+from blake3 import blake3
+
+from raftmft.core.command import Attrs
+from raftmft.core.fs.inline_uploads import MAX_INLINE_BYTES
+from raftmft.core.fs.namespace import S_IFREG
+from raftmft.core.manifest import EMPTY
+from raftmft.errors import RaftmftError
+from raftmft.files.attrs import FileAttrs
+from raftmft.files.errors import Refused
+from raftmft.files.handles import InlineHandle, OpenHandles, WriteHandle, WriteMode
+from raftmft.files.lookup import Lookup
+from raftmft.files.paths import Path
+from raftmft.files.user_session import UserSession
+from raftmft.files.write.upload import Upload
+from raftmft.wire.worker.names import Found
+from raftmft.wire.worker.uploads import Base, Begun, PrepareUpload, PutFile, RegisterUpload
+
+MAX_AGE_S = 0.6
+"""With the interval of `tick` and the commit, the total stays below one second."""
+MAX_PER_SESSION = 32
+"""Limits a login's open uploads, of any kind, up to which another one may be inline."""
+MAX_WORKER_BYTES = 4 << 20
+"""Limits the content of all inline uploads of a worker."""
+
+
+class InlineRegistry:
+    """The inline uploads of a worker. `stored_form` returns content as it is stored, which is usually encrypted."""
+
+    def __init__(self, stored_form: Callable[[bytearray], bytes]) -> None:
+        self.stored_form = stored_form
+        self.is_on = False
+        self.bytes = 0
+        self.by_session: dict[int, dict[InlineHandle, InlineUploads]] = {}
+        """Each login's handles, oldest first, with their channels. A login without any has no entry."""
+
+    def tick(self) -> None:
+        """Starts to register the uploads that have reached MAX_AGE_S. Called several times per second."""
+        limit_s = time.monotonic() - MAX_AGE_S
+        for handles in self.by_session.values():
+            for handle, channel in handles.items():
+                if handle.began_s <= limit_s:
+                    channel.begin_registration(handle)
+
+
+class InlineUploads:
+    """The inline uploads of one channel. `new_upload` opens an upload that the node has begun."""
+
+    def __init__(self, registry: InlineRegistry, lookup: Lookup, user: UserSession, handles: OpenHandles,
+                 new_upload: Callable[[Begun, Path], Upload]) -> None:
+        self._registry, self._lookup, self._user = registry, lookup, user
+        self._handles, self._new_upload = handles, new_upload
+
+    async def open(self, path: Path, how: WriteMode, mode: int | None) -> InlineHandle | None:
+        """Returns a handle, or None if the open needs an ordinary upload. Raises the errors of a read barrier."""
+        registry, user = self._registry, self._user
+        if not (registry.is_on and how.write and how.create) or how.exclusive or how.append:
+            return None
+        open_uploads = len(user.uploads()) + len(registry.by_session.get(user.id, ()))
+        # Without truncation, the open may have to join another upload (sharing.py).
+        if open_uploads >= (MAX_PER_SESSION if how.truncate else 1):
+            return None
+        prepared = await self._lookup.ask(PrepareUpload(user.id, path, how.truncate, mode))
+        if prepared is None:
+            return None
+        handle = InlineHandle(prepared.target, path, prepared.max_size, readable=how.read)
+        registry.by_session.setdefault(user.id, {})[handle] = self
+        return handle
+
+    def try_write(self, handle: InlineHandle, offset: int, data: memoryview) -> bool:
+        """Accepts the bytes if the upload stays inline with them. Otherwise changes nothing and returns False."""
+        size, end = handle.size, offset + len(data)
+        growth = end - size if end > size else 0
+        if (not handle.is_inline or handle.is_synced or offset > size or end > MAX_INLINE_BYTES
+                or 0 < handle.max_size < end or self._registry.bytes + growth > MAX_WORKER_BYTES):
+            return False
+        if end > offset:
+            handle.data[offset:end] = data
+            self._registry.bytes += growth
+            handle.size, handle.touched_s = size + growth, time.time()
+        return True
+
+    def try_set_attrs(self, handle: InlineHandle, attrs: FileAttrs) -> bool:
+        """Keeps attributes to be published with the file. Returns False if they need an ordinary upload."""
+        uid = self._user.uid
+        if not (handle.is_inline and not handle.is_synced and attrs.size in (None, handle.size)
+                and attrs.uid in (None, uid) and attrs.gid in (None, uid)):
+            return False
+        handle.attrs.update((key, value) for key, value in attrs.settable().items() if key not in ("uid", "gid"))
+        return True
+
+    def of_login(self) -> Collection[InlineHandle]:
+        """Returns the inline uploads of all channels of the login, oldest first."""
+        return self._registry.by_session.get(self._user.id, ())
+
+    async def look(self, path: Path, *, follow: bool) -> tuple[Found, InlineHandle | None]:
+        """Like `Lookup.look`, and also returns the login's latest inline upload to the path."""
+        handles = list(self.of_login())  # the lookup misses one that is registered in the meantime
+        found = await self._lookup.look(path, follow=follow)
+        return found, await self._among(handles, found)
+
+    async def _among(self, handles: list[InlineHandle], found: Found) -> InlineHandle | None:
+        for handle in reversed(handles):
+            target = handle.target
+            if target.file:
+                if found.entry is not None and found.entry.id == target.file:
+                    return handle
+            elif found.path[-1:] == (target.name,) and await self._is_directory(found.path[:-1], target.parent):
+                return handle
+        return None
+
+    async def _is_directory(self, path: Path, inode: int) -> bool:
+        with suppress(Refused):
+            entry = (await self._lookup.look(path)).entry
+            return entry is not None and entry.id == inode
+        return False
+
+    # --- publishing ----------------------------------------------------------------------------------------------
+    async def publish(self, handle: InlineHandle, *, goes_on: bool) -> bool:
+        """Publishes the file if it has changed, and ends the upload unless it `goes_on`.
+
+        Returns False if that is left to the ordinary handle (see `registered`). Any error fails the upload.
+        """
+        if not handle.is_inline:
+            return False
+        if not handle.is_synced:
+            async with handle.lock:
+                try:
+                    await self._put(handle, goes_on)
+                except Refused:
+                    return False
+                except RaftmftError as error:
+                    self._fail(handle, error)
+                    raise
+        if not goes_on:
+            self._forget(handle)
+        return True
+
+    async def _put(self, handle: InlineHandle, goes_on: bool) -> None:
+        data = handle.data
+        synced = await self._lookup.ask(PutFile(
+            self._user.id, handle.path, handle.target, len(data), self._registry.stored_form(data) if data else b"",
+            blake3(data).hexdigest(), Attrs(**handle.attrs), goes_on))
+        if synced is not None:
+            handle.continue_from(synced.published)
+            if synced.is_live:
+                await self._replace(handle, synced.published.version, synced.published.file,
+                                    reports_close=synced.published.reports_close)
+
+    # --- registering ---------------------------------------------------------------------------------------------
+    async def registered(self, handle: InlineHandle) -> WriteHandle:
+        """Registers the upload if necessary, and returns its ordinary handle. Raises the upload's failure.
+
+        If the call is cancelled, the registration continues.
+        """
+        if handle in self.of_login():
+            await asyncio.shield(self._registry.by_session[self._user.id][handle].begin_registration(handle))
+        if handle.ordinary is None:
+            raise handle.failure or RaftmftError("the upload has ended")
+        return handle.ordinary
+
+    async def register_all(self) -> None:
+        """Registers the inline uploads of all channels of the login.
+
+        Raises RaftmftError if the cluster did not answer, so that the caller does not wait for it a second time.
+        """
+        handles = self._registry.by_session.get(self._user.id)
+        if handles:
+            latest = next(reversed(handles))
+            await asyncio.shield(handles[latest].begin_registration(latest))
+            if latest.failure is not None and not isinstance(latest.failure, Refused):
+                raise latest.failure
+
+    def begin_registration(self, handle: InlineHandle) -> asyncio.Task[None]:
+        """Returns the task that registers an upload of this channel, after the login's older ones."""
+        if handle.registration is None:
+            older = []
+            for other, channel in self._registry.by_session[self._user.id].items():
+                if other is handle:
+                    break
+                older.append((other, channel.begin_registration(other)))
+            handle.is_inline = False
+            handle.registration = asyncio.get_running_loop().create_task(self._register(handle, older[-1:]))
+        return handle.registration
+
+    async def _register(self, handle: InlineHandle, older: list[tuple[InlineHandle, asyncio.Task[None]]]) -> None:
+        for _, task in older:
+            await task
+        async with handle.lock:
+            if handle not in self.of_login():
+                return  # it was published or has failed in the meantime
+            try:
+                for other, _ in older:
+                    if other.failure is not None and not isinstance(other.failure, Refused):
+                        raise other.failure
+                live = await self._lookup.ask(
+                    RegisterUpload(self._user.id, handle.path, handle.target, handle.is_synced))
+                await self._replace(handle, live.upload, live.file)
+            except RaftmftError as error:
+                self._fail(handle, error)
+
+    async def _replace(self, handle: InlineHandle, number: int, file: int, *, reports_close: bool = False) -> None:
+        """Continues with an ordinary upload that is live under this number."""
+        handle.is_inline = False
+        begun = Begun(number, file, S_IFREG | handle.target.mode, Base(handle.target.base, EMPTY, []),
+                      max_size=handle.max_size, reports_close=reports_close)
+        upload = self._new_upload(begun, handle.path)
+        try:
+            await upload.write(0, memoryview(bytes(handle.data)))
+        except RaftmftError as error:
+            upload.saves.poison(error)
+        upload.continue_inline(handle.attrs, not handle.is_synced, handle.began_s, handle.touched_s)
+        ordinary = handle.ordinary = WriteHandle(upload, readable=handle.readable, writable=True, is_owner=True)
+        ordinary.began_s, ordinary.written = handle.began_s, -1 if handle.is_synced else 0
+        self._handles.replace(handle, ordinary)
+        self._forget(handle)
+
+    def _fail(self, handle: InlineHandle, error: RaftmftError) -> None:
+        handle.failure = error
+        self._forget(handle)
+
+    def _forget(self, handle: InlineHandle) -> None:
+        handle.is_inline = False
+        handles = self._registry.by_session.get(self._user.id)
+        if handles is not None and handles.pop(handle, None) is not None:
+            self._registry.bytes -= handle.size
+            handle.data = bytearray()
+            if not handles:
+                del self._registry.by_session[self._user.id]
