@@ -192,10 +192,22 @@ def test_sweep() -> None:
 
 @pytest.mark.soak
 def test_compare(tmp_path: Path) -> None:
-    (line,) = run("compare", "--only", "sshd: large", "sshd: ls", "first", "floor", "--rounds", "1",
-                  "--scale", "0.02", "--dir", str(tmp_path))
+    (line,) = run("compare", "--only", "sshd: large", "sshd: ls", "first", "floor", "sshd: 4 KiB", "--rounds", "1",
+                  "--scale", "0.02", "--dir", str(tmp_path), "--log", str(tmp_path / "log"))
     rows = json.loads(line)["rows"]
-    assert len(rows) == 5 and all(row["ours"]["per_s"] > 0 < row["theirs"]["per_s"] for row in rows)
+    assert len(rows) == 7 and all(row["ours"]["per_s"] > 0 < row["theirs"]["per_s"] for row in rows)
+    assert all(row["release"]["per_s"] > 0 for row in rows if row["peer"] == "sshd")
+    assert 0 < rows[0]["ours"]["node_cpu_ms"]
+    assert [json.loads(logged) for logged in (tmp_path / "log").read_text().splitlines()] == rows
+
+
+@pytest.mark.soak
+def test_file_cost(tmp_path: Path) -> None:
+    (line,) = run("file-cost", "--nodes", "1", "--files", "50", "--profile", "3", "--dir", str(tmp_path))
+    put, get = json.loads(line)["rows"]
+    assert put["entries"] >= 1 <= get["entries"]
+    assert all(row[column] > 0 for row in (put, get, *put["processes"].values())
+               for column in ("calls", "c_calls", "messages", "cpu_ms"))
 
 
 @pytest.mark.soak

@@ -34,7 +34,10 @@ read -r || true
 
 @dataclass(frozen=True, slots=True)
 class Server:
-    """A running server. Clients put files in `home`. Its CPU time is that of `pids` and their children."""
+    """A running server. Clients put files in `home`. Its CPU time is that of `pids` and their children.
+
+    If the server is raftmft, `cluster` is set and `pids` are its node processes.
+    """
 
     user: str
     key: str
@@ -42,6 +45,7 @@ class Server:
     ports: list[int]
     home: str
     pids: list[int]
+    cluster: Cluster | None = None
 
     def options(self, session: int = 0, cipher: str = "") -> list[str]:
         """Returns the options for ssh and sftp. Sessions are distributed over the ports round robin."""
@@ -111,13 +115,14 @@ def server_of(cluster: Cluster) -> Server:
     about, leader = cluster.about, cluster.leader()
     nodes = sorted(about["nodes"], key=lambda node: node["name"] == leader)
     return Server("demo", about["users"][0]["key"], about["known_hosts"],
-                  [int(node["sftp"].rsplit(":", 1)[1]) for node in nodes], "/", [node["pid"] for node in nodes])
+                  [int(node["sftp"].rsplit(":", 1)[1]) for node in nodes], "/", [node["pid"] for node in nodes],
+                  cluster)
 
 
 @contextmanager
-def raftmft(folder: Path, nodes: int) -> Iterator[Server]:
-    """Runs a cluster of this checkout with default settings."""
-    with dev_cluster(folder, nodes) as cluster:
+def raftmft(folder: Path, nodes: int, release: str = "") -> Iterator[Server]:
+    """Runs a cluster with default settings: of this checkout, or of the commit `release`."""
+    with dev_cluster(folder, nodes, release=release) as cluster:
         yield server_of(cluster)
 
 

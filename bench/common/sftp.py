@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import secrets
 import subprocess
+import sys
 import time
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -75,6 +76,8 @@ def sessions(server: Server, count: int, local: Path, cipher: str = "") -> Itera
             name = secrets.token_hex(4)
             session.run([f"mkdir {name}", f"cd {name}"])
             opened.append(session)
+        if still_relayed := relayed(server):
+            print(f"warning: {still_relayed} of {count} sessions are relayed to another node", file=sys.stderr)
         yield opened
 
 
